@@ -19,7 +19,8 @@ from collections.abc import Callable
 from typing import Final, NoReturn
 
 from cluster import REDIS_VERSION, clock
-from cluster.dialects import REPORTED_REDIS_VERSION
+from cluster.dialects import REPORTED_REDIS_VERSION, SERVER_NAME, SERVER_VERSION
+from cluster.node.monitoring.log_wording import reworded_line
 from cluster.settings import Settings, decode_text, encode_text
 
 DEBUG, VERBOSE, NOTICE, WARNING = range(4)
@@ -83,6 +84,7 @@ class Log:
         """Log a line for a child process, with the child's pid and role C."""
         number = _LEVELS[level]
         if _LEVELS[self._settings.loglevel] <= number:
+            text = reworded_line(text, self._settings)
             self._write(self._formatted(pid, "C", number, text))
             self._to_syslog(number, text)
 
@@ -105,6 +107,11 @@ class Log:
         """The version that INFO reports."""
         return REPORTED_REDIS_VERSION.of(self._settings)
 
+    @property
+    def name_and_version(self) -> str:
+        """The server of the dialect and its version, as the second line of a start names them."""
+        return f"{SERVER_NAME.of(self._settings).title()} version={SERVER_VERSION.of(self._settings)}"
+
     def raw(self, text: str) -> None:
         """Log several lines without a prefix, at level notice, such as the logo."""
         if _LEVELS[self._settings.loglevel] > NOTICE:
@@ -117,6 +124,7 @@ class Log:
             return
         pid = os.getpid()
         role = "C" if self.main_pid is not None and pid != self.main_pid else self.role()
+        text = reworded_line(text, self._settings)
         self._write(self._formatted(pid, role, level, text))
         self._to_syslog(level, text)
 
@@ -202,8 +210,7 @@ def _open_syslog(ident: str, facility: str) -> Callable[[int, str], None]:
 def log_start(log: Log, *, program: str, has_arguments: bool) -> None:
     """Log the first lines of every start. Tools look for them."""
     log.warning("oO0OoO0OoO0Oo Redis is starting oO0OoO0OoO0Oo")
-    version = log.redis_version
-    log.warning(f"Redis version={version}, bits=64, commit=00000000, modified=0, pid={os.getpid()}, just started")
+    log.warning(f"{log.name_and_version}, bits=64, commit=00000000, modified=0, pid={os.getpid()}, just started")
     if has_arguments:
         log.warning("Configuration loaded")
     else:

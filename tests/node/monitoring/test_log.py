@@ -200,3 +200,23 @@ def test_a_panic_ends_the_process_by_exit_or_by_abort(exits: bool, status: int) 
     with OurNode(use_exit_on_panic="yes" if exits else "no") as node, node.raw() as connection:
         connection.send("DEBUG", "PANIC")
         assert node.wait_exit() == status
+
+
+@pytest.mark.parametrize(
+    ("line", "in_valkey"),
+    [
+        ("Connecting to MASTER redis-master:6379", "Connecting to PRIMARY redis-master:6379"),
+        ("MASTER <-> REPLICA sync: Loading DB in memory", "PRIMARY <-> REPLICA sync: Loading DB in memory"),
+        (
+            "MASTER <-> REPLICA sync: receiving 7 bytes from master to disk",
+            "PRIMARY <-> REPLICA sync: receiving 7 bytes from primary to disk",
+        ),
+        ("Background transfer error", "Background RDB transfer error"),
+        ("+monitor master mymaster 10.0.0.1 6379", "+monitor master mymaster 10.0.0.1 6379"),
+    ],
+)
+def test_lines_have_the_words_of_the_dialect(tmp_path: Path, line: str, in_valkey: str) -> None:
+    for dialect, expected in {"redis-7.0": line, "redis-8.0": line, "valkey-9.1": in_valkey}.items():
+        Log(Settings(logfile=str(tmp_path / dialect), compatible_with=dialect)).notice(line)
+
+        assert (tmp_path / dialect).read_text().endswith(f" * {expected}\n")
