@@ -11,6 +11,7 @@ import contextlib
 import errno
 import os
 import resource
+import select
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -19,6 +20,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.clusters import ClusterFixture
+from tests.support.durable import DurableCluster
 from tests.support.servers import Kind, Server, make_server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
@@ -278,3 +280,31 @@ def test_a_cluster_on_full_disks_loses_only_the_node_that_fails() -> None:
             assert node.call("CLUSTER", "COUNTKEYSINSLOT", slot) == 0
             disk.free(node)  # The log needs room, too.
             eventually(lambda node=node: "The cluster config file can be updated again." in node.log_text())
+
+
+@pytest.mark.parametrize("disk", ["limit", "tmpfs"])
+@pytest.mark.parametrize("full", [0, 1], ids=["master", "replica"])
+def test_a_durable_shard_acknowledges_only_what_a_majority_has_stored(
+    disk: str, full: int, new_disk: Callable[[str], Disk]
+) -> None:
+    place = new_disk(disk)
+    cluster = DurableCluster(replicas=1, appendonly="yes", auto_aof_rewrite_percentage=0)
+    master, victim = cluster.nodes[0], cluster.nodes[full]
+    victim.directives |= place.directives
+    with cluster, master.raw() as writer:
+        place.fill(victim)
+        writer.send("SET", "big", DATA)
+        eventually(lambda: persistence(victim)["aof_last_write_status"] == "err")
+        term, index = master.cluster_info()["durable_position"].split(":")
+        eventually(lambda: cluster.nodes[1].cluster_info()["durable_position"] == f"{term}:{index}")
+        assert int(master.cluster_info()["durable_committed"]) < int(index)
+        assert not select.select([writer.sock], [], [], 0)[0]
+
+        place.free(victim)
+        assert writer.reply() == b"OK"
+        writes_again(master)
+        for node in cluster.nodes:
+            node.kill9()
+        for node in cluster.nodes:
+            node.restart()
+        assert cluster.elected().call("MGET", "big") == [DATA]
