@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock
 from cluster.durability.engine import FOREIGN_NODE, Durability
 from cluster.errors import CommandError, ConfigError
+from cluster.node.clients.held_messages import HeldMessages, Publication
 from cluster.node.clients.held_replies import HeldReplies
 from cluster.persistence.aof_adapter import AofState
 
@@ -43,6 +44,7 @@ class DurableMode:
         self._server = server
         self.engine = engine
         self._held = HeldReplies(server, engine.commits)
+        self._messages = HeldMessages(engine.commits)
         self._refusal = b""
         self._has_postponed = False
         self._is_loaded = False
@@ -76,6 +78,23 @@ class DurableMode:
             raise CommandError(self._refusal)
         self._has_postponed = True
         return False
+
+    def holds_message(self, client: Session, channel: bytes, payload: bytes, *, is_sharded: bool) -> bool:
+        """Take a message for other nodes if it must wait for the writes before it. Otherwise return False.
+
+        Without a majority no write runs, so messages pass as they do in any cluster.
+        """
+        server, messages = self._server, self._messages
+        if server.reactor.held is None:
+            return False
+        run = server.scripting.current
+        publisher = client if run is None else run.caller
+        needs_majority = not self._refusal and (self._held.covers_all or publisher.is_durable)
+        if not (needs_majority or messages.new or messages.waiting):
+            return False
+        messages.new.append((Publication(channel, payload, is_sharded), needs_majority))
+        publisher.shows_data |= needs_majority  # If the message is dropped, the publisher is disconnected.
+        return True
 
     def _is_in_grace(self, now_ms: int) -> bool:
         return now_ms - self.engine.shard.term_began_ms < GRACE_MS
@@ -129,9 +148,13 @@ class DurableMode:
         server, engine, now_ms = self._server, self.engine, clock.monotonic_ms()
         bus, aof = server.bus, server.aof
         assert bus is not None
-        if self._held.is_needed_for(server.reactor.clients_with_output()):
+        if self._messages.new or self._held.is_needed_for(server.reactor.clients_with_output()):
             engine.commits.hurry(now_ms)
         engine.before_saving(now_ms)
+        if self._messages.new and not server.scripting.is_busy:
+            self._messages.issue_tickets(now_ms)
+        if self._messages.waiting:
+            self._publish(self._messages.release(now_ms), now_ms)
         bus.before_sleep()
         is_stored = bus.has_synced_durable_record()
         if aof.wants_effects:
@@ -140,8 +163,13 @@ class DurableMode:
             is_stored = is_stored and aof.state is AofState.ON and aof.last_write_ok
         engine.after_saving(now_ms, is_stored=is_stored)
         if not engine.is_wanted:
-            self._end()
+            self._end(now_ms)
         self._refresh(now_ms)
+
+    def _publish(self, messages: list[Publication], now_ms: int) -> None:
+        assert self._server.engine is not None
+        for channel, payload, is_sharded in messages:
+            self._server.engine.publish(channel, payload, is_sharded, now_ms)
 
     def _write_file(self) -> None:
         """Write the append-only file. Each new position, and each new file, gets a bookmark."""
@@ -162,11 +190,13 @@ class DurableMode:
             self._has_postponed = False
             server.pauses.retry_postponed()
 
-    def _end(self) -> None:
+    def _end(self, now_ms: int) -> None:
         """Disconnect the clients that count on the promise, which has ended."""
         reactor = self._server.reactor
         self._held.drop_all(reactor.clients_with_output())
         reactor.held = None
+        self._publish(self._messages.drop_all(), now_ms)
+        reactor.request_flush()
         for client in list(self._server.sessions.by_id.values()):
             if client.is_durable:
                 reactor.end_after_output(client)
