@@ -130,10 +130,10 @@ def _own_messages(client: Session, start: int) -> bytes:
 
 
 def _pass_on(client: Session, argv: list[bytes], *, is_sharded: bool) -> None:
-    engine = client.server.engine
+    engine, mode = client.server.engine, client.server.durable_mode
     if engine is None:
         client.db.keyspace.propagate(client.db.index, ReplicasOnly(argv))
-    else:
+    elif mode is None or not mode.holds_message(client, argv[1], argv[2], is_sharded=is_sharded):
         engine.publish(argv[1], argv[2], is_sharded, clock.monotonic_ms())
         client.server.passes.has_changes = True
 
