@@ -15,7 +15,7 @@ from cluster.errors import CommandError
 from cluster.failover.operations import ClusterOperations
 from cluster.keyspace.strings import INT64_MAX
 from cluster.replication.feed import AckWaiter
-from cluster.replication.replica import ReplicaState
+from cluster.replication.replica import Replica, ReplicaState
 from cluster.resp.encode import error
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import command
@@ -67,13 +67,14 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
         return effects
 
     timeout_ms = _timeout_ms(argv[end:])
-    replicas = _replicas_that_follow(client) if has_options and not isinstance(argv, _Replicated) else 0
+    replicas = _replicas_that_follow(client) if has_options and not isinstance(argv, _Replicated) else []
     if replicas and not state.durable_members:  # A durable shard replicates its slots by itself.
         _try_out(client, order)
         for slot in slots:  # Not for the append-only file: nodes.conf has the result.
             client.server.replication.feed.feed([(client.db.index, [*argv[:2], b"%d" % slot, *argv[3:end]])])
-        if not client.in_exec:
-            _run_again_when_acknowledged(client, argv, replicas, now_ms + timeout_ms if timeout_ms else None)
+        online = sum(replica.state is ReplicaState.ONLINE for replica in replicas)
+        if online and not client.in_exec:
+            _run_again_when_acknowledged(client, argv, online, now_ms + timeout_ms if timeout_ms else None)
             return None
     return carry_out(client, order, filter(None, {state.myself, target, *(state.owners[slot] for slot in slots)}))
 
@@ -93,10 +94,9 @@ def _timeout_ms(options: list[bytes]) -> int:
     return timeout_ms
 
 
-def _replicas_that_follow(client: Session) -> int:
-    """Return the number of replicas that run CLUSTER SETSLOT. Those of Redis do not, and they name no version."""
-    replicas = client.server.replication.feed.replicas
-    return sum(replica.state is ReplicaState.ONLINE and replica.announced.has_version for replica in replicas)
+def _replicas_that_follow(client: Session) -> list[Replica]:
+    """Return the replicas that run CLUSTER SETSLOT. Those of Redis do not, and they name no version."""
+    return [replica for replica in client.server.replication.feed.replicas if replica.announced.has_version]
 
 
 def _try_out(client: Session, order: Callable[[], object]) -> None:

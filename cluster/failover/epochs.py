@@ -39,5 +39,5 @@ def resolve_collision(ctx: Context, sender: Node, header: Header) -> None:
     ctx.take_next_epoch()
     ctx.log(
         LogLevel.VERBOSE,
-        f"WARNING: configEpoch collision with node {sender.node_id}. configEpoch set to {myself.config_epoch}",
+        f"WARNING: configEpoch collision with node {ctx.named(sender)}. configEpoch set to {myself.config_epoch}",
     )

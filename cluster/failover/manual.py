@@ -87,7 +87,7 @@ def on_pause_request(ctx: Context, link: Link, sender: Node | None) -> None:
     ctx.state.manual.end_ms = ctx.now_ms + ctx.settings.cluster_manual_failover_timeout
     ctx.state.manual.replica = sender
     ctx.emit(PauseClients(ctx.now_ms + PAUSE_FACTOR * ctx.settings.cluster_manual_failover_timeout))
-    ctx.log(LogLevel.WARNING, f"Manual failover requested by replica {sender.node_id}.")
+    ctx.log(LogLevel.WARNING, f"Manual failover requested by replica {ctx.named(sender)}.")
     # The header has the flag PAUSED and the offset now, so the replica need not wait for the next tick.
     outgoing.send_ping(ctx, link, MessageType.PING)
 

@@ -16,7 +16,7 @@ from typing import Final
 from cluster.dialects import IN_NEWER
 from cluster.errors import CommandError
 from cluster.failover import election, epochs, manual
-from cluster.gossip import membership, outgoing, slot_config
+from cluster.gossip import membership, open_slots, outgoing, slot_config
 from cluster.gossip.effects import EmptyDatabase, LocalEffect, LogLevel, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detector import count_failure_reports, is_down
@@ -127,6 +127,7 @@ class ClusterOperations:
         if ctx.state.owners[slot] is ctx.state.myself:
             raise CommandError(b"ERR I'm already the owner of hash slot %d" % slot)
         ctx.state.set_importing(slot, self._other_end(node_id))
+        ctx.state.import_began_ms = now_ms
         return self._done_with_open_slot()
 
     def set_slot_stable(self, slot: int, now_ms: int) -> list[LocalEffect]:
@@ -156,6 +157,8 @@ class ClusterOperations:
         if was_mine and target is not myself and not myself.slot_count:
             if ctx.settings.cluster_allow_replica_migration and not state.durable_members:
                 slot_config.reconfigure_as_replica_of(ctx, target, is_successor=False)
+            else:
+                slot_config.log_last_slot_gone(ctx, target)
         elif target is myself and slot in state.importing:
             # The slot was moved without a vote. Without a newer epoch the other nodes would keep its former owner. If
             # another master takes the same epoch at this moment, epochs.resolve_collision makes them differ.
@@ -174,6 +177,8 @@ class ClusterOperations:
         state, master = ctx.state, ctx.state.myself.master
         if master is None:
             return []
+        if action == b"importing":
+            state.import_began_ms = now_ms
         for slot in slots:
             if action == b"node" and other is master:
                 ctx.assign_slot(slot, master)
@@ -181,6 +186,10 @@ class ClusterOperations:
             state.set_importing(slot, other if action == b"importing" else None)
             state.set_migrating(slot, other if action == b"migrating" else None)
         return self._done_with_open_slot()
+
+    def follow_snapshot(self, text: str, now_ms: int) -> None:
+        """Take over the open slots in a snapshot that this replica has loaded from its master."""
+        open_slots.replace_with(self._at(now_ms), text)
 
     # -- epochs -----------------------------------------------------------------------------------
 

@@ -31,14 +31,14 @@ def on_vote_request(ctx: Context, candidate: Node | None, message: Message) -> N
         return
     refusal = _refusal(ctx, candidate, header)
     if refusal is not None:
-        ctx.log(LogLevel.WARNING, f"Failover auth denied to {candidate.node_id}: {refusal}")
+        ctx.log(LogLevel.WARNING, f"Failover auth denied to {ctx.named(candidate)}: {refusal}")
         return
     assert candidate.master is not None
     state.last_vote_epoch = state.current_epoch
     candidate.master.voted_ms = ctx.now_ms
     ctx.todo(SAVE_FSYNC)
     outgoing.send(ctx, (candidate.link,), outgoing.build_header(ctx, MessageType.FAILOVER_AUTH_ACK), EMPTY)
-    ctx.log(LogLevel.WARNING, f"Failover auth granted to {candidate.node_id} for epoch {state.current_epoch}")
+    ctx.log(LogLevel.WARNING, f"Failover auth granted to {ctx.named(candidate)} for epoch {state.current_epoch}")
 
 
 def _refusal(ctx: Context, candidate: Node, header: Header) -> str | None:

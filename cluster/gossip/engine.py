@@ -22,7 +22,17 @@ import zlib
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.gossip import crashes, extensions, failure_detector, health, links, membership, outgoing, slot_config
+from cluster.gossip import (
+    crashes,
+    extensions,
+    failure_detector,
+    health,
+    links,
+    membership,
+    open_slots,
+    outgoing,
+    slot_config,
+)
 from cluster.gossip.effects import Effect, LogLevel, PublishLocal, SaveConfig, StartReplication
 from cluster.gossip.engine_context import SAVE, SAVE_FSYNC, SAVE_UPDATE, Context
 from cluster.gossip.messages import (
@@ -202,13 +212,14 @@ class GossipEngine:
         """Process what the sender of a PING, PONG or MEET reports of itself and of other nodes."""
         ctx, header, body = self.ctx, message.header, message.body
         assert isinstance(body, Gossip)
+        asked_ms = 0
         if not link.inbound:
             sender = self._check_peer(link, sender, header)
             if sender is None:
                 return
             if header.type is MessageType.PONG:
                 sender.pong_received_ms = ctx.now_ms
-                sender.ping_sent_ms = 0
+                asked_ms, sender.ping_sent_ms = sender.ping_sent_ms, 0
                 ctx.state.pongs.note(sender.node_id, ctx.state.to_unix_ms(ctx.now_ms))
                 sender.answered_link_created_ms = link.created_ms
                 failure_detector.clear_suspicion(ctx, sender)
@@ -219,6 +230,8 @@ class GossipEngine:
         if header.type is MessageType.PING and membership.update_address(ctx, sender, link, header):
             ctx.todo(SAVE_UPDATE)
         self._take_config(link, sender, header)
+        if ctx.state.importing and ctx.state.not_claimed:
+            open_slots.take_released_slots(ctx, sender, asked_ms)
         membership.process_gossip(ctx, sender, body)
         if body.pong_times is not None and header.members == ctx.state.pongs.members.digest:
             ctx.state.pongs.merge(body.pong_times, ctx.state.to_unix_ms(ctx.now_ms))
@@ -246,7 +259,7 @@ class GossipEngine:
         if sender is not None:
             ctx.log(
                 LogLevel.VERBOSE,
-                f"Handshake: we already know node {sender.node_id}, updating the address if needed.",
+                f"Handshake: we already know node {ctx.named(sender)}, updating the address if needed.",
             )
             if not sender.is_myself and membership.update_address(ctx, sender, link, header):
                 ctx.todo(SAVE_UPDATE)
@@ -294,7 +307,7 @@ class GossipEngine:
             return
         failing = ctx.state.find(about)
         if failing is not None and not failing.is_fail and not failing.is_myself:
-            ctx.log(LogLevel.NOTICE, f"FAIL message received from {sender.node_id} about {about}")
+            ctx.log(LogLevel.NOTICE, f"FAIL message received from {ctx.named(sender)} about {ctx.named(failing)}")
             failure_detector.set_fail(ctx, failing)
 
     def _on_publish(self, _link: Link, sender: Node | None, message: Message) -> None:

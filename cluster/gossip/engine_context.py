@@ -11,17 +11,21 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 import attrs
 
+from cluster.dialects import IN_NEWER
 from cluster.gossip.effects import BusEffect, DropShardChannels, LocalEffect, Log, LogLevel
 from cluster.gossip.facts import NodeFacts
 from cluster.gossip.messages import Header, Message, MessageType
+from cluster.gossip.profiles import is_word
 from cluster.gossip.state import FOREVER_MS, ClusterState, Link, Node, Todo
 from cluster.housekeeping import ReportException, reraise
 from cluster.settings import Settings
 from cluster.slots.ranges import bitmap_to_slots
+
+_LOGS_NAMES: Final = IN_NEWER
 
 Handler: TypeAlias = Callable[[Link, Node | None, Message], None]
 """A function that processes a message after the common checks. The node is the sender; None: it is unknown here."""
@@ -78,6 +82,13 @@ class Context:
 
     def log(self, level: LogLevel, text: str) -> None:
         self.local_effects.append(Log(level, text))
+
+    def named(self, node: Node) -> str:
+        """Return a node as the log names it: by its id, and after Redis 7.0 also by the name that it announces."""
+        if not _LOGS_NAMES.of(self.settings):
+            return node.node_id
+        name = node.profile.nodename if is_word(node.profile.nodename) else ""
+        return f"{node.node_id} ({name.encode('latin-1', 'replace').decode(errors='replace')})"
 
     @property
     def logs_debug(self) -> bool:

@@ -63,7 +63,7 @@ def mark_failing_if_quorum(ctx: Context, node: Node) -> None:
     reports += ctx.state.myself.is_master
     if reports < ctx.state.quorum:
         return
-    ctx.log(LogLevel.NOTICE, f"Marking node {node.node_id} as failing (quorum reached).")
+    ctx.log(LogLevel.NOTICE, f"Marking node {ctx.named(node)} as failing (quorum reached).")
     set_fail(ctx, node)
     # A replica broadcasts FAIL too, because it has counted reports of masters.
     broadcast_fail(ctx, node)
@@ -169,6 +169,6 @@ def _clear_fail_if_allowed(ctx: Context, node: Node) -> None:
 
 
 def _clear_fail(ctx: Context, node: Node, reason: str) -> None:
-    ctx.log(LogLevel.NOTICE, f"Clear FAIL state for node {node.node_id}: {reason}")
+    ctx.log(LogLevel.NOTICE, f"Clear FAIL state for node {ctx.named(node)}: {reason}")
     node.flags &= ~NodeFlags.FAIL
     ctx.todo(SAVE_UPDATE)

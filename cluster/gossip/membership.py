@@ -109,11 +109,11 @@ def process_gossip(ctx: Context, sender: Node | None, gossip: Gossip) -> None:
 def _note_report(ctx: Context, node: Node, sender: Node, *, is_failing: bool) -> None:
     if is_failing:
         if add_failure_report(ctx, node, sender):
-            text = f"Node {sender.node_id} reported node {node.node_id} as not reachable."
+            text = f"Node {ctx.named(sender)} reported node {ctx.named(node)} as not reachable."
             ctx.log(LogLevel.VERBOSE, text)
         mark_failing_if_quorum(ctx, node)
     elif remove_failure_report(node, sender):
-        ctx.log(LogLevel.VERBOSE, f"Node {sender.node_id} reported node {node.node_id} is back online.")
+        ctx.log(LogLevel.VERBOSE, f"Node {ctx.named(sender)} reported node {ctx.named(node)} is back online.")
 
 
 def _note_pong_seen_by_others(ctx: Context, node: Node, entry: GossipEntry) -> None:
@@ -170,7 +170,7 @@ def update_address(ctx: Context, node: Node, link: Link, header: Header) -> bool
         return False
     _set_address(ctx, node, ip, header.port, header.plain_port, header.bus_port)
     close_link(ctx, node.link)
-    ctx.log(LogLevel.WARNING, f"Address updated for node {node.node_id}, now {node.ip}:{node.port}")
+    ctx.log(LogLevel.WARNING, f"Address updated for node {ctx.named(node)}, now {node.ip}:{node.port}")
     myself = ctx.state.myself
     if myself.is_replica and myself.master is node:
         ctx.emit(StartReplication(node.ip, node.port))

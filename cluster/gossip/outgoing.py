@@ -138,6 +138,12 @@ def send_ping(ctx: Context, link: Link, kind: MessageType) -> None:
     send(ctx, (link,), build_header(ctx, kind, MessageFlags.EXT_DATA), body)
 
 
+def ping_unless_pending(ctx: Context, node: Node) -> None:
+    """Queue a PING for ``node`` if it has a link and owes no answer."""
+    if node.link is not None and not node.ping_sent_ms:
+        send_ping(ctx, node.link, MessageType.PING)
+
+
 def _newer_extensions(ctx: Context, peer: Node | None) -> dict[str, Any]:
     """Return the fields of a Gossip that Redis 7.0 does not know, as far as ``peer`` reads them (extensions.py)."""
     if peer is None or peer.reads is Extensions.REDIS_7:

@@ -20,12 +20,19 @@ Spec        Redis Cluster specification, "Hash slots configuration propagation" 
 
 from __future__ import annotations
 
+from typing import Final
+
+from cluster.dialects import IN_VALKEY, changed_in_valkey
+from cluster.gossip import open_slots
 from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.messages import Header
 from cluster.gossip.outgoing import broadcast_pong, send_update
 from cluster.gossip.state import Node, Todo
 from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots
+
+_LOGS_EMPTY_MASTER: Final = IN_VALKEY
+_NEW_MASTER: Final = changed_in_valkey("{node}", "node {node} in shard {shard}")
 
 
 def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots: bytes) -> None:
@@ -81,6 +88,8 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
         # none: every ping of their owner names them again. Redis syncs each of them on every node.
         ctx.todo(Todo.UPDATE_STATE)
         state.has_unsaved_news = True
+    if has_changes and state.migrating:
+        open_slots.follow_claims(ctx, claimant)
     if kept_slots:
         _keep_imported_slots(ctx, claimant, kept_slots)
     if is_durable:
@@ -96,6 +105,15 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
         _leave_sub_replica_position(ctx, myself.master)
     elif slots_with_my_keys:
         ctx.emit(DeleteKeysInSlots(tuple(slots_with_my_keys)))
+    if lost_all and myself.is_master:
+        log_last_slot_gone(ctx, claimant)
+
+
+def log_last_slot_gone(ctx: Context, heir: Node) -> None:
+    """Log that this node stays a master although ``heir`` has got its last slot."""
+    if _LOGS_EMPTY_MASTER.of(ctx.settings):
+        text = f"My last slot was migrated to node {ctx.named(heir)} in shard {heir.shard_id}."
+        ctx.log(LogLevel.NOTICE, f"{text} I am now an empty primary.")
 
 
 def apply_reported_claims(ctx: Context, owner: Node, config_epoch: int, claimed_slots: bytes) -> None:
@@ -193,10 +211,8 @@ def reconfigure_as_replica_of(ctx: Context, master: Node, *, is_successor: bool)
 
     ``is_successor``: that master was elected in this shard, and has its data.
     """
-    ctx.log(
-        LogLevel.WARNING,
-        f"Configuration change detected. Reconfiguring myself as a replica of {master.node_id}",
-    )
+    name = _NEW_MASTER.of(ctx.settings).format(node=ctx.named(master), shard=master.shard_id)
+    ctx.log(LogLevel.WARNING, f"Configuration change detected. Reconfiguring myself as a replica of {name}")
     set_my_master(ctx, master, is_successor=is_successor)
     ctx.todo(SAVE_UPDATE_FSYNC)
     # Redis announces the new role with the next pings. Until then the new master ignores a CLUSTER FAILOVER here.
@@ -219,7 +235,9 @@ def set_my_master(ctx: Context, master: Node, *, is_successor: bool = False) -> 
         ctx.unassign_slot(slot)
     if not myself.is_replica:
         state.turn_into_replica(myself)
-        state.close_slots()
+        state.imported.clear()
+        if not (is_successor and open_slots.BELONG_TO_SHARD.of(ctx.settings)):
+            state.close_slots()
     elif not is_successor and myself.master is not master:
         state.close_slots()  # Those that the former master had open.
     state.set_replica_of(myself, master)
@@ -279,7 +297,7 @@ def _leave_sub_replica_position(ctx: Context, my_master: Node) -> None:
     assert grandmaster is not None
     ctx.log(
         LogLevel.WARNING,
-        f"I'm a sub-replica! Reconfiguring myself as a replica of grandmaster {grandmaster.node_id}",
+        f"I'm a sub-replica! Reconfiguring myself as a replica of grandmaster {ctx.named(grandmaster)}",
     )
     set_my_master(ctx, grandmaster)
     ctx.todo(SAVE_UPDATE_FSYNC)

@@ -346,6 +346,8 @@ class ClusterState:
     """The slots that this node imports, with the node they come from. Written only by set_importing/close_slots."""
     migrating: dict[int, Node] = attrs.field(factory=dict)
     """The slots that this node migrates, with the node they go to. Written only by set_migrating/close_slots."""
+    import_began_ms: int = 0
+    """The time of the last CLUSTER SETSLOT IMPORTING."""
     imported: dict[int, tuple[Node, int]] = attrs.field(factory=dict, repr=False)
     """The slots that were moved to this node lately, each with its former owner and the time, in order of time. Only
     slot_config.py uses them."""

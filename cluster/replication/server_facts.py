@@ -37,6 +37,8 @@ class SaveInfo:
     replid: str
     offset: int
     stream_database: int
+    open_slots: str = ""
+    """The slots that the shard imports or migrates at this position. Only snapshots for replicas have them."""
 
 
 class ServerFacts(Protocol):

@@ -13,8 +13,11 @@ import socket
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, assert_never
 
+import attrs
+
 from cluster import clock
 from cluster.families import Family
+from cluster.gossip import open_slots
 from cluster.node.replication.master_link import ReplicaLink
 from cluster.replication import foreign_commands
 from cluster.replication.effects import (
@@ -162,10 +165,13 @@ class ReplicationAdapter:
 
     def _start_snapshot(self, order: StartSnapshot) -> None:
         server = self._server
+        cluster, info = server.cluster, order.info
+        if cluster is not None and open_slots.BELONG_TO_SHARD.of(server.settings) and not cluster.durable_members:
+            info = attrs.evolve(info, open_slots=open_slots.encode(cluster))
         if order.is_streamed:
-            started = server.saving.start_stream_snapshot(order.info, order.replicas, order.requirement)
+            started = server.saving.start_stream_snapshot(info, order.replicas, order.requirement)
         else:
-            started = server.saving.start_disk_snapshot(order.info, order.replicas[0].announced.family)
+            started = server.saving.start_disk_snapshot(info, order.replicas[0].announced.family)
         self.perform(self.engine.snapshot_started(order, started))
 
     def remove_snapshot_file(self) -> None:

@@ -134,6 +134,7 @@ class FileReceiver:
         self._loading = False
         server.saving.end_loading()
         self._remove_if_unwanted()
+        _follow_open_slots(server, parser)
         return _stream_database(server, parser)
 
     async def _load(self, path: str) -> RdbParser | None:
@@ -260,6 +261,7 @@ class DirectReceiver:
         self._parser = None
         self._keyspace = server.keyspace
         server.saving.end_loading()
+        _follow_open_slots(server, parser)
         return _stream_database(server, parser)
 
     def interrupted(self) -> None:
@@ -332,6 +334,14 @@ def _slice(server: Server) -> tuple[int, float]:
     if delay_us < 0:
         return min(-delay_us, SLICE_KEYS), 1e-6
     return SLICE_KEYS, 0.0
+
+
+def _follow_open_slots(server: Server, parser: RdbParser | None) -> None:
+    """Take over the slots that the master imports or migrates. A durable shard replicates them by itself."""
+    engine = server.engine
+    if engine is not None and parser is not None and not engine.state.durable_members:
+        text = parser.aux.get(b"cluster-slot-states", b"").decode("latin-1")
+        engine.operations.follow_snapshot(text, clock.monotonic_ms())
 
 
 def _stream_database(server: Server, parser: RdbParser | None) -> int:

@@ -1,0 +1,91 @@
+"""Open slots in a failover: as in Valkey, all nodes of a shard know them, and both ends follow a new master.
+
+Role        Keeps ``migrating`` and ``importing`` true when other nodes change their claims, and gives them the form
+            in which a snapshot carries them to a new replica.
+Invariants  A master ends an import by itself only if the source has given up the slot after the import began. The
+            source deletes the keys of a slot that it loses, so an old message must not count.
+Source      Valkey 8.0, cluster_legacy.c: clusterUpdateSlotsConfigWith, clusterEncodeOpenSlotsAuxField.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from cluster.dialects import IN_VALKEY
+from cluster.gossip.effects import LogLevel
+from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, Context
+from cluster.gossip.outgoing import broadcast_pong, ping_unless_pending
+from cluster.gossip.state import ClusterState, Node
+from cluster.slots.hashing import SLOT_COUNT
+
+BELONG_TO_SHARD: Final = IN_VALKEY
+"""True if a master tells its replicas of open slots, and expects the same of the master at the other end."""
+_ENTRY: Final = re.compile(r"(\d{1,5})([<>])(\w{40}),", re.ASCII)
+
+
+def encode(state: ClusterState) -> str:
+    """Return the open slots for a snapshot, as in ``7<source-id,9>target-id,``."""
+    tables = (("<", state.importing), (">", state.migrating))
+    return "".join(f"{slot}{arrow}{node.node_id}," for arrow, table in tables for slot, node in table.items())
+
+
+def replace_with(ctx: Context, text: str) -> None:
+    """Replace a replica's open slots with those in its master's snapshot. Entries with unknown nodes are skipped."""
+    state = ctx.state
+    if not (text or state.importing or state.migrating):
+        return
+    state.close_slots()
+    for number, arrow, node_id in _ENTRY.findall(text):
+        if int(number) < SLOT_COUNT:
+            (state.set_importing if arrow == "<" else state.set_migrating)(int(number), state.find(node_id))
+    ctx.todo(SAVE)
+
+
+def follow_claims(ctx: Context, claimant: Node) -> None:
+    """Update the migrating slots after ``claimant`` got slots: it may own one now, or have replaced a target."""
+    state = ctx.state
+    if not BELONG_TO_SHARD.of(ctx.settings):
+        return
+    for slot, target in list(state.migrating.items()):
+        if state.owners[slot] is claimant and claimant.shard_id != state.myself.shard_id:
+            state.set_migrating(slot, None)
+        elif target is not claimant and not target.slot_count and target.shard_id == claimant.shard_id:
+            state.set_migrating(slot, claimant)
+            ctx.log(
+                LogLevel.NOTICE,
+                f"Failover occurred in migration target. Slot {slot} is now being migrated to node "
+                f"{ctx.named(claimant)} in shard {claimant.shard_id}.",
+            )
+            ctx.todo(SAVE)
+
+
+def take_released_slots(ctx: Context, source: Node, asked_ms: int) -> None:
+    """Take the importing slots that ``source`` no longer claims, because CLUSTER SETSLOT NODE reached only that end.
+
+    ``asked_ms`` is the time of the PING that the present message of ``source`` answers; 0: it is no answer.
+    """
+    state, myself = ctx.state, ctx.state.myself
+    if not BELONG_TO_SHARD.of(ctx.settings) or not myself.is_master or not source.is_master or state.durable_members:
+        return
+    slots = [
+        slot
+        for slot, node in state.importing.items()
+        if node is source is state.owners[slot] and state.not_claimed >> slot & 1
+    ]
+    if not slots:
+        return
+    if asked_ms <= state.import_began_ms:
+        ping_unless_pending(ctx, source)
+        return
+    for slot in slots:
+        ctx.assign_slot(slot, myself)
+        state.set_importing(slot, None)
+        ctx.log(
+            LogLevel.NOTICE,
+            f"Slot {slot} is no longer being imported from node {ctx.named(source)} in shard {source.shard_id}; "
+            "Clear my importing source for the slot.",
+        )
+    ctx.take_next_epoch()
+    ctx.todo(SAVE_UPDATE)
+    broadcast_pong(ctx)
