@@ -8,11 +8,9 @@ append-only file.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
 
 from cluster import clock, errors
 from cluster.acl.checks import ChannelArguments
-from cluster.dialects import IN_NEWER
 from cluster.errors import CommandError
 from cluster.keyspace.effects import ReplicasOnly
 from cluster.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, integer
@@ -22,8 +20,6 @@ from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
 
 # Subscribing ----------------------------------------------------------------------------------------------------
-
-_REPLIES_FIRST: Final = IN_NEWER
 
 
 @command("subscribe", Flag.ALLOWED_WHEN_SUBSCRIBED, channels=ChannelArguments())
@@ -101,32 +97,16 @@ def _reply(client: Session, confirmations: list[bytes]) -> bytes | None:
 
 @command("publish", Flag.MAY_REPLICATE, channels=ChannelArguments(end=2))
 def publish(client: Session, argv: list[bytes]) -> bytes:
-    waiting = len(client.out)
     receivers = client.server.channels.publish(argv[1], argv[2])
     _pass_on(client, argv, is_sharded=False)
-    return integer(receivers) + _own_messages(client, waiting)
+    return integer(receivers)
 
 
 @command("spublish", Flag.MAY_REPLICATE, channels=ChannelArguments(end=2))
 def spublish(client: Session, argv: list[bytes]) -> bytes:
-    waiting = len(client.out)
     receivers = client.server.channels.publish_to_shard(argv[1], argv[2])
     _pass_on(client, argv, is_sharded=True)
-    return integer(receivers) + _own_messages(client, waiting)
-
-
-def _own_messages(client: Session, start: int) -> bytes:
-    """Take the messages that a client published to itself out of its output, if they must follow the reply."""
-    if (
-        len(client.out) == start
-        or client.in_exec
-        or client.reply_mode != b"on"
-        or not _REPLIES_FIRST.of(client.server.settings)
-    ):
-        return b""
-    messages = b"".join(client.out[start:])
-    del client.out[start:]
-    return messages
+    return integer(receivers)
 
 
 def _pass_on(client: Session, argv: list[bytes], *, is_sharded: bool) -> None:

@@ -157,6 +157,7 @@ class BlockingTable:
                 continue
             tracking = self._server.tracking
             tracking.begin_command(waiter.client)
+            waiter.client.defers_messages = self._server.dispatcher.replies_first
             try:
                 self._check_permission(waiter.client)
                 reply = waiter.serve(*self._source(waiter, key, value))
@@ -167,6 +168,7 @@ class BlockingTable:
                 self._release(waiter, reply)
                 waiter.client.write_offset = self._server.replication.state.master_repl_offset
                 waiter.client.aof_position = self._server.aof.position
+            waiter.client.push_deferred()
             tracking.end_command(waiter.client)
             value = database.unpacked_value(key)
         self._finish_unit()  # The lookup may have deleted an expired key.
@@ -186,6 +188,8 @@ class BlockingTable:
         denial = None if row is None else server.acl.check(client.user, row, argv, client.db.index)
         if denial is not None:
             server.access.note_denial(client, denial.reason, denial.subject(argv))
+            if client.blocked is not None:
+                client.blocked.uncounted = None  # A rejected command is no call.
             raise CommandError(denial.reply_text())
 
     def _source(self, waiter: KeyWaiter, key: bytes, value: Any) -> tuple[bytes, Any]:

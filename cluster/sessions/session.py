@@ -89,6 +89,8 @@ class BlockedState:
     keys: tuple[bytes, ...] = ()
     timer: Timer | None = attrs.field(default=None, init=False)
     """The timer for ``deadline_ms``; set by ``Sessions.block``."""
+    uncounted: tuple[Command, int] | None = attrs.field(default=None, init=False)
+    """The command and its nanoseconds, in the dialects whose statistics count a call when its wait ends."""
 
     def cancel(self) -> None:
         """End the wait for a reason other than its timeout."""
@@ -110,6 +112,8 @@ class Session:
         "commands_run",
         "created_ms",
         "db",
+        "deferred_messages",
+        "defers_messages",
         "encoder",
         "executing",
         "follows_redirects",
@@ -163,6 +167,9 @@ class Session:
         """Hash slot of the request's first key, computed once by the dispatcher."""
         self.out: list[bytes] = []
         """Encoded replies since the last write; the reactor sends them together."""
+        self.defers_messages = False
+        """True while the client's own command runs, in the dialects that send its reply before any message."""
+        self.deferred_messages: list[bytes] | None = None
         self.uses_tls = False
         self.must_queue_output = False
         """True if replies cannot leave in one plain write.
@@ -242,8 +249,21 @@ class Session:
 
     def push(self, data: bytes) -> None:
         """Add an out-of-band message to the output, even if CLIENT REPLY turned replies off."""
-        self.out.append(data)
-        self.server.reactor.schedule_write(self)  # type: ignore[arg-type]
+        if not self.defers_messages:
+            self.out.append(data)
+            self.server.reactor.schedule_write(self)  # type: ignore[arg-type]
+        elif self.deferred_messages is None:
+            self.deferred_messages = [data]
+        else:
+            self.deferred_messages.append(data)
+
+    def push_deferred(self) -> None:
+        """Add the messages that the client's command caused for the client itself. Call it after the reply."""
+        self.defers_messages = False
+        messages = self.deferred_messages
+        if messages is not None:
+            self.deferred_messages = None
+            self.push(b"".join(messages))
 
     def begin_command(self) -> None:
         """Reset the replication fields that the previous command set, and what it has counted as used."""

@@ -219,3 +219,17 @@ def test_sentinel(pair: Pair) -> None:
                 (answers, sorted(client.call("COMMAND", "LIST")), list(parse_info(client.call("INFO", "sentinel"))))
             )
     assert replies[0] == replies[1]
+
+
+def test_the_limit_of_input_counts_large_arguments_and_transactions(pair: Pair) -> None:
+    both(pair, "CONFIG", "RESETSTAT")
+    both(pair, "CONFIG", "SET", "client-query-buffer-limit", 1 << 20)
+    for server in pair.servers:
+        with server.raw() as client, pytest.raises(ConnectionError):
+            client.call("SET", "k", bytes(1 << 20))
+        with server.raw() as client:
+            client.call("MULTI")
+            with pytest.raises(ConnectionError):
+                _replies = [client.call("SET", "k", bytes(2000)) for _ in range(1000)]
+        assert server.info()["client_query_buffer_limit_disconnections"] == "2"
+    both(pair, "CONFIG", "SET", "client-query-buffer-limit", 1 << 30)

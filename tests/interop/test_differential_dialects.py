@@ -156,6 +156,35 @@ x: SET read 1
 a3: EVAL_RO "return redis.call('GET', 'read')" 1 declared
 x: SET declared 2
 x: SET read 2
+
+# Messages to oneself follow the reply
+x: CONFIG SET notify-keyspace-events Kl$
+a3: PSUBSCRIBE *
+a3: SET k 1
+a3: PUBLISH news 1
+a3: EVAL "redis.call('PUBLISH', 'news', 2) return 'done'" 0
+a3: BLPOP l 0
+x: RPUSH l 1
+x: CONFIG SET notify-keyspace-events ''
+b3: MULTI
+b3: SUBSCRIBE news
+b3: PUBLISH news 3
+b3: PING
+b3: EXEC
+b3: DEBUG PROTOCOL push
+
+# A blocked command counts when its wait ends
+hide (?s)# Commandstats.*?(?=cmdstat_blpop|\\Z)|(?<=failed_calls=\\d).*|usec(_per_call)?=[\\d.]+
+x: ACL SETUSER v on nopass +@all ~l
+a: AUTH v x
+a: BLPOP l 0
+x: INFO commandstats
+x: RPUSH l 1
+x: INFO commandstats
+a: BLPOP l 0
+x: ACL SETUSER v resetkeys
+x: RPUSH l 1
+x: INFO commandstats
 """
 
 

@@ -143,6 +143,8 @@ class Sessions:
             blocked.timer.cancel()
         if blocked is not None and blocked.kind in CLIENT_UNBLOCK_KINDS and session.request is not None:
             session.commands_run += 1
+            if blocked.uncounted is not None:
+                server.handlers.count(*blocked.uncounted)
             if server.settings.slowlog_log_slower_than == 0:  # The duration excludes the wait.
                 server.slow_log.add(session, session.request, 0)
         session.blocked = _RESUMING

@@ -12,6 +12,7 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
+from cluster.dialects import IN_NEWER
 from cluster.errors import CommandError
 from cluster.housekeeping import attempt
 from cluster.native.kernel import share_names
@@ -32,6 +33,10 @@ if TYPE_CHECKING:
 _ALL_SLOTS: Final = b"\x01" * SLOT_COUNT
 _SLOW_NS: Final = 1_000_000
 """No threshold of LATENCY or the slow log is below a millisecond while the fast path is open: see fast_path.py."""
+_REPLIES_FIRST: Final = IN_NEWER
+"""Whether the messages that a command causes for its own client follow its reply."""
+_LIMITS_WHOLE_INPUT: Final = IN_NEWER
+"""Whether client-query-buffer-limit counts the queue of MULTI, and a large argument as soon as it is announced."""
 
 
 class Dispatcher:
@@ -49,6 +54,8 @@ class Dispatcher:
         self._fast_slots_version = -1
         self._depth = 0
         self._checks = CommandChecks(server)
+        self.replies_first = _REPLIES_FIRST.of(server.settings)
+        self._limits_whole_input = _LIMITS_WHOLE_INPUT.of(server.settings)
 
     @property
     def is_in_transaction(self) -> bool:
@@ -75,20 +82,27 @@ class Dispatcher:
                 if client.close_after_reply:
                     return
                 request = parser.next()
-        if parser.error is not None or parser.pending:
+        if parser.error is not None or parser.pending or (self._limits_whole_input and client.transaction is not None):
             self._check_input(client)
 
     def _check_input(self, client: Client) -> None:
-        """Disconnect a client that broke the protocol, or whose unfinished request is too large."""
+        """Disconnect a client that broke the protocol, or whose unfinished request or transaction is too large."""
         parser = client.parser
         if parser.error is not None and not client.closed and not client.close_after_reply:
             if client.blocked is None:
                 end_after_protocol_error(self._server, client, parser.error)
+        elif self._input_bytes(client) > self._server.settings.client_query_buffer_limit and not client.closed:
+            drop_large_request(self._server, client)
         elif parser.pending:
-            if parser.buffered_bytes > self._server.settings.client_query_buffer_limit:
-                drop_large_request(self._server, client)
-            else:
-                self._server.client_limit.note(client)
+            self._server.client_limit.note(client)
+
+    def _input_bytes(self, client: Client) -> int:
+        """Return the size of a client's input that has not run yet, as client-query-buffer-limit counts it."""
+        parser, transaction = client.parser, client.transaction
+        size = parser.buffered_bytes if parser.pending else 0
+        if self._limits_whole_input:
+            size += parser.missing_bulk_bytes + (0 if transaction is None else transaction.queued_bytes())
+        return size
 
     def run_requests(self, client: Client, requests: list[list[bytes]], encoded: bytes | None = None) -> None:
         """Run parsed requests in order. The rest waits when the client gets blocked, and is dropped when it closes.
@@ -137,6 +151,7 @@ class Dispatcher:
         needs_room = server.fast_path.needs_room and not obeys
         ready = server.blocking.ready
         out = client.out
+        defers_messages = self.replies_first and client.subscriptions is not None
         clock_ns = self._clock_ns
         tracks_latency = server.fast_path.tracks_latency
         large_bytes = server.fast_path.large_bytes
@@ -188,6 +203,8 @@ class Dispatcher:
             client.begin_command()
             earlier_pieces = len(out) if large_bytes >= 0 else 0
             dirty_before = keyspace.dirty
+            if defers_messages:
+                client.defers_messages = True
             try:
                 reply = row.handler(client, argv)  # type: ignore[misc]
                 if row.is_write and keyspace.collects_effects and keyspace.dirty != dirty_before:
@@ -214,6 +231,8 @@ class Dispatcher:
             if large_bytes >= 0 and (may_be_large or reply is None or len(reply) >= large_bytes):
                 size = sum(map(len, out[earlier_pieces:])) if reply is None else len(reply)
                 self._handlers.note_sizes(client, row, argv, size)
+            if defers_messages:
+                client.push_deferred()
             index += 1
         if units:
             self._end_units(client, units, encoded if len(units) == count else None)
@@ -292,6 +311,7 @@ class Dispatcher:
             server.faults.record(client, argv)
         try:
             row = self._checks.admit(client, argv)
+            client.defers_messages = self.replies_first
             reply = None if row is None else self._queue_or_run(client, row, argv)
         except CommandError as refusal:
             reply = self._encode_refusal(client, refusal)
@@ -312,6 +332,7 @@ class Dispatcher:
             else:
                 client.out.append(reply)
                 server.reactor.schedule_write(client)
+        client.push_deferred()
         server.tracking.end_command(client)
         if server.keyspace.effects:
             self.end_unit()

@@ -18,7 +18,7 @@ from cluster.errors import CommandError
 from cluster.resp.encode import error
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command, Flag
-from cluster.sessions.session import Session
+from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, Session
 from cluster.slots.hashing import key_slot
 from cluster.wording import reworded
 
@@ -27,7 +27,8 @@ if TYPE_CHECKING:
 
 INTERNAL_ERROR: Final = error(b"ERR internal error, see the server's log")
 """The reply after a handler raised anything but CommandError. Callers recognize this object by its identity."""
-_LOGS_AFTER_WAIT_ONLY: Final = IN_NEWER
+_COUNTS_AFTER_WAIT: Final = IN_NEWER
+"""Whether the statistics and the slow log get a blocked command only when its wait ends."""
 _FRAMING_BYTES_MAX: Final = 16
 """The most that RESP adds to one argument."""
 
@@ -78,11 +79,13 @@ class Handlers:
         if not is_counted:
             return reply
         elapsed_ns = clock_ns() - began_ns
-        row.calls += 1
-        row.note_durations(elapsed_ns, 1, server.fast_path.tracks_latency)
-        server.statistics.commands += 1
-        if session.blocked is None:
+        blocked = session.blocked
+        if blocked is None:
             session.commands_run += 1
+        if blocked is not None and blocked.kind in CLIENT_UNBLOCK_KINDS and _COUNTS_AFTER_WAIT.of(server.settings):
+            blocked.uncounted = row, elapsed_ns
+        else:
+            self.count(row, elapsed_ns)
         if server.fast_path.large_bytes >= 0:
             self.note_sizes(session, row, argv, 0 if reply is None else len(reply))
         if server.fast_path.is_open and elapsed_ns < 1_000_000 and session.redacted is None:
@@ -94,6 +97,12 @@ class Handlers:
         if server.monitors and not row.flags & (Flag.SKIP_MONITOR | Flag.ADMIN):
             server.monitors.feed(session, shown)  # After the handler: MONITOR shows EXEC after its commands.
         return reply
+
+    def count(self, row: Command, elapsed_ns: int) -> None:
+        """Count a call and its duration for INFO."""
+        row.calls += 1
+        row.note_durations(elapsed_ns, 1, self._server.fast_path.tracks_latency)
+        self._server.statistics.commands += 1
 
     def refuse(self, row: Command, refusal: CommandError) -> bytes:
         """Count a refused call, and return the encoded error."""
@@ -137,7 +146,7 @@ class Handlers:
         """Record a command that took long enough for LATENCY, the slow log, or both."""
         server = self._server
         server.latency.note(b"fast-command" if row.flags & Flag.FAST else b"command", elapsed_us)
-        if session.blocked is not None and _LOGS_AFTER_WAIT_ONLY.of(server.settings):
+        if session.blocked is not None and _COUNTS_AFTER_WAIT.of(server.settings):
             return
         threshold_us = server.settings.slowlog_log_slower_than
         if elapsed_us >= threshold_us >= 0 and not row.flags & Flag.SKIP_SLOWLOG and row.name != b"exec":
