@@ -70,6 +70,7 @@ def config_resetstat(client: Session, argv: list[bytes]) -> bytes:
 def reset_statistics(server: Server) -> None:
     """Set the counters of INFO to zero."""
     server.statistics.reset()
+    server.meters.clear()
     server.slot_usage.reset()
     for row in server.commands.all_rows():
         row.reset_statistics()

@@ -129,6 +129,9 @@ class Cron:
     def run_due(self, now_ms: int) -> None:
         """Run the jobs that are due."""
         server = self._server
+        statistics = server.statistics
+        statistics.passes += 1
+        began_us = clock.monotonic_us()
         server.keyspace.now_ms = clock.unix_ms()
         server.passes.now_ms = now_ms
         for index, (period_ms, job) in enumerate(self._jobs):
@@ -140,6 +143,9 @@ class Cron:
             attempt(server.report_exception, lambda: server.dispatcher.end_unit(is_atomic=False))
         server.passes.has_changes = True
         server.reactor.flush()
+        elapsed_ns = (clock.monotonic_us() - began_us) * 1000
+        statistics.cron_ns += elapsed_ns
+        statistics.time_pass(elapsed_ns, 0)
 
     def _expire(self) -> None:
         """Delete expired keys. If that takes longer than a slice, the loop serves clients between the slices.
@@ -193,6 +199,7 @@ class Cron:
         statistics, meters = server.statistics, server.meters
         meters["commands"].sample(statistics.commands, now_ms)
         meters["passes"].sample(statistics.passes, now_ms)
+        meters["passes_ns"].sample(statistics.passes_ns, now_ms)
         meters["input"].sample(statistics.net_input_bytes + statistics.net_repl_input_bytes, now_ms)
         meters["output"].sample(statistics.net_output_bytes + statistics.net_repl_output_bytes, now_ms)
         meters["input_repl"].sample(statistics.net_repl_input_bytes, now_ms)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -30,6 +31,7 @@ from cluster.node.memory.eviction import MemoryLimit
 from cluster.node.memory.garbage_collector import Collector
 from cluster.node.memory.meter import MemoryMeter
 from cluster.node.memory.overview import overview
+from cluster.node.monitoring.error_codes import code_above_limit
 from cluster.node.monitoring.exception_log import ExceptionLog
 from cluster.node.monitoring.info import info_text
 from cluster.node.monitoring.latency_monitor import LatencyMonitor
@@ -90,7 +92,7 @@ class Server:
         self.run_id = f"{self.rng.getrandbits(160):040x}"
         self.started_ms = clock.monotonic_ms()
         self.commands = commands or load_command_table(self.settings.compatible_with)
-        self.statistics = Statistics()
+        self.statistics = Statistics(partial(code_above_limit, self))
         self.report_exception = ExceptionLog(log, self.statistics).report
         """Logs the exception that is being handled, which is a bug in this program; the node continues."""
 
@@ -150,13 +152,11 @@ class Server:
         self.keyspace_events = KeyspaceEvents(self.keyspace, self.channels, self.settings)
 
         # Monitoring
-        self.meters = {
-            name: RateMeter() for name in ("commands", "passes", "input", "output", "input_repl", "output_repl")
-        }
+        self.meters: defaultdict[str, RateMeter] = defaultdict(RateMeter)
         self.slow_log = SlowLog(self.settings.slowlog_max_len)
         self.large_requests = SlowLog(self.settings.commandlog_large_request_max_len)
         self.large_replies = SlowLog(self.settings.commandlog_large_reply_max_len)
-        self.latency = LatencyMonitor(self.settings)
+        self.latency = LatencyMonitor(self.settings, self.statistics)
         self.monitors = MonitorFeed(self)
         self.info = partial(info_text, self)
         """Returns the text of INFO for the named sections, in lower case; also default, all and everything."""

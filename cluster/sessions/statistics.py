@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 
 SAMPLE_COUNT = 16  # STATS_METRIC_SAMPLES
+ERROR_CODES_MAX = 128
 
 
 class RateMeter:
@@ -32,7 +34,9 @@ class RateMeter:
 class Statistics:
     """The counters that CONFIG RESETSTAT resets."""
 
-    def __init__(self) -> None:
+    def __init__(self, code_above_limit: Callable[[bytes, bool], bytes | None]) -> None:
+        self._code_above_limit = code_above_limit
+        """Decides about a new error code while ERROR_CODES_MAX are counted: cluster.node.monitoring.error_codes."""
         self.errors_by_code: dict[bytes, int] = {}
         self.reset()
 
@@ -45,6 +49,7 @@ class Statistics:
         self.net_output_bytes = 0
         self.error_replies = 0
         self.errors_by_code.clear()
+        self.counts_error_codes = True
         self.internal_errors = 0
         self.expired_time_cap_reached = 0
         self.expire_cycle_us = 0
@@ -58,12 +63,29 @@ class Statistics:
         self.query_limit_disconnections = 0
         self.output_limit_disconnections = 0
         self.passes = 0
+        self.passes_ns = 0
+        self.longest_pass_ns = 0
+        self.most_commands_in_pass = 0
+        self.cron_ns = 0
+        self.aof_us = 0
         self.denials: dict[int, int] = {}
         """The number of requests that the ACL refused, by cluster.acl.checks.Reason."""
 
-    def count_error(self, message: bytes) -> None:
-        """Count an error reply under its error code (INFO errorstats), for at most 128 different codes."""
+    def count_error(self, message: bytes, *, is_of_script: bool = False) -> None:
+        """Count an error reply under its error code (INFO errorstats). ``is_of_script``: a script chose the code."""
         self.error_replies += 1
+        if not self.counts_error_codes:
+            return
         code = message.split(b" ", 1)[0].split(b"\r", 1)[0]
-        if code in self.errors_by_code or len(self.errors_by_code) < 128:
-            self.errors_by_code[code] = self.errors_by_code.get(code, 0) + 1
+        if code not in self.errors_by_code and len(self.errors_by_code) >= ERROR_CODES_MAX:
+            other = self._code_above_limit(code, is_of_script)
+            if other is None:
+                return
+            code = other
+        self.errors_by_code[code] = self.errors_by_code.get(code, 0) + 1
+
+    def time_pass(self, elapsed_ns: int, commands: int) -> None:
+        """Add the duration of a pass of the reactor or of a run of the cron. Both are cycles of the event loop."""
+        self.passes_ns += elapsed_ns
+        self.longest_pass_ns = max(self.longest_pass_ns, elapsed_ns)
+        self.most_commands_in_pass = max(self.most_commands_in_pass, commands)

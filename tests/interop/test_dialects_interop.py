@@ -15,6 +15,7 @@ from cluster.scripting.api import sha1_hex
 from tests.support.differential.pair import RESP3_CONNECTION, Pair
 from tests.support.differential.servers import both_servers
 from tests.support.servers import parse_info
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.newer_servers
 
@@ -233,3 +234,26 @@ def test_the_limit_of_input_counts_large_arguments_and_transactions(pair: Pair) 
                 _replies = [client.call("SET", "k", bytes(2000)) for _ in range(1000)]
         assert server.info()["client_query_buffer_limit_disconnections"] == "2"
     both(pair, "CONFIG", "SET", "client-query-buffer-limit", 1 << 30)
+
+
+def test_error_codes_above_the_limit(pair: Pair) -> None:
+    both(pair, "CONFIG", "RESETSTAT")
+    for server in pair.servers:
+        with server.raw() as client:
+            for number in (*range(131), 0):
+                client.ask("EVAL", "return redis.error_reply(ARGV[1] .. ' text')", 0, f"E{number}")
+            client.ask("GET")
+    ours, theirs = both(pair, "INFO", "errorstats")
+    assert ours == theirs
+    ask_all(pair, "CONFIG RESETSTAT; GET; INFO errorstats")
+
+
+def test_the_event_loop_is_measured(pair: Pair) -> None:
+    both(pair, "CONFIG", "RESETSTAT")
+    both(pair, "DEBUG", "SLEEP", 0.02)
+    for server in pair.servers:
+        eventually(lambda server=server: int(server.info("debug")["eventloop_duration_cron_sum"]))  # type: ignore[misc]
+        info = parse_info(server.call("INFO", "stats", "debug"))
+        assert int(info["eventloop_duration_sum"]) >= int(info["eventloop_duration_max"]) >= 20_000
+        assert int(info["eventloop_cmd_per_cycle_max"]) >= 1
+        assert b"# Debug" not in server.call("INFO", "everything")

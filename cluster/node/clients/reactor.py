@@ -140,7 +140,7 @@ class Reactor:
         self._token = trio.lowlevel.current_trio_token()
         poll = self.poller.poll
         poller_fd = self.poller.fileno()
-        client_limit = self._server.client_limit
+        client_limit, statistics = self._server.client_limit, self._server.statistics
         turn_began_ns = self._begin_turn()
         events: list[tuple[int, int]] = []
         while True:
@@ -156,8 +156,12 @@ class Reactor:
                 turn_began_ns = self._begin_turn()
                 continue
             self._may_linger = True
-            events = self._run_pass(events)
-            if time.perf_counter_ns() - turn_began_ns > self._turn_ns:
+            commands = statistics.commands
+            began_ns = time.perf_counter_ns()
+            events = self._run_pass(events, began_ns)
+            ended_ns = time.perf_counter_ns()
+            statistics.time_pass(ended_ns - began_ns, statistics.commands - commands)
+            if ended_ns - turn_began_ns > self._turn_ns:
                 await trio.lowlevel.checkpoint()
                 turn_began_ns = self._begin_turn()
 
@@ -166,8 +170,8 @@ class Reactor:
         self._turn_ns = SHORT_TURN_NS if self.tasks_at_work else TURN_NS
         return time.perf_counter_ns()
 
-    def _run_pass(self, events: list[tuple[int, int]]) -> list[tuple[int, int]]:
-        """Serve ready clients in order; return the events for which there was no time."""
+    def _run_pass(self, events: list[tuple[int, int]], began_ns: int = 0) -> list[tuple[int, int]]:
+        """Serve ready clients in order; return the events for which there was no time. ``began_ns``: now, if known."""
         server = self._server
         self._in_pass = True
         server.passes.begin()
@@ -181,9 +185,10 @@ class Reactor:
                 read_from_server = self._watched.get(fd)
                 if read_from_server is not None:
                     read_from_server()
+                    began_ns = 0  # The clients get their full time.
         received = 0
         clock_ns = time.perf_counter_ns
-        ends_ns = clock_ns() + PASS_NS
+        ends_ns = (began_ns or clock_ns()) + PASS_NS
         if len(events) == 2 and events[0][0] == self._served_fd and server.client_limit.limit_bytes:
             # epoll may list the client served last ahead of one that has waited longer. With maxmemory-clients, the
             # waiting client goes first, even if its request arrived later: its memory must be measured in time.

@@ -48,6 +48,7 @@ _OF_BOTH_NEWER = """
     allocator_muzzy evicted_scripts client_query_buffer_limit_disconnections client_output_buffer_limit_disconnections
     eventloop_cycles eventloop_duration_cmd_sum instantaneous_eventloop_cycles_per_sec acl_access_denied_auth
     acl_access_denied_cmd acl_access_denied_key acl_access_denied_channel listener0 listener1 listener2
+    eventloop_duration_sum instantaneous_eventloop_duration_usec Debug
 """
 _OF_VALKEY = """
     server_name valkey_version valkey_release_stage clients_hz availability_zone paused_reason paused_actions
@@ -55,7 +56,7 @@ _OF_VALKEY = """
     slot_migration_fork_in_progress total_net_cluster_slot_import_bytes total_net_cluster_slot_export_bytes
     io_threaded_freed_objects io_threaded_accept_processed io_threaded_poll_processed
     io_threaded_total_prefetch_batches io_threaded_total_prefetch_entries acl_access_denied_tls_cert
-    acl_access_denied_db sentinel_total_tilt
+    acl_access_denied_db sentinel_total_tilt used_active_time_main_thread
 """
 _SHOWN: dict[str, ByDialect[bool]] = {
     **dict.fromkeys(_OF_BOTH_NEWER.split(), IN_NEWER),
@@ -353,8 +354,11 @@ def _stats(server: Server) -> Iterator[Field]:
     yield "reply_buffer_shrinks", 0
     yield "reply_buffer_expands", 0
     yield "eventloop_cycles", statistics.passes
+    yield "eventloop_duration_sum", statistics.passes_ns // 1000
     yield "eventloop_duration_cmd_sum", sum(row.usec for row in server.commands.used_rows())
-    yield "instantaneous_eventloop_cycles_per_sec", int(meters["passes"].per_second())
+    passes, passes_ns = meters["passes"].per_second(), meters["passes_ns"].per_second()
+    yield "instantaneous_eventloop_cycles_per_sec", round(passes)
+    yield "instantaneous_eventloop_duration_usec", int(passes_ns / passes / 1000) if passes else 0
     yield "acl_access_denied_auth", statistics.denials.get(Reason.AUTH, 0)
     yield "acl_access_denied_cmd", statistics.denials.get(Reason.COMMAND, 0)
     yield "acl_access_denied_key", statistics.denials.get(Reason.KEY, 0)
@@ -379,6 +383,7 @@ def _cpu(server: Server) -> Iterator[Field]:
     yield "used_cpu_user_children", f"{children.ru_utime:.6f}"
     yield "used_cpu_sys_main_thread", f"{own.ru_stime:.6f}"
     yield "used_cpu_user_main_thread", f"{own.ru_utime:.6f}"
+    yield "used_active_time_main_thread", f"{server.statistics.passes_ns / 1e9:.6f}"
 
 
 def _modules(server: Server) -> Iterator[Field]:
@@ -428,6 +433,14 @@ def _keyspace(server: Server) -> Iterator[Field]:
             yield f"db{database.index}", counts + _EXPIRING_HASHES.of(server.settings).format(expiring_hashes(database))
 
 
+def _debug(server: Server) -> Iterator[Field]:
+    statistics = server.statistics
+    yield "eventloop_duration_aof_sum", statistics.aof_us
+    yield "eventloop_duration_cron_sum", statistics.cron_ns // 1000
+    yield "eventloop_duration_max", statistics.longest_pass_ns // 1000
+    yield "eventloop_cmd_per_cycle_max", statistics.most_commands_in_pass
+
+
 SECTIONS: dict[bytes, tuple[str, Section]] = {
     b"server": ("Server", _server),
     b"clients": ("Clients", _clients),
@@ -444,8 +457,10 @@ SECTIONS: dict[bytes, tuple[str, Section]] = {
     b"cluster": ("Cluster", _cluster),
     b"cluster_info": ("Cluster Info", _cluster_info),
     b"keyspace": ("Keyspace", _keyspace),
+    b"debug": ("Debug", _debug),
 }
 _NOT_DEFAULT = frozenset({b"commandstats", b"latencystats", b"cluster_info"})
+_ONLY_BY_NAME = frozenset({b"debug"})
 
 
 def info_text(server: Server, wanted: set[bytes]) -> bytes:
@@ -453,6 +468,7 @@ def info_text(server: Server, wanted: set[bytes]) -> bytes:
     has_all = not wanted.isdisjoint((b"all", b"everything"))
     has_default = not wanted or b"default" in wanted
     names = [name for name in SECTIONS if has_all or name in wanted or (has_default and name not in _NOT_DEFAULT)]
+    names = [name for name in names if name in wanted or name not in _ONLY_BY_NAME]
     names = [name for name in names if is_shown(SECTIONS[name][0], server)]
     return encode_text("\r\n".join([_section_text(server, name) for name in names]))
 

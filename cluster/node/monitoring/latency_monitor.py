@@ -13,9 +13,11 @@ from typing import Final
 import attrs
 
 from cluster import clock
+from cluster.sessions.statistics import Statistics
 from cluster.settings import Settings
 
 SAMPLES_MAX: Final = 160  # LATENCY_TS_LEN
+_AOF_EVENTS: Final = frozenset({b"aof-write", b"aof-fsync-always"})
 
 
 @attrs.define
@@ -31,12 +33,15 @@ class Spikes:
 class LatencyMonitor:
     """The slow events of one server."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, statistics: Statistics) -> None:
         self._settings = settings
+        self._statistics = statistics
         self.events: dict[bytes, Spikes] = {}
 
     def note(self, event: bytes, duration_us: int) -> None:
-        """Record an event's duration if it reaches the threshold."""
+        """Record an event's duration if it reaches the threshold. Events of the AOF also count for INFO debug."""
+        if event in _AOF_EVENTS:
+            self._statistics.aof_us += duration_us
         threshold_ms = self._settings.latency_monitor_threshold
         duration_ms = duration_us // 1000
         if not threshold_ms or duration_ms < threshold_ms:

@@ -10,6 +10,7 @@ from cluster.commands.latency import percentile_us
 from cluster.node.monitoring.info import human
 from cluster.node.monitoring.latency_monitor import SAMPLES_MAX, LatencyMonitor
 from cluster.sessions.registry import LATENCY_BUCKETS
+from cluster.sessions.statistics import Statistics
 from cluster.settings import Settings
 from tests.support.replication import follow, in_step
 from tests.support.servers import OurNode
@@ -114,7 +115,7 @@ def test_percentiles_are_inside_the_right_bucket() -> None:
 
 
 def test_spikes_below_the_threshold_are_not_kept() -> None:
-    monitor = LatencyMonitor(Settings(latency_monitor_threshold=100))
+    monitor = LatencyMonitor(Settings(latency_monitor_threshold=100), Statistics(lambda *_: None))
     monitor.note(b"command", 99_999)
     assert monitor.events == {}
     monitor.note(b"command", 100_000)
@@ -123,11 +124,11 @@ def test_spikes_below_the_threshold_are_not_kept() -> None:
     assert spikes.worst_ms == 250
     # There is one sample per second, with the longest time. Two calls may be in two different seconds.
     assert spikes.samples[-1][1] == 250
-    assert LatencyMonitor(Settings()).events == {}
+    assert LatencyMonitor(Settings(), Statistics(lambda *_: None)).events == {}
 
 
 def test_only_the_last_samples_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    monitor = LatencyMonitor(Settings(latency_monitor_threshold=1))
+    monitor = LatencyMonitor(Settings(latency_monitor_threshold=1), Statistics(lambda *_: None))
     now_ms = 1_000_000
     monkeypatch.setattr("cluster.clock.unix_ms", lambda: now_ms)
     for number in range(SAMPLES_MAX + 5):
