@@ -80,6 +80,7 @@ def function_flush(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) == 3 and argv[2].lower() not in (b"sync", b"async"):
         raise CommandError(b"ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
     client.server.scripting.functions.replace_all(Collection())
+    client.server.scripting.functions.sweep()
     client.server.keyspace.dirty += 1
     return OK
 

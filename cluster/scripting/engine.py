@@ -50,6 +50,8 @@ _DEBUGGER: Final = (_FOLDER / "debugger.lua").read_bytes()
 MEMORY_MAX_BYTES: Final = 1 << 30
 """Memory limit for scripts. Redis has no limit and crashes when the machine has no memory left."""
 _RESERVE_BYTES: Final = 1 << 20
+_LITTLE_BYTES: Final = 32 * 1024
+_QUICK_SWEEP_BYTES: Final = 2 << 20
 _REFERENCES: Final = (7900, 1000)
 """Number of values that a function called from Lua can receive. lupa's table for them is grown in advance."""
 _ARGUMENTS_ON_STACK_MAX: Final = 200
@@ -134,7 +136,7 @@ def lua_type(value: Any) -> str | None:
 class LuaEngine:
     """One interpreter, either for EVAL or for functions."""
 
-    IDLE_BYTES: Final = 40 * 1024
+    IDLE_BYTES: Final = 32 * 1024
     """Approximate memory use of Redis's interpreter before its first script."""
 
     def __init__(
@@ -169,6 +171,7 @@ class LuaEngine:
         self._used: Callable[[], int] = runtime.get_memory_used
         self._install(registrar, lua51.__file__)
         self._reserve_references()
+        runtime.gccollect()
         self._base_bytes = self._used()
         self._limit_bytes = self._base_bytes + MEMORY_MAX_BYTES
         # Creating a string may grow Lua's string table by up to a quarter.
@@ -249,6 +252,14 @@ class LuaEngine:
         """Return the memory that the interpreter uses."""
         used: int = max(self._used() - self._base_bytes, 0) + self.IDLE_BYTES
         return used
+
+    def sweep(self) -> None:
+        """Collect garbage if there may be much and that is quick, so that :meth:`used_bytes` shows what is in use.
+
+        The sandbox is much larger than that of Redis, so Lua itself would wait for much more garbage.
+        """
+        if self._base_bytes + _LITTLE_BYTES < self._used() < _QUICK_SWEEP_BYTES:
+            self._runtime.gccollect()
 
     def has_room_for(self, size: int) -> bool:
         """Return whether Lua can allocate strings and tables of this size without running out of memory."""

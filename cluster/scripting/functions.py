@@ -132,6 +132,11 @@ class FunctionStore:
         """Return the memory use of the interpreter, or the minimum if it does not exist yet."""
         return LuaEngine.IDLE_BYTES if self._engine is None else self._engine.used_bytes()
 
+    def sweep(self) -> None:
+        """Collect the interpreter's garbage if that is quick."""
+        if self._engine is not None:
+            self._engine.sweep()
+
     def sources(self) -> list[bytes]:
         """Return the code of all libraries, as snapshots store it."""
         return [library.code for library in self.current.libraries.values()]

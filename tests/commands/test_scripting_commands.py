@@ -7,6 +7,7 @@ import pytest
 from cluster.errors import NOREPLICAS, READONLY
 from cluster.gossip.state import ClusterHealth, Node, NodeFlags, new_state
 from cluster.slots.hashing import key_slot
+from tests.support.servers import parse_info
 from tests.support.sessions import BenchClient, ServerHarness
 from tests.support.still_time import StillTime
 
@@ -229,3 +230,17 @@ def test_flushing_scripts_forgets_them(client: BenchClient) -> None:
     assert client.ask(b"EVALSHA", sha, b"0").startswith(b"-NOSCRIPT ")
     assert client.ask(b"EVAL", b"return 5", b"0") == b":5\r\n"
     assert client.ask(b"EVALSHA", sha, b"0") == b":5\r\n"
+
+
+def test_info_shows_the_memory_that_lua_has_in_use(client: BenchClient) -> None:
+    def used_bytes(field: str) -> int:
+        return int(parse_info(client.ask("INFO", "memory"))[field])
+
+    client.pipeline(*1000 * [("EVAL", "return {}", 0)])
+    assert used_bytes("used_memory_lua") < 70_000
+    for number in range(300):
+        code = f"#!lua name=l{number}\nredis.register_function('f{number}', function() return 1 end)"
+        client.ask("FUNCTION", "LOAD", code)
+    assert used_bytes("used_memory_vm_functions") > 70_000
+    client.ask("FUNCTION", "FLUSH")
+    assert used_bytes("used_memory_vm_functions") < 50_000

@@ -151,6 +151,13 @@ class Scripting:
         """Return the cached script with this SHA1, in upper or lower case."""
         return self.cache.get(sha) or self.cache.get(sha.lower())
 
+    def sweep(self) -> None:
+        """Collect the garbage of both interpreters if that is quick, before their memory is reported."""
+        if self.current is None and not self.functions.is_loading:
+            self.functions.sweep()
+            if self._engine is not None:
+                self._engine.sweep()
+
     def eval_bytes(self) -> int:
         """Return how much memory the interpreter of EVAL uses; before it exists, how much it will use at least."""
         return LuaEngine.IDLE_BYTES if self._engine is None else self._engine.used_bytes()

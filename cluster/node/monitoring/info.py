@@ -181,6 +181,7 @@ def _memory(server: Server) -> Iterator[Field]:
     yield "total_system_memory", total
     yield "total_system_memory_human", human(total)
     scripting = server.scripting
+    scripting.sweep()
     eval_vm, function_vm = scripting.eval_bytes(), scripting.functions.used_bytes()
     scripts, libraries = scripting.cached_bytes(), scripting.library_bytes()
     yield "used_memory_lua", eval_vm
