@@ -121,8 +121,7 @@ def _start(
     listeners.register()
     listeners.show_title()
     server.oom_score.apply()
-    if settings.watchdog_period:
-        server.watchdog.settings_changed()
+    server.watchdog.settings_changed()
     server.collector.start()
     for number in (signal.SIGTERM, signal.SIGINT):
         # A handler instead of a trio task: a second Ctrl-C must work while a save blocks the loop.

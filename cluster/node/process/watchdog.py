@@ -14,10 +14,15 @@ import contextlib
 import signal
 import traceback
 from types import FrameType
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
+
+from cluster.dialects import IN_NEWER
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
+
+_REPORTS_ON_REQUEST: Final = IN_NEWER
+"""Whether an operator gets a stack trace by sending SIGALRM, also without the watchdog."""
 
 
 class Watchdog:
@@ -35,6 +40,8 @@ class Watchdog:
             self._set_alarm(settings.watchdog_period)
         else:
             self.stop()
+            if _REPORTS_ON_REQUEST.of(settings):
+                signal.signal(signal.SIGALRM, self._expired)
 
     def stop(self) -> None:
         """Stop the alarm. After DEBUG RESTART it would end the process that replaces this one."""
@@ -54,7 +61,10 @@ class Watchdog:
 
     def _expired(self, _number: int, frame: FrameType | None) -> None:
         say = self._server.log.from_handler
-        say("--- WATCHDOG TIMER EXPIRED ---")
+        settings = self._server.settings
+        has_expired = settings.watchdog_period and not signal.getitimer(signal.ITIMER_REAL)[0]
+        is_sent = _REPORTS_ON_REQUEST.of(settings) and not has_expired
+        say("Received SIGALRM" if is_sent else "--- WATCHDOG TIMER EXPIRED ---")
         for entry in traceback.format_stack(frame):
             for line in entry.rstrip().splitlines():
                 say(line)

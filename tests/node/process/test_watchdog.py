@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 from collections.abc import Iterator
 
@@ -95,3 +96,12 @@ def test_a_restart_takes_no_alarm_along() -> None:
             assert client.recv_until_closed() == b""
         eventually(lambda: node.info("server")["run_id"] != run_id, 20)
         assert node.running
+
+
+def test_a_newer_dialect_logs_its_place_on_request() -> None:
+    with OurNode(compatible_with="redis-8.0") as node:
+        eventually(lambda: "Ready to accept connections" in node.log_text())
+        os.kill(node.pid, signal.SIGALRM)
+        eventually(lambda: "--------" in node.log_text())
+        assert "Received SIGALRM" in node.log_text()
+        assert node.call("PING") == b"PONG"
