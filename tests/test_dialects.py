@@ -42,6 +42,11 @@ def test_the_setting_holds_for_the_lines_before_it(tmp_path: Path) -> None:
         assert (settings.lazyfree_lazy_expire, settings.lazyfree_lazy_eviction) == (False, True)
 
 
+def test_an_error_in_the_file_has_the_words_of_the_setting(tmp_path: Path) -> None:
+    with pytest.raises(errors.ConfigError, match=r"(?s)ERROR \(Version 9\.1\.2\).*Invalid primary port"):
+        configured(tmp_path / "conf", "replicaof host x\n", b"compatible-with valkey-9.1")
+
+
 def test_the_default_writes_only_directives_of_redis_7(tmp_path: Path) -> None:
     config = configured(tmp_path / "conf", "compatible-with redis-7.0\nset-max-listpack-entries 128\nprimaryauth x\n")
     config.rewrite(force_all=True)

@@ -9,6 +9,7 @@ import math
 from collections.abc import Sequence
 from typing import Any, Final
 
+from cluster.dialects import changed_in_valkey
 from cluster.errors import ConfigError
 from cluster.node.config.value_types import (
     Kind,
@@ -224,6 +225,9 @@ class Addresses(Kind):
         return [(b"%b %b" % (name, b" ".join(map(_word, value)) or b'""'), True)]
 
 
+_INVALID_MASTER_PORT: Final = changed_in_valkey("Invalid master port", "Invalid primary port")
+
+
 class Master(Kind):
     """``replicaof <host> <port>`` or ``replicaof no one``."""
 
@@ -242,7 +246,7 @@ class Master(Kind):
             return None
         port = lenient_integer(arguments[1])
         if port is None or not 0 <= signed(port, 32) <= 65535:
-            raise ConfigError("Invalid master port")
+            raise ConfigError(_INVALID_MASTER_PORT.of(settings))
         return MasterAddress(decode_text(host), signed(port, 32))
 
     def show(self, value: MasterAddress | None) -> bytes:

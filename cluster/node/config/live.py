@@ -119,7 +119,10 @@ class Config:
         """
         if path is not None:
             self.path = absolute_path(path)
-        self._read_text(self._file_text(self.path) if self.path else b"", from_stdin, overrides)
+        try:
+            self._read_text(self._file_text(self.path) if self.path else b"", from_stdin, overrides)
+        except ConfigError as error:
+            raise config_file.with_version(error, self.settings.compatible_with) from None
         self._user_lines = None
         for attribute, default in OTHER_DEFAULTS.of(self.settings).items():
             setattr(self._defaults, attribute, default)
