@@ -14,8 +14,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
+import attrs
+
+from cluster.dialects import changed_in_valkey
 from cluster.keyspace.strings import atoi
 from cluster.scripting.conversion import ScriptFailure
+from cluster.settings import Settings
+from cluster.wording import reworded
 
 BREAKPOINTS_MAX: Final = 64
 LENGTH_MAX_DEFAULT: Final = 256
@@ -30,7 +35,6 @@ _INT64_MAX: Final = (1 << 63) - 1
 
 _TRIMMED: Final = b"<hint> The above reply was trimmed. Use 'maxlen 0' to disable trimming."
 _PROTOCOL_ERROR: Final = b"protocol error"
-_UNKNOWN: Final = b"<error> Unknown Redis Lua debugger command or wrong number of arguments."
 _ONE_LINE: Final = bytes.maketrans(b"\r\n", b"  ")
 
 HELP: Final = (
@@ -64,6 +68,23 @@ HELP: Final = (
     b"redis.debug()        Produce logs in the debugger console.",
     b"redis.breakpoint()   Stop execution like if there was a breakpoint in the",
     b"                     next line of code.",
+)
+
+
+@attrs.frozen
+class _Words:
+    """The words of a dialect's debugger."""
+
+    calling_verbs: tuple[bytes, ...]
+    """The debugger's commands that run a command of the server."""
+    call_tag: bytes
+    api_name: bytes
+    debugger_name: bytes
+
+
+_WORDS: Final = changed_in_valkey(
+    _Words((b"r", b"redis"), b"<redis> ", b"redis", b"Redis Lua debugger"),
+    _Words((b"r", b"redis", b"v", b"valkey", b"server"), b"<command> ", b"server", b"debugger"),
 )
 
 
@@ -109,6 +130,7 @@ class DebugSession:
         call: Callable[[list[bytes]], object],
         *,
         patience_ms: int,
+        settings: Settings,
     ) -> None:
         """Start a session; ``call`` runs a command as redis.call does.
 
@@ -116,6 +138,8 @@ class DebugSession:
         """
         self._console = console
         self._call = call
+        self._settings = settings
+        self._words = _WORDS.of(settings)
         self._patience_ms = patience_ms
         source = source.rstrip(b"\r\n")
         self._lines = source.split(b"\n") if source else []
@@ -147,7 +171,7 @@ class DebugSession:
                 return False
             self._timed_out = True
         if is_breakpoint:
-            reason = b"redis.breakpoint() called" if self._breaks_next else b"break point"
+            reason = b"%b.breakpoint() called" % self._words.api_name if self._breaks_next else b"break point"
         else:
             reason = b"timeout reached, infinite loop?" if self._timed_out else b"step over"
         self._steps = self._breaks_next = False
@@ -227,8 +251,10 @@ class DebugSession:
             self._must_answer = False
             return b"fail", b"script aborted for user request"
         handler = _HANDLERS.get(verb)
-        if handler is None or (len(words) == 1 and handler is DebugSession._run_command):
-            self.log(_UNKNOWN)
+        if verb in self._words.calling_verbs and len(words) > 1:
+            self._run_command(words)
+        elif handler is None:
+            self.log(b"<error> Unknown %b command or wrong number of arguments." % self._words.debugger_name)
         else:
             handler(self, words)
         return None
@@ -346,7 +372,7 @@ class DebugSession:
         """Log a command that the script is about to run."""
         if self._steps:
             more = b" ... (%d more)" % (len(argv) - _SHOWN_ARGUMENTS - 1) if len(argv) > _SHOWN_ARGUMENTS else b""
-            self.log(b"<redis> " + b" ".join(argv[:_SHOWN_ARGUMENTS]) + more)
+            self.log(self._words.call_tag + b" ".join(argv[:_SHOWN_ARGUMENTS]) + more)
 
     def note_reply(self, reply: bytes) -> None:
         """Log the encoded reply of a command, which is no error."""
@@ -357,7 +383,7 @@ class DebugSession:
         """Log an error that the script gets from redis.call or another function of the server."""
         if not self._steps:
             return
-        message = failure.message
+        message = reworded(failure.message, self._settings)
         if failure.is_reply:
             self.log(b"<error> -" + message)
             self.log_value(b"<reply> " + quote(b"-" + message))
@@ -382,7 +408,6 @@ _HANDLERS: Final[dict[bytes, Callable[[DebugSession, Sequence[bytes]], None]]] =
         ((b"w", b"whole"), DebugSession._whole),
         ((b"b", b"break"), DebugSession._break),
         ((b"m", b"maxlen"), DebugSession._limit_length),
-        ((b"r", b"redis"), DebugSession._run_command),
     )
     for name in names
 }

@@ -257,3 +257,14 @@ def test_the_event_loop_is_measured(pair: Pair) -> None:
         assert int(info["eventloop_duration_sum"]) >= int(info["eventloop_duration_max"]) >= 20_000
         assert int(info["eventloop_cmd_per_cycle_max"]) >= 1
         assert b"# Debug" not in server.call("INFO", "everything")
+
+
+def test_the_script_debugger(pair: Pair) -> None:
+    heard = []
+    for server in pair.servers:
+        with server.raw() as client:
+            client.call("SCRIPT", "DEBUG", "SYNC")
+            client.call("EVAL", "redis.breakpoint()\nreturn 1", 0)
+            lines = [client.call(*words.split()) for words in ("x", "r", "v ping", "server ping", "redis ping", "c")]
+            heard.append((lines, client.call("redis", "nothing")[-1]))
+    assert heard[0] == heard[1]

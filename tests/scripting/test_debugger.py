@@ -8,6 +8,7 @@ import pytest
 
 from cluster.scripting.conversion import ScriptFailure
 from cluster.scripting.debugger import DebugSession, describe_reply, quote
+from cluster.settings import Settings
 
 SOURCE = b"one\ntwo\nthree\nfour\n\r\n"
 
@@ -47,7 +48,7 @@ def call(argv: list[bytes]) -> None:
 
 @pytest.fixture
 def session(console: FakeConsole) -> DebugSession:
-    return DebugSession(SOURCE, console, call, patience_ms=1000)
+    return DebugSession(SOURCE, console, call, patience_ms=1000, settings=Settings())
 
 
 def test_the_first_line_stops_and_continue_does_not(session: DebugSession, console: FakeConsole) -> None:

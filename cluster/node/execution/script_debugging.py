@@ -143,7 +143,9 @@ class ScriptDebugging:
         engine = self._scripting.engine
         patience_ms = self._server.settings.busy_reply_threshold or _PATIENCE_MS
         console = _Console(self._server, client)
-        engine.debugger = DebugSession(source, console, engine.call_for_debugger, patience_ms=patience_ms)
+        engine.debugger = DebugSession(
+            source, console, engine.call_for_debugger, patience_ms=patience_ms, settings=self._server.settings
+        )
         try:
             return run()
         finally:
