@@ -25,11 +25,13 @@ from cluster.commands.cluster_shared import (
     parse_slots,
     subcommand_syntax_error,
 )
+from cluster.commands.debug import subcommand
 from cluster.dialects import IN_VALKEY, ByDialect, changed_after_7_0
 from cluster.errors import CommandError
 from cluster.failover.operations import PORT_MAX, FailoverMode
 from cluster.gossip.nodes_conf import describe_nodes, node_line
 from cluster.gossip.state import BUS_PORT_INCREMENT
+from cluster.keyspace.strings import atoll
 from cluster.resp.encode import OK, array, bulk, bulk_array, integer, simple
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.help import help_reply
@@ -42,6 +44,7 @@ if TYPE_CHECKING:
     from cluster.gossip.effects import LocalEffect
     from cluster.gossip.state import ClusterState, Node
 
+_CLOSES_LINKS_ON_DROP: Final = IN_VALKEY
 _INVALID_PORT: Final = changed_after_7_0(b"ERR Invalid TCP %b port specified: %b", b"ERR Invalid %b port specified: %b")
 _NAMES_PORT_OUT_OF_RANGE: Final = IN_VALKEY
 _HAS_KEYSLOT_WITHOUT_CLUSTER: Final = IN_VALKEY
@@ -452,3 +455,12 @@ _MORE_HELP: Final = ByDialect[list[bytes]](
         b"    Return an array of slot usage statistics for slots assigned to the current node.",
     ],
 )
+
+
+@subcommand(b"close-cluster-link-on-packet-drop", 1)
+def _debug_close_link_on_packet_drop(client: Session, arguments: list[bytes]) -> bytes:
+    if not _CLOSES_LINKS_ON_DROP.of(client.server.settings):
+        raise subcommand_syntax_error([b"DEBUG", b"CLOSE-CLUSTER-LINK-ON-PACKET-DROP"])
+    if client.server.cluster is not None:
+        client.server.cluster.closes_link_on_drop = atoll(arguments[0]) != 0
+    return OK

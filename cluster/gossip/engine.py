@@ -132,6 +132,8 @@ class GossipEngine:
             return
         if header.type == ctx.state.dropped_message_type:
             ctx.log(LogLevel.WARNING, "Dropping packet that matches debug drop filter")
+            if ctx.state.closes_link_on_drop:
+                links.close_link(ctx, link)
             return
         if max(header.current_epoch, header.config_epoch) >= EPOCH_LIMIT:
             ctx.log(LogLevel.WARNING, f"Ignoring a message of {header.sender!r} with an impossible epoch")
@@ -269,7 +271,7 @@ class GossipEngine:
         if ctx.logs_debug:
             ctx.log(LogLevel.DEBUG, f"Handshake with node {header.sender} completed.")
         ctx.state.rename_node(peer, header.sender)
-        peer.flags = (peer.flags & ~NodeFlags.HANDSHAKE) | membership.role_of(header.flags)
+        peer.flags = (peer.flags & ~(NodeFlags.HANDSHAKE | NodeFlags.MEET)) | membership.role_of(header.flags)
         ctx.todo(SAVE)
         # Redis ignores the rest of this message and waits for the next one. The peer is known now, so use it at once.
         self._note_header(peer, header)
@@ -445,7 +447,9 @@ class GossipEngine:
     @property
     def _ping_age_ms(self) -> int:
         """The age of a node's last PONG at which it gets a PING."""
-        return self.ctx.node_timeout_ms // 2 - self.ctx.node_timeout_ms // EARLY_PING_SHARE
+        age_ms = self.ctx.node_timeout_ms // 2 - self.ctx.node_timeout_ms // EARLY_PING_SHARE
+        interval_ms = self.ctx.settings.cluster_ping_interval
+        return min(age_ms, max(interval_ms, RANDOM_PING_MS)) if interval_ms else age_ms
 
     def _silent_nodes(self, since_ms: int) -> Iterator[Node]:
         """Yield the other nodes from which the table has no PONG since this time. Gossip entries may tell of one."""

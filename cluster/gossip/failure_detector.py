@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.dialects import IN_NEWER, IN_VALKEY
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
 from cluster.gossip.outgoing import broadcast_fail
@@ -27,6 +28,14 @@ ANSWER_MS: Final = 500
 FAIL_REPEAT_MS: Final = 2000
 """A master that is back and serves stays FAIL for this long. A replica that begins an election repeats the FAIL message
 within this time. It would otherwise count as a new failure."""
+_REPORTER_NEEDS_SLOTS: Final = IN_VALKEY
+_ONLY_MASTER_DECIDES: Final = IN_NEWER
+"""True if the only master of a cluster declares FAIL by itself. No other node would ever send it a report."""
+
+
+def may_report(ctx: Context, node: Node) -> bool:
+    """Return whether the suspicions of ``node`` count for the quorum."""
+    return node.is_master and (node.slot_count > 0 or not _REPORTER_NEEDS_SLOTS.of(ctx.settings))
 
 
 def add_failure_report(ctx: Context, about: Node, reporter: Node) -> bool:
@@ -60,7 +69,7 @@ def mark_failing_if_quorum(ctx: Context, node: Node) -> None:
         # Reports count for long, so some can be of an earlier crash. The others notice this one when this node does.
         oldest_ms = node.refused_since_ms - ctx.settings.cluster_crash_timeout
         reports = sum(at_ms >= oldest_ms for at_ms in node.fail_reports.values())
-    reports += ctx.state.myself.is_master
+    reports += may_report(ctx, ctx.state.myself)
     if reports < ctx.state.quorum:
         return
     ctx.log(LogLevel.NOTICE, f"Marking node {ctx.named(node)} as failing (quorum reached).")
@@ -135,7 +144,7 @@ def suspect_if_silent(ctx: Context, node: Node) -> bool:
     ctx.state.pfail_nodes += not node.is_pfail
     node.flags |= NodeFlags.PFAIL
     node.was_suspected_early = False
-    if node.fail_reports:
+    if node.fail_reports or (ctx.state.size == 1 and _ONLY_MASTER_DECIDES.of(ctx.settings)):
         # Redis waits for the next report to count them; they are all here already.
         mark_failing_if_quorum(ctx, node)
     return True

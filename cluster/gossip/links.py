@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.dialects import IN_VALKEY
 from cluster.gossip.crashes import note_sign_of_life
 from cluster.gossip.effects import CloseLink, LogLevel, OpenLink
 from cluster.gossip.engine_context import Context
@@ -19,6 +20,9 @@ from cluster.gossip.state import ClusterHealth, Link, Node, NodeFlags
 
 RECONNECT_MS: Final = 100
 """A link that is lost sooner after the last attempt to connect is opened by the next tick, and not at once."""
+_REPEATS_MEET: Final = IN_VALKEY
+"""True if each new link begins with MEET until the peer answers. Otherwise a peer that misses the first MEET answers
+the next PING, and never adds this node."""
 
 
 def new_link(ctx: Context, node: Node | None) -> Link:
@@ -97,8 +101,8 @@ def connected(ctx: Context, link: Link) -> None:
     send_ping(ctx, link, MessageType.MEET if NodeFlags.MEET in node.flags else MessageType.PING)
     if pending_ms:
         node.ping_sent_ms = pending_ms  # The peer has been silent since the first ping, not since this one.
-    # One MEET is enough. After a PONG the peer gets PINGs; without a PONG the handshake times out.
-    node.flags &= ~NodeFlags.MEET
+    if not _REPEATS_MEET.of(ctx.settings):
+        node.flags &= ~NodeFlags.MEET
 
 
 def connect_failed(ctx: Context, link: Link, reason: str) -> None:

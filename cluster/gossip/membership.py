@@ -17,6 +17,7 @@ from cluster.gossip.failure_detector import (
     add_failure_report,
     count_failure_reports,
     mark_failing_if_quorum,
+    may_report,
     remove_failure_report,
 )
 from cluster.gossip.links import close_link
@@ -100,7 +101,7 @@ def process_gossip(ctx: Context, sender: Node | None, gossip: Gossip) -> None:
                     ctx.state.pongs.note(entry.node_id, entry.pong_received_s * 1000)
             continue
         if sender is not None and sender.is_master and not node.is_myself and node is not sender:
-            _note_report(ctx, node, sender, is_failing=is_failing)
+            _note_report(ctx, node, sender, is_failing=is_failing and may_report(ctx, sender))
         if not is_failing:
             _note_pong_seen_by_others(ctx, node, entry)
             _follow_address_of_unreachable(ctx, node, entry)

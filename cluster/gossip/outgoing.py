@@ -11,7 +11,7 @@ import itertools
 from collections.abc import Iterable
 from typing import Any, Final
 
-from cluster.dialects import IN_NEWER
+from cluster.dialects import IN_NEWER, IN_VALKEY
 from cluster.gossip.effects import Send
 from cluster.gossip.engine_context import Context
 from cluster.gossip.messages import (
@@ -51,6 +51,7 @@ FORGOTTEN_MAX: Final = 1000
 
 _SPREADS_FORGET: Final = IN_NEWER
 _ANNOUNCES_BOTH_PORTS: Final = IN_NEWER
+_HIDES_FOREIGN_OFFSET: Final = IN_VALKEY
 _NOT_GOSSIPED: Final = int(NodeFlags.MYSELF | NodeFlags.PFAIL | NodeFlags.HANDSHAKE | NodeFlags.NOADDR)
 _NOT_BROADCAST: Final = NodeFlags.MYSELF | NodeFlags.HANDSHAKE
 
@@ -71,6 +72,12 @@ def announced_ports(settings: Settings) -> tuple[int, int, int]:
     return port, plain_port, settings.cluster_announce_bus_port or bus_port
 
 
+def my_offset(ctx: Context) -> int:
+    """Return the replication offset that this node reports. That of another shard would delay the other replicas."""
+    is_foreign = ctx.state.has_foreign_data and ctx.state.myself.is_replica and not ctx.facts.has_synchronised()
+    return 0 if is_foreign and _HIDES_FOREIGN_OFFSET.of(ctx.settings) else ctx.facts.replication_offset()
+
+
 def build_header(ctx: Context, kind: MessageType, mflags: MessageFlags = NO_MESSAGE_FLAGS) -> Header:
     """Return the header of a message that is sent now."""
     state, myself = ctx.state, ctx.state.myself
@@ -87,7 +94,7 @@ def build_header(ctx: Context, kind: MessageType, mflags: MessageFlags = NO_MESS
         sender=myself.node_id,
         current_epoch=state.current_epoch,
         config_epoch=slots_owner.config_epoch,
-        repl_offset=ctx.facts.replication_offset(),
+        repl_offset=my_offset(ctx),
         slots=bytes(slots_owner.slots),
         master_id=myself.master.node_id if myself.master is not None else None,
         flags=myself.flags | NodeFlags.EXTENSIONS_SUPPORTED,
@@ -107,6 +114,9 @@ def send(ctx: Context, links: Iterable[Link | None], header: Header, body: Body)
     if open_links:
         ctx.bus_effects.append(Send(open_links, Message(header, body)))
         ctx.state.messages_sent[header.type] += len(open_links)
+        if isinstance(body, Publish):  # A transaction can queue many before the adapter sees the first.
+            for link in open_links:
+                link.send_buffer_allocated_bytes += len(body.channel) + len(body.payload)
 
 
 def broadcast(ctx: Context, header: Header, body: Body) -> None:

@@ -32,6 +32,8 @@ from cluster.gossip.state import Node, Todo
 from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots
 
 _LOGS_EMPTY_MASTER: Final = IN_VALKEY
+_FOLLOWS_GRANDMASTER_AT_ONCE: Final = IN_VALKEY
+"""False if a replica notices only with the next change of slots that its master has become a replica."""
 _NEW_MASTER: Final = changed_in_valkey("{node}", "node {node} in shard {shard}")
 
 
@@ -274,6 +276,9 @@ def learn_role(ctx: Context, node: Node, header: Header) -> None:
     if master is not None and master is not node and node.master is not master:
         state.set_replica_of(node, master)
         ctx.todo(SAVE_UPDATE)
+        is_sub_replica = node is state.myself.master and master is not state.myself and not state.durable_members
+        if is_sub_replica and _FOLLOWS_GRANDMASTER_AT_ONCE.of(ctx.settings):
+            _leave_sub_replica_position(ctx, node)
 
 
 def _hand_over_slots(ctx: Context, node: Node, successor: Node, header: Header) -> None:

@@ -126,7 +126,7 @@ class Link:
     send_buffer_bytes: int = 0
     """The queued bytes that the kernel has not taken yet (``send-buffer-used``). Written by the adapter."""
     send_buffer_allocated_bytes: int = 0
-    """The memory for these bytes, compared with cluster-link-sendbuf-limit. Written by the adapter."""
+    """The memory for these bytes, compared with cluster-link-sendbuf-limit. The adapter sets it after each write."""
     has_write_handler: bool = False
     """True while the adapter waits for the socket to become writable (``events`` of CLUSTER LINKS). Written by it."""
 
@@ -388,6 +388,8 @@ class ClusterState:
     """``total_cluster_links_buffer_limit_exceeded`` of CLUSTER INFO."""
     dropped_message_type: int = -1
     """DEBUG DROP-CLUSTER-PACKET-FILTER: messages of this type are ignored; -1: none."""
+    closes_link_on_drop: bool = False
+    """DEBUG CLOSE-CLUSTER-LINK-ON-PACKET-DROP: such a message also closes its link."""
     _pongs: PongTable = attrs.field(factory=lambda: PongTable(members_of(())), repr=False)
     _has_new_members: bool = True
     """True if nodes were added or removed since ``_pongs`` was made."""

@@ -1,18 +1,23 @@
 """The replication data in INFO.
 
-Invariants  Fields, order and conditions are those of Redis 7.0. Reading them changes nothing.
+Invariants  Fields, order and conditions are those of the dialect. Reading them changes nothing.
 Source      Redis 7.0 server.c (genRedisInfoString, "replication").
 Units       ``now_ms`` monotonic; fields that end in ``_seconds`` whole seconds.
 """
 
 from __future__ import annotations
 
+from typing import Final
+
+from cluster.dialects import IN_VALKEY, changed_in_valkey
 from cluster.replication.feed import ReplicationFeed
 from cluster.replication.replica import Replica, ReplicaState
 from cluster.replication.state import LinkState, ReplicationState
 from cluster.settings import Settings
 
 Field = tuple[str, object]
+_COUNTS_SECOND_CHANNELS: Final = IN_VALKEY
+_REPLICA_TYPE: Final = changed_in_valkey("", ",type=replica")
 
 
 def info_replication(state: ReplicationState, feed: ReplicationFeed, settings: Settings, now_ms: int) -> list[Field]:
@@ -24,7 +29,9 @@ def info_replication(state: ReplicationState, feed: ReplicationFeed, settings: S
     fields.append(("connected_slaves", len(feed.replicas)))
     if settings.min_replicas_to_write and settings.min_replicas_max_lag:
         fields.append(("min_slaves_good_slaves", feed.good_replicas))
-    fields += _replicas(feed.replicas, now_ms)
+    fields += _replicas(feed.replicas, settings, now_ms)
+    if _COUNTS_SECOND_CHANNELS.of(settings):
+        fields.append(("replicas_waiting_psync", 0))  # No replica gets its snapshot over a second connection.
     backlog = feed.backlog
     fields += [
         ("master_failover_state", state.failover.value),
@@ -77,7 +84,7 @@ def _as_replica(state: ReplicationState, settings: Settings, now_ms: int) -> lis
     return fields
 
 
-def _replicas(replicas: list[Replica], now_ms: int) -> list[Field]:
+def _replicas(replicas: list[Replica], settings: Settings, now_ms: int) -> list[Field]:
     fields: list[Field] = []
     for replica in replicas:
         if not replica.state.info_name:
@@ -87,7 +94,7 @@ def _replicas(replicas: list[Replica], now_ms: int) -> list[Field]:
             (
                 f"slave{len(fields)}",
                 f"ip={replica.host},port={replica.announced.listening_port},state={replica.state.info_name},"
-                f"offset={replica.acknowledged_offset},lag={lag_s}",
+                f"offset={replica.acknowledged_offset},lag={lag_s}{_REPLICA_TYPE.of(settings)}",
             )
         )
     return fields

@@ -1,0 +1,85 @@
+"""The rules of gossip in which the newer servers differ from Redis 7.0."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.gossip.effects import OpenLink
+from cluster.gossip.messages import MessageType
+from cluster.gossip.state import NodeFlags
+from tests.support.engines import EngineHarness, node_id, of_kind, receivers, sent
+
+BOTH = pytest.mark.parametrize(("dialect", "is_valkey"), [("redis-7.0", False), ("valkey-9.1", True)])
+
+
+@BOTH
+def test_a_meet_that_was_lost_is_sent_again(dialect: str, is_valkey: bool) -> None:
+    node = EngineHarness(compatible_with=dialect)
+    node.do(node.engine.operations.meet("10.0.0.1", 6379, None, node.now_ms))
+    for _ in range(2):
+        (attempt,) = of_kind(node.tick(), OpenLink)
+        node.do(node.engine.link_connected(attempt.link, "10.0.0.1", "10.0.0.9", node.now_ms))
+        node.do(node.engine.link_closed(attempt.link, node.now_ms))
+
+    assert len(sent(node.effects, MessageType.MEET)) == (2 if is_valkey else 1)
+
+
+@BOTH
+def test_masters_without_slots_do_not_declare_a_failure(dialect: str, is_valkey: bool) -> None:
+    node = EngineHarness(compatible_with=dialect)
+    silent, empty = node.peer("a", slots=[0]), node.peer("b")
+    silent.flags |= NodeFlags.PFAIL
+
+    node.report(empty, silent, NodeFlags.MASTER | NodeFlags.PFAIL)
+
+    assert silent.is_fail is not is_valkey
+
+
+@BOTH
+def test_a_replica_follows_its_master_into_another_shard_without_its_offset(dialect: str, is_valkey: bool) -> None:
+    node = EngineHarness(compatible_with=dialect)
+    emptied, heir = node.peer("a"), node.peer("b", slots=[0])
+    node.replicate(emptied)
+    node.data.offset, node.data.is_link_up = 500, False
+
+    node.hear(emptied, MessageType.PONG, master_id=node_id("b"), flags=NodeFlags.SLAVE, slots=[0])
+
+    assert node.myself.master is (heir if is_valkey else emptied)
+    (pong,) = sent(node.hear(heir, MessageType.PING), MessageType.PONG)
+    assert pong.header.repl_offset == (0 if is_valkey else 500)
+
+
+@pytest.mark.parametrize(("dialect", "is_fail"), [("redis-7.0", False), ("redis-8.0", True), ("valkey-9.1", True)])
+def test_the_only_master_declares_a_failure_by_itself(dialect: str, is_fail: bool) -> None:
+    node = EngineHarness(slots=[0], compatible_with=dialect)
+    replica = node.peer("a", of=node.myself)
+
+    node.ticks(2000)
+
+    assert replica.is_suspected and replica.is_fail is is_fail
+
+
+def test_a_ping_interval_reaches_every_node_long_before_the_node_timeout() -> None:
+    node = EngineHarness(compatible_with="valkey-9.1", cluster_node_timeout=90_000, cluster_ping_interval=1000)
+    peers = [node.peer(letter) for letter in "abcdef"]
+
+    assert receivers(node.ticks(1200, answering=peers), MessageType.PING) == set(peers)
+
+
+def test_a_dropped_message_can_close_its_link() -> None:
+    node = EngineHarness(compatible_with="valkey-9.1")
+    peer = node.peer("a")
+    node.state.dropped_message_type, node.state.closes_link_on_drop = MessageType.PONG, True
+
+    node.answer(peer)
+
+    assert peer.link is None
+
+
+def test_queued_messages_of_clients_count_as_memory_of_their_links() -> None:
+    node = EngineHarness()
+    link = node.link_to(node.peer("a", linked=False))
+
+    node.engine.publish(b"news", bytes(1000), False, node.now_ms)
+
+    assert link.send_buffer_allocated_bytes >= 1000
