@@ -13,6 +13,7 @@ from cluster.commands.cluster_shared import carry_out, cluster_operations, clust
 from cluster.dialects import IN_VALKEY
 from cluster.errors import CommandError
 from cluster.failover.operations import ClusterOperations
+from cluster.gossip.checkpoint import Scope
 from cluster.keyspace.strings import INT64_MAX
 from cluster.replication.feed import AckWaiter
 from cluster.replication.replica import Replica, ReplicaState
@@ -76,7 +77,8 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
         if online and not client.in_exec:
             _run_again_when_acknowledged(client, argv, online, now_ms + timeout_ms if timeout_ms else None)
             return None
-    return carry_out(client, order, filter(None, {state.myself, target, *(state.owners[slot] for slot in slots)}))
+    changed = [state.myself, target, *(state.owners[slot] for slot in slots)] if action == b"node" else []
+    return carry_out(client, order, Scope(filter(None, set(changed)), slots))
 
 
 def _timeout_ms(options: list[bytes]) -> int:

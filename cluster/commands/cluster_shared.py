@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from cluster import errors
@@ -15,8 +15,9 @@ from cluster.slots.hashing import SLOT_COUNT
 
 if TYPE_CHECKING:
     from cluster.failover.operations import ClusterOperations
+    from cluster.gossip.checkpoint import Scope
     from cluster.gossip.effects import LocalEffect
-    from cluster.gossip.state import ClusterState, Node
+    from cluster.gossip.state import ClusterState
 
 _HAS_DATABASES: Final = IN_VALKEY
 _INVALID_SLOT: Final = b"ERR Invalid or out of range slot"
@@ -37,16 +38,16 @@ def cluster_operations(client: Session) -> ClusterOperations:
     return engine.operations
 
 
-def carry_out(client: Session, order: Callable[[], list[LocalEffect]], nodes: Iterable[Node] | None = None) -> bytes:
+def carry_out(client: Session, order: Callable[[], list[LocalEffect]], scope: Scope | None = None) -> bytes:
     """Execute a cluster operation, save nodes.conf, then perform the effects.
 
-    Raises CommandError if the operation is refused or nodes.conf cannot be saved. ``nodes``: see Checkpoint.
+    Raises CommandError if the operation is refused or nodes.conf cannot be saved. ``scope``: see Checkpoint.
     """
     bus = client.server.bus
     if bus is None:
         raise CommandError(errors.CLUSTER_DISABLED)
     try:
-        effects = bus.carry_out(order, nodes)
+        effects = bus.carry_out(order, scope)
     except OSError as failure:
         raise not_saved(failure) from failure
     bus.perform(effects)
@@ -66,6 +67,8 @@ def parse_slot(text: bytes) -> int:
 
 def parse_slots(text: bytes) -> list[int]:
     """Return the slots of a text such as ``7`` or ``0-99,120``."""
+    if text.isdigit():
+        return [parse_slot(text)]
     slots: list[int] = []
     for piece in text.split(b","):
         first, dash, last = piece.partition(b"-")

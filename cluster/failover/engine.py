@@ -21,13 +21,13 @@ from cluster.errors import CommandError
 from cluster.failover import election, epochs, manual, planned_stop, replica_migration, voting
 from cluster.failover.operations import ClusterOperations
 from cluster.gossip import failure_detector, health, links, outgoing
-from cluster.gossip.checkpoint import Checkpoint
+from cluster.gossip.checkpoint import Checkpoint, Scope
 from cluster.gossip.effects import Effect, LocalEffect, LogLevel
 from cluster.gossip.engine import GossipEngine
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.facts import NodeFacts
 from cluster.gossip.messages import Message
-from cluster.gossip.state import ClusterHealth, ClusterState, Link, Node, Todo
+from cluster.gossip.state import ClusterHealth, ClusterState, Link, Todo
 from cluster.housekeeping import ReportException, reraise
 from cluster.settings import Settings
 
@@ -184,9 +184,9 @@ class ClusterEngine:
         for node in filter(None, map(self.state.find, node_ids)):
             failure_detector.forgive(self._ctx, node)
 
-    def checkpoint(self, nodes: Iterable[Node] | None = None) -> Checkpoint:
+    def checkpoint(self, scope: Scope | None = None) -> Checkpoint:
         """Return a copy of the present state, to restore if the next change cannot be saved."""
-        return Checkpoint(self._ctx, nodes)
+        return Checkpoint(self._ctx, scope)
 
     # -- the rest of the node -----------------------------------------------------------------------
 

@@ -25,7 +25,7 @@ import trio
 from cluster import clock
 from cluster.errors import BusError, reason_of
 from cluster.gossip.actions import NodeActions, perform_local
-from cluster.gossip.checkpoint import Checkpoint
+from cluster.gossip.checkpoint import Checkpoint, Scope
 from cluster.gossip.effects import (
     NEEDS_DISK,
     CloseLink,
@@ -40,7 +40,7 @@ from cluster.gossip.effects import (
 from cluster.gossip.messages import Message
 from cluster.gossip.nodes_conf import NodesConfFile, format_nodes_conf, persistent_fields
 from cluster.gossip.sockets import OUT_OF_DESCRIPTORS, open_connection, prepare_connection
-from cluster.gossip.state import ClusterState, Link, Node, Todo
+from cluster.gossip.state import ClusterState, Link, Todo
 from cluster.gossip.wire import MAX_SHORT_PACKET_BYTES, Discarded, FrameDecoder, encode
 from cluster.housekeeping import attempt, next_beat
 from cluster.settings import Settings
@@ -76,7 +76,7 @@ class BusEngine(Protocol):
     def next_tick_ms(self) -> int: ...
     def before_sleep(self, now_ms: int) -> list[Effect]: ...
     def verify_config_with_data(self, now_ms: int) -> list[LocalEffect]: ...
-    def checkpoint(self, nodes: Iterable[Node] | None = None) -> Checkpoint: ...
+    def checkpoint(self, scope: Scope | None = None) -> Checkpoint: ...
 
 
 class Encryption(Protocol):
@@ -212,12 +212,12 @@ class ClusterBus:
         if self._to_write:
             self._flush()
 
-    def carry_out(self, order: Callable[[], _Outcome], nodes: Iterable[Node] | None = None) -> _Outcome:
+    def carry_out(self, order: Callable[[], _Outcome], scope: Scope | None = None) -> _Outcome:
         """Execute a client's order in the engine, and save the result before any other effect.
 
         Raises OSError if it cannot be saved. The order is undone then, and also if it raises an error itself.
         """
-        checkpoint = self._engine.checkpoint(nodes)
+        checkpoint = self._engine.checkpoint(scope)
         try:
             outcome = order()
         except Exception:

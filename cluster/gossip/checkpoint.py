@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from functools import cache
 from itertools import compress
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import attrs
 
@@ -22,16 +22,26 @@ from cluster.slots.ranges import bitmap_to_slots
 _CONTAINERS: Final = frozenset({list, dict, set, bytearray})
 
 
+class Scope(NamedTuple):
+    """The nodes and the slots that a change can touch."""
+
+    nodes: Iterable[Node]
+    slots: Iterable[int]
+
+
 class Checkpoint:
     """A copy of one Context, its state, and all nodes and links in it, made when this object is created."""
 
-    def __init__(self, ctx: Context, nodes: Iterable[Node] | None = None) -> None:
-        """With ``nodes``, copy only these. The change may then touch no other node, and no link."""
+    def __init__(self, ctx: Context, scope: Scope | None = None) -> None:
+        """With ``scope``, copy only its nodes and slots. The change may then touch no others, and no link."""
         state = ctx.state
+        nodes: Iterable[Node] = state.nodes.values() if scope is None else scope.nodes
         links: list[Link] = []
-        if nodes is None:
-            nodes = state.nodes.values()
+        if scope is None:
             links = [link for node in nodes for link in (node.link, node.inbound_link) if link is not None]
+        # A resharding leaves thousands of entries there.
+        self._imported = {slot: state.imported.get(slot) for slot in (state.imported if scope is None else scope.slots)}
+        self._has_scope = scope is not None
         records = (ctx, state, state.election, state.manual, state.health_clock, *nodes, *links)
         self._state = state
         self._undo_steps = [_undo_step(record) for record in records]
@@ -40,6 +50,10 @@ class Checkpoint:
         """Give every record the content that it had when this checkpoint was made."""
         for undo in self._undo_steps:
             undo()
+        imported = self._state.imported
+        entries = (imported if self._has_scope else {}) | self._imported
+        imported.clear()
+        imported.update(sorted(((slot, entry) for slot, entry in entries.items() if entry), key=lambda it: it[1][1]))
         # A checkpoint has no copy of the owners of all slots, because few checkpoints are ever restored.
         owners = self._state.owners
         owners[:] = [None] * SLOT_COUNT
@@ -72,5 +86,5 @@ def _undo_step(record: Any) -> Callable[[], None]:
 @cache
 def _fields_of(kind: Any) -> tuple[tuple[str, ...], Callable[[Any], tuple[Any, ...]]]:
     """Return the names of a class's fields, and a function that reads them all. Each order of a client needs it."""
-    names = tuple(field.name for field in attrs.fields(kind) if field.name != "owners")
+    names = tuple(field.name for field in attrs.fields(kind) if field.name not in ("owners", "imported"))
     return names, attrgetter(*names)

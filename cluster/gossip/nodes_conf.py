@@ -48,8 +48,6 @@ from cluster.slots.ranges import (
     Direction,
     OpenSlot,
     SlotRangeError,
-    bitmap_to_ranges,
-    format_ranges,
     is_node_id,
     parse_piece,
 )
@@ -128,7 +126,9 @@ def _shown_epoch(node: Node) -> int:
 def _slots_text(node: Node) -> str:
     """Return the slots as in ``0-5460 5462``. The text is kept until they change, because each save needs it."""
     if node.slots_text is None:
-        node.slots_text = format_ranges(bitmap_to_ranges(node.slots))
+        edges = sorted(node.slot_edges)
+        ranges = zip(edges[::2], edges[1::2], strict=True)
+        node.slots_text = " ".join([f"{first}-{end - 1}" if end - first > 1 else str(first) for first, end in ranges])
     return node.slots_text
 
 
@@ -137,6 +137,8 @@ def _open_slots(state: ClusterState) -> list[str]:
 
     A slot that is both counts as migrating. In a resharding each save needs many of them.
     """
+    if not state.importing and not state.migrating:
+        return []
     to, from_ = Direction.MIGRATING.value, Direction.IMPORTING.value
     texts = {slot: f"[{slot}{from_}{node.node_id}]" for slot, node in state.importing.items()}
     texts |= {slot: f"[{slot}{to}{node.node_id}]" for slot, node in state.migrating.items()}

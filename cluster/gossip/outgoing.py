@@ -53,7 +53,7 @@ _SPREADS_FORGET: Final = IN_NEWER
 _ANNOUNCES_BOTH_PORTS: Final = IN_NEWER
 _HIDES_FOREIGN_OFFSET: Final = IN_VALKEY
 _NOT_GOSSIPED: Final = int(NodeFlags.MYSELF | NodeFlags.PFAIL | NodeFlags.HANDSHAKE | NodeFlags.NOADDR)
-_NOT_BROADCAST: Final = NodeFlags.MYSELF | NodeFlags.HANDSHAKE
+_NOT_BROADCAST: Final = int(NodeFlags.MYSELF | NodeFlags.HANDSHAKE)
 
 
 def announced_ports(settings: Settings) -> tuple[int, int, int]:
@@ -119,9 +119,13 @@ def send(ctx: Context, links: Iterable[Link | None], header: Header, body: Body)
                 link.send_buffer_allocated_bytes += len(body.channel) + len(body.payload)
 
 
+def _is_left_out(node: Node) -> bool:
+    return int.__and__(node.flags, _NOT_BROADCAST) != 0
+
+
 def broadcast(ctx: Context, header: Header, body: Body) -> None:
     """Queue one message for every known node that has a link."""
-    send(ctx, [node.link for node in ctx.state.nodes.values() if not node.flags & _NOT_BROADCAST], header, body)
+    send(ctx, [node.link for node in ctx.state.nodes.values() if not _is_left_out(node)], header, body)
 
 
 def has_pong_table(state: ClusterState) -> bool:
@@ -173,7 +177,7 @@ def _newer_extensions(ctx: Context, peer: Node | None) -> dict[str, Any]:
 def broadcast_pong(ctx: Context) -> None:
     """Send a PONG to every node, so that a change of this node is known before the next pings."""
     for node in ctx.state.nodes.values():
-        if node.link is not None and not node.flags & _NOT_BROADCAST:
+        if node.link is not None and not _is_left_out(node):
             send_ping(ctx, node.link, MessageType.PONG)
 
 
@@ -181,7 +185,7 @@ def pong_replicas_of_my_shard(ctx: Context) -> None:
     """Send a PONG with this node's replication offset to the other replicas of its shard."""
     myself = ctx.state.myself
     for node in ctx.state.nodes.values():
-        if node.link is None or node.flags & _NOT_BROADCAST or not node.is_replica or node.master is None:
+        if node.link is None or _is_left_out(node) or not node.is_replica or node.master is None:
             continue
         if node.master is myself or node.master is myself.master:
             send_ping(ctx, node.link, MessageType.PONG)
@@ -232,7 +236,7 @@ def publish_to_shard(ctx: Context, channel: bytes, payload: bytes) -> None:
     master = ctx.state.myself.shard_master
     if master is None:
         return
-    members = [node for node in (master, *master.replicas) if not node.flags & _NOT_BROADCAST]
+    members = [node for node in (master, *master.replicas) if not _is_left_out(node)]
     header = build_header(ctx, MessageType.PUBLISHSHARD)
     send(ctx, [node.link for node in members], header, Publish(channel, payload))
 

@@ -29,7 +29,7 @@ from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE, SAVE_UPDATE_F
 from cluster.gossip.messages import Header
 from cluster.gossip.outgoing import broadcast_pong, send_update
 from cluster.gossip.state import Node, Todo
-from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots
+from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_slots
 
 _LOGS_EMPTY_MASTER: Final = IN_VALKEY
 _FOLLOWS_GRANDMASTER_AT_ONCE: Final = IN_VALKEY
@@ -64,7 +64,7 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
         if ctx.hand_over_slots(former, claimant):  # The usual failover.
             has_changes, news = True, 0
             taken_from_my_master = count if former is my_master else 0
-    for slot in bitmap_to_slots(news.to_bytes(BITMAP_BYTES, "little")):
+    for slot in bits_to_slots(news):
         owner = state.owners[slot]
         if owner is not None and not state.not_claimed >> slot & 1 and owner.config_epoch >= config_epoch:
             continue

@@ -156,6 +156,8 @@ class Node:
     slots: bytearray = attrs.field(default=_NO_SLOTS, repr=False)
     """Bit ``slot & 7`` of byte ``slot >> 3``, as on the bus. Written only by ClusterState."""
     slot_count: int = 0
+    slot_edges: set[int] = attrs.field(factory=set, repr=False)
+    """The first slot of each of its ranges, and the slot after the last one."""
     slots_text: str | None = attrs.field(default=None, repr=False)
     """The ranges of its slots as text. None: not formatted since the slots last changed."""
     ping_sent_ms: int = 0
@@ -531,6 +533,7 @@ class ClusterState:
             node.slots = bytearray(BITMAP_BYTES)
         node.slots[slot >> 3] |= 1 << (slot & 7)
         node.slot_count += 1
+        node.slot_edges ^= {slot, slot + 1}
         node.slots_text = None
         if node.slot_count == 1 and self._masters_have_replicas():
             # In a cluster with replicas, a master that gets its first slot should get a replica too.
@@ -547,6 +550,7 @@ class ClusterState:
         if not node.slot_count and self._masters_have_replicas():
             node.flags |= NodeFlags.MIGRATE_TO
         node.slot_count += count
+        node.slot_edges ^= {first, last + 1}
         self.routing_version += 1
 
     def hand_over_slots(self, owner: Node, heir: Node) -> bool:
@@ -556,6 +560,7 @@ class ClusterState:
         self.owners[:] = [heir if node is owner else node for node in self.owners]
         heir.slots, owner.slots = owner.slots, _NO_SLOTS
         heir.slot_count, owner.slot_count = owner.slot_count, 0
+        heir.slot_edges, owner.slot_edges = owner.slot_edges, set()
         heir.slots_text = owner.slots_text = None
         if self._masters_have_replicas():
             heir.flags |= NodeFlags.MIGRATE_TO
@@ -570,6 +575,7 @@ class ClusterState:
         self.owners[slot] = None
         owner.slots[slot >> 3] &= ~(1 << (slot & 7)) & 0xFF
         owner.slot_count -= 1
+        owner.slot_edges ^= {slot, slot + 1}
         owner.slots_text = None
         self.routing_version += 1
         self.imported.pop(slot, None)

@@ -167,7 +167,7 @@ def encode(message: Message) -> bytes:
 
 @cache
 def _node_flags(value: int) -> NodeFlags:
-    """Return the flags of a gossip entry. To look them up is faster than to create them."""
+    """Return the flags of a node. To look them up is faster than to create them."""
     return NodeFlags(value)
 
 
@@ -259,7 +259,7 @@ def decode(packet: bytes) -> Message | Discarded:
         repl_offset=repl_offset,
         slots=slots,
         master_id=None if master_id == _NO_NODE_ID else _identifier(master_id),
-        flags=NodeFlags(flags & _KNOWN_NODE_FLAGS),
+        flags=_node_flags(flags & _KNOWN_NODE_FLAGS),
         state=state,
         port=port,
         bus_port=bus_port,

@@ -98,6 +98,13 @@ def bitmap_to_slots(bitmap: bytes | bytearray) -> list[int]:
     return list(expand(bitmap_to_ranges(bitmap)))
 
 
+def bits_to_slots(bits: int) -> list[int]:
+    """Return the slots that are set in a number, in ascending order."""
+    if not bits & bits - 1:  # One at most, as in each step of a resharding.
+        return [bits.bit_length() - 1] if bits else []
+    return bitmap_to_slots(bits.to_bytes(BITMAP_BYTES, "little"))
+
+
 def parse_slot(text: str) -> int:
     """Parse one slot number. Raises SlotRangeError."""
     # isdecimal() alone would accept digits of other scripts, which int() reads too.

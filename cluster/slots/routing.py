@@ -13,6 +13,7 @@ serve without further tests. It calls :func:`route` only for other slots.
 from __future__ import annotations
 
 import enum
+import functools
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Generic, Protocol, TypeVar
 
@@ -46,6 +47,7 @@ class Endpoint(Protocol):
 
 _BIT_OF_BYTE = [(b"\0" * (1 << bit) + b"\1" * (1 << bit)) * (128 >> bit) for bit in range(8)]
 """For each bit, the table that translates a byte into the value of that bit."""
+_PART_BYTES = 256
 
 NodeT = TypeVar("NodeT", bound=Endpoint)
 NodeT_co = TypeVar("NodeT_co", bound=Endpoint, covariant=True)
@@ -230,12 +232,20 @@ def build_fast_map(table: SlotTable[NodeT]) -> bytes:
 def _stable_slots_of(node: Endpoint | None, table: SlotTable[NodeT]) -> bytes:
     if node is None or table.health:
         return bytes(SLOT_COUNT)
-    served = bytearray(SLOT_COUNT)
-    for bit, table_of_bit in enumerate(_BIT_OF_BYTE):
-        served[bit::8] = node.slots.translate(table_of_bit)
+    bitmap = bytes(node.slots)
+    served = bytearray().join([_spread(bitmap[at : at + _PART_BYTES]) for at in range(0, len(bitmap), _PART_BYTES)])
     _clear(served, table.migrating)
     _clear(served, table.importing)
     return bytes(served)
+
+
+@functools.lru_cache(maxsize=32)
+def _spread(part: bytes) -> bytes:
+    """Return a byte for each bit. A move of one slot changes only one part of a bitmap."""
+    spread = bytearray(8 * len(part))
+    for bit, table_of_bit in enumerate(_BIT_OF_BYTE):
+        spread[bit::8] = part.translate(table_of_bit)
+    return bytes(spread)
 
 
 def _clear(served: bytearray, slots: Iterable[int]) -> None:

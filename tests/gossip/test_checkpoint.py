@@ -7,8 +7,10 @@ from collections.abc import Callable
 import pytest
 
 from cluster.failover.operations import ClusterOperations, FailoverMode
+from cluster.gossip.checkpoint import Scope
 from cluster.gossip.nodes_conf import format_nodes_conf
 from cluster.simulation.checker import inconsistency
+from tests.support.costs import allocated_bytes
 from tests.support.engines import EngineHarness, node_id
 
 ORDERS: dict[str, Callable[[ClusterOperations, int], object]] = {
@@ -59,3 +61,19 @@ def test_an_order_that_is_taken_back_never_was(name: str) -> None:
     assert all(one is other for one, other in zip(containers, now, strict=True))
     assert inconsistency(state) is None
     assert bench.engine.before_sleep(bench.now_ms) == []
+
+
+def test_a_checkpoint_for_one_slot_does_not_grow_with_the_slots_that_were_moved_before() -> None:
+    bench = EngineHarness(slots=range(1, 5000), epoch=1)
+    state, peer = bench.state, bench.peer("a", slots=[0, 5000], epoch=2)
+    state.imported.update(dict.fromkeys(range(1, 5000), (peer, bench.now_ms)))
+    bench.do(bench.engine.operations.set_slot_importing(0, peer.node_id, bench.now_ms))
+    before = (format_nodes_conf(state), list(state.imported.items()))
+    scope = Scope([state.myself, peer], [0])
+
+    assert allocated_bytes([lambda: bench.engine.checkpoint(scope)]) < 30_000
+    checkpoint = bench.engine.checkpoint(scope)
+    bench.engine.operations.set_slot_node(0, state.myself.node_id, bench.now_ms)
+    checkpoint.restore()
+
+    assert (format_nodes_conf(state), list(state.imported.items())) == before
