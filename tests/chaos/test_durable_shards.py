@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import select
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from typing import Any
 
 import pytest
 
+from tests.support.certificates import shared_certificates
 from tests.support.clusters import NOT_YET, ClusterFixture, key_slot
 from tests.support.durable import SETTLE_SECONDS, DurableCluster
 from tests.support.servers import OurNode, Server, hashslot_cli
@@ -74,6 +76,58 @@ def test_replies_wait_for_a_majority() -> None:
         with pytest.raises(ReplyError, match="does not reach a majority"):
             master.call("SET", "other", "1")
         assert master.call("DBSIZE") == 1
+
+
+def test_other_nodes_get_a_message_only_after_the_writes_before_it() -> None:
+    with DurableCluster(masters=2, replicas=1, durable_writes="on-request") as cluster:
+        master, other, replica, _ = cluster.nodes
+        with master.raw() as writer, other.raw() as subscriber:
+            subscriber.call("SUBSCRIBE", "news")
+            writer.call("CLIENT", "DURABLE", "ON")
+            with stopped([replica]):
+                assert master.call("PUBLISH", "news", "at once") == 0
+                assert subscriber.reply()[2] == b"at once"
+                script = "redis.call('PUBLISH', 'news', 'first') redis.call('SET', KEYS[1], 'x')"
+                assert_held(master, writer, ("EVAL", script, "1", "b"), ("PUBLISH", "news", "second"))
+                assert master.call("PUBLISH", "news", "third") == 0
+                assert master.cluster_info()["cluster_stats_messages_publish_sent"] == "3"  # The first, to three nodes.
+            assert [subscriber.reply()[2] for _ in range(3)] == [b"first", b"second", b"third"]
+            assert (writer.reply(), writer.reply()) == (None, 0)
+
+            with stopped([replica]):
+                assert_held(master, writer, ("SET", "b", "in doubt"), ("PUBLISH", "news", "in doubt"))
+                master.call("CONFIG", "SET", "durable-writes", "no")
+                assert writer.recv_until_closed() == b""
+            master.call("PUBLISH", "news", "last")
+            assert subscriber.reply()[2] == b"last"
+
+
+@pytest.mark.parametrize(
+    "directives",
+    [
+        pytest.param(lambda: {"tls": shared_certificates()}, id="tls"),
+        pytest.param(lambda: {"compatible_with": "redis-8.0", "appendonly": "yes"}, id="redis-8.0"),
+        pytest.param(lambda: {"compatible_with": "valkey-9.1", "cluster_databases": 2}, id="valkey-9.1"),
+        pytest.param(lambda: {"compatible_with": "valkey-9.1", "appendonly": "yes"}, id="valkey-9.1-with-files"),
+    ],
+)
+def test_other_settings_keep_the_promise(directives: Callable[[], dict[str, Any]]) -> None:
+    with DurableCluster(**directives()) as cluster:
+        first, *replicas = cluster.nodes
+        with first.raw() as writer:
+            writer.call("PING")  # With TLS, this reads the session tickets too.
+            with stopped(replicas):
+                assert_held(first, writer, ("HSETEX", "h", "EX", "1000", "FIELDS", "1", "f", "v"))
+            assert writer.reply() == 1
+        first.kill9()
+        second = cluster.elected(replicas)
+        assert second.call("HINCRBY", "h", "n", 1) == 1
+        first.restart()
+        cluster.wait_in_sync()
+        cluster.wait_agreement(SETTLE_SECONDS)
+        first.call("CLUSTER", "FAILOVER")
+        assert cluster.elected([first]).call("HMGET", "h", "f", "n") == [b"v", b"1"]
+        assert first.call("HTTL", "h", "FIELDS", 1, "f")[0] > 0
 
 
 def test_on_request_holds_only_the_clients_that_ask_and_can_be_turned_off() -> None:
