@@ -2,30 +2,37 @@
 
     python -m benchmarks.durable_chaos --increments 10000000
 
-Masters are killed, stopped and cut off, and slots move. After a request without an answer, a client takes a new
-counter. So no increment that was never acknowledged can hide a lost one. Units: seconds.
+Masters are killed, stopped and cut off, their disks fill up, and slots move. One move in each round loses a master
+halfway. After a request without an answer, a client takes a new counter. So no increment that was never acknowledged
+can hide a lost one. Units: seconds.
 """
 
 from __future__ import annotations
 
 import argparse
+import contextlib
 import itertools
 import random
+import resource
 import sys
 import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final
 
 from benchmarks.chaos import FAULT_SECONDS, FAULTS, HEAL_SECONDS, MASTERS, NODE_TIMEOUT_MS
 from tests.support.clusters import NOT_YET, ClusterFixture, key_slot, slot_ranges
 from tests.support.cuttable_links import CuttableLinks
 from tests.support.durable import DurableCluster
-from tests.support.servers import hashslot_cli, real_redis_missing
+from tests.support.servers import Server, hashslot_cli, real_redis_missing
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError, encode
 from tests.support.writers import RETRY_PAUSE, RedirectingClient
+
+Fault = Callable[[Server, CuttableLinks], Callable[[], object]]
+"""A function that begins a fault, and returns the function that ends it."""
 
 KINDS: Final = ("durable", "redis", "redis-wait")
 PIPELINE: Final = 100
@@ -33,6 +40,12 @@ REPLY_SECONDS: Final = 2.0
 WAIT_MS: Final = 1000
 MOVED_SLOTS: Final = 20
 """Each reshard moves so many slots, from slot 0 on."""
+FILE_BYTES_MAX: Final = 20_000
+"""The size beyond which no file grows on a full disk. Only nodes.conf is smaller."""
+
+
+def _port_in(redirection: Exception) -> int:
+    return int(str(redirection).rpartition(":")[2])
 
 
 class SlotClients:
@@ -44,6 +57,8 @@ class SlotClients:
         tag = next(number for number in itertools.count() if key_slot(b"%d" % number) == slot)
         self._names = (f"{{{tag}}}{number}" for number in itertools.count())
         self._key = next(self._names)
+        self._is_in_doubt = False
+        """True while increments of the present counter have no answer."""
         self._written: Counter[str] = Counter()
         self._read: Counter[str] = Counter()
         self._stop = threading.Event()
@@ -57,21 +72,31 @@ class SlotClients:
             try:
                 with RawConnection(port, timeout=REPLY_SECONDS) as connection:
                     while not self._stop.is_set():
-                        self._increment(connection)
+                        self._increment_anywhere(connection)
             except (OSError, ReplyError) as error:
-                is_moved = str(error).startswith("MOVED")
-                port = int(str(error).rpartition(":")[2]) if is_moved else random.choice(self._ports)
-                if self._written[self._key]:
-                    self._key = next(self._names)
+                port = _port_in(error) if str(error).startswith("MOVED") else random.choice(self._ports)
+                if isinstance(error, OSError) and self._is_in_doubt:
+                    self._key, self._is_in_doubt = next(self._names), False
                 time.sleep(RETRY_PAUSE)
 
-    def _increment(self, connection: RawConnection) -> None:
-        """Send a pipeline of increments. Raises OSError or ReplyError unless all of them are acknowledged."""
-        connection.sendall(encode("INCR", self._key) * PIPELINE)
-        replies = [connection.reply() for _ in range(PIPELINE)]
+    def _increment_anywhere(self, connection: RawConnection) -> None:
+        try:
+            self._increment(connection, b"")
+        except ReplyError as error:
+            if not str(error).startswith("ASK"):
+                raise
+            with RawConnection(_port_in(error), timeout=REPLY_SECONDS) as target:
+                self._increment(target, encode("ASKING"))
+
+    def _increment(self, connection: RawConnection, prefix: bytes) -> None:
+        """Send a pipeline of increments. Raises ReplyError if one is refused, and OSError if one has no answer."""
+        self._is_in_doubt = True
+        connection.sendall((prefix + encode("INCR", self._key)) * PIPELINE)
+        replies = [connection.reply() for _ in range(PIPELINE * (2 if prefix else 1))]
         values = [reply for reply in replies if isinstance(reply, int)]
-        if values and self._waits and not connection.call("WAIT", 1, WAIT_MS):
-            raise ReplyError("no replica has the increments")
+        if values and self._waits and connection.ask("WAIT", 1, WAIT_MS) not in (1, 2):
+            raise TimeoutError("no replica has the increments")
+        self._is_in_doubt = False
         for value in values:
             self.lost += max(0, self._written[self._key] + 1 - value)
             self._written[self._key] = value
@@ -117,12 +142,78 @@ class SlotClients:
         client.close()
 
 
-def _reshard(cluster: ClusterFixture, rng: random.Random) -> None:
-    source = cluster.master_of(0)
-    target = rng.choice([node for node in cluster.nodes if node is not source and cluster.is_master(node)])
-    ends = ("--from", cluster.node_id(source), "--to", cluster.node_id(target))
-    done = hashslot_cli("reshard", source.address, *ends, "--slots", str(MOVED_SLOTS), "--yes")
-    assert done.returncode == 0, done.stdout + done.stderr
+def _fill_disk(master: Server, _links: CuttableLinks) -> Callable[[], object]:
+    def limit(size_bytes: int) -> None:
+        resource.prlimit(master.pid, resource.RLIMIT_FSIZE, (size_bytes, resource.RLIM_INFINITY))
+
+    limit(FILE_BYTES_MAX)
+    return lambda: limit(resource.RLIM_INFINITY) if master.running else master.restart()
+
+
+class Operator:
+    """The source of the faults of one cluster."""
+
+    def __init__(self, cluster: ClusterFixture, links: CuttableLinks, slots: Sequence[int]) -> None:
+        self._cluster, self._links, self._slots = cluster, links, slots
+        self._rng = random.Random(1)
+        faults = {**FAULTS, "full disk": _fill_disk}
+        self.steps: dict[str, Callable[[], None]] = {
+            **{name: partial(self._harm_a_master, fault) for name, fault in faults.items()},
+            "reshard": self._reshard,
+            "kill -9 while a slot moves": self._interrupt_a_move,
+        }
+
+    def wait_until_healed(self) -> None:
+        self._cluster.wait_ok(HEAL_SECONDS)
+        self._wait_for_replicas()
+
+    def _wait_for_replicas(self) -> None:
+        def are_linked() -> bool:
+            links = [node.info("replication").get("master_link_status") for node in self._cluster.nodes]
+            return links.count("up") == len(links) - MASTERS
+
+        eventually(are_linked, HEAL_SECONDS, interval=0.2, ignore=NOT_YET, message="replicas in sync")
+
+    def _harm_a_master(self, fault: Fault, master: Server | None = None) -> None:
+        master = master or eventually(lambda: self._cluster.master_of(self._rng.choice(self._slots)), ignore=NOT_YET)
+        repair = fault(master, self._links)
+        time.sleep(FAULT_SECONDS)
+        repair()
+
+    def _ends_of_a_move(self) -> tuple[Server, Server]:
+        source = self._cluster.master_of(0)
+        masters = map(self._cluster.master_of, self._slots[1:])
+        return source, self._rng.choice([master for master in masters if master is not source])
+
+    def _reshard(self) -> None:
+        source, target = eventually(self._ends_of_a_move, ignore=NOT_YET)
+        ends = ("--from", self._cluster.node_id(source), "--to", self._cluster.node_id(target))
+        if hashslot_cli("reshard", source.address, *ends, "--slots", str(MOVED_SLOTS), "--yes").returncode:
+            self._fix()  # A busy machine has caused a failover.
+
+    def _interrupt_a_move(self) -> None:
+        """Open slot 0 and move most of its keys. Then kill one of the two masters, and let the CLI finish the move."""
+        source, target = eventually(self._ends_of_a_move, ignore=NOT_YET)
+        with contextlib.suppress(OSError, ReplyError):  # A busy machine may cause a failover even earlier.
+            target.call("CLUSTER", "SETSLOT", 0, "IMPORTING", self._cluster.node_id(source))
+            source.call("CLUSTER", "SETSLOT", 0, "MIGRATING", self._cluster.node_id(target))
+            keys = [key for key in source.call("CLUSTER", "GETKEYSINSLOT", 0, 1000) if self._rng.random() < 0.8]
+            source.call("MIGRATE", "127.0.0.1", target.port, "", 0, 20_000, "REPLACE", "KEYS", *keys)
+        self._harm_a_master(FAULTS["kill -9"], self._rng.choice((source, target)))
+        self._fix()
+
+    def _fix(self) -> None:
+        """Close all open slots. After a failover of the source, redis-server's target may be down until then."""
+
+        def fix() -> bool:
+            self._wait_for_replicas()
+            address = self._cluster.nodes[0].address
+            done = hashslot_cli("fix", address, "--search-multiple-owners", "--replace", stdin="yes\n")
+            assert done.returncode == 0, done.stdout + done.stderr
+            self._cluster.wait_ok(FAULT_SECONDS)
+            return True
+
+        eventually(fix, HEAL_SECONDS, ignore=NOT_YET)
 
 
 def run(kind: str, increments: int, progress: Callable[[str], None]) -> Counter[str]:
@@ -133,25 +224,16 @@ def run(kind: str, increments: int, progress: Callable[[str], None]) -> Counter[
         if kind == "durable"
         else ClusterFixture(MASTERS, 2, "real", repl_diskless_sync_delay=0, **directives)
     )
-    rng, totals = random.Random(1), Counter[str]()
-
-    def are_linked() -> bool:
-        return all(node.info("replication").get("master_link_status", "up") == "up" for node in cluster.nodes)
-
+    totals = Counter[str]()
     with CuttableLinks(cluster.nodes) as links, cluster:
         slots = [0, *(last for _, last in slot_ranges(MASTERS))]
         ports = [node.port for node in cluster.nodes]
         clients = [SlotClients(ports, slot, waits=kind == "redis-wait") for slot in slots]
+        operator = Operator(cluster, links, slots)
         while totals["acknowledged"] < increments:
-            for name in (*FAULTS, "reshard"):
-                if name == "reshard":
-                    _reshard(cluster, rng)
-                else:
-                    repair = FAULTS[name](cluster.master_of(rng.choice(slots)), links)
-                    time.sleep(FAULT_SECONDS)
-                    repair()
-                cluster.wait_ok(HEAL_SECONDS)
-                eventually(are_linked, HEAL_SECONDS, ignore=NOT_YET, message="replicas in sync")
+            for name, step in operator.steps.items():
+                step()
+                operator.wait_until_healed()
                 for client in clients:
                     client.wait_for_service()
                 totals["faults"] += 1

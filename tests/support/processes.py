@@ -58,6 +58,7 @@ def spawn(
         stderr=subprocess.STDOUT,
         env=dict(env) if env is not None else None,
         start_new_session=True,
+        restore_signals=False,  # With SIGXFSZ ignored, redis-server too takes a limit of file sizes for a full disk.
         preexec_fn=_die_with_parent if in_main_thread else None,  # noqa: PLW1509 - one prctl, no locks, no imports
     )
     _running.add(process)
