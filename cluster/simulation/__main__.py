@@ -44,7 +44,7 @@ def main(arguments: list[str]) -> int:
         count += 1
         if not _try(names[seed % len(names)], seed, duration_ms, options):
             return 1
-    print(f"{count} seeds, none failed")
+    print(f"{count} seeds, none failed ({count * duration_ms / 60_000:,.1f} virtual minutes with faults)")
     return 0
 
 
