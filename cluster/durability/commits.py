@@ -5,6 +5,8 @@ Marks       A master runs commands at once, and then appends a mark to its strea
             It is ``REPLCONF GETACK "term index committed time [charter greetings]"``, which any replica can run.
 Greetings   A replica with a new process or data set first sends a random greeting. The mark that repeats the greeting
             is later than all that this replica has acknowledged before. Only then does the replica count again.
+Gathering   Where a mark returns within GATHER_MS, the next one waits for it. So concurrent writes share the work of a
+            round. On a slower network, marks overlap, and no write waits for two round trips.
 Tickets     A reply gets a ticket with the next mark and the time. The reply may leave when that mark is committed, and
             when no other master can have existed at that time.
 Units       Monotonic milliseconds. A replica returns the time of a mark unchanged, so no two clocks are compared.
@@ -25,6 +27,7 @@ SEND: Final = 1
 DROP: Final = 2
 """The verdict for a reply whose write may be kept or lost. The client is disconnected."""
 
+GATHER_MS: Final = 3
 _MARK: Final = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$%d\r\n%b\r\n"
 _ACK: Final = b"*5\r\n$8\r\nREPLCONF\r\n$3\r\nACK\r\n$%d\r\n%b\r\n$7\r\nDURABLE\r\n$%d\r\n%b\r\n"
 _GREETING_BYTES_MAX: Final = 40
@@ -58,6 +61,7 @@ class Commits:
         self.answered_ms = 0
         """The time since which a majority has sent acknowledgements."""
         self._lease_until_ms = 0
+        self._is_majority_near = False
         self._stored = 0
         self._told_committed = 0
         self._awaited = 0
@@ -105,10 +109,16 @@ class Commits:
         self.progress = {}
         self.committed = self._stored = self._told_committed = self._awaited = 0
         self.answered_ms = self._lease_until_ms = 0
+        self._is_majority_near = False
 
     def are_replicas_informed(self) -> bool:
         """Return whether the replicas were told that all of the stream is committed."""
         return self._told_committed == self.needed_index()
+
+    def expects_ack(self, now_ms: int) -> bool:
+        """Return whether the last mark is under way, and will probably be committed in a moment."""
+        is_under_way = self.committed < self._shard.position[1]
+        return is_under_way and self._is_majority_near and now_ms - self.marked_ms <= GATHER_MS
 
     def mark(self, now_ms: int) -> None:
         """Append a mark to the stream. It carries the charter if that is new, or if a replica has greeted."""
@@ -157,7 +167,10 @@ class Commits:
         if len(votes) < quorum:
             return
         self.committed = max(self.committed, sorted([vote.index for vote in votes])[-quorum])
-        self._lease_until_ms = sorted([vote.marked_ms for vote in votes])[-quorum] + LEASE_MS
+        lease_until_ms = sorted([vote.marked_ms for vote in votes])[-quorum] + LEASE_MS
+        if lease_until_ms != self._lease_until_ms:
+            self._is_majority_near = now_ms + LEASE_MS - lease_until_ms <= GATHER_MS
+            self._lease_until_ms = lease_until_ms
         self.answered_ms = sorted([vote.received_ms for vote in votes])[-quorum]
         if self._awaited > self._shard.position[1] or self._told_committed < min(self._awaited, self.committed):
             self.is_mark_due = True

@@ -6,6 +6,7 @@ Usage       While ``is_wanted``, each pass ends with these steps:
             3. Append :meth:`Durability.bookmark` to the append-only file if it has changed, and write the file.
             4. :meth:`Durability.after_saving`, then ``before_sleep`` of the replication engine.
             5. ``commits.ticket`` for the new replies, and ``commits.verdict`` for all that wait.
+            While ``is_gathering``, steps 3 and 4 may be left to a later pass.
             Ask :meth:`Durability.refusal` before a command uses data.
 Invariants  Without ``durable-writes`` in its shard, this engine sends nothing, saves nothing, and draws no random
             number.
@@ -58,6 +59,8 @@ class Durability:
         self._defended_ms = 0
         self._reminded_ms = 0
         self._foreign_id = ""
+        self.is_gathering = False
+        """True if the writes of this pass wait for the next mark, and with them all replies that show data."""
         self.is_in_command = False
         """Set by the adapter while it reads the bus in the middle of a command. The role must not change then."""
         if ctx.state.durable_record:
@@ -117,11 +120,14 @@ class Durability:
         shard, stream = self.shard, self._replication.state
         self._ctx.now_ms = now_ms
         self._follow_orders()
+        self.is_gathering = False
         if shard.leads and stream.master_host is None:
             self.commits.count(now_ms)
             self._charters.review(now_ms)
             if self.commits.is_mark_due and shard.leads:
-                self.commits.mark(now_ms)
+                self.is_gathering = shard.charter.mode == "yes" and self.commits.expects_ack(now_ms)
+                if not self.is_gathering:
+                    self.commits.mark(now_ms)
         stream.awaits_election = shard.is_active and not shard.leads and stream.master_host is None
         if stream.has_own_writes and shard.is_active and shard.charter.mode == "yes":
             stream.has_own_writes = False  # No client got a reply for them, so they are no lost writes.

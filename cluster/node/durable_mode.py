@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.durability.engine import FOREIGN_NODE, Durability
+from cluster.durability.records import parse_number
 from cluster.errors import CommandError, ConfigError
 from cluster.node.clients.held_messages import HeldMessages, Publication
 from cluster.node.clients.held_replies import HeldReplies
@@ -19,6 +20,7 @@ from cluster.persistence.aof_adapter import AofState
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
+    from cluster.replication.replica import Replica
     from cluster.sessions.session import Session
 
 GRACE_MS: Final = 1000
@@ -125,6 +127,19 @@ class DurableMode:
         except ValueError:
             return
 
+    def takes_ack(self, replica: Replica, argv: list[bytes]) -> bool:
+        """Process a replica's request if it acknowledges a mark. That is frequent, and needs none of the checks."""
+        if len(argv) != 5 or argv[3] != b"DURABLE" or argv[:2] != [b"REPLCONF", b"ACK"]:
+            return False
+        now_ms = clock.monotonic_ms()
+        try:
+            self.engine.commits.on_ack(argv[4], now_ms)
+            self._server.replication.feed.acknowledge(replica, parse_number(argv[2].decode()), now_ms)
+        except ValueError:
+            pass  # REPLCONF ACK has no reply, not even for an invalid offset.
+        self._server.passes.has_changes = True
+        return True
+
     def info(self) -> str:
         """Return the lines for CLUSTER INFO; nothing without durable writes."""
         if not self.engine.is_wanted:
@@ -144,9 +159,9 @@ class DurableMode:
     # The end of a pass --------------------------------------------------------------------------------------
 
     def finish_pass(self) -> None:
-        """Save cluster state and append-only file, with the engine's steps around them. The stream is sent next."""
+        """Save cluster state and append-only file, then send the stream, with the engine's steps around them."""
         server, engine, now_ms = self._server, self.engine, clock.monotonic_ms()
-        bus, aof = server.bus, server.aof
+        bus = server.bus
         assert bus is not None
         if self._messages.new or self._held.is_needed_for(server.reactor.clients_with_output()):
             engine.commits.hurry(now_ms)
@@ -156,15 +171,20 @@ class DurableMode:
         if self._messages.waiting:
             self._publish(self._messages.release(now_ms), now_ms)
         bus.before_sleep()
-        is_stored = bus.has_synced_durable_record()
+        if not engine.is_gathering:
+            self._store_and_send(now_ms, is_stored=bus.has_synced_durable_record())
+        if not engine.is_wanted:
+            self._end(now_ms)
+        self._refresh(now_ms)
+
+    def _store_and_send(self, now_ms: int, *, is_stored: bool) -> None:
+        server, aof = self._server, self._server.aof
         if aof.wants_effects:
             self._write_file()
         if server.settings.appendonly:
             is_stored = is_stored and aof.state is AofState.ON and aof.last_write_ok
-        engine.after_saving(now_ms, is_stored=is_stored)
-        if not engine.is_wanted:
-            self._end(now_ms)
-        self._refresh(now_ms)
+        self.engine.after_saving(now_ms, is_stored=is_stored)
+        server.replication.perform(server.replication.engine.before_sleep(clock.monotonic_ms()))
 
     def _publish(self, messages: list[Publication], now_ms: int) -> None:
         assert self._server.engine is not None

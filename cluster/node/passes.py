@@ -58,7 +58,6 @@ class Passes:
                 server.client_limit.enforce()
         if server.reactor.held is not None and server.durable_mode is not None:
             server.durable_mode.finish_pass()
-            server.replication.perform(server.replication.engine.before_sleep(clock.monotonic_ms()))
         elif self.has_changes or self._keyspace.collects_effects:
             self.has_changes = False
             if server.bus is not None:

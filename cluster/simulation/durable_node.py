@@ -41,6 +41,11 @@ class DurableNode(SimulatedNode):
         """Return whether a command that uses data passes the checks now."""
         return self.is_awake and not self.is_loading and not self.durability.refusal(self.now_ms)
 
+    def refuses_writes(self) -> bytes:
+        refusal = super().refuses_writes()
+        is_file_postponed = self.durability.is_gathering and not self.disk.is_failing
+        return b"" if refusal == b"MISCONF" and is_file_postponed else refusal
+
     def answer(self, on_reply: Callable[[], None], *writes: Command) -> None:
         """Run the writes of a request, if any. Call ``on_reply`` if and when the reply leaves."""
         self._new_replies.append(on_reply)
@@ -75,6 +80,12 @@ class DurableNode(SimulatedNode):
         self._bookmark = ""
 
     def save_and_send_data(self) -> None:
+        if not self.durability.is_gathering:
+            self._store_and_send()
+        if self.is_running:
+            self._send_replies()
+
+    def _store_and_send(self) -> None:
         bookmark = self.durability.bookmark()
         if bookmark and bookmark != self._bookmark and self._saves_log:
             self._bookmark = bookmark
@@ -86,8 +97,6 @@ class DurableNode(SimulatedNode):
         self.durability.after_saving(self.now_ms, is_stored=is_written and is_synced)
         self._check_acknowledgements()
         super().save_and_send_data()
-        if self.is_running:
-            self._send_replies()
 
     def _check_acknowledgements(self) -> None:
         for effect in self.replication.effects:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 
 from cluster.errors import ConfigError
@@ -35,6 +37,22 @@ def test_a_manual_failover_answers_every_write_and_needs_no_snapshot() -> None:
     world.run(100)
     assert sum(map(len, world.history.writes.values())) == world.history.issued
     assert heir.replication.full_sync.count == 0
+
+
+@pytest.mark.parametrize(("delay_ms", "marks", "round_trips"), [(1, 2, 2), (20, 10, 1)], ids=["near", "far"])
+def test_concurrent_writes_share_a_mark_if_that_costs_little_time(delay_ms: int, marks: int, round_trips: int) -> None:
+    world = started()
+    world.history.is_writing = False
+    world.network.delay_ms = (delay_ms, delay_ms)
+    master, commits = world.durable_nodes[0], world.durable_nodes[0].durability.commits
+    world.run(1000)
+    world.run_until(lambda: commits.committed == commits.needed_index(), 1000)
+    index, answered = master.shard.position[1], list[int]()
+    for number in range(10):
+        master.answer(partial(answered.append, number), (b"DEL", b"1"))
+    world.run(round_trips * 2 * delay_ms)
+    assert answered == list(range(10))
+    assert master.shard.position[1] == index + marks
 
 
 def test_replicas_do_not_copy_an_empty_server_at_the_address_of_their_master() -> None:
