@@ -15,7 +15,7 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
-from cluster.commands.cluster_reports import Reporter
+from cluster.commands.cluster_reports import Reporter, replicas_of
 from cluster.commands.cluster_shared import (
     carry_out,
     cluster_operations,
@@ -145,7 +145,7 @@ def _replicas(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(b"ERR The specified node is not a master")
     lines = [
         node_line(state, as_told_to(client, replica), uses_second_port=client.uses_second_port())
-        for replica in node.replicas
+        for replica in replicas_of(node, client.server.settings.compatible_with)
     ]
     return array([bulk(line.encode("latin-1", "replace")) for line in lines])
 

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
 _GROUPS_BY_SHARD_ID: Final = IN_NEWER
 """True if CLUSTER SHARDS lists a failed master in the shard of its successor."""
+_SORTS_REPLICAS: Final = IN_VALKEY
 _SHOWS_SHARD_ID: Final = IN_VALKEY
 _SHOWS_ZONE: Final = IN_VALKEY
 _COUNTS_FAILED_NODES: Final = IN_VALKEY
@@ -87,7 +88,7 @@ class Reporter:
         return iter(sorted(runs, key=lambda entry: entry[0]))
 
     def _slot_run(self, run: SlotRange, owner: Node) -> bytes:
-        nodes = [owner, *filter(self._is_available, owner.replicas)]
+        nodes = [owner, *filter(self._is_available, replicas_of(owner, self.dialect))]
         return array([integer(run.start), integer(run.end), *map(self._endpoint, nodes)])
 
     def _is_available(self, replica: Node) -> bool:
@@ -129,7 +130,8 @@ class Reporter:
 
     def _shard(self, masters: list[Node]) -> bytes:
         bounds = [integer(bound) for run in bitmap_to_ranges(masters[0].slots) for bound in run]
-        nodes = [self._details(self.as_told(node)) for master in masters for node in (master, *master.replicas)]
+        members = [node for master in masters for node in (master, *replicas_of(master, self.dialect))]
+        nodes = [self._details(self.as_told(node)) for node in members]
         shard_id = [bulk(b"id"), _text(masters[0].shard_id)] if _SHOWS_SHARD_ID[self.dialect] else []
         return self.proto.map([bulk(b"slots"), array(bounds), bulk(b"nodes"), array(nodes), *shard_id])
 
@@ -192,6 +194,11 @@ class Reporter:
         """Return the reply of CLUSTER INFO."""
         text = "".join(f"{line}\r\n" for line in info_lines(self.state, self.dialect))
         return self.proto.verbatim((text + more_lines).encode())
+
+
+def replicas_of(master: Node, dialect: str) -> list[Node]:
+    """Return a master's replicas in the order of replies. Valkey sorts them, so that all nodes give the same reply."""
+    return sorted(master.replicas, key=lambda node: node.node_id) if _SORTS_REPLICAS[dialect] else master.replicas
 
 
 def info_lines(state: ClusterState, dialect: str = REDIS_7_0) -> Iterator[str]:

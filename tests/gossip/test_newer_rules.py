@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.commands.cluster_reports import replicas_of
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.messages import MessageType
 from cluster.gossip.state import NodeFlags
@@ -57,6 +58,14 @@ def test_the_only_master_declares_a_failure_by_itself(dialect: str, is_fail: boo
     node.ticks(2000)
 
     assert replica.is_suspected and replica.is_fail is is_fail
+
+
+@BOTH
+def test_replies_list_replicas_in_the_same_order_on_all_nodes(dialect: str, is_valkey: bool) -> None:
+    node = EngineHarness(compatible_with=dialect)
+    late, early = node.peer("b", of=node.myself), node.peer("a", of=node.myself)
+
+    assert replicas_of(node.myself, dialect) == ([early, late] if is_valkey else [late, early])
 
 
 def test_a_ping_interval_reaches_every_node_long_before_the_node_timeout() -> None:
