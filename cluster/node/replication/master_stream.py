@@ -129,6 +129,9 @@ class MasterStream:
             self._applied(self._parser.release_before_last())
             if row.name == b"replconf":
                 self.asked_ms = server.passes.now_ms
+                if server.durable_mode is not None and len(argv) == 3 and argv[1] == b"GETACK" and argv[2] != b"*":
+                    server.durable_mode.on_mark(argv[2])  # Marks are frequent, and need none of the checks.
+                    return
         server.dispatcher.process(session, argv)
         for reply in session.out:
             if reply[:1] == b"-":
