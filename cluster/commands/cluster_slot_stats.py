@@ -53,7 +53,7 @@ def _metrics(client: Session) -> dict[bytes, Callable[[int], int]]:
     }
     if server.settings.cluster_slot_stats_enabled:
         usage = server.slot_usage
-        metrics[b"cpu-usec"] = lambda slot: usage.nanoseconds[slot] // 1000
+        metrics[b"cpu-usec"] = lambda slot: usage.microseconds[slot]
         metrics[b"network-bytes-in"] = lambda slot: usage.bytes_in[slot]
         metrics[b"network-bytes-out"] = lambda slot: usage.bytes_out[slot]
     return metrics

@@ -91,6 +91,8 @@ class BlockedState:
     """The timer for ``deadline_ms``; set by ``Sessions.block``."""
     uncounted: tuple[Command, int] | None = attrs.field(default=None, init=False)
     """The command and its nanoseconds, in the dialects whose statistics count a call when its wait ends."""
+    on_reply: Callable[[bytes | None], None] | None = attrs.field(default=None, init=False)
+    """The function that counts such a call and its reply for CLUSTER SLOT-STATS."""
 
     def cancel(self) -> None:
         """End the wait for a reason other than its timeout."""

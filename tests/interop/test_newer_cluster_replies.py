@@ -12,6 +12,7 @@ from cluster.slots.hash_tags import tag_of_slot
 from tests.support.clusters import SLOTS, key_slot
 from tests.support.servers import NEWER_KINDS, Kind, OurNode, Server, make_server
 from tests.support.waiting import eventually
+from tests.support.wire import encode
 
 pytestmark = pytest.mark.newer_servers
 
@@ -91,6 +92,23 @@ def test_databases_and_commands_of_valkey() -> None:
             ((slot, metrics),) = server.call("CLUSTER", "SLOT-STATS", "ORDERBY", "cpu-usec", "LIMIT", 1)
             assert metrics.pop(3) > 0
             found.append((slot, metrics))
+        assert found[0] == found[1]
+
+
+def test_slots_count_blocked_clients_messages_and_scripts() -> None:
+    with pair("valkey-9.1", cluster_slot_stats_enabled="yes") as servers:
+        found = []
+        for server in servers:
+            with server.raw() as blocked, server.raw() as subscriber:
+                blocked.sendall(encode("BLPOP", "k", 0))
+                subscriber.call("SSUBSCRIBE", "k")
+                eventually(lambda server=server: int(server.info()["blocked_clients"]) == 1)  # type: ignore[misc]
+                replies(server, "RPUSH k value; SPUBLISH k text")
+                assert blocked.reply() == [b"k", b"value"]
+            ((_, metrics),) = server.call("CLUSTER", "SLOT-STATS", "SLOTSRANGE", 7629, 7629)
+            server.call("EVAL", "#!lua\nreturn redis.call('GET', 'k')", 0)
+            ((_, with_script),) = server.call("CLUSTER", "SLOT-STATS", "SLOTSRANGE", 7629, 7629)
+            found.append(metrics[4:] + with_script[4:6])
         assert found[0] == found[1]
 
 

@@ -145,6 +145,8 @@ class Sessions:
             session.commands_run += 1
             if blocked.uncounted is not None:
                 server.handlers.count(*blocked.uncounted)
+            if blocked.on_reply is not None:
+                blocked.on_reply(reply)
             if server.settings.slowlog_log_slower_than == 0:  # The duration excludes the wait.
                 server.slow_log.add(session, session.request, 0)
         session.blocked = _RESUMING

@@ -370,22 +370,8 @@ class Dispatcher:
                 transaction.queue.append((row, argv))
             return QUEUED
         if self._server.fast_path.counts_slot_usage:
-            return self._run_and_count(client, row, argv)
+            return self._server.slot_usage.run(client, row, argv)
         return self.run(client, row, argv)
-
-    def _run_and_count(self, client: Client, row: Command, argv: list[bytes]) -> bytes | None:
-        """Run a request, and count its time and traffic for its slot."""
-        requests = [(row, argv)]
-        if row.name == b"exec" and client.transaction is not None:
-            requests += [(row, [b"MULTI"]), *client.transaction.queue]
-        offset, began_ns = self._replication_state.master_repl_offset, self._clock_ns()
-        reply = self.run(client, row, argv)
-        elapsed_ns = self._clock_ns() - began_ns
-        sent_bytes = (self._replication_state.master_repl_offset - offset) * len(self._server.replication.feed.replicas)
-        if reply is not None and not client.is_master_link:
-            sent_bytes += len(reply)
-        self._server.slot_usage.note(requests, elapsed_ns, sent_bytes)
-        return reply
 
     # Running ------------------------------------------------------------------------------------------------
 

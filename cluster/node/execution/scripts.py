@@ -260,6 +260,8 @@ class Scripting:
             if self.is_busy:
                 self.is_busy = False
                 server.fast_path.refresh()
+        if server.fast_path.counts_slot_usage and not run.allows_cross_slot:
+            server.slot_usage.slot_of_script = run.slot
         if server.exit_requested.is_set():
             server.keyspace.effects.clear()  # After SHUTDOWN NOSAVE, nothing more is propagated.
         client.propagated_commands = []

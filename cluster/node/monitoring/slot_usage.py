@@ -4,33 +4,70 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
+from functools import partial
+from typing import TYPE_CHECKING
 
+from cluster.replication.unit_encoding import encode_select
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command
 from cluster.slots.hashing import key_slot
+
+if TYPE_CHECKING:
+    from cluster.sessions.session import Session
 
 
 class SlotUsage:
     """The counters of one server, by slot."""
 
     def __init__(self) -> None:
-        self.nanoseconds: Counter[int] = Counter()
+        self.microseconds: Counter[int] = Counter()
         self.bytes_in: Counter[int] = Counter()
         self.bytes_out: Counter[int] = Counter()
+        self.slot_of_script: int | None = None
+        """The only slot that the last script was allowed to use; None: it used none, or could use all."""
 
-    def note(self, requests: list[tuple[Command, list[bytes]]], elapsed_ns: int, sent_bytes: int) -> None:
-        """Count a request, or all requests of a transaction, for the slot of the first key."""
-        key = next((key for row, argv in requests for key in keys_of(row, argv)), None)
-        if key is not None:
-            slot = key_slot(key)
-            self.nanoseconds[slot] += elapsed_ns
-            self.bytes_in[slot] += sum(_encoded_bytes(argv) for _row, argv in requests)
-            self.bytes_out[slot] += sent_bytes
+    def run(self, client: Session, row: Command, argv: list[bytes]) -> bytes | None:
+        """Run a request or a transaction, and count it for its slot. A blocked request counts when its wait ends."""
+        server, replication = client.server, client.server.replication
+        requests = [(row, argv)]
+        if row.name == b"exec" and client.transaction is not None:
+            requests += [(row, [b"MULTI"]), *client.transaction.queue]
+        offset, database, row_ns = (
+            replication.state.master_repl_offset,
+            replication.feed.selected_database,
+            row.nanoseconds,
+        )
+        self.slot_of_script = None
+        reply = server.dispatcher.run(client, row, argv)
+        key = next((key for each, words in requests for key in keys_of(each, words)), None)
+        slot = self.slot_of_script if key is None else key_slot(key)
+        if slot is None:
+            return reply
+        stream_bytes = replication.state.master_repl_offset - offset
+        if stream_bytes and replication.feed.selected_database != database:  # SELECT belongs to no slot.
+            stream_bytes -= len(encode_select(replication.feed.selected_database))
+        self.bytes_out[slot] += stream_bytes * len(replication.feed.replicas)
+        request_bytes = sum(_encoded_bytes(words) for _row, words in requests)
+        blocked = client.blocked
+        if blocked is not None and blocked.uncounted is not None:
+            blocked.on_reply = partial(self._count, slot, blocked.uncounted[1], request_bytes)
+        else:
+            self._count(slot, row.nanoseconds - row_ns, request_bytes, None if client.is_master_link else reply)
+        return reply
+
+    def _count(self, slot: int, elapsed_ns: int, request_bytes: int, reply: bytes | None) -> None:
+        self.microseconds[slot] += elapsed_ns // 1000
+        self.bytes_in[slot] += request_bytes
+        self.bytes_out[slot] += len(reply or b"")
+
+    def note_message(self, channel: bytes, payload: bytes, receivers: int) -> None:
+        """Count a message of a shard channel for each of its subscribers."""
+        self.bytes_out[key_slot(channel)] += receivers * _encoded_bytes([b"smessage", channel, payload])
 
     def reset(self, slots: Iterable[int] | None = None) -> None:
         """Set the counters of these slots to zero; None: of all."""
-        for slot in list(self.bytes_in) if slots is None or not self.bytes_in else slots:
-            del self.nanoseconds[slot], self.bytes_in[slot], self.bytes_out[slot]
+        for slot in list(self.bytes_out) if slots is None or not self.bytes_out else slots:
+            del self.microseconds[slot], self.bytes_in[slot], self.bytes_out[slot]
 
 
 def _encoded_bytes(argv: list[bytes]) -> int:
