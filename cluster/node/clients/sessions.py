@@ -21,6 +21,7 @@ from cluster.settings import encode_text
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
+_ROLE_CHANGED = b"UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
 _RESUMING = BlockedState("resuming", None, lambda: None)
 """The state of a client whose wait is over. The requests it sent meanwhile run before the loop sleeps."""
 SMALL_OUTPUT_BYTES: Final = 16 * 1024
@@ -186,11 +187,11 @@ class Sessions:
             if blocked is not None and blocked.kind not in ("postponed", "shutdown") and blocked is not _RESUMING:
                 blocked.cancel()
                 client.blocked = None
-                client.write(
-                    error(
-                        b"UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
-                    )
-                )
+                if blocked.uncounted is not None:
+                    self._server.handlers.count(*blocked.uncounted)
+                    blocked.uncounted[0].failed_calls += 1
+                    self._server.statistics.count_error(_ROLE_CHANGED)
+                client.write(error(_ROLE_CHANGED))
                 self.close(client, after_reply=True)
 
     # Limits of output ---------------------------------------------------------------------------------------
