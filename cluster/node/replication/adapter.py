@@ -99,6 +99,7 @@ class ReplicationAdapter:
                 client.replica = replica
                 client.refresh_fast_path()
             case CloseReplica(replica, when_sent):
+                server.statistics.output_limit_disconnections += replica.is_too_slow
                 server.sessions.close(replica.session, after_reply=when_sent)  # type: ignore[arg-type]
             case DelaySmallPackets(replica):
                 self._delay_small_packets(replica)
