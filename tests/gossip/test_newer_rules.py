@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.commands.cluster_reports import replicas_of
+from cluster.failover.election import my_rank
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.messages import MessageType
 from cluster.gossip.state import NodeFlags
@@ -66,6 +67,17 @@ def test_replies_list_replicas_in_the_same_order_on_all_nodes(dialect: str, is_v
     late, early = node.peer("b", of=node.myself), node.peer("a", of=node.myself)
 
     assert replicas_of(node.myself, dialect) == ([early, late] if is_valkey else [late, early])
+
+
+@BOTH
+def test_the_node_id_decides_the_rank_of_replicas_with_equal_offsets(dialect: str, is_valkey: bool) -> None:
+    node = EngineHarness(compatible_with=dialect)
+    master = node.peer("a", slots=[0])
+    node.replicate(master)
+    for letter in "bz":
+        node.peer(letter, of=master)
+
+    assert my_rank(node.engine.context) == (1 if is_valkey else 0)
 
 
 def test_a_ping_interval_reaches_every_node_long_before_the_node_timeout() -> None:
