@@ -105,7 +105,11 @@ class Election:
         if self._asked != (note.kind, note.term) or note.term != shard.term or shard.leads:
             return
         self._answers[sender.node_id] = note.memory
-        if not self._is_eligible() or not self._has_enough_answers():
+        if not self._is_eligible():
+            return
+        if not self._has_enough_answers():
+            if note.kind is Kind.VOTE and sender.node_id == shard.charter.members[0]:
+                self._request_votes()  # The master's vote frees the others from their promises.
             return
         if note.kind is Kind.VOTE:
             if ctx.now_ms >= shard.promised_until_ms or self._has_consent():
@@ -227,6 +231,9 @@ class Election:
         if shard.voted_for not in ("", sender.node_id) or not self._is_up_to_date(note):
             return
         if self._ctx.now_ms < shard.promised_until_ms and not note.is_urgent:
+            if self._ctx.now_ms >= self._ballot_until_ms:
+                self._asked = None
+                self._await_outcome()  # The candidate asks again. An election in a later term would displace it.
             return
         if not shard.voted_for:
             shard.voted_for = sender.node_id

@@ -6,6 +6,7 @@ from functools import partial
 
 import pytest
 
+from cluster.durability.shard import PROMISE_MS
 from cluster.errors import ConfigError
 from cluster.failover.operations import FailoverMode
 from cluster.simulation.data_set import Disk
@@ -37,6 +38,21 @@ def test_a_manual_failover_answers_every_write_and_needs_no_snapshot() -> None:
     world.run(100)
     assert sum(map(len, world.history.writes.values())) == world.history.issued
     assert heir.replication.full_sync.count == 0
+
+
+@pytest.mark.parametrize("mode", [FailoverMode.NORMAL, FailoverMode.FORCE])
+@pytest.mark.parametrize("replicas", [3, 4])
+def test_the_operator_chooses_the_next_master_of_a_large_shard(replicas: int, mode: FailoverMode) -> None:
+    world = started(replicas=replicas)
+    world.history.is_writing = mode is FailoverMode.NORMAL  # FORCE needs a replica that lacks nothing.
+    for heir in world.durable_nodes[1:4]:
+        world.run(PROMISE_MS)  # The master's own promise from its time as a replica would delay its vote.
+        term = heir.shard.term
+        heir.fail_over(mode)
+        limit_ms = 250 if mode is FailoverMode.NORMAL else 600
+        world.run_until(lambda heir=heir: heir.shard.leads and heir.admits_clients(), limit_ms)  # type: ignore[misc]
+        assert heir.shard.term == term + 1
+        world.run_until(world.is_serving, 5000)
 
 
 @pytest.mark.parametrize(("delay_ms", "marks", "round_trips"), [(1, 2, 2), (20, 10, 1)], ids=["near", "far"])
