@@ -1,13 +1,13 @@
-"""Durable shards in ``create`` and ``check``: turning them on, and the failures that each one survives."""
+"""Durable shards in the CLI: turning them on, changes of their members, and the failures that each one survives."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call, call_text, info_field
-from cluster.admin.errors import ReplyError
+from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.view import ClusterNode, ClusterView
 
 _MEMBERS_TIMEOUT_MS = 60_000
@@ -50,6 +50,30 @@ def wait_for_members(context: Context, shards: Sequence[tuple[ClusterNode, int]]
         return True
     context.console.error("[ERR] A durable shard lacks replicas. Without one, it refuses queries.")
     return False
+
+
+def require_eligible(master: ClusterNode, replica: ClusterNode) -> None:
+    """Raise Refused if the shard of ``master`` is durable, and would refuse all queries with ``replica`` in it."""
+    if _field(master, "writes") is not None and not can_be_durable([replica]):
+        raise Refused(
+            f"[ERR] {replica.address} does not know durable-writes, and the shard of {master.address} is durable.",
+            hint="To give up durable writes in this shard:\n"
+            f"  redis-cli -h {master.address.host} -p {master.address.port} CONFIG SET durable-writes no",
+        )
+
+
+def wait_for_change(context: Context, master: ClusterNode, joining: Set[str], leaving: Set[str]) -> None:
+    """Wait until the nodes with these ids have joined and left the shard of ``master``, if that is durable."""
+
+    def is_done() -> bool:
+        members = set(_members(master))
+        return joining <= members and not leaving & members and _field(master, "state") == "ok"
+
+    if _members(master) and not context.wait_until(is_done, _MEMBERS_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None):
+        raise Refused(
+            f"[ERR] The durable shard of {master.address} did not change its members.",
+            hint="It needs a majority for that. CLUSTER INFO shows durable_members and durable_state.",
+        )
 
 
 def report(context: Context, view: ClusterView) -> list[str]:

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 
 import attrs
 
+from cluster.admin import durable_shards
 from cluster.admin.address import parse_address
 from cluster.admin.check import check_cluster
 from cluster.admin.cli_context import Context
@@ -72,6 +73,7 @@ def hand_over(context: Context, view: ClusterView, words: Sequence[str], accept:
                 hint="Hand the cluster over to nodes of Hashslot first, and from those to the new nodes.",
             )
         require_databases(old, new)
+        durable_shards.require_eligible(work.node(old.master_id or old.node_id), new)
         for objection in objections(old_info, new_info):
             console.warn(f"   [WARNING] {new.address}: {objection}")
     if not accept and not console.confirm("Can I replace these nodes?"):
@@ -211,6 +213,7 @@ class HandOver:
                 call(node.link, "CLUSTER", "REPLICATE", master.node_id)
         self._wait_for_sync(master, new_nodes)
         wait_for_state_ok(self.context, new_nodes)
+        durable_shards.wait_for_change(self.context, master, {node.node_id for node in new_nodes}, set())
         if shard.successor_id is not None:
             successor = self.node(shard.successor_id)
             self._fail_over(successor, master)
@@ -290,6 +293,9 @@ class HandOver:
                 except ReplyError as error:
                     if "Unknown node" not in error.text:  # An earlier attempt removed it already.
                         raise
+        for node in self.remaining:
+            if read_myself(node.link).is_master:
+                durable_shards.wait_for_change(self.context, node, set(), {one.old_id for one in self.replacements})
 
     def how_to_go_on(self) -> str:
         """Return the advice after an interruption, with the command that continues."""

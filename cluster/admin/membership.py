@@ -14,6 +14,7 @@ from cluster.admin.check import check_cluster
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call, call_text, info_field
 from cluster.admin.create import connect_empty_node, wait_for_state_ok
+from cluster.admin.durable_shards import require_eligible
 from cluster.admin.errors import CannotConnect, Refused, ReplyError
 from cluster.admin.join import introduce, meet_command, wait_for_join
 from cluster.admin.view import ClusterNode, ClusterView, load_view, read_myself, read_nodes, require_cluster_mode
@@ -52,6 +53,7 @@ def replicate(context: Context, replica: Address, master_name: str) -> bool:
         raise Refused(f"[ERR] Node {master.address} is not a master: it replicates {master.master_id} itself.")
     if node.slots:
         raise Refused(f"[ERR] Node {node.address} is not empty! Reshard data away and try again.")
+    require_eligible(master, node)
     configure_replica(context, node, master)
     if not _wait_for_sync(context, node):
         context.console.warn(
@@ -97,6 +99,8 @@ def add_node(context: Context, newcomer: Address, contact: Address, as_replica: 
         raise Refused(f"[ERR] Sorry, can't connect to node {newcomer}") from None
     if master is None:
         _bring_functions(context, view.contact, node)
+    else:
+        require_eligible(master, node)
     console.info(f">>> Send CLUSTER MEET to node {newcomer} to make it join the cluster.")
     call(node.link, *meet_command(view.contact))
     wait_for_join(context, [*view.nodes, node])

@@ -8,6 +8,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.support.clusters import ClusterFixture, key_slot
+from tests.support.durable import DurableCluster
 from tests.support.servers import KINDS, Kind, Server, hashslot_cli
 from tests.support.waiting import eventually
 from tests.support.writers import Account, ContinuousWriter
@@ -69,3 +70,27 @@ def test_to_the_other_kind_and_back_under_load(kind: Kind) -> None:
         eventually(lambda: members(again) == {node.port for node in again})
         assert_all_written(again, account)
         print(f"{account.writes} writes, longest gap {account.longest_gap:.3f} s")
+
+
+def test_a_durable_shard_moves_to_new_nodes_but_not_to_redis() -> None:
+    with DurableCluster() as cluster, ExitStack() as stack:
+        master, replica, _ = cluster.nodes
+        (foreign,) = start(stack, "real", 1)
+        for words in (
+            ("hand-over", "--yes", master.address, f"{replica.address}={foreign.address}"),
+            ("add-node", foreign.address, master.address, "--slave"),
+        ):
+            done = hashslot_cli(*words)
+            assert done.returncode == 1
+            assert f"{foreign.address} does not know durable-writes" in done.stdout
+            assert members([foreign]) == {foreign.port}
+
+        others = start(stack, "ours", 3)
+        with ContinuousWriter([master.port], KEYS, key_slot, pause=0.001) as writer:
+            writer.wait_for_writes(len(KEYS))
+            hand_over(cluster.nodes, others)
+            writer.wait_for_writes(len(KEYS))
+        for node in cluster.nodes:
+            node.kill9()
+        assert_all_written(others, writer.account)
+        assert "has 3 of 3 members" in hashslot_cli("check", others[0].address).stdout
