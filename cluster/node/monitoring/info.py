@@ -48,7 +48,7 @@ _OF_BOTH_NEWER = """
     allocator_muzzy evicted_scripts client_query_buffer_limit_disconnections client_output_buffer_limit_disconnections
     eventloop_cycles eventloop_duration_cmd_sum instantaneous_eventloop_cycles_per_sec acl_access_denied_auth
     acl_access_denied_cmd acl_access_denied_key acl_access_denied_channel listener0 listener1 listener2
-    eventloop_duration_sum instantaneous_eventloop_duration_usec Debug
+    eventloop_duration_sum instantaneous_eventloop_duration_usec mem_overhead_db_hashtable_rehashing Debug
 """
 _OF_VALKEY = """
     server_name valkey_version valkey_release_stage clients_hz availability_zone paused_reason paused_actions
@@ -220,6 +220,7 @@ def _memory(server: Server) -> Iterator[Field]:
     yield "mem_cluster_slot_export", 0
     yield "mem_aof_buffer", server.aof.buffer_bytes
     yield "mem_allocator", "python"
+    yield "mem_overhead_db_hashtable_rehashing", 0  # Tables grow one bucket at a time, without a second table.
     yield "active_defrag_running", 0
     yield "lazyfree_pending_objects", RECLAIMER.pending_objects
     yield "lazyfreed_objects", RECLAIMER.freed_objects
