@@ -226,8 +226,9 @@ def test_the_limit_of_input_counts_large_arguments_and_transactions(pair: Pair) 
     both(pair, "CONFIG", "RESETSTAT")
     both(pair, "CONFIG", "SET", "client-query-buffer-limit", 1 << 20)
     for server in pair.servers:
-        with server.raw() as client, pytest.raises(ConnectionError):
-            client.call("SET", "k", bytes(1 << 20))
+        with server.raw() as client:
+            client.send("SET", "k", bytes(1 << 20))
+            assert client.recv() == b""  # No reset: the server has read all of it.
         with server.raw() as client:
             client.call("MULTI")
             with pytest.raises(ConnectionError):

@@ -36,7 +36,7 @@ _SLOW_NS: Final = 1_000_000
 _REPLIES_FIRST: Final = IN_NEWER
 """Whether the messages that a command causes for its own client follow its reply."""
 _LIMITS_WHOLE_INPUT: Final = IN_NEWER
-"""Whether client-query-buffer-limit counts the queue of MULTI, and a large argument as soon as it is announced."""
+"""Whether client-query-buffer-limit counts the queue of MULTI, and the read that completes a request."""
 
 
 class Dispatcher:
@@ -71,6 +71,9 @@ class Dispatcher:
         parser = client.parser
         if client.blocked is not None:
             parser.receive(data)
+        elif parser.pending and self._limits_whole_input and self._is_over_limit(client, len(data)):
+            drop_large_request(self._server, client)
+            return
         elif client.authenticated:
             requests = parser.feed(data)
             if requests:
@@ -91,18 +94,17 @@ class Dispatcher:
         if parser.error is not None and not client.closed and not client.close_after_reply:
             if client.blocked is None:
                 end_after_protocol_error(self._server, client, parser.error)
-        elif self._input_bytes(client) > self._server.settings.client_query_buffer_limit and not client.closed:
+        elif self._is_over_limit(client, 0) and not client.closed:
             drop_large_request(self._server, client)
         elif parser.pending:
             self._server.client_limit.note(client)
 
-    def _input_bytes(self, client: Client) -> int:
-        """Return the size of a client's input that has not run yet, as client-query-buffer-limit counts it."""
-        parser, transaction = client.parser, client.transaction
-        size = parser.buffered_bytes if parser.pending else 0
-        if self._limits_whole_input:
-            size += parser.missing_bulk_bytes + (0 if transaction is None else transaction.queued_bytes())
-        return size
+    def _is_over_limit(self, client: Client, arriving_bytes: int) -> bool:
+        """Return whether a client's input that has not run yet exceeds client-query-buffer-limit."""
+        size = arriving_bytes + client.parser.buffered_bytes
+        if self._limits_whole_input and client.transaction is not None:
+            size += client.transaction.queued_bytes()
+        return size > self._server.settings.client_query_buffer_limit
 
     def run_requests(self, client: Client, requests: list[list[bytes]], encoded: bytes | None = None) -> None:
         """Run parsed requests in order. The rest waits when the client gets blocked, and is dropped when it closes.
