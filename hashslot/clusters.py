@@ -5,12 +5,13 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from inspect import signature
 from typing import TYPE_CHECKING, Any, Final, Unpack
 
 from hashslot.connection import as_bytes
 from hashslot.directives import word_of
-from hashslot.errors import StartError
+from hashslot.errors import ReplyError, StartError
 from hashslot.lifecycle import Options
 from hashslot.server import Server, ask_all, fields
 from hashslot.server_set import AnyServer, ServerSet
@@ -67,6 +68,8 @@ class Cluster(ServerSet):
         for name, needed in (("cluster-enabled", "yes"), ("cluster-config-file", "nodes.conf"), ("cluster-port", "0")):
             if word_of(self.directives, name) not in ("", needed):
                 raise StartError(f"the directive {name} of a cluster can only be {needed}")
+        if self._is_durable and not self.replica_count:
+            raise StartError("durable-writes needs replicas")
 
     def _files(self, server: Server) -> dict[str, str | bytes]:
         shard = self.nodes.index(server) % self.master_count
@@ -224,12 +227,14 @@ class Cluster(ServerSet):
         nodes = [node for node in (self.nodes if among is None else among) if node.is_reachable and node not in lost]
         if not nodes:
             return
+        if self._is_durable:
+            self._elect_in_shards(lost, nodes)
         views = self._views(nodes)
         voters = next(iter(views.values())).voters
         ids = [self._ids[node.name] for node in lost]
         has_quorum = len(voters.difference(ids)) > len(voters) // 2
         self._tell(nodes, "FAIL" if has_quorum else "SUSPECT", *ids)
-        if not has_quorum:
+        if not has_quorum or self._is_durable:
             return
         replaced = set()
         for failed in voters.intersection(ids):
@@ -247,6 +252,26 @@ class Cluster(ServerSet):
                 "a replica to take over",
                 _ELECTION_S,
             )
+
+    @property
+    def _is_durable(self) -> bool:
+        return word_of(self.directives, "durable-writes") not in ("", "no")
+
+    def _elect_in_shards(self, lost: list[Server], nodes: list[Server]) -> None:
+        """Have the best replica of each lost master take over, if a majority of its durable shard is left."""
+        views = self._views(nodes)
+        for master in lost:
+            replicas = [node for node in nodes if views[node].master == self._ids[master.name]]
+            if len(replicas) > (1 + self.replica_count) // 2:
+                heir = max(replicas, key=_durable_position)
+                with contextlib.suppress(ReplyError, TimeoutError):  # Another replica has won, or other faults hinder.
+                    heir.call("CLUSTER", "FAILOVER", "FORCE")
+                    self.wait_for(partial(self._has_master, replicas), "a replica to take over", _ELECTION_S)
+
+    def _has_master(self, shard: list[Server]) -> bool:
+        """Return whether a node of a durable shard serves as its master, and the others follow."""
+        masters = [node for node, view in self._views(shard).items() if "master" in view.flags]
+        return len(masters) == 1 and all(_durable_field(node, "state") == "ok" for node in shard)
 
     def _elect(self, replica: Server, master_id: str) -> None:
         if self.is_hashslot:
@@ -287,8 +312,13 @@ class Cluster(ServerSet):
         for node, (state, text, replication) in zip(nodes, replies, strict=True):
             view = _View(text.decode())
             slots.add(view.owners)
-            if fields(state)["cluster_state"] != "ok":
+            info = fields(state)
+            if info["cluster_state"] != "ok":
                 doubtful.append(node)
+            elif self._is_durable and (
+                info["durable_state"] != "ok" or info["durable_members"].count(",") < self.replica_count
+            ):
+                return False
             if view.missing - (lost - view.voters) or fields(replication).get("master_link_status", "up") != "up":
                 return False
         if len(slots) != 1:
@@ -344,6 +374,14 @@ class _Slots:
 
     def __contains__(self, slot: int) -> bool:
         return any(first <= slot <= last for first, last in self._ranges)
+
+
+def _durable_field(node: Server, name: str) -> str:
+    return fields(node.call("CLUSTER", "INFO"))[f"durable_{name}"]
+
+
+def _durable_position(node: Server) -> list[int]:
+    return [int(number) for number in _durable_field(node, "position").split(":") if number != "none"]
 
 
 def _slots_of(shard: int, masters: int) -> str:

@@ -1,0 +1,35 @@
+"""Clusters with durable writes, as an application's tests use them."""
+
+from __future__ import annotations
+
+import pytest
+
+import hashslot
+
+DURABLE = {"durable-writes": "yes"}
+
+
+@pytest.mark.parametrize("masters", [1, 3])
+def test_a_write_survives_its_master_without_wait(masters: int) -> None:
+    with hashslot.Cluster(masters=masters, replicas=2, directives=DURABLE) as cluster, cluster.client() as client:
+        client.set("order", "paid")
+        first = cluster.kill(cluster.master_of("order"))
+        assert cluster.master_of("order").call("GET", "order") == b"paid"
+        assert client.get("order") == b"paid"
+
+        cluster.restart(first)
+        cluster.wait_until_ok()
+        second = cluster.master_of("order")
+        cluster.partition(second)
+        assert cluster.master_of("order") is not second
+        assert cluster.master_of("order").call("APPEND", "order", "!") == 5
+        cluster.heal()
+        assert cluster.fail_over(cluster.master_of("order")).call("GET", "order") == b"paid!"
+
+        cluster.reset()
+        assert cluster.master_of("order").call("SET", "order", "new", "NX") == b"OK"
+
+
+def test_durable_writes_need_replicas() -> None:
+    with pytest.raises(hashslot.StartError, match="needs replicas"):
+        hashslot.Cluster(masters=1, replicas=0, directives=DURABLE).start()
