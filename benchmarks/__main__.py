@@ -26,6 +26,7 @@ from benchmarks import (
     scripts,
     sentinel_outage,
     servers_for_tests,
+    setslot,
     throughput,
 )
 from benchmarks.figures import Progress, Section, save
@@ -77,6 +78,7 @@ def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
         "outage": lambda progress: availability.measure(1 if quick else 10, progress),
         "sentinel": lambda progress: sentinel_outage.measure(1 if quick else 10, progress),
         "resharding": lambda progress: resharding.measure(1 if quick else 3, scale, progress),
+        "setslot": lambda progress: setslot.measure(few, scale, progress),
         "large-hash": lambda progress: resharding.measure_large_hash(1 if quick else 3, scale, progress),
         "test-servers": lambda progress: servers_for_tests.measure(few, progress),
     }

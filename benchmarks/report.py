@@ -36,6 +36,7 @@ SHOWN: Final = (
     ("time without writes after a master is stopped, cluster", "outage", "SIGTERM"),
     ("time without writes after a master is killed, Sentinel", "sentinel", "down-after-milliseconds 30000"),
     ("keys moved by resharding", "resharding", "4,000 slots, 24,000 keys"),
+    ("`CLUSTER SETSLOT`, processor time", "setslot", "2,000 empty slots"),
     ("wait of others while a hash of 1,000,000 fields moves", "large-hash", "p99 wait at the giving node"),
     ("six nodes for a test, the first time", "test-servers", "six nodes, the first of a process"),
     ("six nodes for a test, again", "test-servers", "six nodes, the next"),
