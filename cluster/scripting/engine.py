@@ -50,6 +50,8 @@ _DEBUGGER: Final = (_FOLDER / "debugger.lua").read_bytes()
 MEMORY_MAX_BYTES: Final = 1 << 30
 """Memory limit for scripts. Redis has no limit and crashes when the machine has no memory left."""
 _RESERVE_BYTES: Final = 1 << 20
+_STEP_KB: Final = 4
+"""A step of the garbage collector for each library. Without it, many libraries leave as much garbage as they need."""
 _LITTLE_BYTES: Final = 32 * 1024
 _QUICK_SWEEP_BYTES: Final = 2 << 20
 _REFERENCES: Final = (7900, 1000)
@@ -159,6 +161,7 @@ class LuaEngine:
             max_memory=0,
         )
         self._dump: Callable[[Any], bytes] = runtime.eval(b"string.dump")
+        self._collect_garbage: Callable[[bytes, int], bool] = runtime.eval(b"collectgarbage")
         self._pending: dict[bytes, Any] = {}
         """The fields of the last failure, until Lua asks for them."""
         self.is_exhausted = False
@@ -350,6 +353,7 @@ class LuaEngine:
     def load_library(self, function: Any) -> bytes | None:
         """Run the body of a library; return None, or the text of the error."""
         self.is_exhausted = False
+        self._collect_garbage(b"step", _STEP_KB)
         try:
             result = self._load_library(function)
         except self._lua_error as problem:

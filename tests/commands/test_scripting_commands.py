@@ -244,3 +244,13 @@ def test_info_shows_the_memory_that_lua_has_in_use(client: BenchClient) -> None:
     assert used_bytes("used_memory_vm_functions") > 70_000
     client.ask("FUNCTION", "FLUSH")
     assert used_bytes("used_memory_vm_functions") < 50_000
+
+
+def test_loading_many_libraries_leaves_little_garbage(bench: ServerHarness) -> None:
+    store, most_bytes = bench.server.scripting.functions, 0
+    for number in range(4000):
+        code = b"#!lua name=l%d\nredis.register_function('f%d', function() return 1 end)" % (number, number)
+        store.load(code, replace=False)
+        most_bytes = max(most_bytes, store.used_bytes())
+    store.engine.free_unused()
+    assert most_bytes < 1.3 * store.used_bytes()
