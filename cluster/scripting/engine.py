@@ -272,7 +272,10 @@ class LuaEngine:
     def free_unused(self) -> None:
         """Free the memory of scripts that nothing refers to any more, and of the last script's arguments."""
         self._forget_arguments()
-        self._runtime.gccollect()
+        before_bytes = self._used() + 1
+        while self._used() < before_bytes:  # Each collection only halves Lua's buffer and its table of strings.
+            before_bytes = self._used()
+            self._runtime.gccollect()
 
     def _make_room_for(self, size: int) -> bool:
         if self.has_room_for(size):

@@ -254,3 +254,9 @@ def test_loading_many_libraries_leaves_little_garbage(bench: ServerHarness) -> N
         most_bytes = max(most_bytes, store.used_bytes())
     store.engine.free_unused()
     assert most_bytes < 1.3 * store.used_bytes()
+
+
+def test_script_flush_frees_the_buffers_of_lua(bench: ServerHarness, client: BenchClient) -> None:
+    client.ask("EVAL", "local t = {} for i = 1, 50000 do t[i] = 'x' .. i end return #(string.rep('x', 4e6) .. 'y')", 0)
+    client.ask("SCRIPT", "FLUSH")
+    assert bench.server.scripting.eval_bytes() < 100_000
