@@ -22,7 +22,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.dialects import IN_VALKEY, changed_in_valkey
+from cluster.dialects import IN_NEWER, IN_VALKEY, changed_in_valkey
 from cluster.gossip import open_slots
 from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
@@ -34,6 +34,8 @@ from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_slots
 _LOGS_EMPTY_MASTER: Final = IN_VALKEY
 _FOLLOWS_GRANDMASTER_AT_ONCE: Final = IN_VALKEY
 """False if a replica notices only with the next change of slots that its master has become a replica."""
+_LEAVES_SHARD_CHANNELS: Final = IN_NEWER
+"""True if a replica that turns to another master ends the subscriptions to the shard channels of the former one."""
 _NEW_MASTER: Final = changed_in_valkey("{node}", "node {node} in shard {shard}")
 
 
@@ -242,6 +244,8 @@ def set_my_master(ctx: Context, master: Node, *, is_successor: bool = False) -> 
             state.close_slots()
     elif not is_successor and myself.master is not master:
         state.close_slots()  # Those that the former master had open.
+    if myself.master is not None and myself.master is not master and _LEAVES_SHARD_CHANNELS.of(ctx.settings):
+        ctx.freed_slots.extend(bitmap_to_slots(myself.master.slots))
     state.set_replica_of(myself, master)
     ctx.emit(StartReplication(master.ip, master.port))
     for hook in ctx.hooks.on_new_master:
