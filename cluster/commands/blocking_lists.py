@@ -55,7 +55,7 @@ def _pop(client: Session, argv: list[bytes], *, left: bool) -> bytes | None:
 
     def take(key: bytes, value: ListValue, changes: int) -> tuple[bytes, list[bytes]]:
         element = value.pop_left() if left else value.pop_right()
-        after_removal(db, key, key_slot(key), value, changes, b"lpop" if left else b"rpop")
+        after_removal(client, key, key_slot(key), value, changes, b"lpop" if left else b"rpop")
         return bulk_array((key, element)), [b"LPOP" if left else b"RPOP", key]
 
     deadline_ms, place = parse_deadline(client, argv[-1]), 0 if left else -1
@@ -83,10 +83,9 @@ def brpop(client: Session, argv: list[bytes]) -> bytes | None:
 @command("blmpop")
 def blmpop(client: Session, argv: list[bytes]) -> bytes | None:
     request = PopRequest(argv[2:])
-    db = client.db
 
     def take(key: bytes, value: ListValue, _changes: int) -> tuple[bytes, list[bytes]]:
-        return request.take(db, key, value)
+        return request.take(client, key, value)
 
     return _run(client, request.keys, parse_deadline(client, argv[1]), take, client.encoder.null_array)
 
@@ -95,10 +94,10 @@ def _move(
     client: Session, argv: list[bytes], words: list[bytes], *, from_left: bool, to_left: bool, timeout: bytes
 ) -> bytes | None:
     """Run the blocking form of ``words``, the non-blocking command that is replicated."""
-    db, target_key = client.db, argv[2]
+    target_key = argv[2]
 
     def take(key: bytes, value: ListValue, changes: int) -> tuple[bytes, list[bytes]]:
-        element = move_element(db, key, target_key, value, from_left=from_left, to_left=to_left, changes=changes)
+        element = move_element(client, key, target_key, value, from_left=from_left, to_left=to_left, changes=changes)
         # Redis replicates its own spelling only for a client that was blocked.
         effect = words if changes or len(words) == 3 else [*words[:3], _side(from_left), _side(to_left)]
         return bulk(element), effect

@@ -8,10 +8,10 @@ from typing import Final
 from cluster import errors
 from cluster.dialects import IN_NEWER
 from cluster.errors import CommandError
-from cluster.keyspace.database import Database
 from cluster.keyspace.lists import ListValue
 from cluster.keyspace.strings import INT64_MAX
 from cluster.native.table import LIST
+from cluster.persistence import listpack
 from cluster.resp.encode import EMPTY_ARRAY, MINUS_ONE, OK, ZERO, array, bulk, bulk_array, bulk_strings, integer
 from cluster.sessions.arguments import parse_integer, parse_pop
 from cluster.sessions.registry import Flag, command
@@ -24,6 +24,7 @@ _BAD_RANK: Final = (
 )
 _LOWEST: Final = -(2**63)
 _REFUSES_LOWEST: Final = IN_NEWER
+_ENCODE: Final = listpack.encode
 
 
 def checked_list(value: object) -> ListValue | None:
@@ -69,8 +70,9 @@ def parse_side(word: bytes) -> bool:
 
 
 def _push(client: Session, argv: list[bytes], *, left: bool, only_existing: bool) -> bytes:
-    db, key = client.db, argv[1]
-    found = NotImplemented if only_existing or db.has_write_hooks else db.table.push(argv, left)
+    db, key, settings = client.db, argv[1], client.server.settings
+    limit = settings.list_max_listpack_size
+    found = NotImplemented if only_existing or db.has_write_hooks else db.table.push(argv, left, limit)
     if type(found) is int:
         db.changed(key, len(argv) - 2)
         if db.keyspace.notifier is not None:
@@ -91,6 +93,7 @@ def _push(client: Session, argv: list[bytes], *, left: bool, only_existing: bool
         value = ListValue.of(argv[:1:-1] if left else argv[2:])
         db.put(key, client.slot, value)
         db.keyspace.dirty += len(argv) - 3
+    value.check_growth(settings, _ENCODE)
     if db.keyspace.notifier is not None:
         db.notify("l", b"lpush" if left else b"rpush", key)
     return integer(len(value))
@@ -127,6 +130,7 @@ def linsert(client: Session, argv: list[bytes]) -> bytes:
         return ZERO
     if not value.insert(argv[3], argv[4], after=side == b"after"):
         return MINUS_ONE
+    value.check_growth(client.server.settings, _ENCODE)
     db.changed(key)
     db.notify("l", b"linsert", key)
     return integer(len(value))
@@ -140,6 +144,8 @@ def lset(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(errors.NO_SUCH_KEY)
     if not value.set(parse_integer(argv[2]), argv[3]):
         raise CommandError(errors.INDEX_OUT_OF_RANGE)
+    value.check_growth(client.server.settings, _ENCODE)
+    value.check_shrinkage(client.server.settings)
     db.changed(key)
     db.notify("l", b"lset", key)
     return OK
@@ -148,11 +154,13 @@ def lset(client: Session, argv: list[bytes]) -> bytes:
 # Removing -------------------------------------------------------------------------------------------------------
 
 
-def after_removal(db: Database, key: bytes, slot: int, value: ListValue, count: int, event: bytes) -> None:
+def after_removal(client: Session, key: bytes, slot: int, value: ListValue, count: int, event: bytes) -> None:
     """Count the changes, publish the keyspace event, and delete the key if the list is empty."""
+    db = client.db
     if db.keyspace.notifier is not None:
         db.notify("l", event, key)
     if value:
+        value.check_shrinkage(client.server.settings)
         db.changed(key, count)
     else:
         db.delete(key, slot)
@@ -174,7 +182,7 @@ def _pop(client: Session, argv: list[bytes], *, left: bool) -> bytes:
         if value is None:
             return client.encoder.null
         element = value.pop_left() if left else value.pop_right()
-        after_removal(db, key, client.slot, value, 1, b"lpop" if left else b"rpop")
+        after_removal(client, key, client.slot, value, 1, b"lpop" if left else b"rpop")
         return bulk(element)
     count = parse_integer(argv[2], errors.OUT_OF_RANGE_POSITIVE)
     if count < 0:
@@ -184,13 +192,13 @@ def _pop(client: Session, argv: list[bytes], *, left: bool) -> bytes:
         return client.encoder.null_array
     if count == 0:
         return EMPTY_ARRAY
-    return bulk_array(_take(db, key, client.slot, value, count, left=left))
+    return bulk_array(_take(client, key, client.slot, value, count, left=left))
 
 
-def _take(db: Database, key: bytes, slot: int, value: ListValue, count: int, *, left: bool) -> list[bytes]:
+def _take(client: Session, key: bytes, slot: int, value: ListValue, count: int, *, left: bool) -> list[bytes]:
     """Remove up to ``count`` elements from one side, then do what :func:`after_removal` does."""
     taken = value.pop_many_left(count) if left else value.pop_many_right(count)
-    after_removal(db, key, slot, value, len(taken), b"lpop" if left else b"rpop")
+    after_removal(client, key, slot, value, len(taken), b"lpop" if left else b"rpop")
     return taken
 
 
@@ -213,9 +221,9 @@ class PopRequest:
         """Parse ``numkeys key … LEFT|RIGHT [COUNT count]``. Raises CommandError."""
         self.keys, self.left, self.count = parse_pop(arguments, b"LEFT", b"RIGHT")
 
-    def take(self, db: Database, key: bytes, value: ListValue) -> tuple[bytes, list[bytes]]:
+    def take(self, client: Session, key: bytes, value: ListValue) -> tuple[bytes, list[bytes]]:
         """Remove elements from the list at ``key``; return the reply and the command to replicate."""
-        taken = _take(db, key, key_slot(key), value, self.count, left=self.left)
+        taken = _take(client, key, key_slot(key), value, self.count, left=self.left)
         effect = [b"LPOP" if self.left else b"RPOP", key, b"%d" % len(taken)]
         return array([bulk(key), bulk_array(taken)]), effect
 
@@ -226,7 +234,7 @@ def lmpop(client: Session, argv: list[bytes]) -> bytes:
     for key in request.keys:
         value = checked_list(client.db.lookup_for_write(key, key_slot(key)))
         if value is not None:
-            reply, effect = request.take(client.db, key, value)
+            reply, effect = request.take(client, key, value)
             client.propagated_commands = [effect]
             return reply
     return client.encoder.null_array
@@ -240,15 +248,14 @@ def _refuse_lowest(client: Session, number: int) -> None:
 
 @command("lrem")
 def lrem(client: Session, argv: list[bytes]) -> bytes:
-    db, key = client.db, argv[1]
-    count = parse_integer(argv[2])
+    key, count = argv[1], parse_integer(argv[2])
     _refuse_lowest(client, count)
     value = _lookup_for_write(client, key)
     if value is None:
         return ZERO
     removed = value.remove(argv[3], count)
     if removed:
-        after_removal(db, key, client.slot, value, removed, b"lrem")
+        after_removal(client, key, client.slot, value, removed, b"lrem")
     return integer(removed)
 
 
@@ -261,7 +268,7 @@ def ltrim(client: Session, argv: list[bytes]) -> bytes:
     before = len(value)
     first, stop = _range(value, start, end)
     value.trim(first, stop)
-    after_removal(client.db, argv[1], client.slot, value, before - len(value), b"ltrim")
+    after_removal(client, argv[1], client.slot, value, before - len(value), b"ltrim")
     return OK
 
 
@@ -269,7 +276,7 @@ def ltrim(client: Session, argv: list[bytes]) -> bytes:
 
 
 def move_element(
-    db: Database,
+    client: Session,
     source_key: bytes,
     target_key: bytes,
     source: ListValue,
@@ -279,7 +286,7 @@ def move_element(
     changes: int = 1,
 ) -> bytes:
     """Move an element to another list or within the same one, and return it. Raises CommandError (WRONGTYPE)."""
-    source_slot, target_slot = key_slot(source_key), key_slot(target_key)
+    db, source_slot, target_slot = client.db, key_slot(source_key), key_slot(target_key)
     target = checked_list(db.lookup_for_write(target_key, target_slot))
     element = source.pop_left() if from_left else source.pop_right()
     is_new = target is None
@@ -289,21 +296,22 @@ def move_element(
         target.push_left([element])
     else:
         target.push_right([element])
+    target.check_growth(client.server.settings, _ENCODE)
     if is_new:
         db.put(target_key, target_slot, target)
         db.keyspace.dirty -= 1
     else:
         db.changed(target_key, 0)
     db.notify("l", b"lpush" if to_left else b"rpush", target_key)
-    after_removal(db, source_key, source_slot, source, changes, b"lpop" if from_left else b"rpop")
+    after_removal(client, source_key, source_slot, source, changes, b"lpop" if from_left else b"rpop")
     return element
 
 
 def _move(client: Session, argv: list[bytes], *, from_left: bool, to_left: bool) -> bytes:
     db, source_key, target_key = client.db, argv[1], argv[2]
-    place = 0 if from_left else -1
+    place, limit = 0 if from_left else -1, client.server.settings.list_max_listpack_size
     found = NotImplemented if db.has_write_hooks else db.table.entries(source_key, LIST, place, place)
-    if type(found) is list and type(db.table.push([argv[0], target_key, *found], to_left)) is int:
+    if type(found) is list and type(db.table.push([argv[0], target_key, *found], to_left, limit)) is int:
         db.table.pop(source_key, LIST, place, place)
         db.changed(target_key, 0)
         db.notify("l", b"lpush" if to_left else b"rpush", target_key)
@@ -312,7 +320,7 @@ def _move(client: Session, argv: list[bytes], *, from_left: bool, to_left: bool)
     source = checked_list(client.db.lookup_for_write(argv[1], key_slot(argv[1])))
     if source is None:
         return client.encoder.null
-    return bulk(move_element(client.db, argv[1], argv[2], source, from_left=from_left, to_left=to_left))
+    return bulk(move_element(client, argv[1], argv[2], source, from_left=from_left, to_left=to_left))
 
 
 @command("lmove", Flag.FAST_PATH)

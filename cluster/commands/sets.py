@@ -78,8 +78,11 @@ def sadd(client: Session, argv: list[bytes]) -> bytes:
         for index in range(2, len(argv)):
             added += target.add(argv[index], most_integers)
         if value is None:
+            target.choose_encoding(settings)
             db.put(key, client.slot, target)
             db.keyspace.dirty -= 1  # It is counted below.
+        elif added and target.is_listpack:
+            target.check_growth(argv[2:], settings)
     if not added:
         return ZERO
     db.changed(key, added)
@@ -127,12 +130,13 @@ def smove(client: Session, argv: list[bytes]) -> bytes:
     if not source.remove(member):
         return ZERO
     _after_removal(client, source_key, source_slot, source, b"srem")
-    most_integers = client.server.settings.set_max_intset_entries
+    settings = client.server.settings
     if target is None:
-        target = SetValue()
-        target.add(member, most_integers)
+        target = SetValue.of([member], settings.set_max_intset_entries)
+        target.choose_encoding(settings)
         db.put(target_key, target_slot, target)
-    elif target.add(member, most_integers):
+    elif target.add(member, settings.set_max_intset_entries):
+        target.check_growth([member], settings)
         db.changed(target_key)
     else:
         return ONE
@@ -194,6 +198,7 @@ def _spop_several(client: Session, argv: list[bytes]) -> bytes:
             value.remove(member)
         popped = list(value)
         rest = SetValue.of(kept, client.server.settings.set_max_intset_entries)
+        rest.choose_encoding(client.server.settings)
         db.put(key, slot, rest, keep_ttl=True)
         db.keyspace.dirty += count - 1
     db.notify("s", b"spop", key)
@@ -291,6 +296,7 @@ def _store(client: Session, key: bytes, result: SetValue, event: bytes) -> bytes
     """Store the result of a ...STORE command at ``key``; an empty result deletes the key."""
     db, slot = client.db, key_slot(key)
     if result:
+        result.choose_encoding(client.server.settings)
         db.put(key, slot, result)
         db.notify("s", event, key)
     elif db.claim(key, slot) is not None:

@@ -29,6 +29,7 @@ from cluster.keyspace.partial_sort import first_of
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.strings import is_string, to_bytes
+from cluster.persistence.rdb_values import list_of
 from cluster.resp.encode import bulk, integer
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import Positions, command
@@ -251,7 +252,7 @@ def _store(client: Session, elements: list[bytes], options: _Options, target: by
     if options.get:
         elements = [_look_up(client, pattern, element) or b"" for element in elements for pattern in options.get]
     if elements:
-        db.put(target, slot, ListValue.of(elements))
+        db.put(target, slot, list_of(elements, client.server.settings))
         db.keyspace.dirty += len(elements) - 1
         db.notify("l", b"sortstore", target)
     elif db.claim(target, slot) is not None:

@@ -22,12 +22,13 @@ from __future__ import annotations
 import marshal
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import accumulate, chain
 from typing import ClassVar, Final, final
 
 from cluster.keyspace.digest import mix
 from cluster.keyspace.reclaim import LARGE, RECLAIMER
+from cluster.settings import Settings
 
 NODE_ELEMENTS: Final = 128
 NODE_BYTES: Final = 8192
@@ -43,9 +44,18 @@ _DEQUES_BYTES: Final = 1500
 _OBJECT_BYTES: Final = 48
 """The memory of a bytes object in a list besides the content, on average."""
 _LIST_TYPE: Final = (1).to_bytes(4, "big")
+_LISTPACK_FRAME_BYTES: Final = 7
+_LARGEST_LISTPACK_BYTES: Final = 65536
 
 Node = bytes | list[bytes]
 """A packed node, or a plain list."""
+
+
+def listpack_limits(setting: int) -> tuple[int, int]:
+    """Return the most elements and the most bytes of a listpack for a value of list-max-listpack-size."""
+    if setting >= 0:
+        return setting or 1, NODE_BYTES
+    return _LARGEST_LISTPACK_BYTES, 2048 << -setting if setting > -5 else _LARGEST_LISTPACK_BYTES
 
 
 def _pack(elements: list[bytes]) -> Node:
@@ -70,7 +80,18 @@ def _unpack(node: Node) -> list[bytes]:
 class ListValue:
     """A list. The command that removes its last element removes the key."""
 
-    __slots__ = ("_ends_at", "_head", "_inner_count", "_nodes", "_open", "_sizes", "_tail", "_text_bytes")
+    __slots__ = (
+        "_density",
+        "_ends_at",
+        "_head",
+        "_inner_count",
+        "_nodes",
+        "_open",
+        "_sizes",
+        "_tail",
+        "_text_bytes",
+        "is_listpack",
+    )
 
     type_name: ClassVar[bytes] = b"list"
 
@@ -87,6 +108,10 @@ class ListValue:
         """The position behind each node, counted from the start of the first node. None: not computed yet."""
         self._open = 0
         """The node that :meth:`set` left unpacked. It may have moved or been packed since."""
+        self.is_listpack = True
+        """True if Redis 7.2 and later have the list in a single listpack. The commands update it."""
+        self._density = 1.0
+        """The size of that listpack divided by its estimate, when it was last measured. Integers make it smaller."""
 
     def __del__(self) -> None:
         if self._nodes is not None and self._inner_count > LARGE:
@@ -488,11 +513,35 @@ class ListValue:
     def encoding(self) -> bytes:
         return b"quicklist"
 
+    def check_growth(self, settings: Settings, encode: Callable[[ListValue], bytes]) -> None:
+        """Clear ``is_listpack`` if the list exceeds list-max-listpack-size. ``encode`` returns it as a listpack."""
+        if not self.is_listpack:
+            return
+        most, most_bytes = listpack_limits(settings.list_max_listpack_size)
+        estimate = self._listpack_estimate()
+        if len(self) > most or estimate > 3 * most_bytes:
+            self.is_listpack = False
+        elif estimate * self._density > most_bytes:
+            size = len(encode(self))
+            self._density = size / estimate
+            self.is_listpack = size <= most_bytes
+
+    def check_shrinkage(self, settings: Settings) -> None:
+        """Set ``is_listpack`` if the list is within half of list-max-listpack-size."""
+        if not self.is_listpack and self._text_bytes < _LARGEST_LISTPACK_BYTES:
+            most, most_bytes = listpack_limits(settings.list_max_listpack_size)
+            self.is_listpack = len(self) <= most // 2 and self._listpack_estimate() * self._density <= most_bytes // 2
+
+    def _listpack_estimate(self) -> int:
+        """Return an upper bound for the size of a listpack with the elements."""
+        return _LISTPACK_FRAME_BYTES + 2 * len(self) + self._text_bytes + self._text_bytes // 64
+
     def copy(self) -> ListValue:
         other = ListValue()
         other._head = self._head.copy()
         other._tail = self._tail.copy()
         other._text_bytes = self._text_bytes
+        other.is_listpack = self.is_listpack
         if self._nodes is not None and self._sizes is not None:
             other._nodes = deque(node.copy() if type(node) is list else node for node in self._nodes)
             other._sizes = self._sizes.copy()

@@ -3,8 +3,8 @@
 Role        An unpacked collection takes several times the memory, because each element is an object. The usual commands
             read and change packed ones in C (native/packed.c). For the others, :class:`Database` unpacks the value, and
             packs it again when the command has ended. The plain build packs nothing.
-Layout      A byte with the type code of the RDB format and the flag IS_COMPACT, then the value as in an RDB file, not
-            compressed. A list has one node.
+Layout      A byte with the type code of the RDB format and flags, then the value as in an RDB file, not compressed.
+            A list has one node.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from array import array
 from typing import Any, Final
 
 from cluster.keyspace.hashes import HashValue
-from cluster.keyspace.lists import ListValue
+from cluster.keyspace.lists import ListValue, listpack_limits
 from cluster.keyspace.members import SMALL_MEMBERS
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
@@ -25,6 +25,8 @@ from cluster.settings import Settings
 CODE_MASK: Final = 0x1F
 IS_COMPACT: Final = 0x80
 """The value has its compact encoding."""
+IS_LISTPACK: Final = 0x20
+"""The flag for ``SetValue.is_listpack``. Lists need none: only those that are listpacks are packed."""
 MOST_ELEMENTS: Final = 512
 MOST_SEARCHED: Final = 128
 MOST_BYTES: Final = 8192
@@ -54,12 +56,13 @@ def pack(value: Any) -> PackedValue | None:
     elif kind is SetValue and len(value) <= MOST_ELEMENTS:
         code = SET if value.integers is None or value.has_outgrown else INTSET
         entries = list(value) if code == SET else value.integers
-    elif kind is ListValue and len(value) <= MOST_SEARCHED:
+    elif kind is ListValue and len(value) <= MOST_SEARCHED and value.is_listpack:
         code = LIST
         entries = list(value)
     else:
         return None
-    packed: PackedValue | None = KERNEL.pack_entries(code if code in (SET, HASH) else code | IS_COMPACT, entries)
+    flag = IS_COMPACT if code not in (SET, HASH) else IS_LISTPACK if code == SET and value.is_listpack else 0
+    packed: PackedValue | None = KERNEL.pack_entries(code | flag, entries)
     return packed
 
 
@@ -80,19 +83,26 @@ def unpack(packed: PackedValue) -> Any:
     if code == INTSET:
         width = packed[2 if packed[1] < 0x40 else 3]  # It stands behind the length, which has one or two bytes.
         return SetValue.of_integers(array({2: "h", 4: "i", 8: "q"}[width], map(int, entries)), len(entries))
-    return SetValue.of(entries, 0) if code == SET else ListValue.of(entries)
+    if code == SET:
+        members = SetValue.of(entries, 0)
+        members.is_listpack = bool(packed[0] & IS_LISTPACK)
+        return members
+    return ListValue.of(entries)
 
 
 def packing_limits(settings: Settings) -> tuple[tuple[int, int, int], ...]:
     """Return when lists, hashes, sorted sets, intsets and other sets in a file are packed without unpacking them first.
 
-    The numbers are the first byte of the packed value, the most elements, and the greatest length of one.
+    The numbers are the first byte of the packed value, the most elements, and the greatest length of one; for
+    lists, the size of all. The last row says which of the other sets get a flag.
     """
     hash_entries, zset_entries = settings.hash_max_listpack_entries, settings.zset_max_listpack_entries
+    list_entries, list_bytes = listpack_limits(settings.list_max_listpack_size)
     return (
-        (LIST | IS_COMPACT, MOST_SEARCHED, MOST_BYTES),
+        (LIST | IS_COMPACT, min(list_entries, MOST_SEARCHED), list_bytes),
         (COMPACT_HASH | IS_COMPACT, min(hash_entries, MOST_ELEMENTS), settings.hash_max_listpack_value),
         (SORTED_SET | IS_COMPACT, min(zset_entries, MOST_ELEMENTS), settings.zset_max_listpack_value),
         (INTSET | IS_COMPACT, min(settings.set_max_intset_entries, MOST_ELEMENTS), MOST_BYTES),
         (SET, MOST_SEARCHED, MOST_BYTES),
+        (IS_LISTPACK, settings.set_max_listpack_entries, settings.set_max_listpack_value),
     )

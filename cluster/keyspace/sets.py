@@ -33,6 +33,7 @@ from cluster.keyspace.members import (
 )
 from cluster.keyspace.strings import parse_int64
 from cluster.native.members import MEMBER_TABLE, MemberTable
+from cluster.settings import Settings
 
 _SET_TYPE: Final = (2).to_bytes(4, "big")
 _WIDTHS: Final = (("h", 1 << 15), ("i", 1 << 31), ("q", 1 << 63))
@@ -44,7 +45,7 @@ _NO_MEMBERS: Final[dict[bytes, None]] = {}
 class SetValue:
     """A set. The command that removes its last member removes the key."""
 
-    __slots__ = ("has_outgrown", "integers", "members")
+    __slots__ = ("has_outgrown", "integers", "is_listpack", "members")
 
     type_name: ClassVar[bytes] = b"set"
 
@@ -55,6 +56,8 @@ class SetValue:
         """The members of a hashtable."""
         self.has_outgrown = False
         """True if the array has more members than an intset may have."""
+        self.is_listpack = True
+        """True if Redis 7.2 and later have a listpack in place of the hashtable. The commands update it."""
 
     @classmethod
     def of_integers(cls, integers: array[int], most_integers: int) -> SetValue:
@@ -118,7 +121,25 @@ class SetValue:
             integers.insert(place, number)
         if len(integers) > min(most_integers, 1 << 30):
             self.expand()
+            self.is_listpack = False
         return True
+
+    def check_growth(self, added: Iterable[bytes], settings: Settings) -> None:
+        """Clear ``is_listpack`` if the set, with these new members, exceeds set-max-listpack-entries or -value."""
+        if not self.is_listpack or self.integers is not None:
+            return
+        if len(self.members) > settings.set_max_listpack_entries:
+            self.is_listpack = False
+            return
+        longest = settings.set_max_listpack_value
+        for member in added:
+            if len(member) > longest:
+                self.is_listpack = False
+
+    def choose_encoding(self, settings: Settings) -> None:
+        """Set ``is_listpack`` for a new set, by its size."""
+        self.is_listpack = not self.has_outgrown
+        self.check_growth(self.members, settings)
 
     def expand(self) -> None:
         """Convert an intset to a hashtable."""
@@ -227,6 +248,7 @@ class SetValue:
         other = SetValue()
         other.integers = None if self.integers is None else self.integers[:]
         other.has_outgrown = self.has_outgrown
+        other.is_listpack = self.is_listpack
         if self.integers is None:
             other.members = self.members.copy()
         return other

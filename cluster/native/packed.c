@@ -12,12 +12,13 @@
 #define INTSET_HEADER_BYTES 8
 static const uint8_t ONE_NODE[] = {1, 2}; /* A packed list has one node, which is a listpack. */
 
-typedef enum { HASH_ENTRIES, HASH_VALUE, INTSET_ENTRIES, ZSET_ENTRIES, ZSET_VALUE } Limit;
+typedef enum { HASH_ENTRIES, HASH_VALUE, INTSET_ENTRIES, SET_ENTRIES, SET_VALUE, ZSET_ENTRIES, ZSET_VALUE } Limit;
 
 /* Return a limit that the settings have for the compact encodings. */
 static size_t limit_of(PyObject *settings, Limit limit)
 {
     static const char *const names[] = {"hash_max_listpack_entries", "hash_max_listpack_value", "set_max_intset_entries",
+                                        "set_max_listpack_entries",  "set_max_listpack_value",
                                         "zset_max_listpack_entries", "zset_max_listpack_value"};
     static PyObject *interned[sizeof names / sizeof *names];
     if (!interned[limit] && !(interned[limit] = PyUnicode_InternFromString(names[limit])))
@@ -316,12 +317,12 @@ static int append(Output *to, Pack *pack, const uint8_t *text, size_t size)
     return append_string(to, text, size, 0);
 }
 
-/* Convert an intset or a compact hash to the type `code`, which has strings. */
-static int convert(Output *out, Pack *pack, int code)
+/* Convert an intset or a compact hash to a type that has strings. `head` is its code with flags. */
+static int convert(Output *out, Pack *pack, int head)
 {
     char room[INT64_TEXT_MAX_BYTES + 2];
     size_t position = pack->first, length;
-    Pack converted = {.head = code, .count = pack->count};
+    Pack converted = {.head = head, .count = pack->count};
     Entry entry;
     Output strings;
     begin(&strings);
@@ -395,7 +396,8 @@ static int insert_integer(Output *out, Pack *pack, size_t place, int64_t number)
 
 Py_ssize_t add_members(Output *out, Pack *pack, PyObject *const *members, Py_ssize_t count, PyObject *settings)
 {
-    size_t most_integers = pack->width ? limit_of(settings, INTSET_ENTRIES) : 0;
+    size_t most_integers = pack->width ? limit_of(settings, INTSET_ENTRIES) : 0, longest = 0;
+    int overflown = pack->count ? SET : SET | IS_LISTPACK; /* Only a new set of too many integers is a listpack. */
     Py_ssize_t added = 0;
     Output entry;
     begin(&entry);
@@ -404,13 +406,14 @@ Py_ssize_t add_members(Output *out, Pack *pack, PyObject *const *members, Py_ssi
         size_t start, behind;
         int done = 1;
         if (pack->width && !member.is_number)
-            done = convert(out, pack, SET);
+            done = convert(out, pack, SET | IS_LISTPACK);
         if (done && find(pack, &member, &start, &behind))
             continue;
         added++;
+        longest = member.size > longest ? member.size : longest;
         if (done && pack->width) {
             done = insert_integer(out, pack, start, member.number) &&
-                   (pack->count <= most_integers || convert(out, pack, SET));
+                   (pack->count <= most_integers || convert(out, pack, overflown));
         } else if (done) {
             entry.size = 0;
             pack->count++;
@@ -422,6 +425,9 @@ Py_ssize_t add_members(Output *out, Pack *pack, PyObject *const *members, Py_ssi
             return -1;
         }
     }
+    if (added && pack->head & IS_LISTPACK &&
+        (pack->count > limit_of(settings, SET_ENTRIES) || longest > limit_of(settings, SET_VALUE)))
+        pack->head &= ~IS_LISTPACK;
     end(&entry);
     return added;
 }
@@ -440,6 +446,14 @@ int push_elements(Output *out, Pack *pack, PyObject *const *elements, Py_ssize_t
     }
     end(&entry);
     return done;
+}
+
+int is_small_list(const Pack *pack, long long setting)
+{
+    if (setting >= 0)
+        return pack->count <= 1 || (long long)pack->count <= setting;
+    /* The limits for -2 and less are beyond the size of a packed value. */
+    return setting < -1 || LISTPACK_HEADER_BYTES + pack->last - pack->first < 4096;
 }
 
 /* Return 1 if the pair of an entry and its score comes after the other pair. */

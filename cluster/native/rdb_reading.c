@@ -57,13 +57,14 @@ PyObject *read_string(Input *in)
     return integer_text(width == 1 ? (int8_t)number : width == 2 ? (int16_t)number : (int32_t)number);
 }
 
-/* Conditions for a collection to stay as it is in the file; see packing_limits in packing.py. */
+/* Conditions for a collection to stay as it is in the file; see packing_limits in packed.py. */
 typedef struct {
     int head; /* the first byte of its packed value */
     long long most, most_bytes;
 } Limits;
 
-#define CONTENTS 5
+#define CONTENTS 6
+#define LISTPACK_MEMBERS 5 /* the limits for the flag of a set */
 
 /* Return what a value of this type contains, or -1 if it is not packed here. */
 static int content_of(int code)
@@ -152,6 +153,8 @@ static PyObject *read_packed(Input *in, int content, const Limits *limits)
         suits = measure_members(in, limits[INTEGERS].most, &count, &longest);
         if (longest >= COMPRESS_MIN_BYTES)
             head[0] |= HAS_LONG_TEXTS;
+        if ((long long)count <= limits[LISTPACK_MEMBERS].most && (long long)longest <= limits[LISTPACK_MEMBERS].most_bytes)
+            head[0] |= (uint8_t)limits[LISTPACK_MEMBERS].head;
         size = (size_t)(in->at - start);
     } else {
         if (content == ELEMENTS) { /* A list of one node, which is a listpack. */
@@ -168,8 +171,8 @@ static PyObject *read_packed(Input *in, int content, const Limits *limits)
         suits = content == INTEGERS ? measure_intset(start, size, &count)
                                     : measure_listpack(start, size, content, &count, &longest);
     }
-    if (suits && (long long)(head_size + size) <= limits[ELEMENTS].most_bytes && (long long)count <= limits[content].most &&
-        (long long)longest <= limits[content].most_bytes &&
+    if (suits && head_size + size <= MOST_PACKED_BYTES && (long long)count <= limits[content].most &&
+        (long long)(content == ELEMENTS ? size : longest) <= limits[content].most_bytes &&
         (result = PyBytes_FromStringAndSize(NULL, (Py_ssize_t)(head_size + size)))) {
         memcpy(PyBytes_AS_STRING(result), head, head_size);
         memcpy(PyBytes_AS_STRING(result) + head_size, start, size);
@@ -239,9 +242,10 @@ PyObject *read_keys(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_
     most = PyLong_AsSsize_t(arguments[2]);
     if (PyErr_Occurred() ||
         (arguments[3] != Py_None &&
-         !PyArg_ParseTuple(arguments[3], "(iLL)(iLL)(iLL)(iLL)(iLL)", &l[0].head, &l[0].most, &l[0].most_bytes,
+         !PyArg_ParseTuple(arguments[3], "(iLL)(iLL)(iLL)(iLL)(iLL)(iLL)", &l[0].head, &l[0].most, &l[0].most_bytes,
                            &l[1].head, &l[1].most, &l[1].most_bytes, &l[2].head, &l[2].most, &l[2].most_bytes,
-                           &l[3].head, &l[3].most, &l[3].most_bytes, &l[4].head, &l[4].most, &l[4].most_bytes)))
+                           &l[3].head, &l[3].most, &l[3].most_bytes, &l[4].head, &l[4].most, &l[4].most_bytes,
+                           &l[5].head, &l[5].most, &l[5].most_bytes)))
         return NULL;
     const uint8_t *data = (uint8_t *)PyBytes_AS_STRING(arguments[0]);
     Py_ssize_t size = PyBytes_GET_SIZE(arguments[0]);

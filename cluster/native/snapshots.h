@@ -162,7 +162,7 @@ enum { EXPIRETIME_MS = 252 };
 #define COUNT_UNKNOWN 0xFFFF
 
 /* The first byte of a packed value; see keyspace/packed.py. */
-enum { CODE_MASK = 0x1F, HAS_LONG_TEXTS = 0x40, IS_COMPACT = 0x80 };
+enum { CODE_MASK = 0x1F, IS_LISTPACK = 0x20, HAS_LONG_TEXTS = 0x40, IS_COMPACT = 0x80 };
 
 #define MOST_PACKED_BYTES 8192
 /* Each search goes through all entries. Compact encodings have limits in the settings. This is the limit for the others. */
@@ -240,6 +240,8 @@ int begin_change(Output *out, Pack *pack);
 Py_ssize_t set_fields(Output *out, Pack *pack, PyObject *const *words, Py_ssize_t count, PyObject *settings);
 Py_ssize_t add_members(Output *out, Pack *pack, PyObject *const *members, Py_ssize_t count, PyObject *settings);
 int push_elements(Output *out, Pack *pack, PyObject *const *elements, Py_ssize_t count, int at_front);
+/* Return 1 if a list is within list-max-listpack-size, which is `setting`. */
+int is_small_list(const Pack *pack, long long setting);
 /* Return 1 if the member exists, and set its score `before`. Return 0 if it is new, UNSUITABLE if the set then needs the
  * other encoding, or -1 with an exception set. */
 enum { UNSUITABLE = 2 };

@@ -716,7 +716,7 @@ static PyObject *const *words_of(PyObject *request, Py_ssize_t *count, Py_ssize_
 
 typedef enum { FIELDS_OF_HASH, MEMBERS_OF_SET, TO_FRONT, TO_BACK } Addition;
 
-/* Add the words of a request to a small collection, or create one. */
+/* Add the words of a request to a small collection, or create one. For a list, `settings` is list-max-listpack-size. */
 static PyObject *add_words(Table *table, PyObject *request, Addition addition, PyObject *settings)
 {
     static const Pack empty[] = {{.head = HASH_LISTPACK | IS_COMPACT},
@@ -743,6 +743,10 @@ static PyObject *add_words(Table *table, PyObject *request, Addition addition, P
         added = add_members(&out, &pack, words, count, settings);
     else
         added = push_elements(&out, &pack, words, count, addition == TO_FRONT) ? (Py_ssize_t)pack.count : -1;
+    if (added >= 0 && addition >= TO_FRONT && !is_small_list(&pack, PyLong_AsLongLong(settings))) {
+        end(&out);
+        return PyErr_Occurred() ? NULL : Py_NewRef(Py_NotImplemented);
+    }
     return end_use(table, words[-1], at, &out, &pack, PyErr_Occurred() ? NULL : PyLong_FromSsize_t(added));
 }
 
@@ -764,9 +768,9 @@ static PyObject *add_set_members(Table *table, PyObject *const *args, Py_ssize_t
 
 static PyObject *push(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
-    if (nargs == 2)
-        return add_words(table, args[0], args[1] == Py_True ? TO_FRONT : TO_BACK, NULL);
-    PyErr_SetString(PyExc_TypeError, "push(request: list, at_front: bool)");
+    if (nargs == 3)
+        return add_words(table, args[0], args[1] == Py_True ? TO_FRONT : TO_BACK, args[2]);
+    PyErr_SetString(PyExc_TypeError, "push(request: list, at_front: bool, limit: int)");
     return NULL;
 }
 

@@ -244,8 +244,11 @@ class Table:
         """Add the members in a request (command, key, member …) to a set; return how many are new."""
         return self._collection(request[1])
 
-    def push(self, request: list[bytes], at_front: bool) -> Any:
-        """Add the elements in a request (command, key, element …) to a list, one by one; return its length."""
+    def push(self, request: list[bytes], at_front: bool, limit: int) -> Any:
+        """Add the elements in a request (command, key, element …) to a list, one by one; return its length.
+
+        ``limit`` is list-max-listpack-size. A packed list does not grow beyond it.
+        """
         return self._collection(request[1])
 
     def set_score(self, key: bytes, member: bytes, score: float, settings: object) -> Any:

@@ -420,21 +420,26 @@ DECODERS: Final[dict[int, tuple[ValueKind | None, Reader]]] = {
 }
 
 
-def list_of(plain: ListValue | list[bytes]) -> ListValue:
-    """Return the list as it is stored."""
-    return plain if isinstance(plain, ListValue) else ListValue.of(plain)
+def list_of(plain: ListValue | list[bytes], settings: Settings) -> ListValue:
+    """Return a new list as it is stored, in the encoding that its size requires."""
+    value = plain if isinstance(plain, ListValue) else ListValue.of(plain)
+    value.check_growth(settings, listpack.encode)
+    return value
 
 
 def _set_of(members: list[bytes] | array[int] | MemberTable[None], settings: Settings) -> SetValue:
     if isinstance(members, array):
-        return SetValue.of_integers(members, settings.set_max_intset_entries)
-    return SetValue.of(members, settings.set_max_intset_entries)
+        value = SetValue.of_integers(members, settings.set_max_intset_entries)
+    else:
+        value = SetValue.of(members, settings.set_max_intset_entries)
+    value.choose_encoding(settings)
+    return value
 
 
 Factory = Callable[[Any, Settings], Any]
 FACTORIES: Final[dict[ValueKind, Factory]] = {
     ValueKind.STRING: lambda text, settings: text,
-    ValueKind.LIST: lambda elements, settings: list_of(elements),
+    ValueKind.LIST: list_of,
     ValueKind.SET: _set_of,
     ValueKind.HASH: HashValue.of,
     ValueKind.ZSET: SortedSetValue.of,

@@ -183,7 +183,7 @@ def test_lists(compiled: ModuleType, steps: list[Any]) -> None:
                 assert table.pop(b"k", LIST, *arguments) == model[place]
                 del model[place]
         else:
-            length = table.push([b"PUSH", b"k", *arguments], name == "left")
+            length = table.push([b"PUSH", b"k", *arguments], name == "left", -2)
             if length is NotImplemented:
                 assert len(model) + len(arguments) > 128 or sum(map(len, [*model, *arguments])) > 7000
                 return
@@ -201,14 +201,14 @@ def test_a_change_without_memory_leaves_the_collection_as_it_is(compiled: Module
     table.set_fields([b"HSET", b"h", b"a", b"1", b"b", b"2"], SETTINGS)
     table.add_members([b"SADD", b"s", b"1", b"2"], SETTINGS)
     table.set_score(b"z", b"m", 1.5, SETTINGS)
-    table.push([b"RPUSH", b"l", b"a", b"b"], False)
+    table.push([b"RPUSH", b"l", b"a", b"b"], False, -2)
     keys = {b"h": HASH, b"s": SET, b"z": SORTED_SET, b"l": LIST}
     long = b"x" * 5000  # It needs memory for itself, unlike short texts.
     changes = [
         lambda: table.set_fields([b"HSET", b"h", b"a", long], SETTINGS),
         lambda: table.add_members([b"SADD", b"s", long], SETTINGS),
         lambda: table.set_score(b"z", b"m", 0.1, SETTINGS),
-        lambda: table.push([b"RPUSH", b"l", long], False),
+        lambda: table.push([b"RPUSH", b"l", long], False, -2),
         lambda: table.pop(b"l", LIST, 0, 0),
     ]
     for change in changes:
