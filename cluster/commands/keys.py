@@ -8,7 +8,7 @@ from cluster import errors
 from cluster.commands.cluster_shared import forbids_other_databases
 from cluster.commands.encodings import reported_encoding
 from cluster.commands.strings import expire_by_command
-from cluster.dialects import IN_REDIS, IN_REDIS_7, IN_VALKEY
+from cluster.dialects import IN_REDIS, IN_REDIS_7, IN_REDIS_8, IN_VALKEY
 from cluster.errors import CommandError
 from cluster.keyspace import values
 from cluster.keyspace.database import Database, Value
@@ -28,6 +28,7 @@ from cluster.resp.encode import (
     simple,
 )
 from cluster.sessions.arguments import expire_time_ms, parse_int32, parse_integer
+from cluster.sessions.blocking import may_block
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.scanning import parse_cursor, parse_scan_options
@@ -310,6 +311,8 @@ def dbsize(client: Session, argv: list[bytes]) -> bytes:
 
 _FLUSH_NOW_US = 5000
 """Time for which FLUSHALL SYNC frees memory before it replies. Later turns of the event loop free the rest."""
+_COUNTS_SYNC_AS_LAZY: Final = IN_REDIS_8
+"""Redis 8 frees in the background also for SYNC, if it can block the client."""
 
 
 def _flushes_lazily(client: Session, argv: list[bytes]) -> bool:
@@ -337,9 +340,10 @@ def flushall(client: Session, argv: list[bytes]) -> bytes:
 
 
 def _empty(client: Session, databases: list[Database], *, lazily: bool) -> None:
+    counts_as_lazy = lazily or (_COUNTS_SYNC_AS_LAZY.of(client.server.settings) and may_block(client))
     for db in databases:
         client.server.watches.database_emptied(db)
-        db.keyspace.dirty += db.clear(lazily=lazily)
+        db.keyspace.dirty += db.clear(lazily=counts_as_lazy)
         client.server.blocking.contents_replaced(db)
     if not lazily:
         RECLAIMER.drain(_FLUSH_NOW_US)

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from cluster.keyspace.reclaim import RECLAIMER
 from cluster.sessions.key_positions import keys_of
 from tests.support.servers import OurNode
 from tests.support.sessions import BenchClient, ServerHarness
@@ -98,3 +99,11 @@ def test_a_safe_shutdown_leaves_no_slot_without_a_master() -> None:
         operator.call("CLUSTER", "DELSLOTSRANGE", 0, 16383)
         operator.send("SHUTDOWN", "SAFE")
         assert operator.recv_until_closed() == b""
+
+
+@pytest.mark.parametrize(("dialect", "counted"), [("redis-7.0", 0), ("redis-8.0", 1), ("valkey-9.1", 0)])
+def test_redis_8_counts_a_flush_as_lazy_unless_it_is_in_a_transaction(dialect: str, counted: int) -> None:
+    with ServerHarness(compatible_with=dialect) as bench:
+        before = RECLAIMER.freed_objects + RECLAIMER.pending_objects
+        bench.connect().send(b"SET k v\nFLUSHDB SYNC\nSET k v\nMULTI\nFLUSHDB SYNC\nEXEC\n")
+        assert RECLAIMER.freed_objects + RECLAIMER.pending_objects == before + counted
