@@ -5,19 +5,26 @@ Each subcommand has a function that takes the arguments after the name. The func
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import sys
-from collections.abc import Callable
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable
+from itertools import chain
+from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
+from cluster.commands.debug_help import HELP
 from cluster.commands.encodings import reported_encoding
 from cluster.commands.table_statistics import describe_database, describe_table
+from cluster.dialects import IN_ALL, IN_NEWER, ByDialect, changed_after_7_0
 from cluster.errors import CommandError
 from cluster.keyspace import digest, values
 from cluster.keyspace.effects import ReplicasOnly
+from cluster.keyspace.hashes import HashValue
+from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.strings import INT64_MAX
+from cluster.native.members import in_order
 from cluster.persistence.dump_payload import dump
 from cluster.resp.encode import OK, array, bulk, error, integer, simple
 from cluster.sessions.arguments import parse_bounded, parse_integer, read_double
@@ -31,14 +38,16 @@ if TYPE_CHECKING:
 
 Subcommand = Callable[[Session, list[bytes]], bytes | None]
 
-_SUBCOMMANDS: dict[bytes, tuple[range, Subcommand]] = {}
+_SUBCOMMANDS: dict[bytes, tuple[range, ByDialect[bool], Subcommand]] = {}
 
 
-def subcommand(name: bytes, least: int, most: int | None = None) -> Callable[[Subcommand], Subcommand]:
+def subcommand(
+    name: bytes, least: int, most: int | None = None, *, known: ByDialect[bool] = IN_ALL
+) -> Callable[[Subcommand], Subcommand]:
     """Register ``DEBUG <name>`` with ``least`` to ``most`` arguments; without ``most`` exactly ``least``."""
 
     def register(function: Subcommand) -> Subcommand:
-        _SUBCOMMANDS[name] = (range(least, (least if most is None else most) + 1), function)
+        _SUBCOMMANDS[name] = (range(least, (least if most is None else most) + 1), known, function)
         return function
 
     return register
@@ -47,8 +56,8 @@ def subcommand(name: bytes, least: int, most: int | None = None) -> Callable[[Su
 @command("debug", Flag.PROTECTED)
 def debug(client: Session, argv: list[bytes]) -> bytes | None:
     name, arguments = argv[1].lower(), argv[2:]
-    accepted, function = _SUBCOMMANDS.get(name, (range(0), None))
-    if function is not None and len(arguments) in accepted:
+    accepted, known, function = _SUBCOMMANDS.get(name, (range(0), IN_ALL, None))
+    if function is not None and len(arguments) in accepted and known.of(client.server.settings):
         try:
             return function(client, arguments)
         except _UnknownSubcommand:
@@ -182,6 +191,7 @@ def _pause_cron(client: Session, arguments: list[bytes]) -> bytes:
 
 @subcommand(b"quicklist-packed-threshold", 1)
 @subcommand(b"client-eviction", 0)
+@subcommand(b"dict-resizing", 1, known=IN_NEWER)
 def _accepted(client: Session, arguments: list[bytes]) -> bytes:
     """Accept a switch for a part of Redis that does not exist here."""
     return OK
@@ -329,8 +339,14 @@ def _sdslen(client: Session, arguments: list[bytes]) -> bytes:
     )
 
 
-@subcommand(b"htstats", 1)
+_MOST_HTSTATS_ARGUMENTS: Final = changed_after_7_0(1, _ANY)
+"""The newer servers take the option FULL. The statistics here are always complete."""
+
+
+@subcommand(b"htstats", 1, _ANY)
 def _htstats(client: Session, arguments: list[bytes]) -> bytes:
+    if len(arguments) > _MOST_HTSTATS_ARGUMENTS.of(client.server.settings):
+        raise _UnknownSubcommand
     index = parse_integer(arguments[0])
     databases = client.db.keyspace.databases
     if not 0 <= index < len(databases):
@@ -338,19 +354,33 @@ def _htstats(client: Session, arguments: list[bytes]) -> bytes:
     return client.encoder.verbatim(describe_database(databases[index]).encode())
 
 
-@subcommand(b"htstats-key", 1)
+@subcommand(b"htstats-key", 1, _ANY)
 def _htstats_key(client: Session, arguments: list[bytes]) -> bytes:
+    if len(arguments) > _MOST_HTSTATS_ARGUMENTS.of(client.server.settings):
+        raise _UnknownSubcommand
     value = client.db.lookup_for_write(arguments[0], key_slot(arguments[0]))
     if value is None:
         raise CommandError(errors.NO_SUCH_KEY)
-    if values.encoding(value) not in (b"hashtable", b"skiplist"):
+    if reported_encoding(client, arguments[0], value) not in (b"hashtable", b"skiplist"):
         raise CommandError(b"ERR The value stored at the specified key is not represented using an hash table")
     return client.encoder.verbatim(describe_table(len(value)).encode())
 
 
 @subcommand(b"listpack", 1)
 def _listpack(client: Session, arguments: list[bytes]) -> bytes:
-    raise _other_layout(client, arguments[0], b"listpack")
+    """Print the entries of a value with a compact encoding in their order, one in each line."""
+    key = arguments[0]
+    value = client.db.lookup_for_write(key, key_slot(key))
+    if value is None or not reported_encoding(client, key, value).startswith(b"listpack"):
+        raise _other_layout(client, key, b"listpack")
+    entries: Iterable[bytes | float] = value
+    if isinstance(value, HashValue):
+        entries = chain.from_iterable(value.scan(0, len(value))[1])
+    elif isinstance(value, SortedSetValue):
+        entries = chain.from_iterable(in_order(value.ranking))
+    with contextlib.suppress(OSError):
+        print(*(repr(entry).removeprefix("b") for entry in entries), sep="\n", flush=True)
+    return simple(b"Listpack structure printed on stdout")
 
 
 @subcommand(b"quicklist", 1, 2)
@@ -465,129 +495,6 @@ def _protocol(client: Session, arguments: list[bytes]) -> bytes:
     return replies[name]
 
 
-_HELP = (
-    b"AOF-FLUSH-SLEEP <microsec>",
-    b"    Server will sleep before flushing the AOF, this is used for testing.",
-    b"ASSERT",
-    b"    Crash by assertion failed.",
-    b"CHANGE-REPL-ID",
-    b"    Change the replication IDs of the instance.",
-    b"    Dangerous: should be used only for testing the replication subsystem.",
-    b"CONFIG-REWRITE-FORCE-ALL",
-    b"    Like CONFIG REWRITE but writes all configuration options, including",
-    b"    keywords not listed in original configuration file or default values.",
-    b"CRASH-AND-RECOVER [<milliseconds>]",
-    b"    Hard crash and restart after a <milliseconds> delay (default 0).",
-    b"DIGEST",
-    b"    Output a hex signature representing the current DB content.",
-    b"DIGEST-VALUE <key> [<key> ...]",
-    b"    Output a hex signature of the values of all the specified keys.",
-    b"FAULT REFUSE-PEERS [<port> ...]",
-    b"    Not in Redis. Open no connection to peers at these ports, and close the existing ones.",
-    b"FAULT REFUSE-CLIENTS",
-    b"    Not in Redis. Refuse all clients but hashslot-control on the Unix socket.",
-    b"FAULT DELAY <milliseconds>",
-    b"    Not in Redis. Let each request wait before it runs, but for the client hashslot-control.",
-    b"FAULT FAIL-NEXT|SLOW-NEXT|LOSE-REPLY <error|milliseconds|''> <count> <command|''> [<key>]",
-    b"    Not in Redis. Refuse the next commands, answer them late, or disconnect after the next writes.",
-    b"FAULT REFUSE-WRITES|LOAD",
-    b"    Not in Redis. Answer READONLY to writes, or LOADING.",
-    b"FAULT HEAL",
-    b"    Not in Redis. End the faults above.",
-    b"FAULT CLOCK <milliseconds>",
-    b"    Not in Redis. Move the clock forward, until it is that far ahead of the system's.",
-    b"FAULT RECORD <0|1>",
-    b"    Not in Redis. Append the requests of clients to the file commands.record.",
-    b"FAULT SUSPECT|FAIL|FORGIVE <node-id> ...",
-    b"    Not in Redis. Hold these nodes as possibly failing, as failed, or as healthy.",
-    b"FAULT ELECT|TRUST",
-    b"    Not in Redis. Ask for votes now, or serve without a delay.",
-    b"ERROR <string>",
-    b"    Return a Redis protocol error with <string> as message. Useful for clients",
-    b"    unit tests to simulate Redis errors.",
-    b"LEAK <string>",
-    b"    Create a memory leak of the input string.",
-    b"LOG <message>",
-    b"    Write <message> to the server log.",
-    b"HTSTATS <dbid>",
-    b"    Return hash table statistics of the specified Redis database.",
-    b"HTSTATS-KEY <key>",
-    b"    Like HTSTATS but for the hash table stored at <key>'s value.",
-    b"LOADAOF",
-    b"    Flush the AOF buffers on disk and reload the AOF in memory.",
-    b"REPLICATE <string>",
-    b"    Replicates the provided string to replicas, allowing data divergence.",
-    b"OBJECT <key>",
-    b"    Show low level info about `key` and associated value.",
-    b"DROP-CLUSTER-PACKET-FILTER <packet-type>",
-    b"    Drop all packets that match the filtered type. Set to -1 allow all packets.",
-    b"OOM",
-    b"    Crash the server simulating an out-of-memory error.",
-    b"PANIC",
-    b"    Crash the server simulating a panic.",
-    b"POPULATE <count> [<prefix>] [<size>]",
-    b"    Create <count> string keys named key:<num>. If <prefix> is specified then",
-    b"    it is used instead of the 'key' prefix. These are not propagated to",
-    b"    replicas. Cluster slots are not respected so keys not belonging to the",
-    b"    current node can be created in cluster mode.",
-    b"PROTOCOL <type>",
-    b"    Reply with a test value of the specified type. <type> can be: string,",
-    b"    integer, double, bignum, null, array, set, map, attrib, push, verbatim,",
-    b"    true, false.",
-    b"RELOAD [option ...]",
-    b"    Save the RDB on disk and reload it back to memory. Valid <option> values:",
-    b"    * MERGE: conflicting keys will be loaded from RDB.",
-    b"    * NOFLUSH: the existing database will not be removed before load, but",
-    b"      conflicting keys will generate an exception and kill the server.",
-    b"    * NOSAVE: the database will be loaded from an existing RDB file.",
-    b"    Examples:",
-    b"    * DEBUG RELOAD: verify that the server is able to persist, flush and reload",
-    b"      the database.",
-    b"    * DEBUG RELOAD NOSAVE: replace the current database with the contents of an",
-    b"      existing RDB file.",
-    b"    * DEBUG RELOAD NOSAVE NOFLUSH MERGE: add the contents of an existing RDB",
-    b"      file to the database.",
-    b"RESTART [<milliseconds>]",
-    b"    Graceful restart: save config, db, restart after a <milliseconds> delay (default 0).",
-    b"SDSLEN <key>",
-    b"    Show low level SDS string info representing `key` and value.",
-    b"SEGFAULT",
-    b"    Crash the server with sigsegv.",
-    b"SET-ACTIVE-EXPIRE <0|1>",
-    b"    Setting it to 0 disables expiring keys in background when they are not",
-    b"    accessed (otherwise the Redis behavior). Setting it to 1 reenables back the",
-    b"    default.",
-    b"QUICKLIST-PACKED-THRESHOLD <size>",
-    b"    Sets the threshold for elements to be inserted as plain vs packed nodes",
-    b"    Default value is 1GB, allows values up to 4GB. Setting to 0 restores to default.",
-    b"SET-SKIP-CHECKSUM-VALIDATION <0|1>",
-    b"    Enables or disables checksum checks for RDB files and RESTORE's payload.",
-    b"SLEEP <seconds>",
-    b"    Stop the server for <seconds>. Decimals allowed.",
-    b"STRINGMATCH-TEST",
-    b"    Run a fuzz tester against the stringmatchlen() function.",
-    b"STRUCTSIZE",
-    b"    Return the size of different Redis core C structures.",
-    b"LISTPACK <key>",
-    b"    Show low level info about the listpack encoding of <key>.",
-    b"QUICKLIST <key> [<0|1>]",
-    b"    Show low level info about the quicklist encoding of <key>.",
-    b"    The optional argument (0 by default) sets the level of detail",
-    b"CLIENT-EVICTION",
-    b"    Show low level client eviction pools info (maxmemory-clients).",
-    b"PAUSE-CRON <0|1>",
-    b"    Stop periodic cron job processing.",
-    b"REPLYBUFFER PEAK-RESET-TIME <NEVER||RESET|time>",
-    b"    Sets the time (in milliseconds) to wait between client reply buffer peak resets.",
-    b"    In case NEVER is provided the last observed peak will never be reset",
-    b"    In case RESET is provided the peak reset time will be restored to the default value",
-    b"REPLYBUFFER RESIZING <0|1>",
-    b"    Enable or disable the reply buffer resize cron job",
-    b"CLUSTERLINK KILL <to|from|all> <node-id>",
-    b"    Kills the link based on the direction to/from (both) with the provided node.",
-)
-
-
 @subcommand(b"help", 0)
 def _help(client: Session, arguments: list[bytes]) -> bytes:
-    return help_reply(client, b"DEBUG", list(_HELP))
+    return help_reply(client, b"DEBUG", list(HELP))

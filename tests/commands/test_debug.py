@@ -12,6 +12,7 @@ from cluster.keyspace.digest import EMPTY_DIGEST
 from cluster.keyspace.values import mix_value
 from cluster.slots.hashing import key_slot
 from tests.support.servers import OurNode
+from tests.support.sessions import ServerHarness
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
 
@@ -155,3 +156,23 @@ def test_the_statistics_of_a_hash_table(node: OurNode) -> None:
     assert text.startswith("Hash table 0 stats (main hash table):\n table size: ")
     assert " number of elements: 1000\n" in text
     assert b" number of elements: 1\n" in node.call("DEBUG", "HTSTATS-KEY", "hash")
+
+
+@pytest.mark.parametrize("dialect", ["redis-7.0", "redis-8.0", "valkey-9.1"])
+def test_the_newer_servers_have_more_options_for_hash_tables(dialect: str) -> None:
+    with ServerHarness(compatible_with=dialect, enable_debug_command="yes") as bench:
+        client = bench.connect()
+        client.ask("SADD", "set", "x" * 100)
+        for request in ("DICT-RESIZING 0", "HTSTATS 0 FULL", "HTSTATS-KEY set FULL"):
+            assert client.ask("DEBUG", *request.split()).startswith(b"-ERR unknown") is (dialect == "redis-7.0")
+
+
+def test_the_entries_of_a_listpack_are_printed(capsys: pytest.CaptureFixture[str]) -> None:
+    with ServerHarness(enable_debug_command="yes") as bench:
+        client = bench.connect()
+        client.send(b"HSET h f v\nHEXPIRE h 100 FIELDS 1 f\nZADD z 1.5 m\nRPUSH l a\n")
+        capsys.readouterr()
+        for key in "hz":
+            assert client.ask("DEBUG", "LISTPACK", key) == b"+Listpack structure printed on stdout\r\n"
+        assert client.ask("DEBUG", "LISTPACK", "l") == b"-ERR Not a listpack encoded object.\r\n"
+    assert capsys.readouterr().out.split() == ["'f'", "'v'", "'m'", "1.5"]
