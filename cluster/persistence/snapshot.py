@@ -113,6 +113,8 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
         yield b"repl-stream-db", b"%d" % place.stream_database
         yield b"repl-id", place.replid.encode()
         yield b"repl-offset", b"%d" % place.offset
+        if place.open_slots:
+            yield b"cluster-slot-states", place.open_slots.encode()
     yield b"aof-base", b"%d" % options.is_aof_base
 
 
