@@ -107,3 +107,10 @@ def test_redis_8_counts_a_flush_as_lazy_unless_it_is_in_a_transaction(dialect: s
         before = RECLAIMER.freed_objects + RECLAIMER.pending_objects
         bench.connect().send(b"SET k v\nFLUSHDB SYNC\nSET k v\nMULTI\nFLUSHDB SYNC\nEXEC\n")
         assert RECLAIMER.freed_objects + RECLAIMER.pending_objects == before + counted
+
+
+def test_memory_stats_show_an_emptied_database_until_it_is_flushed(client: BenchClient) -> None:
+    client.send(b"SET k v\nDEL k\n")
+    assert b"db.0" in client.ask("MEMORY", "STATS")
+    client.ask("FLUSHALL")
+    assert b"db.0" not in client.ask("MEMORY", "STATS")

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import attrs
 
+from cluster.dialects import IN_NEWER
 from cluster.keyspace.database import ENTRY_BYTES, EXPIRY_BYTES
 from cluster.node.memory.meter import resident_bytes
 
 if TYPE_CHECKING:
     from cluster.keyspace.database import Database
     from cluster.node.server import Server
+
+_SHOWS_EMPTIED: Final = IN_NEWER
+"""True if MEMORY STATS has a database that has lost its keys in another way than by a flush."""
 
 
 def total_system_bytes() -> int:
@@ -140,11 +144,16 @@ def overview(server: Server) -> MemoryOverview:
         client_count=len(sessions) - len(replicas),
         replica_count=len(replicas),
         cluster_links=server.memory.links_bytes(),
-        databases=[_tables(database, keys) for database in server.keyspace.databases if (keys := len(database))],
+        databases=[_tables(database) for database in server.keyspace.databases if _has_tables(server, database)],
     )
 
 
-def _tables(database: Database, keys: int) -> DatabaseOverhead:
+def _has_tables(server: Server, database: Database) -> bool:
+    return bool(len(database)) or (database.index in server.keyspace.used and _SHOWS_EMPTIED.of(server.settings))
+
+
+def _tables(database: Database) -> DatabaseOverhead:
+    keys = len(database)
     return DatabaseOverhead(
         index=database.index,
         keys=keys,
