@@ -6,7 +6,7 @@ from itertools import islice
 from typing import Final
 
 from cluster import errors
-from cluster.dialects import IN_NEWER
+from cluster.dialects import IN_NEWER, changed_after_7_0
 from cluster.errors import CommandError
 from cluster.keyspace.sets import SetValue, difference, intersection, union
 from cluster.native.table import SET
@@ -28,6 +28,7 @@ from cluster.slots.hashing import key_slot
 
 _REBUILD_FACTOR: Final = 5
 """SPOP builds a new set if fewer members stay than a fifth of those it removes (SPOP_MOVE_STRATEGY_MUL)."""
+_MEMBERS_PER_SREM: Final = changed_after_7_0(1, 1024)
 _SPOP_MAY_UNLINK: Final = IN_NEWER
 
 
@@ -202,7 +203,8 @@ def _spop_several(client: Session, argv: list[bytes]) -> bytes:
         db.put(key, slot, rest, keep_ttl=True)
         db.keyspace.dirty += count - 1
     db.notify("s", b"spop", key)
-    client.propagated_commands = [[b"SREM", key, member] for member in popped]
+    step = _MEMBERS_PER_SREM.of(client.server.settings)
+    client.propagated_commands = [[b"SREM", key, *popped[at : at + step]] for at in range(0, len(popped), step)]
     return _set_reply(client, popped)
 
 
