@@ -6,7 +6,8 @@ pattern and ``*``.
 
 Each star becomes an atomic, lazy group, so that no pattern takes exponential time. The time is at most proportional to
 the length of the pattern multiplied by that of the name. A regular expression needs a hundred times the memory of its
-pattern, so patterns above COMPILED_BYTES_MAX are matched step by step instead.
+pattern, so patterns above COMPILED_BYTES_MAX are matched step by step instead. A pattern with more than
+STARS_MAX stars matches nothing, as in Redis since CVE-2024-31228.
 
 The ends of a range are sorted as C's signed characters first and converted to lower case afterwards. So ``[a-é]``
 contains the digits, and ``[Z-*]`` contains ``_`` when case is ignored.
@@ -21,11 +22,15 @@ from typing import Final
 
 Matcher = Callable[[bytes], bool]
 COMPILED_BYTES_MAX: Final = 1024
+STARS_MAX: Final = 1000
+"""Stars in a row count once, and those at the end do not count."""
 
 
 def compile_glob(pattern: bytes, *, ignore_case: bool = False) -> Matcher:
     """Return a function that returns True if the whole name matches ``pattern``."""
     if len(pattern) > COMPILED_BYTES_MAX:
+        if pattern.count(b"*") > STARS_MAX and _has_too_many_stars(pattern):
+            return lambda name: False
         return partial(match_step_by_step, pattern, ignore_case=ignore_case)
     return _compile(pattern, ignore_case)
 
@@ -160,6 +165,18 @@ def _escaped(members: set[int]) -> bytes:
 
 _STAR: Final = 0x2A
 _plain_text: Final = re.compile(rb"[^*?\[\\]*", re.DOTALL).match
+
+
+def _has_too_many_stars(pattern: bytes) -> bool:
+    stars = place = 0
+    while place < len(pattern) and stars <= STARS_MAX:
+        byte = pattern[place]
+        if byte == 0x5B:
+            place = _read_class(pattern, place + 1, ignore_case=False)[2]
+            continue
+        place += 2 if byte == 0x5C else 1
+        stars += byte == _STAR and place < len(pattern) and pattern[place] != _STAR
+    return stars > STARS_MAX
 
 
 def match_step_by_step(pattern: bytes, name: bytes, *, ignore_case: bool = False) -> bool:

@@ -172,3 +172,9 @@ def _is_expected(pattern: bytes, name: bytes, *, ignore_case: bool = False) -> b
 def test_no_pattern_takes_long(pattern: bytes) -> None:
     """A simple algorithm would take practically for ever for these patterns."""
     assert not matches(pattern, b"a" * 3000)
+
+
+def test_a_pattern_with_more_than_a_thousand_stars_matches_nothing() -> None:
+    assert matches(b"**?" * 1000 + b"*", b"a" * 3000)
+    assert not matches(b"*?" * 1001, b"a" * 3000)
+    assert matches(b"[*]\\*" * 1001, b"*" * 2002)
