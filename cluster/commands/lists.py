@@ -144,7 +144,7 @@ def lset(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(errors.NO_SUCH_KEY)
     if not value.set(parse_integer(argv[2]), argv[3]):
         raise CommandError(errors.INDEX_OUT_OF_RANGE)
-    value.check_growth(client.server.settings, _ENCODE)
+    value.check_growth(client.server.settings, _ENCODE, 1)  # Redis counts the element as an additional one.
     value.check_shrinkage(client.server.settings)
     db.changed(key)
     db.notify("l", b"lset", key)

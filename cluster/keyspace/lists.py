@@ -513,13 +513,13 @@ class ListValue:
     def encoding(self) -> bytes:
         return b"quicklist"
 
-    def check_growth(self, settings: Settings, encode: Callable[[ListValue], bytes]) -> None:
-        """Clear ``is_listpack`` if the list exceeds list-max-listpack-size. ``encode`` returns it as a listpack."""
+    def check_growth(self, settings: Settings, encode: Callable[[ListValue], bytes], further: int = 0) -> None:
+        """Clear ``is_listpack`` if the list, with ``further`` elements, is too large. ``encode`` returns a listpack."""
         if not self.is_listpack:
             return
         most, most_bytes = listpack_limits(settings.list_max_listpack_size)
         estimate = self._listpack_estimate()
-        if len(self) > most or estimate > 3 * most_bytes:
+        if len(self) + further > most or estimate > 3 * most_bytes:
             self.is_listpack = False
         elif estimate * self._density > most_bytes:
             size = len(encode(self))

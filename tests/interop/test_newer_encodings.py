@@ -17,6 +17,7 @@ def numbers(first: int, stop: int, prefix: str = "") -> str:
 STORIES = [
     "CONFIG SET list-max-listpack-size 4; RPUSH k a b c d; LMOVE k k LEFT RIGHT; RPUSH k e; RPOP k; COPY k o; RPOP k;"
     "DEBUG RELOAD; LINSERT k AFTER b x; LMOVE o k LEFT LEFT; LTRIM k 0 0; RPUSH k 1 2 3 4; SORT k ALPHA STORE o",
+    "RPUSH k a b c; LSET k 0 x; RPUSH k d; LSET k 0 y",
     f"CONFIG SET list-max-listpack-size -1; RPUSH k {'x' * 3000} a b; RPUSH k {'y' * 2000}; BRPOP k 0; DEBUG RELOAD;"
     f"RPUSH o {'z' * 5000}; DEBUG RELOAD; LSET o 0 short; LSET k 1 {'w' * 2000}; LPOP k 2",
     f"CONFIG SET list-max-listpack-size -2; RPUSH k {numbers(0, 2000)}; RPUSH k {numbers(0, 700)};"
