@@ -81,8 +81,9 @@ def _read_intset(cursor: Cursor) -> array[int]:
 
 
 def _read_set(cursor: Cursor) -> list[bytes]:
-    members = _entries(cursor, cursor.string(), "Set listpack integrity check failed.")
-    if not members:
+    blob = cursor.string()
+    members = _entries(cursor, blob, "Set listpack integrity check failed.")
+    if not members or blob[4:6] == bytes(2):  # Redis believes a header that counts no entries.
         raise EmptyValue
     distinct = list(dict.fromkeys(members))
     if len(distinct) != len(members):
