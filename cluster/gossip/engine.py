@@ -287,6 +287,7 @@ class GossipEngine:
         link.config_epoch = max(link.config_epoch, header.config_epoch)
         if link.config_epoch < sender.config_epoch:
             slot_config.correct_stale_claims(ctx, sender, header.config_epoch, header.slots)
+            links.renew_if_behind(ctx, sender)
             return
         slot_config.learn_role(ctx, sender, header)
         master = sender.shard_master

@@ -49,6 +49,17 @@ def close_link(ctx: Context, link: Link | None) -> None:
         ctx.bus_effects.append(CloseLink(link))
 
 
+def renew_if_behind(ctx: Context, node: Node) -> None:
+    """Connect again to a node without slots if none of its links has brought its config epoch.
+
+    A replica names the epoch of its master, which can be smaller than its own former one. All its messages look
+    overtaken then, except those on a link that is opened now.
+    """
+    known = [link.config_epoch for link in (node.link, node.inbound_link) if link is not None]
+    if not node.slot_count and max(known, default=0) < node.config_epoch:
+        close_link(ctx, node.link)
+
+
 def detach(ctx: Context, link: Link) -> None:
     """Separate ``link`` from its node. Its socket is closed, or will be."""
     link.is_open = False

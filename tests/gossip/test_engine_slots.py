@@ -153,6 +153,22 @@ def test_an_old_message_that_was_overtaken_does_not_put_a_slot_up_for_grabs() ->
     assert owners(bench, 5) == [a]
 
 
+def test_a_node_that_follows_a_master_with_a_smaller_epoch_is_not_ignored_for_good() -> None:
+    """Its own greater epoch came over a link that has broken since. So its messages look overtaken on both links."""
+    bench = EngineHarness(slots=[1], epoch=3)
+    a = bench.peer("a", epoch=2)
+    bench.hear(a, MessageType.PING, config_epoch=9, current_epoch=9)
+    assert a.inbound_link is not None
+    bench.do(bench.engine.link_closed(a.inbound_link, bench.now_ms))
+    as_replica = {"master_id": bench.myself.node_id, "config_epoch": 3, "flags": NodeFlags.SLAVE}
+
+    bench.hear(a, MessageType.PING, **as_replica)
+    bench.ticks(200, answering=[a])
+    bench.answer(a, **as_replica)
+
+    assert a.master is bench.myself
+
+
 # -- what it means for me ---------------------------------------------------------------------------
 
 
