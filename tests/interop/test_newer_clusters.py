@@ -91,6 +91,8 @@ def test_open_slots_outlast_failovers_in_both_directions() -> None:
         promote(cluster, target_replica)
         assert cluster.view_of(source_replica, on=source_replica).migrating == {SLOT}
         assert cluster.view_of(target_replica, on=target_replica).importing == {SLOT}
+        to_new_target = f"[{SLOT}->-{cluster.node_id(target_replica)}]".encode()
+        eventually(lambda: to_new_target in source.call("CLUSTER", "NODES"))
 
         source_replica.call("SET", "b", 1)
         eventually(lambda: source.call("DBSIZE") == 1, ignore=NOT_YET)
@@ -98,6 +100,23 @@ def test_open_slots_outlast_failovers_in_both_directions() -> None:
         assert source.call("DBSIZE") == 0
         assert source.call("CLUSTER", "MYSHARDID") != source_replica.call("CLUSTER", "MYSHARDID")
         eventually(lambda: cluster.view_of(source, on=target).is_master)
+
+
+def test_a_full_synchronisation_brings_the_open_slots_in_both_directions() -> None:
+    with mixed(["ours", "valkey-9.1", "valkey-9.1", "ours"], "valkey-9.1") as cluster:
+        source, target, source_replica, target_replica = cluster.nodes
+        shards = ((source, source_replica), (target, target_replica))
+        for master, replica in shards:
+            replica.call("CLUSTER", "REPLICATE", "NO", "ONE")
+            eventually(lambda master=master: "slave0" not in master.info())  # type: ignore[misc]
+        target.call("CLUSTER", "SETSLOT", SLOT, "IMPORTING", cluster.node_id(source))
+        source.call("CLUSTER", "SETSLOT", SLOT, "MIGRATING", cluster.node_id(target))
+
+        for master, replica in shards:
+            replica.call("CLUSTER", "REPLICATE", cluster.node_id(master))
+
+        eventually(lambda: cluster.view_of(source_replica, on=source_replica).migrating == {SLOT})
+        eventually(lambda: cluster.view_of(target_replica, on=target_replica).importing == {SLOT})
 
 
 @pytest.mark.parametrize(("other", "dialect"), [("valkey-9.1", "valkey-9.1"), ("ours", "redis-7.0")])
