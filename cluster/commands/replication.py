@@ -224,8 +224,6 @@ def replconf(client: Session, argv: list[bytes]) -> bytes | None:
     for option, value in zip(argv[1::2], argv[2::2], strict=True):
         name = option.lower()
         if name == b"ack":
-            if argv[-2] == b"DURABLE" and client.replica is not None and client.server.durable_mode is not None:
-                client.server.durable_mode.on_ack(argv[-1])
             _acknowledge(client, value, argv[3:])
             return None
         if name == b"getack" and value != b"*" and client.is_master_link and client.server.durable_mode is not None:

@@ -120,13 +120,6 @@ class DurableMode:
             except ValueError:
                 self._server.log.warning("Ignoring an invalid mark in the master's stream.")
 
-    def on_ack(self, text: bytes) -> None:
-        """Take a replica's acknowledgement. An invalid one is ignored, like an invalid offset."""
-        try:
-            self.engine.commits.on_ack(text, clock.monotonic_ms())
-        except ValueError:
-            return
-
     def takes_ack(self, replica: Replica, argv: list[bytes]) -> bool:
         """Process a replica's request if it acknowledges a mark. That is frequent, and needs none of the checks."""
         if len(argv) != 5 or argv[3] != b"DURABLE" or argv[:2] != [b"REPLCONF", b"ACK"]:
