@@ -175,7 +175,7 @@ class LuaEngine:
         self._install(registrar, lua51.__file__)
         self._reserve_references()
         runtime.gccollect()
-        self._base_bytes = self._swept_bytes = self._used()
+        self._base_bytes = self._used()
         self._limit_bytes = self._base_bytes + MEMORY_MAX_BYTES
         # Creating a string may grow Lua's string table by up to a quarter.
         self._full_bytes = self._limit_bytes * 4 // 5 - _RESERVE_BYTES
@@ -261,10 +261,8 @@ class LuaEngine:
 
         The sandbox is much larger than that of Redis, so Lua itself would wait for much more garbage.
         """
-        self._swept_bytes = min(self._swept_bytes, self._used())
-        if self._swept_bytes + _LITTLE_BYTES < self._used() < _QUICK_SWEEP_BYTES:
+        if self._base_bytes + _LITTLE_BYTES < self._used() < _QUICK_SWEEP_BYTES:
             self._runtime.gccollect()
-            self._swept_bytes = self._used()
 
     def has_room_for(self, size: int) -> bool:
         """Return whether Lua can allocate strings and tables of this size without running out of memory."""
@@ -278,7 +276,6 @@ class LuaEngine:
         while self._used() < before_bytes:  # Each collection only halves Lua's buffer and its table of strings.
             before_bytes = self._used()
             self._runtime.gccollect()
-        self._swept_bytes = self._used()
 
     def _make_room_for(self, size: int) -> bool:
         if self.has_room_for(size):
