@@ -71,6 +71,7 @@ class Place:
     replid: str = "f" * 40
     offset: int = 815
     stream_database: int = 2
+    open_slots: str = ""
 
 
 def put(keyspace: Keyspace, index: int, key: bytes, value: Any, expire_ms: int | None = None) -> None:

@@ -33,6 +33,7 @@ class Place:
     replid: str
     offset: int
     stream_database: int
+    open_slots: str = ""
 
 
 def given_keyspace(count: int = 5) -> Keyspace:
