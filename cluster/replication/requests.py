@@ -64,7 +64,10 @@ def synchronise(
     feed.settle()
     psync2 = Capability.PSYNC2 in announced.capabilities
     name = replica_name(session, announced)
-    decision = decide_psync(replication.state, feed.backlog, replid, offset, psync2, name)
+    # As in Redis, repl-backlog-size decides: tests of applications exceed it to get a full synchronisation. A durable
+    # shard uses all that it has, because a replica that loads a snapshot does not count for the majority.
+    is_too_old = feed.settings.durable_writes == "no" and feed.is_kept_only_as_unconfirmed(offset, now_ms)
+    decision = decide_psync(replication.state, None if is_too_old else feed.backlog, replid, offset, psync2, name)
     if not isinstance(decision, FullResync) and not can_run_stream(replication, announced, offset):
         replication.sync_partial_err += 1
         replication.effects.append(Log("notice", f"Replica {name} cannot run a command in the backlog."))

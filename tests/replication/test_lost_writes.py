@@ -7,6 +7,7 @@ import pytest
 from cluster.replication.feed import KEPT_BYTES_MAX
 from cluster.replication.lost_writes import OwnStream, find_lost, keys_by_count, parting_offset
 from cluster.replication.replica import Replica
+from cluster.replication.requests import synchronise
 from tests.replication.fakes import World, command
 
 SET = (b"SET", b"k", b"v")
@@ -52,6 +53,24 @@ def test_the_backlog_keeps_what_no_replica_has() -> None:
     assert backlog_start(world) > shared + (8 << 20)
 
 
+@pytest.mark.parametrize(
+    ("megabytes", "durable_writes", "continues"), [(0, "no", True), (3, "no", False), (3, "yes", True)]
+)
+def test_the_configured_size_decides_whether_a_replica_continues(
+    megabytes: int, durable_writes: str, continues: bool
+) -> None:
+    world, shared = given_cut_off_master()
+    replication = world.replication
+    replication.feed.settings.durable_writes = durable_writes
+    world.write(b"SET", b"k", bytes(megabytes << 20))
+    world.sleep()
+
+    synchronise(replication, world.session(), replication.state.replid, shared + 1, world.now_ms)
+
+    assert (replication.sync_partial_ok, replication.sync_partial_err) == (continues, not continues)
+    assert backlog_start(world) <= shared + 1
+
+
 def test_it_keeps_a_limited_amount() -> None:
     world, _ = given_cut_off_master()
     for _ in range(70):
@@ -89,6 +108,8 @@ def test_a_new_master_keeps_its_history_from_the_beginning() -> None:
         world.sleep()
         acknowledge(world, replica)
     assert backlog_start(world) == 901
+    synchronise(world.replication, world.session(), world.replication.state.replid, 901, world.now_ms)
+    assert world.replication.sync_partial_ok == 1
 
 
 # --- taking it --------------------------------------------------------------------------------------------------------
