@@ -24,6 +24,7 @@ from cluster.sessions.session import BlockedState, Session
 
 if TYPE_CHECKING:
     from cluster.gossip.effects import LocalEffect
+    from cluster.gossip.state import ClusterState, Node
 
 _ASKS_REPLICAS: Final = IN_VALKEY
 _REFUSES_MYSELF: Final = IN_VALKEY
@@ -58,8 +59,9 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
         raise CommandError(b"ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP")
     node_id = "" if action == b"stable" else argv[4].decode("latin-1")
     target, now_ms = state.find(node_id), clock.monotonic_ms()
+    scope = _scope_of_assignment(state, slots, target) if action == b"node" else Scope((), slots)
     if client.is_master_link:
-        return carry_out(client, lambda: operations.follow_set_slot(slots, action, target, now_ms))
+        return carry_out(client, lambda: operations.follow_set_slot(slots, action, target, now_ms), scope)
 
     def order() -> list[LocalEffect]:
         effects = [effect for slot in slots for effect in _ACTIONS[action](operations, slot, node_id, now_ms)]
@@ -70,15 +72,22 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
     timeout_ms = _timeout_ms(argv[end:])
     replicas = _replicas_that_follow(client) if has_options and not isinstance(argv, _Replicated) else []
     if replicas and not state.durable_members:  # A durable shard replicates its slots by itself.
-        _try_out(client, order)
+        _try_out(client, order, scope)
         for slot in slots:  # Not for the append-only file: nodes.conf has the result.
             client.server.replication.feed.feed([(client.db.index, [*argv[:2], b"%d" % slot, *argv[3:end]])])
         online = sum(replica.state is ReplicaState.ONLINE for replica in replicas)
         if online and not client.in_exec:
             _run_again_when_acknowledged(client, argv, online, now_ms + timeout_ms if timeout_ms else None)
             return None
-    changed = [state.myself, target, *(state.owners[slot] for slot in slots)] if action == b"node" else []
-    return carry_out(client, order, Scope(filter(None, set(changed)), slots))
+    return carry_out(client, order, scope)
+
+
+def _scope_of_assignment(state: ClusterState, slots: list[int], target: Node | None) -> Scope | None:
+    """Return what SETSLOT NODE can change; None if this master may lose its last slot, and become a replica."""
+    if 0 < state.myself.slot_count <= len(slots):
+        return None
+    nodes = {state.myself, target, *(state.owners[slot] for slot in slots)}
+    return Scope([node for node in nodes if node is not None], slots)
 
 
 def _timeout_ms(options: list[bytes]) -> int:
@@ -101,10 +110,10 @@ def _replicas_that_follow(client: Session) -> list[Replica]:
     return [replica for replica in client.server.replication.feed.replicas if replica.announced.has_version]
 
 
-def _try_out(client: Session, order: Callable[[], object]) -> None:
+def _try_out(client: Session, order: Callable[[], object], scope: Scope | None) -> None:
     """Raise CommandError if the order would be refused. Change nothing."""
     assert client.server.engine is not None
-    checkpoint = client.server.engine.checkpoint()
+    checkpoint = client.server.engine.checkpoint(scope)
     try:
         order()
     finally:

@@ -6,7 +6,7 @@ are dropped, together with the change that queued them.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from functools import cache
 from itertools import compress
 from operator import attrgetter
@@ -25,8 +25,8 @@ _CONTAINERS: Final = frozenset({list, dict, set, bytearray})
 class Scope(NamedTuple):
     """The nodes and the slots that a change can touch."""
 
-    nodes: Iterable[Node]
-    slots: Iterable[int]
+    nodes: Collection[Node]
+    slots: Collection[int]
 
 
 class Checkpoint:
@@ -41,7 +41,7 @@ class Checkpoint:
             links = [link for node in nodes for link in (node.link, node.inbound_link) if link is not None]
         # A resharding leaves thousands of entries there.
         self._imported = {slot: state.imported.get(slot) for slot in (state.imported if scope is None else scope.slots)}
-        self._has_scope = scope is not None
+        self._owners = None if scope is None else {slot: state.owners[slot] for slot in scope.slots}
         records = (ctx, state, state.election, state.manual, state.health_clock, *nodes, *links)
         self._state = state
         self._undo_steps = [_undo_step(record) for record in records]
@@ -50,12 +50,27 @@ class Checkpoint:
         """Give every record the content that it had when this checkpoint was made."""
         for undo in self._undo_steps:
             undo()
+        self._restore_imported()
+        self._restore_owners()
+
+    def _restore_imported(self) -> None:
         imported = self._state.imported
-        entries = (imported if self._has_scope else {}) | self._imported
-        imported.clear()
-        imported.update(sorted(((slot, entry) for slot, entry in entries.items() if entry), key=lambda it: it[1][1]))
-        # A checkpoint has no copy of the owners of all slots, because few checkpoints are ever restored.
+        if self._owners is None:
+            imported.clear()
+        for slot in self._imported:
+            imported.pop(slot, None)
+        if entries := {slot: entry for slot, entry in self._imported.items() if entry}:
+            oldest_first = sorted((imported | entries).items(), key=lambda it: it[1][1])
+            imported.clear()
+            imported.update(oldest_first)
+
+    def _restore_owners(self) -> None:
         owners = self._state.owners
+        if self._owners is not None:
+            for slot, owner in self._owners.items():
+                owners[slot] = owner
+            return
+        # There is no copy of the owners of all slots, because few checkpoints without a scope are ever restored.
         owners[:] = [None] * SLOT_COUNT
         for node in self._state.nodes.values():
             for slot in bitmap_to_slots(node.slots):
