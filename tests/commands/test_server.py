@@ -206,6 +206,22 @@ def test_a_shutdown_that_cannot_save_is_refused_unless_forced() -> None:
         assert node.wait_exit() == 0
 
 
+def test_no_request_runs_after_the_last_save() -> None:
+    with OurNode(save="3600 1") as node:
+        with node.raw() as other, node.raw() as client:
+            assert other.call("PING") == client.call("PING") == b"PONG"
+            node.pause()  # All requests then arrive in one pass.
+            for request in ["SET", "before", 1], ["SHUTDOWN"], ["SET", "after", 1]:
+                client.send(*request)
+            other.send("SET", "other", 1)
+            node.resume()
+            assert client.recv_until_closed() == b"+OK\r\n"
+            was_acknowledged = other.recv_until_closed() == b"+OK\r\n"
+        assert node.wait_exit() == 0
+        node.start()
+        assert node.call("MGET", "before", "after", "other") == [b"1", None, b"1" if was_acknowledged else None]
+
+
 def test_only_a_cluster_has_a_failover_at_a_shutdown(client: BenchClient) -> None:
     """The words are Valkey's."""
     for options in ["FAILOVER"], ["now", "failover"]:

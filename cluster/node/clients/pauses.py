@@ -1,4 +1,4 @@
-"""Pauses of clients' requests: CLIENT PAUSE, a manual failover, the wait for replicas before a shutdown, and MIGRATE.
+"""Pauses of clients' requests: CLIENT PAUSE, a manual failover, a shutdown, and MIGRATE.
 
 The checks block a client whose request must wait as "postponed". The request goes through the checks again when a
 pause may have ended. While writes are paused, no key expires and none is evicted.
@@ -26,6 +26,7 @@ class ClientPauses:
         self._writes_until_ms = 0
         self._failover_until_ms = 0
         self._before_shutdown = False
+        self._until_exit = False
         self._held_slots: list[set[int]] = []
         """The slots from which a MIGRATE is moving large values. Writes to them wait."""
 
@@ -60,10 +61,15 @@ class ClientPauses:
         self._before_shutdown = paused
         self.retry_postponed()
 
+    def pause_until_exit(self) -> None:
+        """Pause all requests for good, because the data has been saved for the last time."""
+        self._before_shutdown = self._until_exit = True
+        self._server.fast_path.refresh()
+
     def holds(self, *, may_replicate: bool) -> bool:
         """Return whether a request must wait. ``may_replicate`` is True if it could send something to replicas."""
         if self._before_shutdown:
-            return may_replicate
+            return may_replicate or self._until_exit
         if not (self._all_until_ms or self._writes_until_ms or self._failover_until_ms):
             return False
         now_ms = clock.monotonic_ms()

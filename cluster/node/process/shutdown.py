@@ -227,6 +227,8 @@ class Stopping:
         """Complete the shutdown and end the process; return False if it must continue."""
         if not self._prepare():
             return False
+        # Redis exits here. This process goes on until its tasks have ended, and would lose what it accepts meanwhile.
+        self._server.pauses.pause_until_exit()
         self._server.exit_requested.set()
         return True
 
