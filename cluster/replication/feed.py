@@ -173,9 +173,9 @@ class ReplicationFeed:
         """End what :meth:`keep_from` began."""
         self._kept_offset = None
 
-    def is_kept_only_as_unconfirmed(self, offset: int, now_ms: int) -> bool:
+    def is_only_kept(self, offset: int) -> bool:
         """Return True if the backlog would have dropped ``offset``, but for the account of lost writes."""
-        if self._kept_offset is None or now_ms < self._kept_until_ms or self.backlog is None:
+        if self._kept_offset is None or self.backlog is None:
             return False
         slowest = self._slowest_cursor()
         return offset < self.backlog.next_offset - self.backlog.size_bytes and (slowest is None or offset < slowest)

@@ -64,10 +64,8 @@ def synchronise(
     feed.settle()
     psync2 = Capability.PSYNC2 in announced.capabilities
     name = replica_name(session, announced)
-    # As in Redis, repl-backlog-size decides: tests of applications exceed it to get a full synchronisation. A durable
-    # shard uses all that it has, because a replica that loads a snapshot does not count for the majority.
-    is_too_old = feed.settings.durable_writes == "no" and feed.is_kept_only_as_unconfirmed(offset, now_ms)
-    decision = decide_psync(replication.state, None if is_too_old else feed.backlog, replid, offset, psync2, name)
+    backlog = None if _exceeds_backlog_size(replication, replid, offset) else feed.backlog
+    decision = decide_psync(replication.state, backlog, replid, offset, psync2, name)
     if not isinstance(decision, FullResync) and not can_run_stream(replication, announced, offset):
         replication.sync_partial_err += 1
         replication.effects.append(Log("notice", f"Replica {name} cannot run a command in the backlog."))
@@ -84,6 +82,18 @@ def synchronise(
     feed.add(replica)
     feed.refresh_good_replicas(now_ms)
     return replication.take()
+
+
+def _exceeds_backlog_size(replication: Replication, replid: str, offset: int) -> bool:
+    """Return True if a replica may not continue, although the backlog has kept its offset to find lost writes.
+
+    As in Redis, repl-backlog-size decides: tests of applications exceed it to get a full synchronisation. There are two
+    exceptions. The former master reads the kept part, and asks with the former id. In a durable shard, a replica that
+    loads a snapshot would be missing from the majority.
+    """
+    feed = replication.feed
+    is_exception = replid.lower() == replication.state.replid2.lower() or feed.settings.durable_writes != "no"
+    return not is_exception and feed.is_only_kept(offset)
 
 
 def synchronise_fully(

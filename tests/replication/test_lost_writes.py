@@ -108,8 +108,11 @@ def test_a_new_master_keeps_its_history_from_the_beginning() -> None:
         world.sleep()
         acknowledge(world, replica)
     assert backlog_start(world) == 901
-    synchronise(world.replication, world.session(), world.replication.state.replid, 901, world.now_ms)
-    assert world.replication.sync_partial_ok == 1
+    replication = world.replication
+    synchronise(replication, world.session(), replication.state.replid, 901, world.now_ms)
+    assert (replication.sync_partial_ok, replication.sync_partial_err) == (0, 1)
+    synchronise(replication, world.session(), "d" * 40, 901, world.now_ms)
+    assert (replication.sync_partial_ok, replication.sync_partial_err) == (1, 1)
 
 
 # --- taking it --------------------------------------------------------------------------------------------------------
