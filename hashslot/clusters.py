@@ -302,15 +302,19 @@ class Cluster(ServerSet):
         return {node: _View(text.decode()) for node, (text,) in zip(asked, replies, strict=True)}
 
     def _is_ok(self) -> bool:
-        """Return whether the servers are connected to the others and to their masters, and agree on the slots."""
+        """Return whether the servers are connected to the others and to their masters, and agree on the slots.
+
+        Each server must also name all replicas to clients.
+        """
         nodes = self._reachable()
         # Other servers mark a node as failed only after the node timeout. Without slots, the node does not matter.
         lost = set() if self.is_hashslot else {self._ids[node.name] for node in self.nodes if node not in nodes}
         slots = set()
         doubtful = []
+        views = {}
         replies = ask_all(nodes, ("CLUSTER", "INFO"), ("CLUSTER", "NODES"), ("INFO", "replication"))
         for node, (state, text, replication) in zip(nodes, replies, strict=True):
-            view = _View(text.decode())
+            view = views[node] = _View(text.decode())
             slots.add(view.owners)
             info = fields(state)
             if info["cluster_state"] != "ok":
@@ -326,7 +330,26 @@ class Cluster(ServerSet):
         if doubtful:
             # All nodes agree on the slots. So a master that was disconnected need not wait before it serves again.
             self._tell(doubtful, "TRUST")
-        return not doubtful
+        if unlisted := self._unlisted_replicas(views):
+            self._announce(unlisted)
+        return not doubtful and not unlisted
+
+    def _unlisted_replicas(self, views: dict[Server, _View]) -> list[Server]:
+        """Return the replicas that CLUSTER SLOTS leaves out on some server, which has seen only their offset 0.
+
+        Clients forget the nodes that are not listed. After the loss of a single master, they would know no node.
+        """
+        unlisted = set()
+        for view, (ranges,) in zip(views.values(), ask_all(list(views), ("CLUSTER", "SLOTS")), strict=True):
+            unlisted |= view.replicas - {endpoint[2].decode() for row in ranges for endpoint in row[3:]}
+        return [node for node in views if self._ids[node.name] in unlisted]
+
+    def _announce(self, replicas: list[Server]) -> None:
+        """Spare replicas the wait for an offset above 0, and for the pings that report it."""
+        for master in self._writable():
+            if master.info("replication")["master_repl_offset"] == "0":  # With appendonly, it has loaded no snapshot.
+                master.call("WAIT", len(self.nodes), 1)  # This adds a request for acknowledgements to the stream.
+        self._tell(replicas, "ANNOUNCE")
 
 
 class _View:
@@ -343,11 +366,14 @@ class _View:
         self.voters: set[str] = set()
         """The ids of the masters with slots."""
         owners = []
+        masters_of_replicas = {}
         for line in text.splitlines():
             node_id, _address, flags, master, _ping, _pong, epoch, link, *slots = line.split(" ")
             names = frozenset(flags.split(","))
             if "master" in names and slots:
                 self.voters.add(node_id)
+            if "slave" in names and "fail" not in names:
+                masters_of_replicas[node_id] = master
             if "myself" in names:
                 self.flags, self.master, self.own = names, master, (int(epoch), _Slots(slots))
             elif link != "connected" and "fail" not in names:
@@ -356,6 +382,8 @@ class _View:
                 self.missing.add(node_id)
             owners.append((node_id, master, *(slot for slot in slots if not slot.startswith("["))))
         self.owners = tuple(sorted(owners))
+        self.replicas = {node_id for node_id, master in masters_of_replicas.items() if master in self.voters}
+        """The ids of the replicas of masters with slots, without those that are marked as failed."""
 
 
 class _Slots:

@@ -11,8 +11,11 @@ _NO_CHECKSUM: Final = bytes(8)
 
 
 def empty_snapshot(replication_id: str) -> bytes:
-    """Return an RDB file without keys, for offset 0 of a replication history."""
-    place = {b"repl-stream-db": b"0", b"repl-id": replication_id.encode(), b"repl-offset": b"0"}
+    """Return an RDB file without keys, for offset 1 of a replication history.
+
+    At offset 0, a replica would count as not yet synchronised, and CLUSTER SLOTS would leave it out.
+    """
+    place = {b"repl-stream-db": b"0", b"repl-id": replication_id.encode(), b"repl-offset": b"1"}
     # A string of up to 63 bytes is stored as one byte with its length, followed by its bytes.
     fields = [_AUX_FIELD + bytes([len(name)]) + name + bytes([len(text)]) + text for name, text in place.items()]
     return _HEADER + b"".join(fields) + _END + _NO_CHECKSUM

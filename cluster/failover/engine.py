@@ -184,6 +184,11 @@ class ClusterEngine:
         for node in filter(None, map(self.state.find, node_ids)):
             failure_detector.forgive(self._ctx, node)
 
+    def announce(self, now_ms: int) -> None:
+        """Tell all nodes the role and the replication offset of this node, before the next pings."""
+        self._ctx.now_ms = now_ms
+        outgoing.broadcast_pong(self._ctx)
+
     def checkpoint(self, scope: Scope | None = None) -> Checkpoint:
         """Return a copy of the present state, to restore if the next change cannot be saved."""
         return Checkpoint(self._ctx, scope)

@@ -25,7 +25,7 @@ from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command
 from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, BlockedState
 
-_ENGINE_ORDERS: Final = frozenset({b"suspect", b"fail", b"elect", b"forgive", b"trust"})
+_ENGINE_ORDERS: Final = frozenset({b"suspect", b"fail", b"elect", b"forgive", b"trust", b"announce"})
 _CONTROL_NAME: Final = b"hashslot-control"
 _SENTINEL_NAME: Final = re.compile(rb"sentinel-[0-9a-f]{8}-(?:cmd|pubsub)")
 _CENTURY_MS: Final = 100 * 365 * 86_400_000
@@ -122,6 +122,8 @@ class Faults:
                 engine.forgive(node_ids, now_ms)
             case b"trust":
                 bus.perform(engine.trust_configuration(now_ms))
+            case b"announce":
+                engine.announce(now_ms)
         bus.tick_soon()
         self._server.passes.has_changes = True
 

@@ -18,6 +18,7 @@ NEWER = [
 def test_a_cluster_moves_slots_and_replaces_a_master(program: str) -> None:
     with hashslot.Cluster(server=program, password="secret") as servers:
         assert servers.nodes[0].info("server")["executable"].endswith("-server")
+        assert len(servers.client().get_replicas()) == 3
         servers.client().set("order:17", "paid")
         master = servers.move_slot("order:17")
         servers.heal()

@@ -32,6 +32,20 @@ def test_a_set_starts_serves_and_leaves_nothing(set_class: type[hashslot.ServerS
             os.kill(pid, 0)
 
 
+@pytest.mark.parametrize("directives", [{}, {"appendonly": "yes"}, {"durable-writes": "yes"}], ids=str)
+def test_every_node_of_a_healthy_cluster_names_all_replicas_to_clients(directives: dict[str, str]) -> None:
+    def listed() -> list[set[int]]:
+        return [{port for _, port, *_ in node.call("CLUSTER", "SLOTS")[0][2:]} for node in cluster.nodes]
+
+    with hashslot.Cluster(masters=1, replicas=2, directives=directives) as cluster:
+        ports = {node.port for node in cluster.nodes}
+        assert listed() == [ports] * 3
+
+        cluster.restart(cluster.kill("replica-1"))
+        cluster.wait_until_ok()
+        assert listed() == [ports] * 3
+
+
 def test_what_a_client_changed_is_undone_between_tests() -> None:
     with hashslot.Replication(replicas=1) as servers:
         pids = [node.pid for node in servers.nodes]
