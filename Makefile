@@ -19,7 +19,7 @@ mutations chaos: MINUTES = 10
 COMPILED := build/compiled
 
 .DEFAULT_GOAL := help
-.PHONY: help setup simulate mutations chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop test quick test-compiled test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
+.PHONY: help setup simulate mutations chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop test quick test-compiled test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -55,6 +55,9 @@ quick: $(VENV)/.development  ## the tests that start no server, in two minutes
 
 test-compiled: $(VENV)/.development redis $(COMPILED)/.done  ## the tests that start nodes, with nodes of the compiled build
 	HASHSLOT_PACKAGE=$(COMPILED) $(BIN)/python -m pytest -n $(JOBS) --dist loadfile tests/interop tests/chaos $(PYTEST_ARGS)
+
+test-clients: $(VENV)/.development  ## valkey-py, valkey-glide, ioredis and node-redis with our nodes
+	@.ci/test-clients $(PYTEST_ARGS)
 
 test-pythons: $(VENV)/.development  ## tests of keyspace, memory and persistence with the machine's other Pythons
 	@JOBS=$(JOBS) .ci/test-pythons

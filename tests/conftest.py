@@ -40,6 +40,8 @@ settings.load_profile("default")
 
 processes.hear_interrupts()
 
+collect_ignore = ["clients"]  # make test-clients installs the libraries that these tests need, and runs them.
+
 # Hypothesis uses constants of the imported modules as values. Import all modules now, so that the examples do not
 # depend on the tests that ran before.
 for _module in pkgutil.walk_packages(cluster.__path__, "cluster."):

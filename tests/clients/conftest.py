@@ -1,0 +1,28 @@
+"""The servers for the tests of client libraries: a single node and a cluster, under each setting."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import product
+
+import pytest
+
+import hashslot
+from cluster.dialects import DIALECTS
+
+
+@pytest.fixture(
+    scope="module",
+    params=product([hashslot.Node, hashslot.Cluster], DIALECTS),
+    ids=lambda param: f"{param[0].__name__}-{param[1]}",
+)
+def started(request: pytest.FixtureRequest) -> Iterator[hashslot.ServerSet]:
+    kind, version = request.param
+    with kind(version=version) as servers:
+        yield servers
+
+
+@pytest.fixture
+def servers(started: hashslot.ServerSet) -> hashslot.ServerSet:
+    started.reset()
+    return started
