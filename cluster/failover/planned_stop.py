@@ -67,8 +67,8 @@ class PlannedStop:
 
 
 def on_order(ctx: Context, master: Node) -> None:
-    """Take over from the master, which is shutting down."""
-    if ctx.state.myself.is_stopping:
+    """Take over from the master, which is shutting down. The order may be older than this replica's flags."""
+    if ctx.state.myself.is_stopping or ctx.state.myself.is_nofailover:
         return
     ctx.log(LogLevel.WARNING, f"Master {master.node_id} is shutting down and wants me to replace it.")
     manual.start(ctx)

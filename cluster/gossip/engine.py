@@ -624,7 +624,7 @@ class GossipEngine:
         myself = ctx.state.myself
         if myself.is_nofailover != settings.cluster_replica_no_failover:
             myself.set_flag(NodeFlags.NOFAILOVER, settings.cluster_replica_no_failover)
-            ctx.todo(SAVE_UPDATE)
+            ctx.todo(SAVE_UPDATE | Todo.ANNOUNCE)  # A master chooses its successor by this flag.
         myself.profile = extensions.my_profile(settings)
         ports = outgoing.announced_ports(settings)
         ip = myself.ip

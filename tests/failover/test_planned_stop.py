@@ -146,6 +146,19 @@ def test_only_the_master_of_a_replica_that_stays_can_order_it() -> None:
     assert not bench.state.manual.end_ms
 
 
+def test_a_replica_that_may_not_fail_over_says_so_at_once_and_ignores_an_order() -> None:
+    bench = given_replica()
+    master = bench.find("a")
+
+    bench.settings.cluster_replica_no_failover = True
+    effects = bench.do(bench.engine.on_settings_changed(bench.now_ms))
+    assert master in receivers(effects, MessageType.PONG)
+    assert all(NodeFlags.NOFAILOVER in message.header.flags for message in sent(effects, MessageType.PONG))
+
+    assert not sent(bench.hear(master, MessageType.MFSTART, EMPTY), MessageType.MFSTART)
+    assert not bench.state.manual.end_ms
+
+
 # -- how long clients wait ----------------------------------------------------------------------------------------
 
 
