@@ -187,7 +187,7 @@ class ClusterEngine:
     def announce(self, now_ms: int) -> None:
         """Tell all nodes the role and the replication offset of this node, before the next pings."""
         self._ctx.now_ms = now_ms
-        outgoing.broadcast_pong(self._ctx)
+        self._ctx.todo(Todo.ANNOUNCE)
 
     def checkpoint(self, scope: Scope | None = None) -> Checkpoint:
         """Return a copy of the present state, to restore if the next change cannot be saved."""
