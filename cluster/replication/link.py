@@ -42,6 +42,13 @@ class HandshakeOptions:
     load_target: str = "to disk"
     """The destination of the snapshot in log lines: ``to disk`` or ``to parser``."""
 
+    def address_commands(self) -> list[tuple[bytes, ...]]:
+        """Return the commands that tell the master under which address to list this replica."""
+        commands: list[tuple[bytes, ...]] = [(b"REPLCONF", b"listening-port", b"%d" % self.listening_port)]
+        if self.announced_ip:
+            commands.append((b"REPLCONF", b"ip-address", encode_text(self.announced_ip)))
+        return commands
+
 
 # --- actions ---------------------------------------------------------------------------------------------------------
 
@@ -187,10 +194,7 @@ class MasterHandshake:
         if options.password:
             words = (b"AUTH", options.user, options.password) if options.user else (b"AUTH", options.password)
             commands.append(encode_command(*words))
-        commands.append(encode_command(b"REPLCONF", b"listening-port", b"%d" % options.listening_port))
-        if options.announced_ip:
-            address = encode_text(options.announced_ip)
-            commands.append(encode_command(b"REPLCONF", b"ip-address", address))
+        commands += [encode_command(*words) for words in options.address_commands()]
         commands.append(encode_command(b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", *_FORMATS))
         actions.append(Send(b"".join(commands)))
         self.state = LinkState.RECEIVE_AUTH_REPLY if options.password else LinkState.RECEIVE_PORT_REPLY

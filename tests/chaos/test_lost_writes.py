@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -79,6 +80,18 @@ def test_writes_go_back_into_their_own_database_and_change_no_other_key(pair: tu
     assert "2 writes written back, 4 left out" in hashslot_cli("lost-writes", replica.address, "--write-back").stdout
     assert replica.call("MGET", "kept", "first", "second") == [b"1", b"0", b"0"]
     assert replica.call("EVAL", "redis.call('SELECT', 1) return redis.call('GET', 'kept')", 0) == b"in 1"
+
+
+def test_the_new_master_sees_one_replica_while_it_is_asked(pair: tuple[OurNode, Server]) -> None:
+    """Sentinels never forget an address that the master has listed as a replica."""
+    master, replica = pair
+    master.call("CONFIG", "SET", "replica-announce-ip", "10.0.0.7", "replica-announce-port", 7007)
+    replica.call("REPLICAOF", "NO", "ONE")
+    master.call("INCR", "kept")
+
+    replace(master, replica)
+
+    assert re.findall(r"Replica (\S+) asks for synchronization", replica.log_text()) == ["10.0.0.7:7007"] * 2
 
 
 def test_a_master_that_sentinels_have_replaced_keeps_an_account() -> None:

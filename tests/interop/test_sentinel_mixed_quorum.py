@@ -38,7 +38,10 @@ FAULTS: dict[str, Fault] = {
 def settle(group: SentinelGroup) -> Server:
     """Wait until all Sentinels report the group as healthy, with the same master. Return the master."""
     return eventually(
-        lambda: group.current_master() if group.is_known_to_all() else None, message="everything to be in its place"
+        lambda: group.current_master() if group.is_known_to_all() else None,
+        message=lambda: (
+            "everything to be in its place\n" + "\n".join(each.log_text()[-2000:] for each in group.sentinels)
+        ),
     )
 
 

@@ -22,6 +22,7 @@ from cluster.errors import reason_of
 from cluster.lost_writes_file import PREFIX, LostKey, command_line, digest_of, quote
 from cluster.node.execution.threads import in_thread
 from cluster.node.replication.peer_commands import PeerConnection
+from cluster.replication.link import HandshakeOptions
 from cluster.replication.lost_writes import (
     Command,
     Key,
@@ -65,10 +66,11 @@ class NewMaster:
 class LostWrites:
     """The account of one server that returned as a replica."""
 
-    def __init__(self, server: Server, own: OwnStream, host: str, port: int) -> None:
+    def __init__(self, server: Server, own: OwnStream, host: str, port: int, handshake: HandshakeOptions) -> None:
         self._server = server
         self._own = own
         self._host, self._port = host, port
+        self._handshake = handshake
         self._is_written = trio.Event()
 
     async def wait(self) -> None:
@@ -95,7 +97,7 @@ class LostWrites:
                 with await PeerConnection.open(self._server, self._host, self._port, uses_tls=uses_tls) as link:
                     master.first_lost = parting_offset(own, await _replication_of(link))
                     lost, counts = await in_thread(lambda: self._examine(master.first_lost))
-                    if lost is not None and master.first_lost is not None:
+                    if counts and master.first_lost is not None:
                         await self._ask_about_keys(link, master, list(counts)[:KEYS_ASKED_MAX])
             except (OSError, ValueError) as failure:
                 self._server.log.notice(f"Cannot ask the new master about lost writes: {reason_of(failure)}")
@@ -135,6 +137,8 @@ class LostWrites:
                 if isinstance(value, bytes | None) and isinstance(expires_ms, int):
                     digests[key] = digest_of(value, expires_ms)
         end_offset = int((await _replication_of(link)).get("master_repl_offset", "0")) + 1
+        # The master lists this connection as a replica. Under another address, Sentinels would monitor it for ever.
+        await link.ask(*self._handshake.address_commands(), (b"REPLCONF", b"capa", b"any-family"))
         stream = await link.follow(self._own.replid, master.first_lost, end_offset)
         if stream is None:
             return
