@@ -252,6 +252,8 @@ class Cluster(ServerSet):
                 "a replica to take over",
                 _ELECTION_S,
             )
+            # In the first two seconds after its start, a new master would answer CLUSTERDOWN.
+            self._tell([node for node in nodes if views[node].master in replaced], "TRUST")
 
     @property
     def _is_durable(self) -> bool:

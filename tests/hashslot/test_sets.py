@@ -46,6 +46,12 @@ def test_every_node_of_a_healthy_cluster_names_all_replicas_to_clients(directive
         assert listed() == [ports] * 3
 
 
+def test_a_successor_serves_at_once_in_a_cluster_that_has_just_started() -> None:
+    with hashslot.Cluster() as cluster:
+        cluster.kill(cluster.master_of("order:17"))
+        assert cluster.master_of("order:17").call("SET", "order:17", "paid") == b"OK"
+
+
 def test_what_a_client_changed_is_undone_between_tests() -> None:
     with hashslot.Replication(replicas=1) as servers:
         pids = [node.pid for node in servers.nodes]
