@@ -46,7 +46,7 @@ sentinel-status: $(VENV)/.runtime  ## who is master and who is replica there
 sentinel-stop:  ## stop them, keeping their data
 	@if [ -x $(BIN)/python ]; then $(BIN)/python examples/sentinel/sentinel.py stop; fi
 
-test: $(VENV)/.development redis  ## run all tests, installing Debian's Redis to compare with where that is allowed
+test: $(VENV)/.development redis  ## run all tests but those of test-clients, installing Debian's Redis to compare with where that is allowed
 	$(BIN)/python -m pytest -n $(JOBS) --dist loadfile $(PYTEST_ARGS)
 
 quick: $(VENV)/.development  ## the tests that start no server, in two minutes
