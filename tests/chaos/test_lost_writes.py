@@ -82,7 +82,7 @@ def test_writes_go_back_into_their_own_database_and_change_no_other_key(pair: tu
     assert replica.call("EVAL", "redis.call('SELECT', 1) return redis.call('GET', 'kept')", 0) == b"in 1"
 
 
-def test_the_new_master_sees_one_replica_while_it_is_asked(pair: tuple[OurNode, Server]) -> None:
+def test_the_enquiry_names_the_address_of_the_replication_link(pair: tuple[OurNode, Server]) -> None:
     """Sentinels never forget an address that the master has listed as a replica."""
     master, replica = pair
     master.call("CONFIG", "SET", "replica-announce-ip", "10.0.0.7", "replica-announce-port", 7007)

@@ -1,21 +1,10 @@
-// The client-side cache of node-redis. The argument is "node" or "cluster".
+// The client-side cache of node-redis.
 const assert = require("node:assert/strict");
 const { once } = require("node:events");
-const { createClient, createCluster } = require("redis");
-
-const url = process.env.REDIS_PLAIN_URL;
-
-async function connect(options) {
-  const client =
-    process.argv[2] === "cluster"
-      ? createCluster({ rootNodes: [{ url }], ...options })
-      : createClient({ url, ...options });
-  await client.connect();
-  return client;
-}
+const connect = require("./node_redis_connect");
 
 async function main() {
-  const [reader, writer] = [await connect({ RESP: 3, clientSideCache: {} }), await connect({})];
+  const [reader, writer] = [await connect({ RESP: 3, clientSideCache: {} }), await connect()];
   await writer.set("k", "old");
   for (let count = 0; count < 5; count++) assert.equal(await reader.get("k"), "old");
   const { hitCount, missCount } = reader.clientSideCache.stats();

@@ -1,14 +1,6 @@
-// Commands through node-redis. The argument is "node" or "cluster".
+// Commands through node-redis.
 const assert = require("node:assert/strict");
-const { createClient, createCluster } = require("redis");
-
-const url = process.env.REDIS_PLAIN_URL;
-
-async function connect() {
-  const client = process.argv[2] === "cluster" ? createCluster({ rootNodes: [{ url }] }) : createClient({ url });
-  await client.connect();
-  return client;
-}
+const connect = require("./node_redis_connect");
 
 async function main() {
   const client = await connect();
