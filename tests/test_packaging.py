@@ -5,6 +5,7 @@ The wheel is built from a copy of the sources, because the build leaves files be
 
 from __future__ import annotations
 
+import os
 import shutil
 import sys
 import sysconfig
@@ -148,3 +149,49 @@ def test_the_six_node_example_says_why_it_uses_the_plain_build(environment: dict
     done = run(str(REPOSITORY / ".ci" / "can-compile"), sys.executable, **environment)
     assert done.returncode == 1
     assert f"Using the plain build, which serves fewer requests per second: {reason}" in done.stderr
+
+
+SLOW_PIP = """#!/bin/sh
+[ "$1" = -m ] || exec echo Python
+while [ "$1" != --wheel-dir ]; do shift; done
+for step in "mkdir -p build" "touch build/__native.c" "mkdir build/temp.linux" "touch build/temp.linux/__native.o"; do
+    (cd "$3" && $step)
+    timeout 60 sh -c 'echo >"$TICKS"' || exit 0
+    timeout 60 sh -c 'echo >"$TICKS.ended"' || exit 0
+done
+touch "$2/hashslot-1-cp311-cp311-musllinux_1_2_x86_64.whl"
+"""
+"""A stand-in for Python. Its pip keeps each state of the build folder until the report of progress has seen it."""
+
+SLEEP_UNTIL_TICK = """#!/bin/sh
+[ ! -e "$TICKS.began" ] || timeout 60 cat "$TICKS.ended" >/dev/null
+touch "$TICKS.began"
+exec timeout 60 cat "$TICKS" >/dev/null 2>&1
+"""
+
+
+def test_the_report_of_progress_accepts_every_state_of_a_build(tmp_path: Path) -> None:
+    """mypyc writes its C files some time before the compiler has a folder for its objects."""
+    copy_sources(tmp_path)
+    shutil.copytree(REPOSITORY / ".ci", tmp_path / ".ci")
+    for name in ("setup.py", "MANIFEST.in"):
+        shutil.copy(REPOSITORY / name, tmp_path)
+    programs = tmp_path / "bin"
+    programs.mkdir()
+    for name, text in {"python": SLOW_PIP, "sleep": SLEEP_UNTIL_TICK, "make": "#!/bin/sh\n"}.items():
+        (programs / name).write_text(text)
+        (programs / name).chmod(0o755)
+    for name in ("ticks", "ticks.ended"):
+        os.mkfifo(tmp_path / name)
+    done = run(
+        *(str(tmp_path / ".ci" / "make-wheels"), str(programs / "python")),
+        PATH=f"{programs}:{os.environ['PATH']}",
+        TICKS=str(tmp_path / "ticks"),
+    )
+    assert done.returncode == 0, done.stderr
+    assert [line.partition(" s: ")[2] for line in done.stderr.splitlines()[1:]] == [
+        "installing mypyc and translating Python to C",
+        "compiling C, 0 files done",
+        "compiling C, 0 files done",
+        "compiling C, 1 files done",
+    ]
