@@ -104,12 +104,14 @@ class Election:
         shard, ctx = self._shard, self._ctx
         if self._asked != (note.kind, note.term) or note.term != shard.term or shard.leads:
             return
+        is_first = sender.node_id not in self._answers
         self._answers[sender.node_id] = note.memory
         if not self._is_eligible():
             return
         if not self._has_enough_answers():
-            if note.kind is Kind.VOTE and sender.node_id == shard.charter.members[0]:
-                self._request_votes()  # The master's vote frees the others from their promises.
+            # The master's vote frees the others from their promises. The master repeats that vote for each request.
+            if is_first and note.kind is Kind.VOTE and sender.node_id == shard.charter.members[0]:
+                self._request_votes()
             return
         if note.kind is Kind.VOTE:
             if ctx.now_ms >= shard.promised_until_ms or self._has_consent():

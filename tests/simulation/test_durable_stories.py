@@ -6,9 +6,11 @@ from functools import partial
 
 import pytest
 
+from cluster.durability.election import REPEAT_MS
 from cluster.durability.shard import PROMISE_MS
 from cluster.errors import ConfigError
 from cluster.failover.operations import FailoverMode
+from cluster.gossip.messages import MessageType
 from cluster.simulation.data_set import Disk
 from cluster.simulation.durable_world import DurableWorld
 
@@ -53,6 +55,25 @@ def test_the_operator_chooses_the_next_master_of_a_large_shard(replicas: int, mo
         world.run_until(lambda heir=heir: heir.shard.leads and heir.admits_clients(), limit_ms)  # type: ignore[misc]
         assert heir.shard.term == term + 1
         world.run_until(world.is_serving, 5000)
+
+
+def test_a_candidate_with_only_the_vote_of_its_master_asks_again_once_a_tick() -> None:
+    """The master answers each request with its vote. A new request for each vote would flood the bus."""
+    world = started(replicas=4)
+    master, heir, *others = world.durable_nodes
+    world.network.delay_ms = (2, 2)
+    world.run(PROMISE_MS)
+    term = heir.shard.term
+    heir.fail_over(FailoverMode.NORMAL)
+    for _ in range(1000):
+        if heir.shard.term == term:
+            world.run(1)
+    for node in others:  # They have supported the candidate, but its requests are still under way.
+        node.kill()
+    before = master.state.messages_sent[MessageType.MODULE]
+    world.run(3 * REPEAT_MS)
+    assert master.shard.voted_for == heir.shard.my_id and not heir.shard.leads
+    assert master.state.messages_sent[MessageType.MODULE] - before <= 2 + 3
 
 
 @pytest.mark.parametrize(("delay_ms", "marks", "round_trips"), [(1, 2, 2), (20, 10, 1)], ids=["near", "far"])
