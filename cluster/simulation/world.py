@@ -163,8 +163,11 @@ class World(Simulation[SimulatedNode]):
         return all(node.state.health is ClusterHealth.OK for node in self.nodes if node.is_running)
 
     def is_healed(self) -> bool:
-        """Return whether every running node reports ok, and all agree on owners, roles and epochs."""
-        views = [self._view(node) for node in self.nodes if node.is_running]
+        """Return whether all running nodes report ok, agree on owners, roles and epochs, and await no failover."""
+        running = [node for node in self.nodes if node.is_running]
+        if any(node.state.manual.end_ms for node in running):
+            return False
+        views = [self._view(node) for node in running]
         return all(view == views[0] for view in views) and self.is_serving()
 
     def check_healed(self, limit_ms: int = 60_000) -> int:

@@ -48,3 +48,10 @@ def test_masters_that_take_slots_from_each_other_at_once_lose_none() -> None:
     )
 
     assert run(Run(0, Cluster(3, 1), faults, 5000)).lost == {}
+
+
+def test_the_final_check_waits_for_a_failover_that_was_ordered_during_the_faults() -> None:
+    """The order reaches the master when the partition ends. Until then, all nodes agree."""
+    faults = (Fault(1000, "partition", (1,)), Fault(1050, "failover", (1,)))
+
+    assert run(Run(8, Cluster(1, 2), faults, 1600, 0, {"durable_writes": "yes"})).lost == {}
