@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.faults import Fault
+from cluster.simulation.faults import Fault, inject
 from cluster.simulation.runs import Run, run
 from cluster.simulation.scenarios import Cluster, Settings
 
@@ -55,3 +55,44 @@ def test_the_final_check_waits_for_a_failover_that_was_ordered_during_the_faults
     faults = (Fault(1000, "partition", (1,)), Fault(1050, "failover", (1,)))
 
     assert run(Run(8, Cluster(1, 2), faults, 1600, 0, {"durable_writes": "yes"})).lost == {}
+
+
+@pytest.mark.xfail(
+    raises=AssertionError, reason="peers take the messages of a node whose epoch has fallen for old ones"
+)
+def test_all_nodes_follow_a_durable_master_whose_config_epoch_is_below_that_of_its_predecessor() -> None:
+    """Node 4 is elected under epoch 10, then node 3 under epoch 9. Nodes 1 and 2 name node 4 as the owner for good."""
+    faults = (
+        Fault(0, "partition", (0, 3), 0),
+        Fault(400, "mend", (), 0),
+        Fault(400, "partition", (0,), 0),
+        Fault(400, "failover-force", (3,), 0),
+        Fault(400, "cut-off-heir", (3,), 2),
+        Fault(3500, "mend", (0, 1, 2, 3, 4), 0),
+        Fault(5000, "master-first", (), 0),
+        Fault(5400, "partition", (0,), 0),
+        Fault(5400, "failover-force", (4,), 0),
+        Fault(5400, "cut-off-heir", (4,), 0),
+        Fault(8500, "mend", (0, 1, 2, 3, 4), 0),
+        Fault(10000, "master-first", (), 0),
+        Fault(10000, "partition", (0, 4), 0),
+        Fault(10400, "mend", (), 0),
+        Fault(10400, "partition", (0,), 0),
+        Fault(10400, "failover-force", (4,), 0),
+        Fault(10400, "cut-off-heir", (4,), 2),
+        Fault(13500, "mend", (0, 1, 2, 3, 4), 0),
+        Fault(15000, "master-first", (), 0),
+        Fault(15000, "partition", (0, 4), 0),
+        Fault(15400, "mend", (), 0),
+        Fault(15400, "partition", (0,), 0),
+        Fault(15400, "failover-force", (4,), 0),
+        Fault(15400, "cut-off-heir", (4,), 0),
+        Fault(18500, "mend", (0, 1, 2, 3, 4), 0),
+    )
+    settings: Settings = {"cluster_require_full_coverage": False, "durable_writes": "yes", "appendfsync": "always"}
+    world = Run(700936, Cluster(1, 4), faults, 20_000, 0, settings).create(None)
+    world.load_ms = 0
+    inject(world, faults, 20_000)
+    world.heal()
+
+    world.check_healed(10_000)
