@@ -57,9 +57,7 @@ def test_the_final_check_waits_for_a_failover_that_was_ordered_during_the_faults
     assert run(Run(8, Cluster(1, 2), faults, 1600, 0, {"durable_writes": "yes"})).lost == {}
 
 
-@pytest.mark.xfail(
-    raises=AssertionError, reason="peers take the messages of a node whose epoch has fallen for old ones"
-)
+@pytest.mark.xfail(raises=TimeoutError, reason="peers take the messages of a node whose epoch has fallen for old ones")
 def test_all_nodes_follow_a_durable_master_whose_config_epoch_is_below_that_of_its_predecessor() -> None:
     """Node 4 is elected under epoch 10, then node 3 under epoch 9. Nodes 1 and 2 name node 4 as the owner for good."""
     faults = (
@@ -94,5 +92,8 @@ def test_all_nodes_follow_a_durable_master_whose_config_epoch_is_below_that_of_i
     world.load_ms = 0
     inject(world, faults, 20_000)
     world.heal()
+    world.run(10_000)
 
-    world.check_healed(10_000)
+    if not world.is_healed():  # Any other failed check, such as a lost write, is no expected failure.
+        raise TimeoutError("the nodes do not agree on the owner of the slots")
+    world.check_healed()
