@@ -73,7 +73,8 @@ def test_a_candidate_with_only_the_vote_of_its_master_asks_again_once_a_tick() -
     before = master.state.messages_sent[MessageType.MODULE]
     world.run(3 * REPEAT_MS)
     assert master.shard.voted_for == heir.shard.my_id and not heir.shard.leads
-    assert master.state.messages_sent[MessageType.MODULE] - before <= 2 + 3
+    # A vote for the first request, one for the request that this vote causes, and one for each of three ticks.
+    assert master.state.messages_sent[MessageType.MODULE] - before <= 5
 
 
 @pytest.mark.parametrize(("delay_ms", "marks", "round_trips"), [(1, 2, 2), (20, 10, 1)], ids=["near", "far"])
