@@ -151,7 +151,7 @@ class Settings:
     tls_session_cache_timeout: int = 300  # seconds a session is kept (here as long as OpenSSL keeps it)
 
     # --- General
-    compatible_with: str = "redis-7.0"  # the server whose replies and defaults this one has; see versions.md
+    compatible_with: str = "redis-7.0"  # the server to answer like; see redis-8-and-valkey-9.md
     extended_redis_compatibility: bool = False  # be called Redis in HELLO, INFO and errors
     daemonize: bool = False  # run in the background
     supervised: str = "no"  # tell upstart or systemd when the server is ready

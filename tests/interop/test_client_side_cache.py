@@ -1,4 +1,4 @@
-"""The client-side cache of redis-py under each setting, set up as docs/versions.md says."""
+"""The client-side cache of redis-py under each setting, set up as docs/redis-8-and-valkey-9.md says."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Comparison of the newer dialects with Redis 8.0 and Valkey 9.1: random requests, scripts and stories.
 
-The requests are those of the comparisons with Redis 7.0. docs/versions.md lists the differences that are allowed.
+The requests are those of the comparisons with Redis 7.0. docs/redis-8-and-valkey-9.md lists the allowed differences.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _STEP_LEFT_OUT = re.compile(
 
 
 class DialectPair(GrammarPair):
-    """Two servers with the differences that docs/versions.md lists."""
+    """Two servers with the differences that docs/redis-8-and-valkey-9.md lists."""
 
     def may_ask(self, request: Request) -> bool:
         if _LEFT_OUT.match(b" ".join(request).lower()):
