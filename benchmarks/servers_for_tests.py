@@ -13,7 +13,7 @@ from typing import Any, Final
 import redis
 
 from benchmarks.figures import Progress, Row, Section
-from tests.support.servers import BUILD_VARIABLE
+from tests.support.processes import BUILD_VARIABLE
 
 if BUILD_VARIABLE in os.environ:
     # The servers come from the same folder as hashslot. So these are of the build that pip installs.

@@ -6,6 +6,7 @@ Protocol    Each request and each answer is a JSON object on one line, over stan
             {"start": ["hashslot", "redis.conf"], "log": "log.txt"} → {"result": 4711}, the process id;
             {"wait": [4711], "timeout": 0.5} → {"result": [0]}, the exit statuses, with null for running nodes.
             An answer repeats the "number" of its request. A program other than "hashslot" is given by its path.
+            A request to start may also give the program's working "directory" and its "environment".
 Invariants  This process has no threads, because a fork copies only one.
             A node that has ended keeps its process id until a request has waited for it. So the test process cannot
             signal another process by mistake.
@@ -59,7 +60,7 @@ def main() -> None:
 def _answer(request: dict[str, Any]) -> dict[str, Any]:
     try:
         if "start" in request:
-            return {"result": _start(request["start"], request["log"])}
+            return {"result": _start(request["start"], request["log"], request["directory"], request["environment"])}
         return {"result": _wait(request["wait"], request["timeout"])}
     except (OSError, ImportError) as failure:
         return {"error": str(failure)}
@@ -76,7 +77,7 @@ def _import_server() -> Callable[[list[str]], int]:
     return run_process
 
 
-def _start(argv: list[str], log: str) -> int:
+def _start(argv: list[str], log: str, directory: str | None, environment: dict[str, str] | None) -> int:
     """Fork a node. Return its process id."""
     run = _import_server() if argv[0] == "hashslot" else functools.partial(os.execv, argv[0])
     pid = os.fork()
@@ -85,12 +86,18 @@ def _start(argv: list[str], log: str) -> int:
         return pid
     status = 1
     try:
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
         os.setsid()  # With its own process group, its children, such as a BGSAVE, can be killed.
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # Let the kernel end the node with this process.
         output = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
         os.dup2(output, 1)
         os.dup2(output, 2)
+        if directory is not None:
+            os.chdir(directory)
+        if environment is not None:
+            os.environ.clear()
+            os.environ.update(environment)
         status = run(argv)
     except BaseException:
         traceback.print_exc()

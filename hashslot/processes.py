@@ -16,7 +16,7 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -27,13 +27,16 @@ _END_S: Final = 60.0
 _RUN_MODULE: Final = "import sys; sys.path[:] = {first!a} + sys.path + {last!a}; from {module} import main; main()"
 
 
-def python_command(module: str) -> list[str]:
+def python_command(module: str, build: str | None = None) -> list[str]:
     """Return the command line of a Python process that runs ``main`` of a module of this package.
 
     The process ignores the working directory and variables like PYTHONPATH, where an application may have a module
     ``cluster``. This process's search path comes last, for libraries that are installed nowhere else.
+    ``build`` is a folder with another build of Hashslot, which comes first.
     """
     first = [] if _ROOT in site.getsitepackages() else [_ROOT]
+    if build is not None:
+        first.insert(0, build)
     last = [os.path.abspath(folder) for folder in sys.path]
     return [sys.executable, "-E", "-P", "-c", _RUN_MODULE.format(first=first, last=last, module=module)]
 
@@ -41,14 +44,14 @@ def python_command(module: str) -> list[str]:
 class ForkServer:
     """The connection to one fork server. Its methods may be called from any thread."""
 
-    def __init__(self) -> None:
+    def __init__(self, build: str | None = None) -> None:
         self.owner = os.getpid()
         self.folder = Path(tempfile.mkdtemp(prefix="hashslot-"))
         """A directory for the servers' files. The fork server deletes it at its end."""
         self._lock = threading.Lock()
         self._requests = 0
         self._process = subprocess.Popen(
-            [*python_command("hashslot.fork_server"), str(self.owner), str(self.folder)],
+            [*python_command("hashslot.fork_server", build), str(self.owner), str(self.folder)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             cwd="/",
@@ -60,9 +63,11 @@ class ForkServer:
         """Whether this process has started the fork server, and it is running."""
         return self.owner == os.getpid() and self._process.poll() is None
 
-    def start(self, argv: Sequence[str], log: Path) -> int:
+    def start(
+        self, argv: Sequence[str], log: Path, directory: str | None = None, environment: Mapping[str, str] | None = None
+    ) -> int:
         """Start a node with this command line, and return its process id. The node writes its output to ``log``."""
-        pid: int = self._ask(start=argv, log=str(log))
+        pid: int = self._ask(start=argv, log=str(log), directory=directory, environment=environment)
         return pid
 
     def wait(self, pids: Iterable[int], timeout_s: float) -> list[int | None]:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import signal
 import socket
 import sys
 from collections.abc import AsyncIterator
@@ -115,12 +117,13 @@ def test_the_view_of_a_page_ends_when_the_server_is_killed(tmp_path: Path) -> No
         async with aiohttp.ClientSession() as session, session.ws_connect(url) as page:
             await page.receive_bytes(timeout=60)  # The view has drawn something.
             views = Path(f"/proc/{server.pid}/task/{server.pid}/children").read_text().split()
-            server.kill()  # The view must end by itself, so its process group is killed only after the test.
-            server.wait()
+            # The view must end by itself. A wait for the server would kill its process group.
+            os.kill(server.pid, signal.SIGKILL)
+            eventually(lambda: not lives(server.pid))
         return [int(pid) for pid in views]
 
-    with three_masters(node_port).serve(), open(tmp_path / "log", "wb") as log:
-        server = spawn([sys.executable, cli, *words], cwd=tmp_path, output=log)
+    with three_masters(node_port).serve():
+        server = spawn([sys.executable, cli, *words], cwd=tmp_path, log=tmp_path / "log")
         try:
             eventually(lambda: socket.create_connection(("127.0.0.1", web_port)).close() is None)
             (view,) = asyncio.run(open_page_and_kill_server())

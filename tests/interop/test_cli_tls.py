@@ -83,15 +83,14 @@ def test_the_live_view_in_a_browser(server: RealRedis, certificates: Certificate
         socket.create_connection(("127.0.0.1", lease.port)).close()
         return True
 
-    with open(tmp_path / "log", "wb") as log:
-        words = [*program, "watch", server.address, "--web", "--port", str(lease.port)]
-        process = processes.spawn(words, cwd=tmp_path, output=log)
-        try:
-            eventually(page_is_served, ignore=(OSError,), message="the page to be served")
-            asyncio.run(read_page())
-        finally:
-            processes.end(process)
-            lease.release()
+    words = [*program, "watch", server.address, "--web", "--port", str(lease.port)]
+    process = processes.spawn(words, cwd=tmp_path, log=tmp_path / "log")
+    try:
+        eventually(page_is_served, ignore=(OSError,), message="the page to be served")
+        asyncio.run(read_page())
+    finally:
+        processes.end(process)
+        lease.release()
 
 
 def test_commands_on_a_cluster_that_speaks_only_tls(

@@ -38,8 +38,7 @@ def bare_server(directory: Path, *words: str) -> Iterator[RawConnection]:
     """Start a redis-server with only these words on its command line."""
     lease = lease_port()
     command = ["redis-server", *words, "--port", str(lease.port), "--bind", "127.0.0.1"]
-    with open(directory / "server.log", "ab") as log:
-        process = processes.spawn(command, cwd=directory, output=log)
+    process = processes.spawn(command, cwd=directory, log=directory / "server.log")
     try:
         with eventually(lambda: RawConnection(lease.port), message="redis-server to accept") as connection:
             yield connection

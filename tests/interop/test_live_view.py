@@ -110,11 +110,13 @@ def test_a_new_page_knows_all_nodes_and_earlier_events_without_the_contact(tmp_p
             while not all(text.encode() in drawn for text in expected):
                 drawn += await page.receive_bytes(timeout=PATIENCE)
 
-    with ClusterFixture(masters=3, replicas=0, kind="real") as cluster, open(tmp_path / "log", "wb") as log:
+    with ClusterFixture(masters=3, replicas=0, kind="real") as cluster:
         cluster.calm()
         contact = cluster.nodes[0]
         words = [str(REPOSITORY / "tools" / "redis_cluster_cli.py"), "watch", contact.address, "--web"]
-        server = processes.spawn([sys.executable, *words, "--port", str(lease.port)], cwd=tmp_path, output=log)
+        server = processes.spawn(
+            [sys.executable, *words, "--port", str(lease.port)], cwd=tmp_path, log=tmp_path / "log"
+        )
         try:
             index = eventually(lambda: asyncio.run(read_index()), ignore=(OSError,))
             assert f"<title>Hashslot: {contact.address}</title>" in index

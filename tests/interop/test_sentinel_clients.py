@@ -113,8 +113,7 @@ def test_haproxy_follows_a_failover(group: SentinelGroup, tmp_path: Path) -> Non
     auth = f"tcp-check send AUTH\\ {password}\\r\\n" if password else ""
     conf = tmp_path / "haproxy.cfg"
     conf.write_text(HAPROXY.format(read_port=reading.port, write_port=writing.port, servers=servers, auth=auth))
-    with open(tmp_path / "log", "wb") as log:
-        proxy = processes.spawn(["haproxy", "-db", "-f", str(conf)], cwd=tmp_path, output=log)
+    proxy = processes.spawn(["haproxy", "-db", "-f", str(conf)], cwd=tmp_path, log=tmp_path / "log")
     try:
 
         def ask(port: int, *words: str) -> object:

@@ -1,35 +1,78 @@
-"""Child processes that end with the test run at the latest.
+"""Child processes that end with the test run at the latest. The fork server of the package `hashslot` starts them.
 
 There are three safeguards. A context manager ends the processes that it started. `kill_all` ends the rest when pytest
-finishes. The kernel kills them (PR_SET_PDEATHSIG) if pytest itself is killed. Each process has its own process group,
-so that its children (a background save) are killed too.
+finishes. The fork server kills them if pytest itself is killed. Each process has its own process group, so that its
+children (a background save) are killed too.
 """
 
 from __future__ import annotations
 
 import atexit
 import contextlib
-import ctypes
+import functools
 import os
+import shutil
 import signal
 import subprocess
 import threading
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import IO
+from typing import Final
 
 import pytest
 
-PR_SET_PDEATHSIG = 1
-_libc = ctypes.CDLL(None, use_errno=True)
-_running: set[subprocess.Popen[bytes]] = set()
+from hashslot.processes import ForkServer
+
+BUILD_VARIABLE: Final = "HASHSLOT_PACKAGE"
+"""The environment variable with the directory of another build of the package to test, such as build/compiled."""
+FORKED_NODE: Final = "hashslot"
+"""The first word of a command line that forks a node, which saves the time to import the server."""
+_POLL_S: Final = 0.003
+
+_lock = threading.Lock()
+_running: set[Process] = set()
 are_allowed = True
 """False with pytest's option --quick."""
 
 
-def _die_with_parent() -> None:
-    _libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+class Process:
+    """A child of the fork server, with the methods of `subprocess.Popen` that tests need."""
+
+    def __init__(self, starter: ForkServer, args: Sequence[str], pid: int) -> None:
+        self._starter = starter
+        self.args = args
+        self.pid = pid
+        self.returncode: int | None = None
+
+    def poll(self) -> int | None:
+        """Return the exit status, or None while the process runs. Its end also kills its process group."""
+        with _lock:  # The fork server tells the status only once.
+            if self.returncode is None:
+                (self.returncode,) = self._starter.wait([self.pid], 0)
+        return self.returncode
+
+    def wait(self, timeout: float | None = None) -> int:
+        """Return the exit status when the process has ended. Raises `subprocess.TimeoutExpired`."""
+        began = time.monotonic()
+        while (status := self.poll()) is None:
+            if timeout is not None and time.monotonic() - began > timeout:
+                raise subprocess.TimeoutExpired(self.args, timeout)
+            time.sleep(_POLL_S)
+        return status
+
+    def send_signal(self, number: int) -> None:
+        """Send a signal, unless the process has ended."""
+        if self.poll() is None:
+            os.kill(self.pid, number)
+
+
+@functools.cache
+def _fork_server(_owner: int, build: str | None) -> ForkServer:
+    """Start the fork server of one test process for one build."""
+    starter = ForkServer(build and str(Path(build).resolve()))
+    atexit.register(starter.close)
+    return starter
 
 
 def hear_interrupts() -> None:
@@ -38,71 +81,55 @@ def hear_interrupts() -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def spawn(
-    argv: Sequence[str],
-    *,
-    cwd: Path,
-    output: IO[bytes],
-    env: Mapping[str, str] | None = None,
-) -> subprocess.Popen[bytes]:
-    """Start `argv` in `cwd`, with stdout and stderr written to `output`."""
+def spawn(argv: Sequence[str], *, cwd: Path, log: Path, env: Mapping[str, str] | None = None) -> Process:
+    """Start `argv` in `cwd`, with stdout and stderr appended to `log`.
+
+    The process inherits that Python ignores SIGXFSZ. So redis-server too takes a limit of file sizes for a full disk.
+    """
     if not are_allowed:
         pytest.skip("--quick: this test starts a server")
-    # The kernel sends the death signal when the *thread* that forked ends. That may be too early for other threads.
-    in_main_thread = threading.current_thread() is threading.main_thread()
-    process = subprocess.Popen(
-        list(argv),
-        cwd=cwd,
-        stdin=subprocess.DEVNULL,
-        stdout=output,
-        stderr=subprocess.STDOUT,
-        env=dict(env) if env is not None else None,
-        start_new_session=True,
-        restore_signals=False,  # With SIGXFSZ ignored, redis-server too takes a limit of file sizes for a full disk.
-        preexec_fn=_die_with_parent if in_main_thread else None,  # noqa: PLW1509 - one prctl, no locks, no imports
-    )
+    program = argv[0] if argv[0] == FORKED_NODE else shutil.which(argv[0])
+    if program is None:
+        raise FileNotFoundError(f"there is no program {argv[0]}")
+    with _lock:
+        starter = _fork_server(os.getpid(), os.environ.get(BUILD_VARIABLE) or None)
+    log.touch()
+    pid = starter.start([program, *argv[1:]], log.absolute(), str(cwd.absolute()), dict(env or os.environ))
+    process = Process(starter, argv, pid)
     _running.add(process)
     return process
 
 
-def end(process: subprocess.Popen[bytes], *, grace: float = 10.0) -> int:
+def end(process: Process, *, grace: float = 10.0) -> int:
     """End a process by SIGTERM, or by SIGKILL after `grace` seconds. Then kill its group. Return the exit status."""
-    if process.poll() is None:
-        for number in (signal.SIGTERM, signal.SIGCONT):  # A stopped process would not see the SIGTERM.
-            with contextlib.suppress(ProcessLookupError):
-                process.send_signal(number)
-        try:
-            process.wait(grace)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            process.wait()
-    return _sweep(process)
+    for number in (signal.SIGTERM, signal.SIGCONT):  # A stopped process would not see the SIGTERM.
+        process.send_signal(number)
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        process.wait(grace)
+    return kill(process)
 
 
-def kill(process: subprocess.Popen[bytes]) -> int:
-    """Kill a process by SIGKILL, which also works if it is stopped. Then kill its group."""
-    if process.poll() is None:
-        process.kill()
-        process.wait()
-    return _sweep(process)
+def kill(process: Process) -> int:
+    """Kill a process by SIGKILL, which also works if it is stopped. Return its exit status.
 
-
-def _sweep(process: subprocess.Popen[bytes]) -> int:
-    """Kill the rest of the process group and wait for its end, because it may hold ports and files of the leader.
-
-    This happens only once, because afterwards the kernel may give the group's number to other processes.
+    This waits for the end of the process group, which may hold ports and files of the leader. It does so only once,
+    because afterwards the kernel may give the group's number to other processes.
     """
+    process.send_signal(signal.SIGKILL)
+    status = process.wait()
     if process in _running:
         _running.discard(process)
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.killpg(process.pid, signal.SIGKILL)
-            while _lives(process.pid):
-                time.sleep(0.001)
-    return process.returncode
+        while _group_lives(process.pid):
+            time.sleep(_POLL_S)
+    return status
 
 
-def _lives(group: int) -> bool:
+def _group_lives(group: int) -> bool:
     """Return whether the group has a process that is not a zombie."""
+    try:
+        os.killpg(group, 0)
+    except (ProcessLookupError, PermissionError):
+        return False
     for path in Path("/proc").glob("[0-9]*/stat"):
         try:
             state, _parent, its_group = path.read_text().rpartition(")")[2].split()[:3]
@@ -113,22 +140,25 @@ def _lives(group: int) -> bool:
     return False
 
 
+def state_of(pid: int) -> str:
+    """Return the letter that ps shows for a process, such as T for a stopped one. X stands for no process."""
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
+    except OSError:
+        return "X"
+
+
 def lives(pid: int) -> bool:
     """Return whether a process exists and is not a zombie."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] not in "ZX"
-    except OSError:
-        return False
+    return state_of(pid) not in "ZX"
 
 
-def leftovers() -> list[subprocess.Popen[bytes]]:
+def leftovers() -> list[Process]:
     """Return the processes of `spawn` that are still running."""
     return [process for process in _running if process.poll() is None]
 
 
 def kill_all() -> None:
+    """Kill all processes of `spawn`."""
     for process in list(_running):
         kill(process)
-
-
-atexit.register(kill_all)

@@ -33,6 +33,7 @@ from redis.retry import Retry
 
 from tests.support import processes
 from tests.support.ports import BUS_PORT_OFFSET, PortLease, lease_port
+from tests.support.processes import BUILD_VARIABLE
 from tests.support.waiting import PATIENCE, eventually
 from tests.support.wire import Argument, RawConnection, ReplyError
 
@@ -44,8 +45,7 @@ Kind = Literal["ours", "real", "redis-8.0", "valkey-9.1"]
 NEWER_KINDS: tuple[Kind, ...] = ("redis-8.0", "valkey-9.1")
 
 REPOSITORY = Path(__file__).resolve().parents[2]
-BUILD_VARIABLE = "HASHSLOT_PACKAGE"
-"""The environment variable with the directory of another build of the package to test, such as build/compiled."""
+_NODE_PROGRAM = [sys.executable, "-m", "cluster.node"]
 REAL_TOOLS = ("redis-server", "redis-cli", "redis-benchmark")
 REAL_VERSION = "7.0."
 COLOURS = re.compile(r"\x1b\[[0-9;]*m")
@@ -150,7 +150,7 @@ class Server:
         self._temporary = tempfile.TemporaryDirectory(prefix=f"hashslot-{self.kind}-")
         self.directory = Path(self._temporary.name)
         self._lease: PortLease | None = None
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: processes.Process | None = None
         self._paused = False
 
     def command(self, conf: Path) -> list[str]:
@@ -181,10 +181,13 @@ class Server:
 
     def launch(self) -> None:
         """Write the configuration file and start the process, without waiting."""
-        conf = self.write_conf()
-        with open(self.directory / "log.txt", "ab") as log:
-            self._process = processes.spawn(self.command(conf), cwd=self.directory, output=log, env=self.environment())
+        command, log = self.command(self.write_conf()), self.directory / "log.txt"
+        self._process = processes.spawn(self._launched(command), cwd=self.directory, log=log, env=self.environment())
         self._paused = False
+
+    def _launched(self, command: list[str]) -> list[str]:
+        """Return the command line for `processes.spawn`."""
+        return command
 
     def environment(self) -> dict[str, str]:
         return dict(os.environ)
@@ -218,7 +221,7 @@ class Server:
         """Stop the process by SIGSTOP. The kernel still accepts connections, but nothing answers."""
         self.signal(signal.SIGSTOP)
         self._paused = True
-        eventually(lambda: self._state_letter() == "T", message=f"{self} to be stopped")
+        eventually(lambda: processes.state_of(self.pid) == "T", message=f"{self} to be stopped")
 
     def resume(self) -> None:
         self.signal(signal.SIGCONT)
@@ -308,9 +311,6 @@ class Server:
         """Return the resident memory of the process."""
         fields = Path(f"/proc/{self.pid}/statm").read_text().split()
         return int(fields[1]) * os.sysconf("SC_PAGE_SIZE")
-
-    def _state_letter(self) -> str:
-        return Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()[0]
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} :{self._lease.port if self._lease else '?'}>"
@@ -408,9 +408,18 @@ class OurNode(Server):
     """A node of this package, run by the tests' interpreter. BUILD_VARIABLE selects another build."""
 
     kind = "ours"
+    is_forked: ClassVar[bool] = False
+    """True if nodes are forked from a process that has imported the server. conftest.py sets it for each test."""
 
     def command(self, conf: Path) -> list[str]:
-        return [sys.executable, "-m", "cluster.node", str(conf), *self.arguments]
+        return [*_NODE_PROGRAM, str(conf), *self.arguments]
+
+    def _launched(self, command: list[str]) -> list[str]:
+        program, words = command[: len(_NODE_PROGRAM)], command[len(_NODE_PROGRAM) :]
+        # A new program reads variables such as LD_PRELOAD and PYTHONPATH at its start, and a fork does not.
+        if self.is_forked and program == _NODE_PROGRAM and self.environment() == OurNode.environment(self):
+            return [processes.FORKED_NODE, *words]
+        return command
 
     def environment(self) -> dict[str, str]:
         return {**os.environ, "PYTHONPATH": package_path()}

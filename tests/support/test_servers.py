@@ -96,8 +96,7 @@ def test_servers_die_with_the_test_run() -> None:
 
 
 def test_ending_a_process_ends_its_children(tmp_path: Path) -> None:
-    with open(tmp_path / "out", "wb") as output:
-        shell = processes.spawn(["sh", "-c", "sleep 1000 & echo $!; wait"], cwd=tmp_path, output=output)
+    shell = processes.spawn(["sh", "-c", "sleep 1000 & echo $!; wait"], cwd=tmp_path, log=tmp_path / "out")
     child = int(eventually(lambda: (tmp_path / "out").read_text().strip()))
     processes.end(shell)
     assert not is_alive(child)
@@ -105,8 +104,7 @@ def test_ending_a_process_ends_its_children(tmp_path: Path) -> None:
 
 
 def test_a_process_that_ignores_sigterm_is_killed(tmp_path: Path) -> None:
-    with open(tmp_path / "out", "wb") as output:
-        shell = processes.spawn(["sh", "-c", "trap '' TERM; echo ready; sleep 1000"], cwd=tmp_path, output=output)
+    shell = processes.spawn(["sh", "-c", "trap '' TERM; echo ready; sleep 1000"], cwd=tmp_path, log=tmp_path / "out")
     eventually((tmp_path / "out").read_text)
     assert processes.end(shell, grace=0.3) == -signal.SIGKILL
 
