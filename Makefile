@@ -121,9 +121,8 @@ clean: six-node-stop sentinel-stop  ## remove caches, build results and the exam
 distclean: clean  ## also remove .venv
 	rm -rf $(VENV) .venvs
 
-redis:  ## install Debian's redis-server and redis-tools if allowed, and Redis 8.0 and Valkey 9.1 into ~/.cache; no service is started
-	@sh .ci/install-redis
-	@bash .ci/install-newer-servers
+redis: $(VENV)/.development  ## unpack Redis 7.0, 8.0 and 8.8, Valkey 9.1 and HAProxy into ~/.cache/hashslot; nothing is installed
+	@$(BIN)/python -m tests.support.fetch_servers
 
 $(BIN)/python:
 	@sh .ci/make-venv "$(PYTHON)" $(VENV)

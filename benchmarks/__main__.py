@@ -30,7 +30,8 @@ from benchmarks import (
     throughput,
 )
 from benchmarks.figures import Progress, Section, save
-from tests.support.servers import OurNode, real_redis_missing
+from tests.support.real_servers import real_redis_missing
+from tests.support.servers import OurNode
 
 
 def main() -> int:

@@ -25,7 +25,8 @@ from benchmarks.figures import Progress, Row, Section
 from benchmarks.report import table
 from tests.support.clusters import NOT_YET, ClusterFixture, key_slot, slot_ranges
 from tests.support.cuttable_links import CuttableLinks
-from tests.support.servers import Kind, Server, real_redis_missing
+from tests.support.real_servers import real_redis_missing
+from tests.support.servers import Kind, Server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
 from tests.support.writers import RETRY_PAUSE, RedirectingClient

@@ -26,7 +26,8 @@ from benchmarks.chaos import FAULT_SECONDS, FAULTS, HEAL_SECONDS, MASTERS, NODE_
 from tests.support.clusters import NOT_YET, ClusterFixture, key_slot, slot_ranges
 from tests.support.cuttable_links import CuttableLinks
 from tests.support.durable import DurableCluster
-from tests.support.servers import Server, hashslot_cli, real_redis_missing
+from tests.support.real_servers import real_redis_missing
+from tests.support.servers import Server, hashslot_cli
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError, encode
 from tests.support.writers import RETRY_PAUSE, RedirectingClient

@@ -17,7 +17,8 @@ import cluster
 from cluster import clock
 from tests.persistence.kernel import with_kernel
 from tests.support import processes
-from tests.support.servers import OurNode, RealRedis, in_ci, require_newer_servers, require_real_redis
+from tests.support.real_servers import in_ci, require_newer_servers, require_real_redis
+from tests.support.servers import OurNode, RealRedis
 from tests.support.sessions import BenchClient, ServerHarness
 from tests.support.still_time import StillTime
 

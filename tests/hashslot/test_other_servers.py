@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 import hashslot
-from tests.support.servers import newer_program
+from tests.support.real_servers import newer_program
 
 pytestmark = pytest.mark.real_redis
 NEWER = [

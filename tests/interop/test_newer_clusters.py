@@ -17,7 +17,8 @@ from cluster.admin.view import ClusterView, read_myself
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.people import person_at
 from tests.support.clusters import NOT_YET, ClusterFixture, key_slot, nodes_seen_by
-from tests.support.servers import NEWER_KINDS, Kind, ReplyError, Server, hashslot_cli, newer_program
+from tests.support.real_servers import newer_program
+from tests.support.servers import NEWER_KINDS, Kind, ReplyError, Server, hashslot_cli
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.newer_servers

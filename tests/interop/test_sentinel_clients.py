@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,10 +12,9 @@ import redis.asyncio
 import redis.asyncio.sentinel
 import redis.sentinel
 
-from tests.support import processes
+from tests.support import processes, real_servers
 from tests.support.ports import lease_port
 from tests.support.sentinels import NAME, SentinelGroup
-from tests.support.servers import in_ci
 from tests.support.waiting import eventually
 
 PASSWORD = "a-good-one"
@@ -105,8 +103,7 @@ backend redis-master
 
 
 def test_haproxy_follows_a_failover(group: SentinelGroup, tmp_path: Path) -> None:
-    if shutil.which("haproxy") is None:
-        (pytest.fail if in_ci() else pytest.skip)("haproxy is not installed")
+    real_servers.require(real_servers.HAPROXY)
     password = password_of(group)
     reading, writing = lease_port(), lease_port()
     servers = "\n".join(f"    server redis-{node.port} {node.address} check inter 200ms" for node in group.nodes)

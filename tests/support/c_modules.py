@@ -15,7 +15,8 @@ from types import ModuleType
 
 import pytest
 
-from tests.support.servers import REPOSITORY, in_ci
+from tests.support.real_servers import in_ci
+from tests.support.servers import REPOSITORY
 
 
 @functools.cache

@@ -24,7 +24,8 @@ import attrs
 import pytest
 
 from tests.support.ports import lease_port
-from tests.support.servers import Kind, Server, in_ci, make_server
+from tests.support.real_servers import in_ci
+from tests.support.servers import Kind, Server, make_server
 
 _KEY: Final = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
 """A kind of key that takes milliseconds to make, unlike RSA."""

@@ -19,7 +19,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.servers import OurNode, in_ci
+from tests.support.real_servers import in_ci
+from tests.support.servers import OurNode
 
 SOURCE = Path(__file__).with_suffix(".c")
 

@@ -14,26 +14,24 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import shutil
 import signal
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Mapping, Sequence
-from functools import cache
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, Self
 
-import pytest
 import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from tests.support import processes
+from tests.support import processes, real_servers
 from tests.support.ports import BUS_PORT_OFFSET, PortLease, lease_port
 from tests.support.processes import BUILD_VARIABLE
+from tests.support.real_servers import Product, in_ci, require_real_redis
 from tests.support.waiting import PATIENCE, eventually
 from tests.support.wire import Argument, RawConnection, ReplyError
 
@@ -41,13 +39,12 @@ if TYPE_CHECKING:
     from tests.support.certificates import Certificates
 
 Directive = str | int | Sequence[str]
-Kind = Literal["ours", "real", "redis-8.0", "valkey-9.1"]
+Kind = Literal["ours", "real", "redis-8.0", "valkey-9.1", "redis-8.8"]
 NEWER_KINDS: tuple[Kind, ...] = ("redis-8.0", "valkey-9.1")
+"""The kinds after Redis 7.0 of which Hashslot has a dialect."""
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 _NODE_PROGRAM = [sys.executable, "-m", "cluster.node"]
-REAL_TOOLS = ("redis-server", "redis-cli", "redis-benchmark")
-REAL_VERSION = "7.0."
 COLOURS = re.compile(r"\x1b\[[0-9;]*m")
 START_TIMEOUT = PATIENCE
 PORT_ATTEMPTS = 3
@@ -59,64 +56,11 @@ COMMON: Mapping[str, Directive] = {
     "repl-diskless-sync-delay": 0,
 }
 
+real_servers.put_on_path()  # Tests and benchmarks call redis-cli and others by bare name.
+
 
 class StartFailure(AssertionError):
     """The error for a server that does not start. Its text has the server's log."""
-
-
-def in_ci() -> bool:
-    """Return whether the tests run in CI, where a test that cannot run is a failure."""
-    return os.environ.get("CI", "").lower() in ("1", "true", "yes")
-
-
-@cache
-def real_redis_missing() -> str | None:
-    """Return the reason why tests with Debian's Redis cannot run, or None if they can."""
-    for tool in REAL_TOOLS:
-        if shutil.which(tool) is None:
-            return f"{tool} is not installed (Debian: apt-get install redis-server redis-tools)"
-    text = subprocess.run(["redis-server", "--version"], capture_output=True, text=True, check=False).stdout
-    if f"v={REAL_VERSION}" not in text:
-        return f"redis-server is not {REAL_VERSION}x: {text.strip()}"
-    return None
-
-
-def require_real_redis() -> None:
-    """Skip the test if Debian's Redis is missing. Under CI=true, fail it instead."""
-    _skip_for(real_redis_missing())
-
-
-def newer_program(name: str) -> str:
-    """Return the path of a program of Redis 8.0 or Valkey 9.1, such as valkey-cli. See .ci/install-newer-servers."""
-    caches = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
-    return str(Path(os.environ.get("HASHSLOT_NEWER_SERVERS") or caches / "hashslot/newer-servers/bin", name).absolute())
-
-
-@cache
-def newer_servers_missing() -> str | None:
-    """Return the reason why tests with Redis 8.0 and Valkey 9.1 cannot run, or None if they can."""
-    for kind in NEWER_KINDS:
-        product, version = kind.split("-")
-        program = newer_program(f"{product}-server")
-        if shutil.which(program) is None:
-            return f"{program} is not installed (make redis)"
-        text = subprocess.run([program, "--version"], capture_output=True, text=True, check=False).stdout
-        if f"v={version}." not in text:
-            return f"{program} is not {version}.x: {text.strip()}"
-    return None
-
-
-def require_newer_servers() -> None:
-    """Skip the test if Redis 8.0 or Valkey 9.1 is missing. Under CI=true, fail it instead."""
-    _skip_for(newer_servers_missing())
-
-
-def _skip_for(reason: str | None) -> None:
-    if reason is None:
-        return
-    if in_ci():
-        pytest.fail(f"under CI=true this may not be skipped: {reason}")
-    pytest.skip(reason)
 
 
 class Server:
@@ -374,14 +318,14 @@ class RealRedis(Server):
 class _NewerServer(Server):
     """A real server after 7.0. Without it, the test is skipped, or fails under CI=true."""
 
-    program: ClassVar[str]
+    product: ClassVar[Product]
 
     def __init__(self, **options: Any) -> None:
-        require_newer_servers()
+        real_servers.require(self.product)
         super().__init__(**options)
 
     def command(self, conf: Path) -> list[str]:
-        return [newer_program(self.program), str(conf), *self.arguments]
+        return [real_servers.program(self.product, self.product.server), str(conf), *self.arguments]
 
     def environment(self) -> dict[str, str]:
         return {**os.environ, "LC_ALL": "C"}  # They end if their own C library cannot load the machine's locale.
@@ -389,12 +333,17 @@ class _NewerServer(Server):
 
 class RealRedis8(_NewerServer):
     kind = "redis-8.0"
-    program = "redis-server"
+    product = real_servers.REDIS_8_0
 
 
 class RealValkey9(_NewerServer):
     kind = "valkey-9.1"
-    program = "valkey-server"
+    product = real_servers.VALKEY_9_1
+
+
+class RealRedis88(_NewerServer):
+    kind = "redis-8.8"
+    product = real_servers.REDIS_8_8
 
 
 def package_path() -> str:
@@ -425,7 +374,9 @@ class OurNode(Server):
         return {**os.environ, "PYTHONPATH": package_path()}
 
 
-KINDS: Mapping[Kind, type[Server]] = {server.kind: server for server in (OurNode, RealRedis, RealRedis8, RealValkey9)}
+KINDS: Mapping[Kind, type[Server]] = {
+    server.kind: server for server in (OurNode, RealRedis, RealRedis8, RealValkey9, RealRedis88)
+}
 
 
 def make_server(kind: Kind, *, cluster: bool = False, **directives: Any) -> Server:
@@ -482,10 +433,6 @@ __all__ = [
     "hashslot_cli",
     "in_ci",
     "make_server",
-    "newer_program",
     "parse_info",
-    "real_redis_missing",
     "redis_cli",
-    "require_newer_servers",
-    "require_real_redis",
 ]

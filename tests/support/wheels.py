@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.servers import REPOSITORY, in_ci
+from tests.support.real_servers import in_ci
+from tests.support.servers import REPOSITORY
 
 OFFLINE = ("Temporary failure in name resolution", "Failed to establish a new connection", "Could not find a version")
 

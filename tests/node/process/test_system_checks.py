@@ -19,7 +19,8 @@ from cluster.node.process.system_checks import (
     warn_of_small_maxmemory,
 )
 from cluster.settings import Settings
-from tests.support.servers import REPOSITORY, require_real_redis
+from tests.support.real_servers import require_real_redis
+from tests.support.servers import REPOSITORY
 
 WORST = {
     "current_clocksource": "xen",
