@@ -1,4 +1,4 @@
-"""The only module that reads the clocks. The engines (gossip, failover, replication) get the time as an argument.
+"""The clocks of a node. The engines (gossip, failover, replication) read none: they get the time as an argument.
 
 ``monotonic_ms`` is for elapsed time (time-outs, gossip, links). ``unix_ms`` and ``unix_us`` are for times that other
 machines or later processes read (expiry, CLUSTER NODES, LASTSAVE). Tests of applications can move these two forward.

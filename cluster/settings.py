@@ -252,7 +252,7 @@ class Settings:
     lfu_decay_time: int = 1  # minutes after which it shrinks
     lazyfree_lazy_eviction: bool = False  # free evicted values in the background
     lazyfree_lazy_expire: bool = False  # delete expired keys before their large values are freed, not after
-    lazyfree_lazy_server_del: bool = False  # free overwritten values in the background (here always)
+    lazyfree_lazy_server_del: bool = False  # replicate some deletions as UNLINK (not redis-7.0); freeing is always lazy
     lazyfree_lazy_user_del: bool = False  # DEL works like UNLINK
     lazyfree_lazy_user_flush: bool = False  # FLUSHALL works like FLUSHALL ASYNC
     oom_score_adj: str = "no"  # tell Linux which process to kill first: no, yes (relative), absolute
@@ -287,7 +287,7 @@ class Settings:
     cluster_port: int = 0  # port of the bus; 0: port + 10000
     cluster_node_timeout: int = 15_000  # ms of silence after which a node is suspected to have failed
     cluster_crash_timeout: int = 500  # ms for which a crashed master refuses connections before it is suspected; 0: off
-    durable_writes: str = "no"  # reply only when a majority of the shard has the write (docs/durability.md)
+    durable_writes: str = "no"  # reply only when a majority of the shard has the write; see durability.md
     cluster_replica_validity_factor: int = 10  # age of its data, in node timeouts, that bars a replica from election
     cluster_migration_barrier: int = 1  # replicas a master keeps when one moves to an orphaned master
     cluster_allow_replica_migration: bool = True  # let replicas move at all
@@ -310,7 +310,7 @@ class Settings:
     availability_zone: str = ""  # zone of this node, for clients that prefer near replicas
     cluster_databases: int = 1  # number of databases in cluster mode
     cluster_slot_stats_enabled: bool = False  # count time and traffic for CLUSTER SLOT-STATS
-    cluster_ping_interval: int = 0  # ms between pings, for Redis's own tests
+    cluster_ping_interval: int = 0  # ms between pings to a node, at least 1000; 0: set by the node timeout
     cluster_blacklist_ttl: int = 60  # seconds after CLUSTER FORGET in which gossip does not add the node again
     cluster_manual_failover_timeout: int = 5000  # ms after which CLUSTER FAILOVER is given up
     cluster_config_save_behavior: str = "sync"  # whether Valkey ends if it cannot save nodes.conf

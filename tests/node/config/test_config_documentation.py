@@ -1,25 +1,24 @@
-"""Tests that docs/configuration.md lists all directives of the table.
+"""Tests that docs/configuration.md lists all directives of the table, and Hashslot's own once more.
 
-``python -m tests.node.config.test_config_documentation`` updates the list. The meanings come from the comments beside
-the fields of cluster.settings.Settings, the headings from its ``# ---`` lines.
+``python -m tests.node.config.test_config_documentation`` updates the lists. The meanings come from the comments
+beside the fields of cluster.settings.Settings, the headings from its ``# ---`` lines.
 """
 
 from __future__ import annotations
 
+import functools
 import re
 import textwrap
 from collections.abc import Iterator
-from pathlib import Path
 
 import attrs
 
 from cluster.dialects import DIALECTS
 from cluster.node.config.directives import LATER_NAMES, TABLE, Directive, Effect, Flag
 from cluster.settings import Settings
+from tests.support.pages import REPOSITORY, cells, with_generated
 
-REPOSITORY = Path(__file__).resolve().parents[3]
 DOCUMENT = REPOSITORY / "docs" / "configuration.md"
-BEGIN, END = "<!-- Generated from", "<!-- end -->"
 HEADER = "| directive | value | default | CONFIG SET | effect | meaning |\n|---|---|---|---|---|---|"
 
 # These directives work only in files. They are fields of Settings, but not rows of the table.
@@ -64,11 +63,8 @@ def row_text(row: Directive, meaning: str) -> str:
     known = [dialect for dialect in DIALECTS if row.known[dialect]]
     if len(known) < len(DIALECTS):
         meaning += f" ({', '.join(known)})"
+    meaning = re.sub(r"[\w-]+\.md", r"[\g<0>](\g<0>)", meaning)
     return cells(f"`{row.name}`{alias}", row.kind.label, default, may_set, row.effect.value, meaning)
-
-
-def cells(*texts: str) -> str:
-    return f"| {' | '.join(text.replace('|', chr(92) + '|') for text in texts)} |"
 
 
 def generated() -> str:
@@ -90,11 +86,23 @@ def generated() -> str:
     return "\n\n".join(parts)
 
 
+def own_directives() -> str:
+    """Return the table of the directives that no real server knows."""
+    meanings = {field: meaning for _, fields in fields_by_heading() for field, meaning in fields}
+    rows = [row_text(row, meanings[row.attribute]) for row in TABLE if row.flags & Flag.OWN]
+    return "\n".join([HEADER, *rows])
+
+
 def updated(document: str) -> str:
-    before, begin, rest = document.partition(BEGIN)
-    comment, _, rest = rest.partition("\n")
-    _, end, after = rest.partition(END)
-    return f"{before}{begin}{comment}\n\n{generated()}\n\n{end}{after}"
+    return with_generated(document, own_directives(), generated())
+
+
+@functools.cache
+def words_of_the_server() -> set[str]:
+    """Return the words of all modules but the two that declare the directives."""
+    table = {REPOSITORY / "cluster" / "settings.py", REPOSITORY / "cluster" / "node" / "config" / "directives.py"}
+    sources = [path.read_text() for path in (REPOSITORY / "cluster").rglob("*.py") if path not in table]
+    return {word for source in sources for word in re.findall(r"\w+", source)}
 
 
 def test_the_document_lists_the_table_as_it_is() -> None:
@@ -111,18 +119,22 @@ def test_every_field_has_a_meaning() -> None:
 
 def test_what_is_said_to_work_is_read_somewhere() -> None:
     """A field that no other module uses cannot have an effect."""
-    table = {REPOSITORY / "cluster" / "settings.py", REPOSITORY / "cluster" / "node" / "config" / "directives.py"}
-    sources = [path.read_text() for path in (REPOSITORY / "cluster").rglob("*.py") if path not in table]
-    words = {word for source in sources for word in re.findall(r"\w+", source)}
+    words = words_of_the_server()
 
     assert [row.name for row in TABLE if row.effect is Effect.WORKS and row.attribute not in words] == []
 
 
+def test_what_is_said_to_have_no_effect_is_read_nowhere() -> None:
+    words = words_of_the_server()
+
+    assert [row.name for row in TABLE if row.effect is not Effect.WORKS and row.attribute in words] == []
+
+
 def test_every_directive_is_listed_once() -> None:
-    document = DOCUMENT.read_text()
+    tables = DOCUMENT.read_text().partition("\n## Directives\n")[2]
 
     for row in TABLE:
-        assert document.count(f"| `{row.name}`") == 1, row.name
+        assert tables.count(f"| `{row.name}`") == 1, row.name
 
 
 if __name__ == "__main__":
