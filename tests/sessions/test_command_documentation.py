@@ -1,0 +1,140 @@
+"""Tests that docs/commands.md lists the command table as it is.
+
+``python -m tests.sessions.test_command_documentation`` updates the page.
+"""
+
+from __future__ import annotations
+
+import functools
+import textwrap
+from collections import defaultdict
+from collections.abc import Iterable
+
+from cluster.dialects import DIALECTS, REDIS_7_0
+from cluster.node.sentinel.command_table import sentinel_records
+from cluster.sessions.documentation import docs_of
+from cluster.sessions.records import flatten, own_records
+from cluster.sessions.registry import Command, load_command_table
+from tests.support.pages import REPOSITORY, cells, with_generated
+
+DOCUMENT = REPOSITORY / "docs" / "commands.md"
+
+TITLES = {
+    "generic": "Keys",
+    "string": "Strings",
+    "bitmap": "Bitmaps",
+    "hash": "Hashes",
+    "list": "Lists",
+    "set": "Sets",
+    "sorted-set": "Sorted sets",
+    "stream": "Streams",
+    "geo": "Geospatial indexes",
+    "hyperloglog": "HyperLogLog",
+    "module": "Vector sets",  # Redis 8.0 has them in a module.
+    "pubsub": "Publish/subscribe",
+    "transactions": "Transactions",
+    "scripting": "Scripts and functions",
+    "connection": "Connections",
+    "server": "Server",
+    "cluster": "Cluster",
+}
+"""The heading for each group of COMMAND DOCS."""
+
+OFFERED = (b"client|durable",)
+"""The subcommands that a cluster node adds to its table."""
+
+ALWAYS_FAILING = {"module|load", "module|loadex", "module|unload"}
+
+
+@functools.cache
+def rows_of(dialect: str) -> dict[str, Command]:
+    """Return the commands and subcommands that a cluster node runs."""
+    table = load_command_table(dialect)
+    for name in OFFERED:
+        table.offer(name)
+    return {row.name.decode(): row for row in table.all_rows() if row.handler is not None}
+
+
+@functools.cache
+def names_of_real_server(dialect: str) -> set[str]:
+    """Return the commands and subcommands of a real server, without containers that only take a subcommand."""
+    return {record[0].lower() for record in flatten(own_records(dialect)) if not record[9] or record[1] == -1}
+
+
+def group_of(name: str, dialect: str) -> str:
+    docs = rows_of(dialect)[name].declaration.docs or docs_of(dialect)[name]
+    return docs["group"]
+
+
+def shown(names: Iterable[str]) -> str:
+    """Return the names in lines. A subcommand stays in one line with its container, so that a search finds it."""
+    text = ", ".join(f"`{name.upper()}`" for name in sorted(names))
+    return textwrap.fill(text, 110, break_long_words=False, break_on_hyphens=False).replace("|", " ")
+
+
+def only_with(dialects: list[str]) -> str:
+    return "" if len(dialects) == len(DIALECTS) else "only with " + " or ".join(f"`{each}`" for each in dialects)
+
+
+def label_of(name: str) -> str:
+    """Return the conditions under which a command exists, or "" if there are none."""
+    conditions = [only_with([dialect for dialect in DIALECTS if name in rows_of(dialect)])]
+    if not any(name in names_of_real_server(dialect) for dialect in DIALECTS):
+        conditions.insert(0, "Hashslot's own")
+    elif name in rows_of(REDIS_7_0) and name not in names_of_real_server(REDIS_7_0):
+        conditions.insert(0, "from Redis 8.0")
+    if name in ALWAYS_FAILING:
+        conditions.append("always fail")
+    return ", ".join(filter(None, conditions))
+
+
+def section(title: str, names_by_label: dict[str, set[str]]) -> str:
+    paragraphs = [f"### {title}"]
+    for label, names in sorted(names_by_label.items()):
+        paragraphs.append(f"**{label[0].upper()}{label[1:]}:**\n{shown(names)}" if label else shown(names))
+    return "\n\n".join(paragraphs)
+
+
+def supported() -> str:
+    """Return a section for each group of commands."""
+    groups: dict[str, dict[str, set[str]]] = {group: defaultdict(set) for group in TITLES}
+    for dialect in DIALECTS:
+        for name in rows_of(dialect):
+            groups[group_of(name, dialect)][label_of(name)].add(name)
+    return "\n\n".join(section(TITLES[group], names) for group, names in groups.items())
+
+
+def of_sentinels() -> str:
+    """Return the commands that a Sentinel has, and the subcommands of SENTINEL."""
+    settings: dict[str, list[str]] = defaultdict(list)
+    for dialect in DIALECTS:
+        for record in sentinel_records(dialect):
+            for each in record[9] if record[0] == "sentinel" else [record]:
+                settings[each[0]].append(dialect)
+    names: dict[str, set[str]] = defaultdict(set)
+    for name, known in settings.items():
+        names[only_with(known)].add(name)
+    return section("Sentinel mode", names)
+
+
+def missing() -> str:
+    """Return the table of the commands that a real server has, and that a node lacks under its setting."""
+    rows = ["| setting | commands of that server that a node lacks |", "|---|---|"]
+    for dialect in DIALECTS:
+        names = shown(names_of_real_server(dialect) - set(rows_of(dialect)))
+        rows.append(cells(f"`{dialect}`", names.replace("\n", " ") or "none"))
+    return "\n".join(rows)
+
+
+def updated(document: str) -> str:
+    return with_generated(document, f"{supported()}\n\n{of_sentinels()}", missing())
+
+
+def test_the_document_lists_the_table_as_it_is() -> None:
+    document = DOCUMENT.read_text()
+
+    assert document == updated(document), "bring it up to date: python -m tests.sessions.test_command_documentation"
+
+
+if __name__ == "__main__":
+    DOCUMENT.write_text(updated(DOCUMENT.read_text()))
