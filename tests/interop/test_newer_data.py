@@ -112,6 +112,16 @@ def test_replication(way: Way) -> None:
     assert full_syncs(ours) == 1
 
 
+def test_redis_8_8_replicates_from_our_node() -> None:
+    """Hashslot has no dialect of Redis 8.8, but data can move there."""
+    with OurNode(**OPTIONS) as ours, make_server("redis-8.8") as target:
+        run(ours, all_data())
+        follow(target, ours)
+        run(ours, touch_every_type("word") + expiring_fields("later"))
+        assert_replicated(ours, target)
+        assert full_syncs(ours) == 1
+
+
 @pytest.mark.parametrize("is_connected", [True, False])
 def test_a_command_of_the_other_family_is_not_passed_on(way: Way, is_connected: bool) -> None:
     source, ours, target = way
