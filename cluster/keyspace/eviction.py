@@ -32,10 +32,6 @@ class Policy(enum.Enum):
     NOEVICTION = "noeviction"
 
     @property
-    def is_lru(self) -> bool:
-        return self in (Policy.VOLATILE_LRU, Policy.ALLKEYS_LRU)
-
-    @property
     def is_lfu(self) -> bool:
         return self in (Policy.VOLATILE_LFU, Policy.ALLKEYS_LFU)
 

@@ -95,8 +95,6 @@ class RdbWriter:
         self.settings = settings
         self.checksum = checksum
         self.compress_up_to = NO_LIMIT if compress else 0
-        self.bytes_written = 0
-        """Number of bytes that were passed to ``write``."""
         self._crc = 0
         self._update_crc = bulk_crc64()
         self._parts: list[bytes] = []
@@ -119,7 +117,6 @@ class RdbWriter:
         if self.checksum:
             self._crc = self._update_crc(chunk, self._crc)
         self.write(chunk)
-        self.bytes_written += len(chunk)
 
     def _put_large(self, piece: bytes) -> None:
         """Write a large piece separately, so that it is not copied into a chunk."""
@@ -213,6 +210,4 @@ class RdbWriter:
         """Write the end mark and the checksum (zero if it is off)."""
         self._put(bytes((Opcode.EOF,)))
         self.flush()
-        footer = self._crc.to_bytes(8, "little")
-        self.write(footer)
-        self.bytes_written += len(footer)
+        self.write(self._crc.to_bytes(8, "little"))

@@ -31,10 +31,9 @@ class LinkState(enum.IntEnum):
     RECEIVE_PORT_REPLY = 6
     RECEIVE_IP_REPLY = 7
     RECEIVE_CAPA_REPLY = 8
-    SEND_PSYNC = 9
-    RECEIVE_PSYNC_REPLY = 10
-    TRANSFER = 11
-    CONNECTED = 12
+    RECEIVE_PSYNC_REPLY = 9
+    TRANSFER = 10
+    CONNECTED = 11
 
     @property
     def is_handshake(self) -> bool:

@@ -190,7 +190,6 @@ class Command:
         "has_fast_path",
         "has_keys",
         "implies_asking",
-        "is_admin",
         "is_allowed_when_subscribed",
         "is_may_replicate",
         "is_never_queued",
@@ -230,7 +229,6 @@ class Command:
         self.implies_asking: bool = "asking" in flags
         self.is_write: bool = "write" in flags
         self.is_may_replicate: bool = self.is_write or Flag.MAY_REPLICATE in declared
-        self.is_admin: bool = "admin" in flags
         self.is_shard_pubsub: bool = self.has_keys and "pubsub" in flags
         self.runs_script: bool = Flag.RUNS_SCRIPT in declared
         self.ends_transaction: bool = Flag.ENDS_TRANSACTION in declared

@@ -65,11 +65,6 @@ def expand(ranges: Iterable[tuple[int, int]]) -> Iterator[int]:
         yield from range(start, end + 1)
 
 
-def format_ranges(ranges: Iterable[SlotRange]) -> str:
-    """Format ranges as text, separated by one space: ``0-5460 5462``."""
-    return " ".join(map(str, ranges))
-
-
 def slots_to_bitmap(slots: Iterable[int]) -> bytes:
     """Return a bitmap with exactly these slots set."""
     bitmap = bytearray(BITMAP_BYTES)

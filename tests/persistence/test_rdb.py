@@ -234,7 +234,6 @@ def test_output_comes_in_chunks_and_a_large_value_is_not_copied_into_one() -> No
     assert len(sink.entries) == 20_001
     assert any(chunk is large for chunk in chunks)
     assert max(len(chunk) for chunk in chunks if chunk is not large) < CHUNK_BYTES + 100
-    assert writer.bytes_written == sum(map(len, chunks))
 
 
 def test_every_opcode_is_understood() -> None:

@@ -17,7 +17,6 @@ from cluster.slots.ranges import (
     bitmap_to_slots,
     compress,
     expand,
-    format_ranges,
     is_node_id,
     parse_open_slot,
     parse_piece,
@@ -42,9 +41,9 @@ def test_compress_covers_exactly_the_slots_with_the_fewest_ranges(slots: set[int
 
 @given(slot_sets)
 def test_text_round_trip(slots: set[int]) -> None:
-    text = format_ranges(compress(slots))
+    pieces = map(str, compress(slots))
 
-    assert {s for piece in text.split() for s in expand([parse_range(piece)])} == slots
+    assert {s for piece in pieces for s in expand([parse_range(piece)])} == slots
 
 
 @given(slot_sets)
@@ -60,8 +59,7 @@ def test_bitmap_round_trip_and_bit_positions(slots: set[int]) -> None:
 def test_the_edges() -> None:
     assert compress([]) == []
     assert compress(range(SLOT_COUNT)) == [SlotRange(0, 16383)]
-    assert format_ranges(compress([0, 1, 2, 7, 16383])) == "0-2 7 16383"
-    assert format_ranges([]) == ""
+    assert list(map(str, compress([0, 1, 2, 7, 16383]))) == ["0-2", "7", "16383"]
 
 
 @pytest.mark.parametrize(

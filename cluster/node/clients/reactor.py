@@ -361,11 +361,6 @@ class Reactor:
                 pass  # A Unix socket, or the connection is broken.
         self.schedule_write(client)
 
-    @property
-    def has_output(self) -> bool:
-        """True if replies or messages wait for the end of the pass."""
-        return bool(self._to_write)
-
     def clients_with_output(self) -> list[Client]:
         """Return the clients whose replies or messages wait for the end of the pass."""
         return self._to_write
