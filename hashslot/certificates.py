@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import secrets
 import subprocess
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -25,12 +26,6 @@ subjectKeyIdentifier = hash
 authorityKeyIdentifier = keyid
 """
 _NEW_KEY: Final = "req -config openssl.cnf -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
-_STEPS: Final = (
-    f"{_NEW_KEY} -x509 -extensions authority -days 3650 -subj /CN=hashslot-authority -keyout ca.key -out ca.crt",
-    f"{_NEW_KEY} -subj /CN=hashslot -keyout redis.key -out redis.csr",
-    "x509 -req -in redis.csr -CA ca.crt -CAkey ca.key -set_serial 1 -days 3650 -extfile openssl.cnf -extensions server"
-    " -out redis.crt",
-)
 
 
 class Certificates(NamedTuple):
@@ -45,16 +40,36 @@ def certificates_in(folder: Path, host: str) -> Certificates:
     """Return the certificates of a folder. Make them if they are missing."""
     if not (folder / "redis.crt").exists():
         folder.mkdir(mode=0o700, exist_ok=True)
-        (folder / "openssl.cnf").write_text(_EXTENSIONS.format(host=_alternative_name(host)))
-        try:
-            for step in _STEPS:
-                subprocess.run(["openssl", *step.split()], cwd=folder, check=True, capture_output=True, text=True)
-        except FileNotFoundError:
-            raise StartError("TLS needs the program openssl, which is not installed") from None
-        except subprocess.CalledProcessError as failure:
-            raise StartError(f"openssl made no certificate: {failure.stderr}") from None
+        make_authority(folder, host)
+        sign(folder, "redis", "hashslot")
         (folder / "ca.key").unlink()  # Clients trust the authority, so it must sign nothing else.
     return Certificates(*(str(folder / name) for name in ("ca.crt", "redis.crt", "redis.key")))
+
+
+def make_authority(folder: Path, host: str) -> None:
+    """Make ca.crt and ca.key in a folder. The authority signs certificates for ``host`` and for localhost."""
+    (folder / "openssl.cnf").write_text(_EXTENSIONS.format(host=_alternative_name(host)))
+    subject = "-subj /CN=hashslot-authority"
+    _openssl(folder, f"{_NEW_KEY} -x509 -extensions authority -days 3650 {subject} -keyout ca.key -out ca.crt")
+
+
+def sign(folder: Path, stem: str, common_name: str) -> None:
+    """Make ``stem``.key and ``stem``.crt with the authority of a folder."""
+    _openssl(folder, f"{_NEW_KEY} -subj /CN={common_name} -keyout {stem}.key -out {stem}.csr")
+    _openssl(
+        folder,
+        f"x509 -req -in {stem}.csr -CA ca.crt -CAkey ca.key -set_serial {secrets.randbits(63) + 1} -days 3650"
+        f" -extfile openssl.cnf -extensions server -out {stem}.crt",
+    )
+
+
+def _openssl(folder: Path, arguments: str) -> None:
+    try:
+        subprocess.run(["openssl", *arguments.split()], cwd=folder, check=True, capture_output=True, text=True)
+    except FileNotFoundError:
+        raise StartError("TLS needs the program openssl, which is not installed") from None
+    except subprocess.CalledProcessError as failure:
+        raise StartError(f"openssl made no certificate: {failure.stderr}") from None
 
 
 def _alternative_name(host: str) -> str:

@@ -1,4 +1,4 @@
-"""Certificates for tests: an authority, and certificates that it signs. The openssl command makes them at test time.
+"""Certificates for tests: their paths as directives, options and arguments. hashslot.certificates makes them.
 
 certificates = shared_certificates()
 with OurNode(port=0, tls_port=…, **certificates.directives()):
@@ -13,36 +13,18 @@ import contextlib
 import functools
 import shutil
 import ssl
-import subprocess
 import tempfile
 import weakref
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import attrs
 import pytest
 
+from hashslot.certificates import make_authority, sign
 from tests.support.ports import lease_port
-from tests.support.real_servers import in_ci
 from tests.support.servers import Kind, Server, make_server
-
-_KEY: Final = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
-"""A kind of key that takes milliseconds to make, unlike RSA."""
-_EXTENSIONS: Final = """
-[req]
-distinguished_name = name
-[name]
-[authority]
-basicConstraints = critical,CA:TRUE
-keyUsage = keyCertSign,cRLSign
-subjectKeyIdentifier = hash
-[node]
-basicConstraints = CA:FALSE
-subjectAltName = DNS:localhost,IP:127.0.0.1,IP:::1
-subjectKeyIdentifier = hash
-authorityKeyIdentifier = keyid
-"""
 
 
 @attrs.frozen
@@ -56,11 +38,8 @@ class Certificates:
 
     def sign(self, name: str) -> Certificates:
         """Return another certificate of the same authority."""
-        return attrs.evolve(
-            self,
-            certificate=_make(self.folder, name, "node", "-CA", "ca.crt", "-CAkey", "ca.key"),
-            key=self.folder / f"{name}.key",
-        )
+        sign(self.folder, name, name)
+        return attrs.evolve(self, certificate=self.folder / f"{name}.crt", key=self.folder / f"{name}.key")
 
     def directives(self) -> dict[str, str]:
         """Return the directives of a server, as keyword arguments."""
@@ -90,31 +69,15 @@ class Certificates:
         }
 
 
-def make_authority(folder: Path) -> Certificates:
-    """Create an authority in an empty folder, and a first certificate."""
-    if shutil.which("openssl") is None:
-        reason = "the openssl command is not installed"
-        if in_ci():
-            pytest.fail(f"under CI=true this may not be skipped: {reason}")
-        pytest.skip(reason)
-    (folder / "openssl.cnf").write_text(_EXTENSIONS)
-    ca = _make(folder, "ca", "authority")
-    return Certificates(folder, ca, ca, ca).sign("redis")
-
-
-def _make(folder: Path, name: str, section: str, *signer: str) -> Path:
-    """Create a key and its certificate; return the path of the certificate."""
-    command = ["openssl", "req", "-x509", "-config", "openssl.cnf", "-extensions", section, "-days", "3650", *_KEY]
-    command += ["-subj", f"/O=Hashslot tests/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.crt", *signer]
-    subprocess.run(command, cwd=folder, check=True, capture_output=True)
-    return folder / f"{name}.crt"
-
-
 @functools.cache
 def shared_certificates() -> Certificates:
-    """Return the certificates that all tests of this process share."""
-    folder = tempfile.mkdtemp(prefix="hashslot-certificates-")
-    certificates = make_authority(Path(folder))
+    """Return the certificates that all tests of this process share. Their authority keeps its key, to sign others."""
+    if shutil.which("openssl") is None:
+        pytest.skip("the openssl command is not installed")
+    folder = Path(tempfile.mkdtemp(prefix="hashslot-certificates-"))
+    make_authority(folder, "localhost")
+    ca = folder / "ca.crt"
+    certificates = Certificates(folder, ca, ca, ca).sign("redis")
     weakref.finalize(certificates, shutil.rmtree, folder, ignore_errors=True)
     return certificates
 
