@@ -159,14 +159,13 @@ def _is_recent_time(text: bytes) -> bool:
     return text.isdigit() and 1_600_000_000_000 < int(text) < FAR_MS
 
 
-@pytest.mark.parametrize("server_kind", ["ours", "real"])
-def test_a_file_of_an_older_version_is_taken_over(server_kind: Kind) -> None:
+def test_a_file_of_an_older_version_is_taken_over(kind: Kind) -> None:
     commands = [["SET", "a", "1"], ["RPUSH", "l", "x", "y"], ["SELECT", "3"], ["SADD", "s", "z"]]
     text = b"".join(
         b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word.encode()) for word in words)
         for words in commands
     )
-    node = server(server_kind)
+    node = server(kind)
     (node.directory / "appendonly.aof").write_bytes(text)
     with node, node.client() as client:
         assert client.get("a") == b"1"

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.servers import OurNode, RealRedis, Server
+from tests.support.servers import Kind, OurNode, RealRedis, Server, make_server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
 
@@ -289,9 +289,8 @@ def test_cluster_info_has_the_same_fields(pair: tuple[RealRedis, OurNode]) -> No
         server.call("CLUSTER", "RESET", "HARD")
 
 
-@pytest.mark.parametrize("server_class", [OurNode, RealRedis])
-def test_without_cluster_mode_everything_is_refused(server_class: type[Server]) -> None:
-    server = server_class()
+def test_without_cluster_mode_everything_is_refused(kind: Kind) -> None:
+    server = make_server(kind)
     with server, server.raw() as connection:
         for command in ("CLUSTER INFO", "CLUSTER HELP", "CLUSTER ADDSLOTS x", "READONLY", "READWRITE", "ASKING"):
             refusal = connection.ask(*command.split())

@@ -1,8 +1,8 @@
 """Tests with a full disk: refused commands, working commands, stored data, and the recovery.
 
 There are two kinds of full disk. ``limit`` limits the size of the node's files (RLIMIT_FSIZE), which needs no
-privileges. ``tmpfs`` is a full file system of one megabyte, which only root can mount. Its tests also run with
-redis-server.
+privileges. ``tmpfs`` is a full file system of one megabyte, which only root can mount. Its tests also pass with
+`--cluster-kinds real`.
 """
 
 from __future__ import annotations
@@ -24,13 +24,6 @@ from tests.support.durable import DurableCluster
 from tests.support.servers import Kind, Server, make_server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
-
-DISKS = [
-    pytest.param("limit", "ours", id="ours-limit"),
-    pytest.param("tmpfs", "ours", id="ours-tmpfs"),
-    pytest.param("tmpfs", "real", id="real-tmpfs", marks=pytest.mark.real_redis),
-]
-on_every_disk = pytest.mark.parametrize(("disk", "server_kind"), DISKS)
 
 LIMIT_BYTES = 60_000
 """The limit of a file's size. It is larger than the log, and smaller than the data to store."""
@@ -71,6 +64,14 @@ class Disk:
             (self._folder / "ballast").unlink()
         elif server.running:
             resource.prlimit(server.pid, resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
+
+
+@pytest.fixture(params=["limit", "tmpfs"])
+def disk(request: pytest.FixtureRequest, kind: Kind) -> str:
+    """Return the name of each kind of full disk."""
+    if request.param == "limit" and kind != "ours":
+        pytest.skip("SIGXFSZ ends redis-server when a file reaches the limit")
+    return str(request.param)
 
 
 @pytest.fixture
@@ -117,12 +118,11 @@ def all_is_written(server: Server) -> None:
     eventually(lambda: persistence(server)["aof_buffer_length"] == "0")
 
 
-@on_every_disk
 def test_what_cannot_be_logged_is_refused_until_there_is_room(
-    disk: str, server_kind: Kind, new_disk: Callable[[str], Disk]
+    disk: str, kind: Kind, new_disk: Callable[[str], Disk]
 ) -> None:
     place = new_disk(disk)
-    with make_server(server_kind, appendonly="yes", auto_aof_rewrite_percentage=0, **place.directives) as server:
+    with make_server(kind, appendonly="yes", auto_aof_rewrite_percentage=0, **place.directives) as server:
         place.fill(server)
         acknowledged = write_until(server, ReplyError, MISCONF + "Errors writing to the AOF file")
         assert acknowledged
@@ -140,10 +140,9 @@ def test_what_cannot_be_logged_is_refused_until_there_is_room(
         assert set(server.call("KEYS", "*")) == {*acknowledged, b"again"}
 
 
-@on_every_disk
-def test_always_keeps_its_word(disk: str, server_kind: Kind, new_disk: Callable[[str], Disk]) -> None:
+def test_always_keeps_its_word(disk: str, kind: Kind, new_disk: Callable[[str], Disk]) -> None:
     place = new_disk(disk)
-    with make_server(server_kind, appendonly="yes", appendfsync="always", **place.directives) as server:
+    with make_server(kind, appendonly="yes", appendfsync="always", **place.directives) as server:
         server.call("SET", "first", 1)
         place.fill(server)
         acknowledged = write_until(server, OSError)
@@ -154,10 +153,9 @@ def test_always_keeps_its_word(disk: str, server_kind: Kind, new_disk: Callable[
         assert set(server.call("KEYS", "*")) == {b"first", *acknowledged}
 
 
-@on_every_disk
-def test_a_snapshot_that_fails_harms_nothing(disk: str, server_kind: Kind, new_disk: Callable[[str], Disk]) -> None:
+def test_a_snapshot_that_fails_harms_nothing(disk: str, kind: Kind, new_disk: Callable[[str], Disk]) -> None:
     place = new_disk(disk)
-    with make_server(server_kind, save="3600 1000000", **place.directives) as server:
+    with make_server(kind, save="3600 1000000", **place.directives) as server:
         server.call("SET", "old", "data")
         assert server.call("SAVE") == b"OK"
         server.call("SET", "new", DATA)
@@ -187,10 +185,9 @@ def test_a_snapshot_that_fails_harms_nothing(disk: str, server_kind: Kind, new_d
         assert server.call("EXISTS", "newer") == 0
 
 
-@on_every_disk
-def test_a_rewrite_that_fails_harms_nothing(disk: str, server_kind: Kind, new_disk: Callable[[str], Disk]) -> None:
+def test_a_rewrite_that_fails_harms_nothing(disk: str, kind: Kind, new_disk: Callable[[str], Disk]) -> None:
     place = new_disk(disk)
-    with make_server(server_kind, appendonly="yes", auto_aof_rewrite_percentage=0, **place.directives) as server:
+    with make_server(kind, appendonly="yes", auto_aof_rewrite_percentage=0, **place.directives) as server:
         server.call("SET", "big", DATA)
         place.fill(server, len(DATA) + 200)
         server.call("SET", "big:2", "")  # This still fits, because the last page is not full.
@@ -210,10 +207,13 @@ def test_a_rewrite_that_fails_harms_nothing(disk: str, server_kind: Kind, new_di
         assert server.call("EXISTS", "big:2", "again") == 2
 
 
-@on_every_disk
-def test_a_replica_waits_for_room(disk: str, server_kind: Kind, new_disk: Callable[[str], Disk]) -> None:
+@pytest.mark.parametrize(
+    ("disk", "replica_kind"),
+    [("limit", "ours"), ("tmpfs", "ours"), pytest.param("tmpfs", "real", marks=pytest.mark.real_redis)],
+)
+def test_a_replica_waits_for_room(disk: str, replica_kind: Kind, new_disk: Callable[[str], Disk]) -> None:
     place = new_disk(disk)
-    with make_server("ours") as master, make_server(server_kind, **place.directives) as replica:
+    with make_server("ours") as master, make_server(replica_kind, **place.directives) as replica:
         master.call("SET", "big", DATA)
         replica.call("SET", "old", "data")
         place.fill(replica)

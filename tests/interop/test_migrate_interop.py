@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.support.servers import OurNode, RealRedis, Server
+from tests.support.servers import Kind, OurNode, RealRedis, Server, make_server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
 
@@ -230,10 +230,10 @@ def acknowledge_one(sock: socket.socket, number: int) -> None:
     sock.sendall(b"+OK\r\n+OK\r\n")
 
 
-@pytest.fixture(params=[OurNode, RealRedis])
-def source(request: pytest.FixtureRequest, alone: tuple[RealRedis, OurNode]) -> Server:
-    """Provide each kind of server as the source, to show that both behave alike."""
-    server = next(server for server in alone if isinstance(server, request.param))
+@pytest.fixture
+def source(kind: Kind, alone: tuple[RealRedis, OurNode]) -> Server:
+    """Provide a server with the keys a and b."""
+    server = next(server for server in alone if server.kind == kind)
     server.call("FLUSHALL")
     server.call("MSET", "a", "1", "b", "2")
     return server
@@ -272,9 +272,8 @@ class TestMisbehavingTargets:
         assert str(migrate(source, port, "a")) == "IOERR error or timeout writing to target instance"
 
 
-@pytest.mark.parametrize("source_class", [OurNode, RealRedis])
-def test_a_replica_hears_of_exactly_the_keys_that_left(source_class: type[Server]) -> None:
-    with source_class() as source, RealRedis() as replica:
+def test_a_replica_hears_of_exactly_the_keys_that_left(kind: Kind) -> None:
+    with make_server(kind) as source, RealRedis() as replica:
         replica.call("REPLICAOF", "127.0.0.1", source.port)
         eventually(lambda: replica.info("replication")["master_link_status"] == "up")
         source.call("MSET", "a", "1", "b", "2", "c", "3")

@@ -130,9 +130,8 @@ def test_every_field_is_what_redis_says() -> None:
         assert ours == real
 
 
-@pytest.mark.parametrize("server_kind", ["ours", "real"])
-def test_copied_memory_has_no_age_before_it_was_measured(server_kind: Kind) -> None:
-    with make_server(server_kind, rdb_key_save_delay=10_000_000) as server:
+def test_copied_memory_has_no_age_before_it_was_measured(kind: Kind) -> None:
+    with make_server(kind, rdb_key_save_delay=10_000_000) as server:
         server.call("SET", "a", "1")
         server.call("BGSAVE")
         told = server.info("persistence")
@@ -140,23 +139,22 @@ def test_copied_memory_has_no_age_before_it_was_measured(server_kind: Kind) -> N
         assert told["current_cow_size"] == told["current_cow_size_age"] == "0"
 
 
-@pytest.mark.parametrize("server_kind", ["ours", "real"])
-def test_what_a_load_took_in_is_counted_wherever_it_came_from(server_kind: Kind) -> None:
+def test_what_a_load_took_in_is_counted_wherever_it_came_from(kind: Kind) -> None:
     def loaded(server: Server) -> int:
         return int(server.info("persistence")["rdb_last_load_keys_loaded"])
 
     def is_synchronised(server: Server) -> bool:
         return server.info("replication")["master_link_status"] == "up"
 
-    with make_server(server_kind) as master:
+    with make_server(kind) as master:
         for key in ("a", "b", "c"):
             master.call("SET", key, "1")
         for mode in ("disabled", "on-empty-db", "swapdb"):
-            with make_server(server_kind, repl_diskless_load=mode) as replica:
+            with make_server(kind, repl_diskless_load=mode) as replica:
                 replica.call("REPLICAOF", "127.0.0.1", master.port)
                 eventually(lambda replica=replica: is_synchronised(replica))  # type: ignore[misc]
                 assert loaded(replica) == 3, mode
-    with make_server(server_kind, appendonly="yes") as logging:
+    with make_server(kind, appendonly="yes") as logging:
         logging.call("SET", "a", "1")
         logging.call("BGREWRITEAOF")
         eventually(lambda: logging.info("persistence")["aof_rewrites"] == "1")
@@ -197,12 +195,11 @@ DAMAGE = {
 }
 
 
-@pytest.mark.parametrize("server_kind", ["ours", "real"])
 @pytest.mark.parametrize("damage", DAMAGE)
-def test_a_damaged_snapshot_is_refused_in_redis_words(damage: Callable[[bytearray], None], server_kind: Kind) -> None:
+def test_a_damaged_snapshot_is_refused_in_redis_words(damage: Callable[[bytearray], None], kind: Kind) -> None:
     """Our node logs each error once, with its offset. redis-server logs offset 0 and runs redis-check-rdb."""
     said, reason = DAMAGE[damage]
-    with make_server(server_kind) as server:
+    with make_server(kind) as server:
         server.call("SET", "a", "1")
         server.call("SAVE")
         server.stop()

@@ -60,10 +60,9 @@ def test_a_master_that_goes_before_the_snapshot_begins(start: Start, by_hand: Ha
     assert "I/O error reading bulk count from MASTER: " in replica.log_text()
 
 
-@pytest.mark.parametrize("replica_kind", ["ours", "real"])
-def test_the_offset_counts_what_was_applied(replica_kind: Kind, start: Start, by_hand: HandMaster) -> None:
+def test_the_offset_counts_what_was_applied(kind: Kind, start: Start, by_hand: HandMaster) -> None:
     """The answer to GETACK does not count GETACK itself. Transactions count when they are complete."""
-    replica = start(replica_kind)
+    replica = start(kind)
     replica.call("REPLICAOF", "127.0.0.1", by_hand.port)
     by_hand.accept()
     by_hand.full_sync(1000)

@@ -177,11 +177,9 @@ def synchronise(master: Server, *, eof: bool, port: int = 7777) -> tuple[RawConn
     return connection, match[1].decode(), int(match[2]), snapshot
 
 
-@pytest.mark.parametrize("master_kind", ["ours", "real"])
 @pytest.mark.parametrize("eof", [True, False])
-def test_every_byte_of_a_synchronisation(master_kind: Kind, eof: bool, start: Start, tmp_path: Path) -> None:
-    """The test runs with both kinds of master, because it is valid only if the real server passes it."""
-    master = start(master_kind, repl_ping_replica_period=1000)
+def test_every_byte_of_a_synchronisation(kind: Kind, eof: bool, start: Start, tmp_path: Path) -> None:
+    master = start(kind, repl_ping_replica_period=1000)
     master.call("SET", "before", "1")
     connection, replid, offset, snapshot = synchronise(master, eof=eof)
     (tmp_path / "dump.rdb").write_bytes(snapshot)
@@ -215,9 +213,8 @@ def test_every_byte_of_a_synchronisation(master_kind: Kind, eof: bool, start: St
     again.close()
 
 
-@pytest.mark.parametrize("master_kind", ["ours", "real"])
-def test_a_replica_that_asks_something_is_dropped(master_kind: Kind, start: Start) -> None:
-    master = start(master_kind)
+def test_a_replica_that_asks_something_is_dropped(kind: Kind, start: Start) -> None:
+    master = start(kind)
     connection, *_ = synchronise(master, eof=False)
     connection.send("REPLCONF", "ACK", 0)
     connection.send("PING")
@@ -225,9 +222,8 @@ def test_a_replica_that_asks_something_is_dropped(master_kind: Kind, start: Star
     assert "Replica generated a reply to command 'ping', disconnecting it" in master.log_text()
 
 
-@pytest.mark.parametrize("master_kind", ["ours", "real"])
-def test_a_replica_may_not_touch_keys(master_kind: Kind, start: Start) -> None:
-    master = start(master_kind)
+def test_a_replica_may_not_touch_keys(kind: Kind, start: Start) -> None:
+    master = start(kind)
     connection, *_ = synchronise(master, eof=False)
     connection.send("SET", "k", "v")
     connection.recv_until_closed()
@@ -274,10 +270,9 @@ def test_a_shutdown_waits_also_for_who_is_being_synchronised(master_kind: Kind, 
     eventually(lambda: replica.call("DBSIZE") == 101, ignore=(ReplyError,))
 
 
-@pytest.mark.parametrize("master_kind", ["ours", "real"])
-def test_a_file_that_is_cut_while_it_is_sent(master_kind: Kind, start: Start) -> None:
+def test_a_file_that_is_cut_while_it_is_sent(kind: Kind, start: Start) -> None:
     """The replica expects more bytes. It must not take the following stream for the rest of the file."""
-    master = start(master_kind, repl_diskless_sync="no", rdbcompression="no")
+    master = start(kind, repl_diskless_sync="no", rdbcompression="no")
     master.call("DEBUG", "POPULATE", 600, "key", 100_000)
     connection = master.raw()
     connection.call("REPLCONF", "capa", "psync2")
@@ -289,9 +284,8 @@ def test_a_file_that_is_cut_while_it_is_sent(master_kind: Kind, start: Start) ->
     assert replication(master)["connected_slaves"] == "0"
 
 
-@pytest.mark.parametrize("master_kind", ["ours", "real"])
-def test_signals_are_logged_as_by_a_handler(master_kind: Kind, start: Start) -> None:
-    master = start(master_kind)
+def test_signals_are_logged_as_by_a_handler(kind: Kind, start: Start) -> None:
+    master = start(kind)
     master.stop()
     assert re.search(rf"^{master.pid}:signal-handler \(\d{{10}}\) Received SIGTERM scheduling shutdown\.\.\.$",
                      master.log_text(), re.MULTILINE)  # fmt: skip
@@ -371,12 +365,9 @@ def test_a_promotion_during_the_transfer(start: Start) -> None:
 # --- files, limits and a failover that waits --------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("master_kind", ["ours", "real"])
-def test_a_failover_waits_for_a_target_that_does_not_greet(
-    master_kind: Kind, start: Start, by_hand: HandMaster
-) -> None:
+def test_a_failover_waits_for_a_target_that_does_not_greet(kind: Kind, start: Start, by_hand: HandMaster) -> None:
     """Only the answer to PSYNC decides. Until then, the old master tries again, and FAILOVER ABORT still works."""
-    master = start(master_kind, repl_ping_replica_period=1000)
+    master = start(kind, repl_ping_replica_period=1000)
     connection, _replid, offset, _snapshot = synchronise(master, eof=False, port=by_hand.port)
     eventually(lambda: "state=online" in replication(master)["slave0"])
     connection.send("REPLCONF", "ACK", offset)
@@ -391,13 +382,12 @@ def test_a_failover_waits_for_a_target_that_does_not_greet(
     connection.close()
 
 
-@pytest.mark.parametrize("server_kind", ["ours", "real"])
-def test_a_file_for_synchronisation_goes_when_it_is_not_needed(server_kind: Kind, start: Start) -> None:
+def test_a_file_for_synchronisation_goes_when_it_is_not_needed(kind: Kind, start: Start) -> None:
     """Master and replica obey rdb-del-sync-files. A replica with an append only file deletes the file, too."""
     options = {"repl_diskless_sync": "no", "rdb_del_sync_files": "yes"}
-    master, replica = (start(server_kind, **options) for _ in range(2))
-    logging = start(server_kind, appendonly="yes", **options)
-    saving = start(server_kind, save="3600 1", **options)
+    master, replica = (start(kind, **options) for _ in range(2))
+    logging = start(kind, appendonly="yes", **options)
+    saving = start(kind, save="3600 1", **options)
     for server in (replica, logging, saving):
         follow(server, master)
     for server in (master, replica, logging):
@@ -408,10 +398,9 @@ def test_a_file_for_synchronisation_goes_when_it_is_not_needed(server_kind: Kind
     assert "Removing the RDB file used to feed replicas in a persistence-less instance" in master.log_text()
 
 
-@pytest.mark.parametrize("master_kind", ["ours", "real"])
-def test_what_waits_for_a_replica_is_shown(master_kind: Kind, start: Start) -> None:
+def test_what_waits_for_a_replica_is_shown(kind: Kind, start: Start) -> None:
     """CLIENT LIST also counts the part of the stream that is stored once for all replicas."""
-    master = start(master_kind)
+    master = start(kind)
     connection, _replid, offset, _snapshot = synchronise(master, eof=False)
     eventually(lambda: "state=online" in replication(master)["slave0"])
     connection.send("REPLCONF", "ACK", offset)

@@ -1,7 +1,7 @@
 """Tests of replication between all combinations of our nodes and redis-server, with values of every type.
 
-DEBUG DIGEST compares the data, and `every_type` compares what it leaves out. A pair of two real servers shows that a
-test is right. The other pairs show that our node behaves the same.
+DEBUG DIGEST compares the data, and `every_type` compares what it leaves out. With `--cluster-kinds real`, both servers
+are real, which shows that a test is right.
 """
 
 from __future__ import annotations
@@ -18,11 +18,15 @@ from tests.support.waiting import PATIENCE, eventually
 pytestmark = pytest.mark.real_redis
 
 Start = Callable[..., Server]
-PAIRS: list[tuple[Kind, Kind]] = [("ours", "ours"), ("ours", "real"), ("real", "ours"), ("real", "real")]
 SYNC_TIMEOUT = PATIENCE
 SILENT = {"repl_ping_replica_period": 3600, "repl_timeout": 3600}
 GONE = "#!lua name=gone\nredis.register_function('x', function() return 1 end)"
-each_pair = pytest.mark.parametrize("kinds", PAIRS, ids=lambda pair: f"{pair[0]} to {pair[1]}")
+
+
+@pytest.fixture(params=["alike", "to real", "from real"])
+def kinds(request: pytest.FixtureRequest, kind: Kind) -> tuple[Kind, Kind]:
+    """Return the kinds of a master and of its replica."""
+    return ("real" if request.param == "from real" else kind, "real" if request.param == "to real" else kind)
 
 
 @pytest.fixture
@@ -79,7 +83,6 @@ def synchronised(start: Start, master_kind: Kind, *replica_kinds: Kind, diskless
 
 
 @pytest.mark.parametrize("diskless", ["yes", "no"], ids=["diskless", "disk"])
-@each_pair
 def test_full(kinds: tuple[Kind, Kind], diskless: str, start: Start) -> None:
     master, replica = synchronised(start, *kinds, diskless=diskless)
     same_data(master, replica)
@@ -88,7 +91,6 @@ def test_full(kinds: tuple[Kind, Kind], diskless: str, start: Start) -> None:
     assert syncs(master) == (1, 0)
 
 
-@each_pair
 def test_partial_after_a_cut_link(kinds: tuple[Kind, Kind], start: Start) -> None:
     master, replica = synchronised(start, *kinds)
     run(master, [("CLIENT", "KILL", "TYPE", "replica"), *touch_every_type("cut by the master")])
@@ -99,7 +101,6 @@ def test_partial_after_a_cut_link(kinds: tuple[Kind, Kind], start: Start) -> Non
     same_data(master, replica)
 
 
-@each_pair
 def test_partial_after_a_restart_of_either(kinds: tuple[Kind, Kind], start: Start) -> None:
     """Both save their offset in their RDB file. After its restart, the master continues its old replication history."""
     master, replica = synchronised(start, *kinds)
@@ -122,7 +123,6 @@ def test_partial_after_a_restart_of_either(kinds: tuple[Kind, Kind], start: Star
     assert master.info("replication")["master_replid2"] == before
 
 
-@each_pair
 def test_chain(kinds: tuple[Kind, Kind], start: Start) -> None:
     """Three servers of alternating kinds form a chain. A lost link in the middle does not affect the last one."""
     top, middle = synchronised(start, *kinds)
@@ -136,7 +136,6 @@ def test_chain(kinds: tuple[Kind, Kind], start: Start) -> None:
     assert len({server.info("replication")["master_replid"] for server in (top, middle, bottom)}) == 1
 
 
-@each_pair
 def test_promotion(kinds: tuple[Kind, Kind], start: Start) -> None:
     """The old master and the other replica, one of each kind, follow the promoted replica without a full resync."""
     old, promoted, other = synchronised(start, kinds[0], kinds[1], kinds[0])

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.node.config.config_support import with_hidden_passwords
-from tests.support.sentinels import OurSentinel, RealSentinel, Sentinel
-from tests.support.servers import REPOSITORY
+from tests.support.sentinels import SENTINELS, OurSentinel, RealSentinel, Sentinel
+from tests.support.servers import REPOSITORY, Kind
 from tests.support.wire import ReplyError
 
 REFUSED = {
@@ -64,10 +64,9 @@ def test_refusals_are_those_of_redis(tmp_path: Path, text: str) -> None:
     assert ours[0] == 1
 
 
-@pytest.mark.parametrize("program", [OurSentinel, pytest.param(RealSentinel, marks=pytest.mark.real_redis)])
-def test_commands_of_a_sentinel_can_be_renamed(program: type[Sentinel]) -> None:
+def test_commands_of_a_sentinel_can_be_renamed(kind: Kind) -> None:
     renamed = {"rename-command": ["SENTINEL guarded", 'SHUTDOWN ""']}
-    with program(sentinel=["monitor one 127.0.0.1 1 2"], **renamed) as sentinel:
+    with SENTINELS[kind](sentinel=["monitor one 127.0.0.1 1 2"], **renamed) as sentinel:
         assert sentinel.call("GUARDED", "FLUSHCONFIG") == b"OK"
         sentinel.kill9()
         sentinel.start()

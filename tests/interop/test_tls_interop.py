@@ -15,7 +15,7 @@ from tests.support.certificates import shared_certificates, tls_server
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.ports import lease_port
 from tests.support.replication import fill
-from tests.support.servers import Kind, OurNode, RealRedis, Server, redis_cli
+from tests.support.servers import Kind, OurNode, RealRedis, make_server, redis_cli
 from tests.support.waiting import PATIENCE, eventually
 from tests.support.wire import ReplyError, encode
 
@@ -127,10 +127,9 @@ def test_a_cluster_of_both_kinds() -> None:
             lease.release()
 
 
-@pytest.mark.parametrize("program", [RealRedis, OurNode])
 @pytest.mark.parametrize("directive", ["tls_port", "tls_replication", "tls_cluster"])
-def test_a_node_without_certificates_does_not_start(program: type[Server], directive: str) -> None:
-    server = program(**{directive: 16380 if directive == "tls_port" else "yes"})
+def test_a_node_without_certificates_does_not_start(kind: Kind, directive: str) -> None:
+    server = make_server(kind, **{directive: 16380 if directive == "tls_port" else "yes"})
     try:
         server.start(wait=False)
         assert server.wait_exit() == 1

@@ -1,13 +1,12 @@
-"""Tests of the cluster fixture and the writer with Debian's Redis, which is the reference."""
+"""Tests of the cluster fixture and the writer."""
 
 from __future__ import annotations
 
 import pytest
 
 from tests.support.clusters import SLOTS, ClusterFixture, NodeView, key_slot, slot_ranges
+from tests.support.servers import Kind
 from tests.support.writers import ContinuousWriter
-
-pytestmark = pytest.mark.real_redis
 
 
 def test_ranges_cover_every_slot_once() -> None:
@@ -27,8 +26,8 @@ def test_a_line_of_cluster_nodes_is_read() -> None:
     assert [sorted(slots) for slots in (view.slots, view.migrating, view.importing)] == [[0, 1, 7], [77], [93]]
 
 
-def test_a_cluster_is_formed_and_written_to() -> None:
-    with ClusterFixture(masters=3, replicas=1, kind="real") as cluster:
+def test_a_cluster_is_formed_and_written_to(kind: Kind) -> None:
+    with ClusterFixture(masters=3, replicas=1, kind=kind) as cluster:
         master = cluster.master_of(0)
         assert master is cluster.nodes[0]
         assert cluster.replicas_of(master) == [cluster.nodes[3]]
@@ -42,6 +41,7 @@ def test_a_cluster_is_formed_and_written_to() -> None:
             assert client.get("key:7") == account.acknowledged["key:7"].encode()
 
 
-def test_a_cluster_is_formed_by_redis_cli() -> None:
-    with ClusterFixture(masters=3, replicas=0, kind="real", create="redis-cli") as cluster:
+@pytest.mark.real_redis
+def test_a_cluster_is_formed_by_redis_cli(kind: Kind) -> None:
+    with ClusterFixture(masters=3, replicas=0, kind=kind, create="redis-cli") as cluster:
         assert {len(view[2]) for view in cluster.slot_map(cluster.nodes[2])} == {5461, 5462}

@@ -14,11 +14,9 @@ import pytest
 from hashslot.ports import PortsTaken, lease_ports
 from tests.support import processes
 from tests.support.ports import ALL_ADDRESSES, BUS_PORT_OFFSET, lease_port
-from tests.support.servers import REPOSITORY, RealRedis, StartFailure, eventually, redis_cli
+from tests.support.servers import REPOSITORY, Kind, StartFailure, eventually, make_server
 from tests.support.waiting import Timeout
 from tests.support.wire import ReplyError
-
-pytestmark = pytest.mark.real_redis
 
 
 def is_alive(pid: int) -> bool:
@@ -29,26 +27,26 @@ def is_alive(pid: int) -> bool:
     return state != "Z"
 
 
-def test_a_server_answers_and_is_gone_afterwards() -> None:
-    with RealRedis() as server:
+def test_a_server_answers_and_is_gone_afterwards(kind: Kind) -> None:
+    with make_server(kind) as server:
         assert server.call("PING") == b"PONG"
         assert server.client().set("key", "value") is True
-        assert redis_cli(server.port, "GET", "key").stdout == "value\n"
+        assert server.call("GET", "key") == b"value"
         assert "Ready to accept connections" in server.log_text()
         pid, directory = server.pid, server.directory
     assert not is_alive(pid)
     assert not directory.exists()
 
 
-def test_an_error_reply_is_raised_by_call_and_returned_by_ask() -> None:
-    with RealRedis() as server, server.raw() as connection:
+def test_an_error_reply_is_raised_by_call_and_returned_by_ask(kind: Kind) -> None:
+    with make_server(kind) as server, server.raw() as connection:
         assert isinstance(connection.ask("NOSUCH"), ReplyError)
         with pytest.raises(ReplyError, match="unknown command"):
             connection.call("NOSUCH")
 
 
-def test_a_paused_server_is_killed_at_the_end() -> None:
-    with RealRedis() as server:
+def test_a_paused_server_is_killed_at_the_end(kind: Kind) -> None:
+    with make_server(kind) as server:
         server.pause()
         with pytest.raises(TimeoutError), server.raw(timeout=0.2) as connection:
             connection.ask("PING")
@@ -59,8 +57,8 @@ def test_a_paused_server_is_killed_at_the_end() -> None:
     assert not is_alive(pid)
 
 
-def test_restart_keeps_port_and_files() -> None:
-    with RealRedis(save="900 1") as server:
+def test_restart_keeps_port_and_files(kind: Kind) -> None:
+    with make_server(kind, save="900 1") as server:
         port = server.port
         server.call("SET", "key", "kept")
         assert server.stop() == 0
@@ -72,15 +70,15 @@ def test_restart_keeps_port_and_files() -> None:
         assert server.call("GET", "key") == b"kept"
 
 
-def test_a_server_that_does_not_start_says_why() -> None:
-    with pytest.raises(StartFailure, match="FATAL CONFIG FILE ERROR"), RealRedis(no_such_directive="yes"):
+def test_a_server_that_does_not_start_says_why(kind: Kind) -> None:
+    with pytest.raises(StartFailure, match="FATAL CONFIG FILE ERROR"), make_server(kind, no_such_directive="yes"):
         pass
 
 
-def test_servers_die_with_the_test_run() -> None:
+def test_servers_die_with_the_test_run(kind: Kind) -> None:
     """Servers end even if pytest is killed and runs no finally clause."""
     script = (
-        "from tests.support.servers import RealRedis; server = RealRedis().start(); "
+        f"from tests.support.servers import make_server; server = make_server({kind!r}).start(); "
         "print(server.pid, server.directory, flush=True); input()"
     )
     parent = subprocess.Popen(
