@@ -2,9 +2,9 @@
 
 ``pip install .`` lets mypyc (a part of mypy) turn the modules below into C extensions where a C compiler and Python's
 headers are installed. The innermost loops of requests, scripts and snapshots are also written in C by hand, in
-cluster/native. Without a compiler, or with ``HASHSLOT_COMPILE=0``, ``pip`` installs the plain build: the same source,
-uncompiled. ``HASHSLOT_COMPILE=1`` makes a failure to compile an error. Editable installations are plain, so that
-changes take effect. Both builds pass the same tests.
+cluster/native. Without a compiler, outside Linux, or with ``HASHSLOT_COMPILE=0``, ``pip`` installs the plain build: the
+same source, uncompiled. ``HASHSLOT_COMPILE=1`` compiles on every system, and makes a failure an error. Editable
+installations are plain, so that changes take effect. Both builds pass the same tests.
 
 Reason: without pipelining and with short values, a request takes longer than in redis-server mainly because of the
 interpreter.
@@ -148,6 +148,8 @@ def reason_for_plain_build() -> str | None:
         return "HASHSLOT_COMPILE=0 is set"
     if EDITABLE & {*sys.argv, *sys.orig_argv}:
         return "the installation is editable"
+    if sys.platform != "linux":
+        return "the compiled build is tested on Linux only (HASHSLOT_COMPILE=1 tries it)"
     compiler = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")[0]
     if shutil.which(compiler) is None:
         return f"there is no C compiler ({compiler})"
