@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import IO, Any, Final
 
 from hashslot.clusters import Cluster
+from hashslot.connection import socket_address
 from hashslot.errors import ReplyError, Unsupported
 from hashslot.lasting import LastingCluster, LastingNode, LastingSentinel
 from hashslot.ports import BUS_PORT_OFFSET
@@ -54,7 +55,8 @@ def ask(port: int, do: str, **arguments: Any) -> Any:
     """Send a request to the keeper of the set on ``port``. Return its result. Raises RuntimeError if it refuses."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as channel:
         try:
-            channel.connect(str(_folder() / f"{port}.socket"))
+            with socket_address(_folder() / f"{port}.socket") as address:
+                channel.connect(address)
         except OSError:
             raise NotRunning(port) from None
         channel.sendall(json.dumps({"do": do, **arguments}).encode() + b"\n")
@@ -286,7 +288,8 @@ def main() -> None:
             path = _folder() / f"{keeper.servers.nodes[0].port}.socket"
             end.callback(path.unlink, missing_ok=True)
             path.unlink(missing_ok=True)
-            listener.bind(str(path))
+            with socket_address(path) as address:
+                listener.bind(address)
             listener.listen()
             answer: dict[str, Any] = {"result": keeper.status()}
         except _FAILURES as failure:

@@ -25,7 +25,10 @@ subjectAltName = DNS:localhost,IP:127.0.0.1,IP:::1,{host}
 subjectKeyIdentifier = hash
 authorityKeyIdentifier = keyid
 """
-_NEW_KEY: Final = "req -config openssl.cnf -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+_NEW_KEY: Final = (
+    "req -config openssl.cnf -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+    " -pkeyopt ec_param_enc:named_curve"  # Otherwise the LibreSSL of macOS writes keys that TLS libraries refuse.
+)
 
 
 class Certificates(NamedTuple):

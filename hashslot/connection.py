@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import select
 import socket
-from collections.abc import Sequence
+import sys
+import tempfile
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -15,6 +18,8 @@ from hashslot.errors import ReplyError
 
 REPLY_TIMEOUT_S: Final = 60.0
 """The longest wait for a reply. A server on a busy machine may get no processor time for many seconds."""
+_ADDRESS_BYTES: Final = 103
+"""The longest path of a Unix socket on macOS. Linux takes 107 bytes."""
 Argument = str | bytes | int
 
 
@@ -23,16 +28,14 @@ class Connection:
 
     def __init__(self, path: Path) -> None:
         self._reader = hiredis.Reader(protocolError=ConnectionError, replyError=ReplyError)
-        folder = os.open(path.parent, os.O_PATH)
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             self._socket.settimeout(REPLY_TIMEOUT_S)
-            self._socket.connect(f"/proc/self/fd/{folder}/{path.name}")  # An address has at most 107 bytes.
+            with socket_address(path) as address:
+                self._socket.connect(address)
         except BaseException:
             self.close()
             raise
-        finally:
-            os.close(folder)
 
     def send_all(self, commands: Sequence[Sequence[Argument]]) -> None:
         """Send several commands in one write."""
@@ -58,6 +61,23 @@ class Connection:
     def close(self) -> None:
         """Close the connection."""
         self._socket.close()
+
+
+@contextlib.contextmanager
+def socket_address(path: Path) -> Iterator[str]:
+    """Provide an address for the Unix socket at ``path``, which may be too long for an address."""
+    if len(os.fsencode(path)) <= _ADDRESS_BYTES:
+        yield str(path)
+    elif sys.platform == "linux":
+        folder = os.open(path.parent, os.O_PATH)
+        try:
+            yield f"/proc/self/fd/{folder}/{path.name}"
+        finally:
+            os.close(folder)
+    else:
+        with tempfile.TemporaryDirectory(dir="/tmp") as short:
+            os.symlink(path.parent.absolute(), f"{short}/link")
+            yield f"{short}/link/{path.name}"
 
 
 def as_bytes(argument: Argument) -> bytes:

@@ -14,8 +14,6 @@ Invariants  This process has no threads, because a fork copies only one.
 
 from __future__ import annotations
 
-import contextlib
-import ctypes
 import functools
 import gc
 import json
@@ -29,7 +27,6 @@ import traceback
 from collections.abc import Callable
 from typing import Any, Final
 
-_PR_SET_PDEATHSIG: Final = 1
 _PARENT_LOOK_S: Final = 1.0
 _POLL_S: Final = 0.001
 
@@ -53,7 +50,8 @@ def main() -> None:
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
         for pid in _running:
             os.kill(pid, signal.SIGKILL)
-        _wait(list(_running), None)
+        if _running:
+            _wait(list(_running), None)
         shutil.rmtree(folder, ignore_errors=True)
 
 
@@ -79,6 +77,8 @@ def _import_server() -> Callable[[list[str]], int]:
 
 def _start(argv: list[str], log: str, directory: str | None, environment: dict[str, str] | None) -> int:
     """Fork a node. Return its process id."""
+    from cluster.system import end_with_parent  # A failed import reaches the test process as an answer.
+
     run = _import_server() if argv[0] == "hashslot" else functools.partial(os.execv, argv[0])
     pid = os.fork()
     if pid:
@@ -88,7 +88,7 @@ def _start(argv: list[str], log: str, directory: str | None, environment: dict[s
     try:
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         os.setsid()  # With its own process group, its children, such as a BGSAVE, can be killed.
-        ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # Let the kernel end the node with this process.
+        end_with_parent()
         output = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
         os.dup2(output, 1)
@@ -109,14 +109,14 @@ def _start(argv: list[str], log: str, directory: str | None, environment: dict[s
 
 def _wait(pids: list[int], timeout_s: float | None) -> list[int | None]:
     """Wait until nodes end. Return their exit statuses, with None for running nodes."""
+    from cluster.system import collect_with_group
+
     statuses: dict[int, int] = {}
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     while True:
         for pid in _running.intersection(pids):
-            if os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT):
-                with contextlib.suppress(ProcessLookupError):
-                    os.killpg(pid, signal.SIGKILL)  # This ends the node's children. The node has ended already.
-                statuses[pid] = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+            if (status := collect_with_group(pid)) is not None:
+                statuses[pid] = status
                 _running.remove(pid)
         if _running.isdisjoint(pids) or (deadline is not None and time.monotonic() >= deadline):
             return [statuses.get(pid) for pid in pids]

@@ -94,3 +94,11 @@ def is_free(host: str, port: int) -> bool:
         except OSError:
             return False
     return True
+
+
+def is_served(host: str, port: int) -> bool:
+    """Return whether a server listens on a port. On macOS, a port looks free if its server listens on all addresses."""
+    if not is_free(host, port):
+        return True
+    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+        return probe.connect_ex((host, port)) == 0

@@ -1,5 +1,6 @@
 """Tests of rules that import-linter cannot check: engines get time and randomness as arguments, and order nothing.
 
+Calls and files that only Linux has stand in cluster/system.py.
 The allowed directions of imports are contracts in pyproject.toml. `make check` checks them.
 """
 
@@ -9,6 +10,8 @@ import ast
 from pathlib import Path
 
 import pytest
+
+from tests.laptop.imitation import LINUX_FOLDERS, LINUX_FUNCTIONS, LINUX_ONLY
 
 PACKAGE = Path(__file__).resolve().parents[1] / "cluster"
 ENGINES = ("durability", "failover", "gossip", "replication", "sentinel", "slots")
@@ -75,3 +78,38 @@ def test_an_engine_reads_no_clock_and_gives_no_orders(path: Path) -> None:
 
 def returns_nothing(annotation: ast.expr | None) -> bool:
     return isinstance(annotation, ast.Constant) and annotation.value is None
+
+
+EXCEPTIONS = {
+    "examples/sentinel/sentinel.py": {"/proc/"},  # An example uses nothing from inside the server.
+    "hashslot/connection.py": {"O_PATH", "/proc/"},  # The process of a test must not import cluster/system.py.
+    "hashslot/lifecycle.py": {"/proc/"},  # Only recognises such a value of the directive logfile.
+}
+"""The other files that name what only Linux has."""
+
+
+def linux_names_in(path: Path) -> set[str]:
+    """Return the names and folders of Linux in the code of a module. Docstrings do not count."""
+    names = {*LINUX_FUNCTIONS, *(name for module in LINUX_ONLY.values() for name in module)}
+    nodes = list(ast.walk(ast.parse(path.read_text())))
+    docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    found = set()
+    for node in nodes:
+        match node:
+            case ast.Attribute(attr=name) | ast.alias(name=name) if name in names:
+                found.add(name)
+            case ast.Constant(value=str(text)) if node not in docstrings:
+                found |= names & {text} | {folder for folder in LINUX_FOLDERS if folder in f"{text}/"}
+    return found
+
+
+def test_what_only_linux_has_stands_in_one_module() -> None:
+    found = {
+        path.relative_to(PACKAGE.parent).as_posix(): names
+        for folder in ("cluster", "examples", "hashslot", "tools")
+        for path in (PACKAGE.parent / folder).rglob("*.py")
+        if (names := linux_names_in(path))
+    }
+    in_system = found.pop("cluster/system.py", set())
+    assert found == EXCEPTIONS
+    assert {"prctl", "fdatasync", "TCP_KEEPIDLE", "/proc/", "/sys/"} <= in_system

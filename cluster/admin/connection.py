@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias
 
 import hiredis
 
+from cluster import system
 from cluster.admin.address import Address
 from cluster.admin.errors import CannotConnect, ConnectionLost, ReplyError, UnexpectedReply
 from cluster.clock import monotonic_ms
@@ -152,7 +153,7 @@ def connect(address: Address, credentials: Credentials) -> Connection:
     with contextlib.suppress(OSError):
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_INTERVAL_S)
+        sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, system.KEEPALIVE_IDLE), KEEPALIVE_INTERVAL_S)
     if credentials.tls is not None:
         sock = _secure(address, sock, credentials.tls)
     connection = Connection(address, sock)

@@ -1,8 +1,7 @@
 """Hiding of passwords: in the arguments of this process, which all users can see with ps, and in printed commands.
 
 Invariants  The program works with its own copy of the arguments. Only the text that ps shows is changed.
-System      ps reads the arguments from the process's memory, at an address that /proc/self/stat names. They are
-            overwritten there. Until then, for the first moments of the process, they are visible.
+Limits      The passwords are visible for the first moments of the process. Outside Linux they stay visible.
 """
 
 from __future__ import annotations
@@ -10,27 +9,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from cluster import system
+
 HIDDEN: Final = "*"
 _WITH_PASSWORDS: Final = ("ACL", "AUTH", "CONFIG", "HELLO", "MIGRATE", "SENTINEL")
-_ARG_START: Final = 47  # The field of /proc/self/stat, counted from 0.
 
 
 def hide_arguments(arguments: Sequence[str]) -> None:
     """Hide the passwords in ``arguments``, the last ones of this process, from ps. Failures are ignored."""
-    try:
-        with open("/proc/self/cmdline", "rb") as file:
-            original = file.read()
-        words = original.split(b"\0")[:-1]
+    if words := system.read_arguments():
         shown = [word.encode("utf-8", "surrogateescape") for word in shown_arguments(arguments)]
-        text = b"\0".join([*words[: -len(shown)], *shown]).ljust(len(original), b"\0")
-        with open("/proc/self/stat", "rb") as file:
-            # The program's name may hold blanks and parentheses. Field 2 follows the last parenthesis.
-            start = int(file.read().rpartition(b")")[2].split()[_ARG_START - 2])
-        with open("/proc/self/mem", "r+b", buffering=0) as memory:
-            memory.seek(start)
-            memory.write(text[: len(original)])
-    except (OSError, ValueError, IndexError):
-        return  # The system does not allow it, or is not Linux.
+        system.replace_arguments(b"\0".join([*words[: -len(shown)], *shown]))
 
 
 def shown_arguments(arguments: Sequence[str]) -> Iterator[str]:

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import trio
 
+from cluster import system
 from cluster.errors import reason_of
 from cluster.settings import encode_text
 
@@ -58,9 +59,7 @@ def listen_everywhere(
                 sock.close()
             return None
         if mark:
-            # For policy routing (Linux, with CAP_NET_ADMIN). As in Redis, a failure is not reported.
-            with contextlib.suppress(OSError, AttributeError):
-                listener.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, mark)
+            system.mark_socket(listener, mark)
         sockets.append(listener)
     return sockets
 
@@ -156,7 +155,7 @@ def prepare_connection(sock: socket.socket, *, keepalive_seconds: int) -> str | 
     if keepalive_seconds > 0:
         problem = (
             problem
-            or _set_option(sock, socket.IPPROTO_TCP, "TCP_KEEPIDLE", keepalive_seconds)
+            or _set_option(sock, socket.IPPROTO_TCP, system.KEEPALIVE_IDLE, keepalive_seconds)
             or _set_option(sock, socket.IPPROTO_TCP, "TCP_KEEPINTVL", max(keepalive_seconds // 3, 1))
             or _set_option(sock, socket.IPPROTO_TCP, "TCP_KEEPCNT", 3)
         )

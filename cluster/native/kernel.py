@@ -26,7 +26,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    import select
+    from cluster.system import Epoll
 
 IS_COMPILED: Final = not __file__.endswith(".py")
 """True in the compiled build, where the extension takes this module's place."""
@@ -149,7 +149,7 @@ def send_reply(fd: int, replies: list[bytes]) -> int:
     return os.write(fd, replies.pop())
 
 
-def ready_sockets(epoll: select.epoll, timeout_s: float, limit: int) -> list[tuple[int, int]]:
+def ready_sockets(epoll: Epoll, timeout_s: float, limit: int) -> list[tuple[int, int]]:
     """Wait for the sockets of ``epoll``; return the fd and the events of up to ``limit`` ready ones.
 
     A signal may end the wait early.

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock, errors
 from cluster.errors import CommandError
 from cluster.keyspace.expiry import Left, expire_due
-from cluster.node.clients.listening import stop_listening
+from cluster.node.clients.listening import PausedListener
 from cluster.node.command_faults import LATE_REPLY, CommandFault, CommandFaults, Effect, commands_of, is_upkeep
 from cluster.node.command_record import CommandRecord
 from cluster.replication.state import LinkState
@@ -44,7 +44,7 @@ class Faults:
         self._record = record
         self._has_faults = False
         self.of_commands = CommandFaults(server)
-        self._listeners: list[socket.socket] = []
+        self._listeners: list[PausedListener] = []
         """The sockets that refuse clients."""
         self._admitted: dict[int, int] = {}
         """The number of requests that have waited long enough, by client id."""
@@ -151,8 +151,7 @@ class Faults:
         """Disconnect the clients on TCP, and let the kernel refuse new ones."""
         reactor = self._server.reactor
         for sock in reactor.acceptor.release_listeners(tcp_only=True):
-            stop_listening(sock)
-            self._listeners.append(sock)
+            self._listeners.append(PausedListener(sock))
         for client in list(self._server.sessions.by_id.values()):
             if client.replica is None and not client.is_master_link and not _is_local(client):
                 reactor.disconnect(client)
@@ -245,9 +244,8 @@ class Faults:
     def heal(self) -> None:
         """End all faults of this node."""
         server = self._server
-        for sock in self._listeners:
-            sock.listen(server.settings.tcp_backlog)
-            server.reactor.acceptor.listen(sock)
+        for listener in self._listeners:
+            server.reactor.acceptor.listen(listener.resume(server.settings.tcp_backlog))
         self._listeners.clear()
         if server.bus is not None:
             server.bus.refused_ports = frozenset()

@@ -24,7 +24,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from cluster import clock
+from cluster import clock, system
 from cluster.errors import ConfigError
 from cluster.keyspace.database import Keyspace
 from cluster.keyspace.effects import ReplicasOnly
@@ -278,7 +278,7 @@ class AppendOnlyFile:
         if policy == "always":
             began_us = clock.monotonic_us()
             try:
-                os.fdatasync(self.descriptor)
+                system.sync_data(self.descriptor)
             except OSError as failure:
                 self._host.log(
                     "warning",
@@ -452,7 +452,7 @@ class AppendOnlyFile:
             return
         self.flush(force=True)
         try:
-            os.fdatasync(self.descriptor)
+            system.sync_data(self.descriptor)
         except OSError as failure:
             self._note_sync(self.file_number, failure.errno or errno.EIO)
         else:

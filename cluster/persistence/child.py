@@ -15,7 +15,6 @@ Spec        redisFork in server.c, childinfo.c. Log texts are Redis's.
 
 from __future__ import annotations
 
-import contextlib
 import enum
 import gc
 import os
@@ -27,7 +26,7 @@ from typing import Final, NoReturn
 
 import attrs
 
-from cluster import clock
+from cluster import clock, system
 
 REPORT_INTERVAL_MS: Final = 1000
 COW_DUTY_CYCLE: Final = 100
@@ -48,11 +47,7 @@ EXPECTED: Final[set[int]] = set()
 
 def collect_orphans() -> None:
     """Collect the processes that others have left to this one, such as process 1 of a container. Never waits."""
-    with contextlib.suppress(ChildProcessError):
-        while ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
-            if ended.si_pid in EXPECTED:
-                return
-            os.waitpid(ended.si_pid, 0)
+    system.collect_children(spared=EXPECTED)
 
 
 class ChildKind(enum.Enum):
@@ -204,18 +199,6 @@ def _exit_of(status: int) -> ChildExit:
     return ChildExit(code=os.WEXITSTATUS(status))
 
 
-def private_dirty_bytes() -> int:
-    """Return the memory that this process does not share with its parent or child, or 0 if it is unknown."""
-    try:
-        with open("/proc/self/smaps_rollup", "rb") as file:
-            for line in file:
-                if line.startswith(b"Private_Dirty:"):
-                    return int(line.split()[1]) * 1024
-    except (OSError, ValueError, IndexError):
-        pass
-    return 0
-
-
 class ParentGone(Exception):
     """An error: the parent has closed the pipe, so it is dead and the child's work is useless."""
 
@@ -257,7 +240,7 @@ class ChildReporter:
         self._send(_Report.FINAL, _FIGURES.pack(0, self._cow_bytes))
 
     def _measure(self, level: str) -> None:
-        self._cow_bytes = private_dirty_bytes()
+        self._cow_bytes = system.private_dirty_bytes()
         self._peak_bytes = max(self._peak_bytes, self._cow_bytes)
         self._sum_bytes += self._cow_bytes
         self._samples += 1
@@ -291,7 +274,9 @@ def fork_child(
 
     The child keeps standard input, output and error, the pipe to the parent, and ``keep_descriptors``.
     """
-    read_end, write_end = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    read_end, write_end = os.pipe()
+    os.set_blocking(read_end, False)
+    os.set_blocking(write_end, False)
     started_us = clock.monotonic_us()
     # In the child, no signal may run the parent's handlers or wake the parent's loop through a shared descriptor.
     previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, _BLOCKED_DURING_FORK)
@@ -330,7 +315,7 @@ def _live_as_child(
             signal.signal(number, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
         _close_others(keep)
-        _set_title(title)
+        system.set_process_name(title)
         reporter = ChildReporter(report_fd, label)
         try:
             if work(reporter):
@@ -351,23 +336,4 @@ def _close_others(keep: set[int]) -> None:
         if descriptor >= first:
             os.closerange(first, descriptor)
             first = descriptor + 1
-    os.closerange(first, _descriptors_end())
-
-
-def _descriptors_end() -> int:
-    """Return the number after the highest open descriptor.
-
-    ``nofile`` may be a billion, and without close_range(2) ``os.closerange`` makes one call for each number.
-    """
-    for folder in ("/proc/self/fd", "/dev/fd"):
-        with contextlib.suppress(OSError, ValueError):
-            return max(map(int, os.listdir(folder))) + 1
-    return os.sysconf("SC_OPEN_MAX")
-
-
-def _set_title(title: str) -> None:
-    try:
-        with open("/proc/self/comm", "w") as file:
-            file.write(title[:15])
-    except OSError:
-        pass  # The title only helps to read the output of `ps`.
+    os.closerange(first, system.descriptors_end())

@@ -133,7 +133,7 @@ class SnapshotScheduler:
             return None
         now_unix_s = clock.unix_ms() // 1000
         keyspace = self.keyspace
-        read_end, write_end = os.pipe2(os.O_CLOEXEC)
+        read_end, write_end = os.pipe()
 
         def write(chunk: bytes) -> None:
             view = memoryview(chunk)

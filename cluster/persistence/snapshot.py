@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 import attrs
 
 import cluster
+from cluster import system
 from cluster.durable_files import Replacement, Step
 from cluster.errors import RdbError
 from cluster.families import OWN_FAMILY, Family
@@ -205,7 +206,7 @@ class SyncingFile:
         if self.unsynced >= AUTOSYNC_BYTES:
             self.unsynced = 0
             self.file.flush()
-            os.fdatasync(self.file.fileno())
+            system.sync_data(self.file.fileno())
 
 
 def save_file(

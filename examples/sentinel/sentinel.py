@@ -202,12 +202,19 @@ def stop() -> None:
         print(f"{'Sentinel' if port in SENTINELS else 'node'} {port} stopped")
 
 
+def command_of(pid: int) -> str:
+    """Return the command line of a process. A small Linux may lack ps, and macOS lacks /proc."""
+    if sys.platform == "linux":
+        return Path(f"/proc/{pid}/cmdline").read_text(errors="replace")
+    return subprocess.run(["ps", "-o", "command=", "-p", str(pid)], check=False, capture_output=True, text=True).stdout
+
+
 def stop_haproxy() -> None:
     pid_file = DATA / "haproxy.pid"
     try:
         pid = int(pid_file.read_text())
         # After a restart of the machine, another process may have this id.
-        if b"haproxy" in Path(f"/proc/{pid}/cmdline").read_bytes():
+        if "haproxy" in command_of(pid):
             os.kill(pid, signal.SIGTERM)
             print("HAProxy stopped")
         pid_file.unlink()

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
-from cluster import clock
+from cluster import clock, system
 from cluster.errors import reason_of
 from cluster.gossip.sockets import OUT_OF_DESCRIPTORS, prepare_connection
 from cluster.node.clients.listening import TlsListener
@@ -107,10 +107,13 @@ class Acceptor:
     def set_options(self) -> None:
         """Set the options of TCP connections, such as ``tcp-keepalive``, on the listeners. Connections inherit them."""
         for sock in self._listeners.values():
-            if sock.family != socket.AF_UNIX:
-                problem = prepare_connection(sock, keepalive_seconds=self._server.settings.tcp_keepalive)
-                if problem is not None:
-                    self._server.log.once(f"Serving clients without a socket option. {problem}")
+            self._set_options_of(sock)
+
+    def _set_options_of(self, sock: socket.socket) -> None:
+        if sock.family != socket.AF_UNIX:
+            problem = prepare_connection(sock, keepalive_seconds=self._server.settings.tcp_keepalive)
+            if problem is not None:
+                self._server.log.once(f"Serving clients without a socket option. {problem}")
 
     def release_listeners(self, *, tcp_only: bool = False) -> list[socket.socket]:
         """Accept no more connections; return the listening sockets, which the caller now owns."""
@@ -145,6 +148,8 @@ class Acceptor:
                 if failure.errno in OUT_OF_DESCRIPTORS:
                     self._pause_accepting(listener)
                 return
+            if not system.INHERITS_KEEPALIVE:
+                self._set_options_of(sock)
             if isinstance(listener, TlsListener):
                 self._admit_with_tls(sock)
             else:

@@ -10,6 +10,7 @@ import shutil
 import socket
 from typing import TYPE_CHECKING, Final
 
+from cluster import system
 from cluster.errors import ConfigError, reason_of
 from cluster.gossip import sockets
 from cluster.node.tls.context import contexts_for
@@ -21,8 +22,6 @@ if TYPE_CHECKING:
 
 RESERVED_DESCRIPTORS: Final = 32  # CONFIG_MIN_RESERVED_FDS
 _ASSUMED_DESCRIPTORS: Final = 1024
-_UNIX_PATH_BYTES: Final = 108
-"""The space for a Unix socket's path, including the final NUL byte; see unix(7)."""
 
 
 class TlsListener(socket.socket):
@@ -41,7 +40,11 @@ def listen_on_tls(settings: Settings, log: Log) -> list[socket.socket] | None:
     listeners = _listen_on(settings.tls_port, settings, log)
     if listeners is None:
         return None
-    return [TlsListener(sock.family, sock.type, sock.proto, sock.detach()) for sock in listeners]
+    return [_for_tls(sock) for sock in listeners]
+
+
+def _for_tls(sock: socket.socket) -> TlsListener:
+    return TlsListener(sock.family, sock.type, sock.proto, sock.detach())
 
 
 def _listen_on(port: int, settings: Settings, log: Log) -> list[socket.socket] | None:
@@ -52,10 +55,27 @@ def _listen_on(port: int, settings: Settings, log: Log) -> list[socket.socket] |
     )
 
 
-def stop_listening(sock: socket.socket) -> None:
-    """Stop listening, so that another socket can listen on the address. ``sock.listen`` resumes: it stays bound."""
-    with contextlib.suppress(OSError):
-        sock.shutdown(socket.SHUT_RDWR)
+class PausedListener:
+    """A TCP listener that has stopped. The kernel refuses connections, and another socket can listen on the address."""
+
+    def __init__(self, sock: socket.socket) -> None:
+        self._sock = sock
+        self._address = ("", 0)
+        with contextlib.suppress(OSError):
+            self._address = sock.getsockname()[:2]
+        system.stop_listening(sock)
+
+    def resume(self, backlog: int) -> socket.socket:
+        """Listen again, and return the listening socket. Raises OSError."""
+        if self._sock.fileno() >= 0:
+            self._sock.listen(backlog)
+            return self._sock
+        sock = sockets.listen_on(*self._address, backlog)
+        return _for_tls(sock) if isinstance(self._sock, TlsListener) else sock
+
+    def close(self) -> None:
+        """Give the address up."""
+        self._sock.close()
 
 
 def start_listening(server: Server) -> bool:
@@ -97,8 +117,9 @@ def listen_at_start(settings: Settings, log: Log) -> list[socket.socket] | None:
 def _listen_on_unix(settings: Settings) -> socket.socket:
     """Listen on ``unixsocket``, after removing the file of an earlier process. Raises OSError."""
     path = os.fsencode(settings.unixsocket)
-    if len(path) >= _UNIX_PATH_BYTES:
-        raise OSError(errno.ENAMETOOLONG, f"unix socket path too long ({len(path)}), must be under {_UNIX_PATH_BYTES}")
+    room = system.UNIX_PATH_BYTES
+    if len(path) >= room:
+        raise OSError(errno.ENAMETOOLONG, f"unix socket path too long ({len(path)}), must be under {room}")
     with contextlib.suppress(OSError):
         os.unlink(path)
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -155,14 +176,15 @@ def raise_descriptor_limit(settings: Settings, log: Log) -> None:
     if soft == resource.RLIM_INFINITY or soft >= wanted:
         return
     reason = "Operation not permitted"
+    is_unlimited = hard == resource.RLIM_INFINITY
     try:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, wanted if hard < wanted else hard))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard if is_unlimited else max(hard, wanted)))
     except (OSError, ValueError, OverflowError) as failure:
         reason = getattr(failure, "strerror", None) or reason
     else:
         log.notice(f"Increased maximum number of open files to {wanted} (it was originally set to {soft}).")
         return
-    best = soft if hard == resource.RLIM_INFINITY else hard
+    best = _highest_allowed_limit(soft, wanted) if is_unlimited else hard
     try:
         resource.setrlimit(resource.RLIMIT_NOFILE, (best, hard))
     except (OSError, ValueError):
@@ -180,3 +202,16 @@ def raise_descriptor_limit(settings: Settings, log: Log) -> None:
         f"Current maximum open files is {best}. maxclients has been reduced to {settings.maxclients} to compensate for "
         "low ulimit. If you need higher maxclients increase 'ulimit -n'."
     )
+
+
+def _highest_allowed_limit(allowed: int, refused: int) -> int:
+    """Find the highest limit of open files by trying. macOS reports no hard limit, but may have one."""
+    while refused - allowed > 1:
+        limit = (allowed + refused) // 2
+        try:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (limit, resource.RLIM_INFINITY))
+        except (OSError, ValueError):
+            refused = limit
+        else:
+            allowed = limit
+    return allowed

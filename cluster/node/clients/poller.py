@@ -5,11 +5,11 @@ Each has one file descriptor that a trio task can wait for, and a non-blocking `
 
 from __future__ import annotations
 
-import select
 import selectors
 from functools import partial
 from typing import Final, Protocol
 
+from cluster import system
 from cluster.native.kernel import ready_sockets
 
 READ: Final = 1
@@ -40,8 +40,7 @@ class Poller(Protocol):
 class EpollPoller:
     """A poller that uses epoll."""
 
-    def __init__(self) -> None:
-        epoll = select.epoll()
+    def __init__(self, epoll: system.Epoll) -> None:
         self.fileno = epoll.fileno
         self.register = epoll.register
         self.modify = epoll.modify
@@ -85,4 +84,5 @@ def _to_selector(mask: int) -> int:
 
 def new_poller() -> Poller:
     """Create the best poller of this platform."""
-    return EpollPoller() if hasattr(select, "epoll") else SelectorPoller()
+    epoll = system.new_epoll()
+    return SelectorPoller() if epoll is None else EpollPoller(epoll)

@@ -21,14 +21,13 @@ from __future__ import annotations
 import contextlib
 import os
 import socket
-import sys
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, cast
 
 import trio
 
-from cluster import clock
+from cluster import clock, system
 from cluster.native import kernel
 from cluster.node.clients.accepting import Acceptor
 from cluster.node.clients.connection import READ_BYTES_MIN, Client
@@ -354,11 +353,7 @@ class Reactor:
         """
         client.close_after_reply = True
         client.refresh_fast_path()
-        if sys.platform == "linux":
-            try:
-                client.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
-            except OSError:
-                pass  # A Unix socket, or the connection is broken.
+        system.cork(client.sock)
         self.schedule_write(client)
 
     def clients_with_output(self) -> list[Client]:

@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING
 from cluster import clock
 from cluster.errors import ConfigError
 from cluster.node.clients.listening import (
+    PausedListener,
     TlsListener,
     listen_on_tcp,
     listen_on_tls,
     raise_descriptor_limit,
-    stop_listening,
 )
 from cluster.node.durable_mode import check_setting
 from cluster.node.process.proc_title import set_title
@@ -175,19 +175,18 @@ class SettingsListeners:
         previous = []
         for sock in reactor.acceptor.release_listeners(tcp_only=True):
             if isinstance(sock, TlsListener) in changed:
-                stop_listening(sock)
-                previous.append(sock)
+                previous.append(PausedListener(sock))
             else:
                 reactor.acceptor.listen(sock)
         sockets = self._open_listeners(changed)
-        for sock in previous if sockets is None else sockets:
-            if sockets is None:
-                sock.listen(settings.tcp_backlog)
-            reactor.acceptor.listen(sock)
         if sockets is None:
+            for listener in previous:
+                reactor.acceptor.listen(listener.resume(settings.tcp_backlog))
             raise ConfigError(refusal)
-        for sock in previous:
-            sock.close()
+        for sock in sockets:
+            reactor.acceptor.listen(sock)
+        for listener in previous:
+            listener.close()
         self._listening = wanted
 
     def _open_listeners(self, kinds: Iterable[bool]) -> list[socket.socket] | None:

@@ -8,11 +8,9 @@ Not counted The program itself, Lua and OpenSSL, as in Redis. Replies that leave
 
 from __future__ import annotations
 
-import ctypes
-import os
-import resource
-import sys
 from typing import TYPE_CHECKING, Final
+
+from cluster import system
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
@@ -26,7 +24,6 @@ _NAME_BYTES: Final = 160
 """The memory of a watched key or a subscription: its name, and the entries in the client's and the server's tables."""
 _QUEUED_BYTES: Final = 200
 """The memory of the objects of a command in a transaction."""
-_TRIM: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)
 
 
 class MemoryMeter:
@@ -43,7 +40,7 @@ class MemoryMeter:
     def note_start(self) -> None:
         """Take note that the server is complete, and has no data yet."""
         self.startup_bytes = self.used_bytes()
-        self.program_bytes = max(resident_bytes()[1] - self.startup_bytes, 0)
+        self.program_bytes = max(system.resident_bytes()[1] - self.startup_bytes, 0)
 
     def used_bytes(self) -> int:
         """Return the used memory, and update the peak. The time for this grows with the number of connections."""
@@ -82,8 +79,7 @@ class MemoryMeter:
 
     def purge(self) -> None:
         """Return free memory of C's allocator to the system, if the C library can (MEMORY PURGE)."""
-        if _TRIM is not None:
-            _TRIM(0)
+        system.release_free_memory()
 
 
 def names_bytes(client: Client) -> int:
@@ -94,23 +90,3 @@ def names_bytes(client: Client) -> int:
     if client.tracking is not None:
         names += len(client.tracking.prefixes)
     return _NAME_BYTES * names
-
-
-def resident_bytes() -> tuple[int, int]:
-    """Return the resident set size, and the part of it that belongs to no file. Without /proc, both are its peak."""
-    try:
-        with open("/proc/self/statm", "rb") as statm:
-            pages = [int(word) for word in statm.read().split()]
-    except (OSError, ValueError):
-        peak = _peak_resident_bytes()
-        return peak, peak
-    page_bytes = os.sysconf("SC_PAGESIZE")
-    return pages[1] * page_bytes, (pages[1] - pages[2]) * page_bytes
-
-
-def _peak_resident_bytes() -> int:
-    """Return the greatest resident set size so far, or 0 if a filter of system calls refuses the question."""
-    try:
-        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
-    except OSError:
-        return 0

@@ -9,7 +9,7 @@ import attrs
 
 from cluster.dialects import IN_NEWER
 from cluster.keyspace.database import ENTRY_BYTES, EXPIRY_BYTES
-from cluster.node.memory.meter import resident_bytes
+from cluster.system import resident_bytes
 
 if TYPE_CHECKING:
     from cluster.keyspace.database import Database

@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
-from cluster import __version__, clock
+from cluster import __version__, clock, system
 from cluster.acl.checks import Reason
 from cluster.commands.cluster_reports import info_lines
 from cluster.commands.latency import percentile_us
@@ -100,7 +100,7 @@ def _server(server: Server) -> Iterator[Field]:
     yield "os", f"{platform.system()} {platform.release()} {platform.machine()}"
     yield "arch_bits", 64 if sys.maxsize > 2**32 else 32
     yield "monotonic_clock", "POSIX clock_gettime"
-    yield "multiplexing_api", "epoll" if sys.platform == "linux" else "kqueue"
+    yield "multiplexing_api", system.POLLING_CALL
     yield "atomicvar_api", "python-gil"
     yield "gcc_version", "0.0.0"
     yield "process_id", os.getpid()

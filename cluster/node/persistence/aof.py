@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, NoReturn
 
 import trio
 
+from cluster import system
 from cluster.errors import ConfigError
 from cluster.node.execution.threads import in_thread
 from cluster.node.persistence.aof_loading import LoadResult, load_slices
@@ -55,7 +56,7 @@ class ServerAofAdapter:
         def sync() -> int:
             confine(cpus)
             try:
-                os.fdatasync(descriptor)
+                system.sync_data(descriptor)
             except OSError as failure:
                 if failure.errno == errno.EINVAL:
                     return 0  # Not a disk failure: this kind of file cannot be synced.

@@ -6,7 +6,7 @@ machine, has no effect.
 
 from __future__ import annotations
 
-import os
+from cluster import system
 
 
 def parse_cpu_list(text: str) -> frozenset[int]:
@@ -27,12 +27,8 @@ def parse_cpu_list(text: str) -> frozenset[int]:
 
 def confine(text: str, pid: int = 0) -> None:
     """Let process ``pid``, or the calling thread, run on these processors only; an empty list changes nothing."""
-    cpus = parse_cpu_list(text)
-    if cpus and hasattr(os, "sched_setaffinity"):
-        try:
-            os.sched_setaffinity(pid, cpus)
-        except OSError:
-            pass  # The machine has none of the processors, or the process has ended.
+    if cpus := parse_cpu_list(text):
+        system.set_processors(pid, cpus)
 
 
 def _small(digits: str) -> int:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Final
 
+from cluster import system
 from cluster.errors import ConfigError, reason_of
 
 if TYPE_CHECKING:
@@ -41,8 +42,7 @@ class OomScore:
             return before is None or self._write(os.getpid(), before)
         try:
             if self._before is None:
-                with open("/proc/self/oom_score_adj") as file:
-                    self._before = int(file.read())
+                self._before = system.read_oom_score()
         except (OSError, ValueError) as failure:
             self._server.log.warning(f"Unable to read oom_score_adj: {reason_of(failure)}")
             return False
@@ -63,8 +63,7 @@ class OomScore:
 
     def _write(self, pid: int, score: int) -> bool:
         try:
-            with open(f"/proc/{pid}/oom_score_adj", "w") as file:
-                file.write(f"{score}\n")
+            system.write_oom_score(pid, score)
         except OSError as failure:
             self._server.log.warning(f"Unable to write oom_score_adj: {reason_of(failure)}")
             return False

@@ -77,7 +77,7 @@ class Supervisor:
         if address.startswith("@"):  # An abstract address, see unix(7).
             address = "\0" + address[1:]
         try:
-            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as sock:
+            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
                 sock.sendto(message.encode(), address)
         except OSError as failure:
             self._log.warning(f"systemd supervision error: sd_notify: {-(failure.errno or 0)}")

@@ -6,26 +6,24 @@ clock takes 50 ms, and is left out then. A check that the system does not allow 
 
 from __future__ import annotations
 
-import ctypes
 import os
 import resource
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock
+from cluster import clock, system
+from cluster.system import disable_huge_pages, read_setting
 
 if TYPE_CHECKING:
     from cluster.node.monitoring.log import Log
     from cluster.settings import Settings
 
-_CLOCK_SOURCES: Final = "/sys/devices/system/clocksource/clocksource0/"
-_PR_SET_THP_DISABLE: Final = 41
 _MAXMEMORY_MIN: Final = 1 << 20
 
 _SLOW_CLOCK: Final = (
     "Slow system clocksource detected. This can result in degraded performance. Consider changing the system's "
     "clocksource. Current clocksource: {current}. Available clocksources: {available}. For example: run the command "
-    "'echo tsc > " + _CLOCK_SOURCES + "current_clocksource' as root. To permanently change the system's clocksource "
+    f"'echo tsc > {system.CLOCK_SOURCE}' as root. To permanently change the system's clocksource "
     "you'll need to set the 'clocksource=' kernel command line parameter."
 )
 _XEN_CLOCK: Final = (
@@ -41,7 +39,7 @@ _OVERCOMMIT: Final = (
 _HUGE_PAGES: Final = (
     "You have Transparent Huge Pages (THP) support enabled in your kernel. This will create latency and memory "
     "usage issues with Redis. To fix this issue run the command 'echo madvise > "
-    "/sys/kernel/mm/transparent_hugepage/enabled' as root, and add it to your /etc/rc.local in order to retain the "
+    f"{system.HUGE_PAGES}' as root, and add it to your /etc/rc.local in order to retain the "
     "setting after a reboot. Redis must be restarted after THP is disabled (set to 'madvise' or 'never')."
 )
 
@@ -64,24 +62,24 @@ def check_clock_speed() -> Outcome:
     if system_s * 10 <= system_s + user_s:
         return ""
     return _SLOW_CLOCK.format(
-        current=read_setting(_CLOCK_SOURCES + "current_clocksource") or "",
-        available=read_setting(_CLOCK_SOURCES + "available_clocksource") or "",
+        current=read_setting(system.CLOCK_SOURCE) or "",
+        available=read_setting(system.CLOCK_SOURCES) or "",
     )
 
 
 def check_xen_clock() -> Outcome:
     """Warn of the slow default clock of Xen."""
-    return _judge(_CLOCK_SOURCES + "current_clocksource", lambda value: value == "xen", _XEN_CLOCK)
+    return _judge(system.CLOCK_SOURCE, lambda value: value == "xen", _XEN_CLOCK)
 
 
 def check_overcommit() -> Outcome:
     """Warn if the kernel may refuse memory to a forked child."""
-    return _judge("/proc/sys/vm/overcommit_memory", lambda value: value != "1", _OVERCOMMIT)
+    return _judge(system.OVERCOMMIT, lambda value: value != "1", _OVERCOMMIT)
 
 
 def check_huge_pages() -> Outcome:
     """Warn of huge pages: with them, a write to a page that a child shares copies two megabytes."""
-    return _judge("/sys/kernel/mm/transparent_hugepage/enabled", lambda value: "[always]" in value, _HUGE_PAGES)
+    return _judge(system.HUGE_PAGES, lambda value: "[always]" in value, _HUGE_PAGES)
 
 
 _CHECKS: Final[tuple[tuple[str, Callable[[], Outcome]], ...]] = (
@@ -113,12 +111,12 @@ def print_checks() -> bool:
 
 def warn_of_backlog(settings: Settings, log: Log) -> None:
     """Warn if the kernel shortens the queue of new connections (checkTcpBacklogSettings)."""
-    value = read_setting("/proc/sys/net/core/somaxconn") or ""
+    value = read_setting(system.LONGEST_BACKLOG) or ""
     longest = int(value) if value.isascii() and value.isdigit() else 0
     if 0 < longest < settings.tcp_backlog:
         log.warning(
             f"WARNING: The TCP backlog setting of {settings.tcp_backlog} cannot be enforced because "
-            f"/proc/sys/net/core/somaxconn is set to the lower value of {longest}."
+            f"{system.LONGEST_BACKLOG} is set to the lower value of {longest}."
         )
 
 
@@ -155,23 +153,6 @@ def warn_of_small_maxmemory(settings: Settings, log: Log) -> None:
             "WARNING: You specified a maxmemory value that is less than 1MB (current value is "
             f"{settings.maxmemory} bytes). Are you sure this is what you really want?"
         )
-
-
-def disable_huge_pages() -> bool:
-    """Turn transparent huge pages off for this process and its children; return whether that worked. See prctl(2)."""
-    try:
-        return bool(ctypes.CDLL(None).prctl(_PR_SET_THP_DISABLE, 1, 0, 0, 0) == 0)
-    except (OSError, AttributeError):
-        return False
-
-
-def read_setting(path: str) -> str | None:
-    """Return the text of a file under /proc or /sys; None if it cannot be read."""
-    try:
-        with open(path, "rb") as file:
-            return file.read().decode("latin-1").strip()
-    except OSError:
-        return None
 
 
 def _judge(path: str, is_harmful: Callable[[str], bool], warning: str) -> Outcome:

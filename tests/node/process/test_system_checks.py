@@ -112,7 +112,7 @@ def test_huge_pages_are_kept_away_or_warned_of(tmp_path: Path, monkeypatch: pyte
 
 def test_a_node_does_without_huge_pages_where_they_are_forced() -> None:
     code = (
-        "from cluster.node.process.system_checks import disable_huge_pages as disable; import ctypes;"
+        "from cluster.system import disable_huge_pages as disable; import ctypes;"
         "print(disable(), ctypes.CDLL(None).prctl(42, 0, 0, 0, 0))"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, cwd=REPOSITORY, check=True)

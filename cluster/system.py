@@ -1,0 +1,303 @@
+"""The calls and files that only Linux has, each with a plain fallback for other systems, such as macOS.
+
+Invariants  No other module of the server names them; tests/test_architecture.py checks that. A function that only
+            measures or tunes does nothing where the system lacks the means, or refuses them.
+Limits      tests/laptop runs the fallbacks on Linux. They were not tried on macOS itself.
+Source      Redis 7.0.15: config.h (redis_fsync), anet.c (anetKeepAlive), setproctitle.c.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import fcntl
+import functools
+import os
+import resource
+import select
+import signal
+import socket
+import sys
+from collections.abc import Collection
+from typing import Any, Final, Protocol
+
+IS_LINUX: Final = sys.platform == "linux"
+POLLING_CALL: Final = "epoll" if IS_LINUX else "kqueue"
+UNIX_PATH_BYTES: Final = 108 if IS_LINUX else 104
+"""The space for a Unix socket's path, including the final NUL byte; see unix(7)."""
+KEEPALIVE_IDLE: Final = "TCP_KEEPALIVE" if sys.platform == "darwin" else "TCP_KEEPIDLE"
+"""The name of the socket option for the silence after which TCP probes a peer."""
+INHERITS_KEEPALIVE: Final = IS_LINUX
+"""True if an accepted connection gets that option from the listening socket."""
+
+# The files of the kernel's settings, for read_setting.
+CLOCK_SOURCE: Final = "/sys/devices/system/clocksource/clocksource0/current_clocksource"
+CLOCK_SOURCES: Final = "/sys/devices/system/clocksource/clocksource0/available_clocksource"
+HUGE_PAGES: Final = "/sys/kernel/mm/transparent_hugepage/enabled"
+LONGEST_BACKLOG: Final = "/proc/sys/net/core/somaxconn"
+OVERCOMMIT: Final = "/proc/sys/vm/overcommit_memory"
+
+_NO_FULL_SYNC: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOTTY})
+_PR_SET_PDEATHSIG: Final = 1
+_PR_SET_THP_DISABLE: Final = 41
+_STAT_ARG_START: Final = 45
+"""The place of arg_start behind the program's name in proc_pid_stat(5). arg_end, env_start and env_end follow."""
+_TITLE_BYTES: Final = 4096
+"""The most that Linux reads of a title that is longer than the original arguments."""
+
+
+def read_setting(path: str) -> str | None:
+    """Return the text of a file under /proc or /sys; None if it cannot be read."""
+    try:
+        with open(path, "rb") as file:
+            return file.read().decode("latin-1").strip()
+    except OSError:
+        return None
+
+
+@functools.cache
+def _c_function(name: str) -> Any:
+    """Return a function of the C library, or None if the library lacks it."""
+    import ctypes  # noqa: PLC0415 - The CLI imports this module to hide a password, and must be quick with that.
+
+    return getattr(ctypes.CDLL(None), name, None)
+
+
+def _prctl(option: int, value: int) -> bool:
+    prctl = _c_function("prctl")
+    return prctl is not None and prctl(option, value, 0, 0, 0) == 0
+
+
+# Files ----------------------------------------------------------------------------------------------------------------
+
+
+def sync_data(descriptor: int) -> None:
+    """Write a file's data to the disk. Raises OSError."""
+    if sys.platform == "linux":
+        os.fdatasync(descriptor)
+    elif sys.platform == "darwin":
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)  # There, fsync leaves the data in the cache of the drive.
+        except OSError as failure:
+            if failure.errno not in _NO_FULL_SYNC:
+                raise
+            os.fsync(descriptor)
+    else:
+        os.fsync(descriptor)
+
+
+def descriptors_end() -> int:
+    """Return the number after the highest open descriptor.
+
+    ``nofile`` may be a billion, and without close_range(2) ``os.closerange`` makes one call for each number.
+    """
+    for folder in ("/proc/self/fd", "/dev/fd"):
+        with contextlib.suppress(OSError, ValueError):
+            return max(map(int, os.listdir(folder))) + 1
+    return os.sysconf("SC_OPEN_MAX")
+
+
+# Sockets --------------------------------------------------------------------------------------------------------------
+
+
+class Epoll(Protocol):
+    """The type of ``select.epoll``, on every system."""
+
+    def fileno(self) -> int: ...
+
+    def register(self, fd: int, eventmask: int, /) -> None: ...
+
+    def modify(self, fd: int, eventmask: int, /) -> None: ...
+
+    def unregister(self, fd: int, /) -> None: ...
+
+    def poll(self, timeout_s: float, limit: int, /) -> list[tuple[int, int]]: ...
+
+    def close(self) -> None: ...
+
+
+def new_epoll() -> Epoll | None:
+    """Create an epoll set; return None if the system has none."""
+    return select.epoll() if hasattr(select, "epoll") else None
+
+
+def cork(sock: socket.socket) -> None:
+    """Hold back the last bytes of a TCP connection, so that they leave together with its end."""
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError):  # A Unix socket, or the connection is broken.
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+
+
+def mark_socket(sock: socket.socket, mark: int) -> None:
+    """Mark a socket for policy routing, which needs CAP_NET_ADMIN. As in Redis, a failure is not reported."""
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError):
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, mark)
+
+
+def stop_listening(sock: socket.socket) -> None:
+    """Let the kernel refuse connections, and let another socket listen on the address.
+
+    On Linux the socket stays bound, and ``sock.listen`` resumes. Other systems cannot do that, so it is closed there.
+    """
+    if IS_LINUX:
+        with contextlib.suppress(OSError):
+            sock.shutdown(socket.SHUT_RDWR)
+    else:
+        sock.close()
+
+
+# Memory ---------------------------------------------------------------------------------------------------------------
+
+
+def resident_bytes() -> tuple[int, int]:
+    """Return the resident set size, and the part of it that belongs to no file. Without /proc, both are its peak."""
+    try:
+        with open("/proc/self/statm", "rb") as statm:
+            pages = [int(word) for word in statm.read().split()]
+    except (OSError, ValueError):
+        peak = _peak_resident_bytes()
+        return peak, peak
+    page_bytes = os.sysconf("SC_PAGESIZE")
+    return pages[1] * page_bytes, (pages[1] - pages[2]) * page_bytes
+
+
+def _peak_resident_bytes() -> int:
+    """Return the greatest resident set size so far, or 0 if a filter of system calls refuses the question."""
+    try:
+        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
+    except OSError:
+        return 0
+
+
+def private_dirty_bytes() -> int:
+    """Return the memory that this process does not share with its parent or child, or 0 if it is unknown."""
+    with contextlib.suppress(OSError, ValueError, IndexError), open("/proc/self/smaps_rollup", "rb") as file:
+        for line in file:
+            if line.startswith(b"Private_Dirty:"):
+                return int(line.split()[1]) * 1024
+    return 0
+
+
+def release_free_memory() -> None:
+    """Return free memory of C's allocator to the system. Only glibc can."""
+    if (trim := _c_function("malloc_trim")) is not None:
+        trim(0)
+
+
+def disable_huge_pages() -> bool:
+    """Turn transparent huge pages off for this process and its children; return whether that worked. See prctl(2)."""
+    return _prctl(_PR_SET_THP_DISABLE, 1)
+
+
+def read_oom_score() -> int:
+    """Return this process's oom_score_adj. Raises OSError or ValueError."""
+    with open("/proc/self/oom_score_adj") as file:
+        return int(file.read())
+
+
+def write_oom_score(pid: int, score: int) -> None:
+    """Set the oom_score_adj of a process. Raises OSError."""
+    with open(f"/proc/{pid}/oom_score_adj", "w") as file:
+        file.write(f"{score}\n")
+
+
+# Processes ------------------------------------------------------------------------------------------------------------
+
+
+def set_processors(pid: int, cpus: Collection[int]) -> None:
+    """Let process ``pid`` run on these processors only. 0 stands for the calling thread."""
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError):  # The machine has none of the processors, or the process has ended.
+            os.sched_setaffinity(pid, cpus)
+
+
+def end_with_parent() -> None:
+    """Let the kernel kill this process when the thread that forked it ends."""
+    _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+
+
+def collect_children(spared: Collection[int]) -> None:
+    """Collect the children that have ended, until the next one is in ``spared``. Never waits.
+
+    Only on Linux does a server inherit children, as process 1 of a container. Elsewhere this does nothing.
+    """
+    if sys.platform == "linux":
+        with contextlib.suppress(ChildProcessError):
+            while ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+                if ended.si_pid in spared:
+                    return
+                os.waitpid(ended.si_pid, 0)
+
+
+def collect_with_group(pid: int) -> int | None:
+    """Collect a child that has ended, and kill the rest of its process group. Return its exit code, or None."""
+    if sys.platform == "linux":
+        if not os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+            return None
+        _kill_group(pid)  # Until the child is collected, no other group can get its number.
+        _, status = os.waitpid(pid, 0)
+    else:
+        ended, status = os.waitpid(pid, os.WNOHANG)
+        if not ended:
+            return None
+        _kill_group(pid)
+    return os.waitstatus_to_exitcode(status)
+
+
+def _kill_group(group: int) -> None:
+    with contextlib.suppress(ProcessLookupError, PermissionError):  # macOS refuses if the group has only zombies.
+        os.killpg(group, signal.SIGKILL)
+
+
+# The output of ps -----------------------------------------------------------------------------------------------------
+
+
+def set_process_name(name: str) -> None:
+    """Set the short name that ps and top show."""
+    with contextlib.suppress(OSError), open("/proc/self/comm", "w") as file:
+        file.write(name[:15])
+
+
+def read_arguments() -> list[bytes]:
+    """Return the arguments of this process as ps shows them; none if they cannot be read."""
+    try:
+        with open("/proc/self/cmdline", "rb") as file:
+            return file.read().split(b"\0")[:-1]
+    except OSError:
+        return []
+
+
+def replace_arguments(text: bytes) -> bool:
+    """Let ps show ``text`` as the arguments of this process; return False if the system does not allow it.
+
+    ps reads the arguments from the process's memory, between two addresses in /proc/self/stat. The text is written
+    there. If it does not fit, it continues into the environment, which follows directly and is copied elsewhere first.
+    Linux reads on to the next zero byte if the last byte of the arguments is not zero.
+    """
+    try:
+        with open("/proc/self/stat", "rb") as file:
+            fields = file.read().rpartition(b")")[2].split()  # The program's name may hold blanks and parentheses.
+        start, end, environment_start, environment_end = map(int, fields[_STAT_ARG_START : _STAT_ARG_START + 4])
+        room = end - start
+        if room < 2:
+            return False
+        if len(text) >= room and environment_start == end and _move_environment():
+            room = min(environment_end - start, max(room, _TITLE_BYTES))
+        memory = os.open("/proc/self/mem", os.O_RDWR | os.O_CLOEXEC)
+        try:
+            return os.pwrite(memory, text[: room - 1].ljust(room, b"\0"), start) == room
+        finally:
+            os.close(memory)
+    except (OSError, ValueError):
+        return False
+
+
+def _move_environment() -> bool:
+    """Let the C library copy every variable into memory of its own; return False if that fails."""
+    try:
+        for name, value in os.environb.items():
+            os.putenv(name, value)
+    except (OSError, ValueError):
+        return False
+    return True
