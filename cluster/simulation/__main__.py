@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from typing import TextIO
 
 from cluster import clock
-from cluster.simulation.runs import ALL_SCENARIOS, DURATION_MS, as_test, failure_of, plan_run, run, shorten
+from cluster.simulation.runs import ALL_SCENARIOS, DURATION_MS, SENTINELS, as_test, failure_of, plan_run, run, shorten
 
 LAST_LINES = 40
 
@@ -54,6 +54,14 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("last", type=int, nargs="?", metavar="LAST", help="the end of the seeds; it is not run itself")
     parser.add_argument("--seed", type=int, help="run this seed alone, or begin with it (--for)")
     parser.add_argument("--nodes", type=int, help="the size of the cluster; without it, each seed takes another one")
+    parser.add_argument(
+        "--sentinels",
+        type=int,
+        default=SENTINELS,
+        choices=range(3, 10),
+        metavar="N",
+        help="the number of Sentinels in their scenarios (3 to 9)",
+    )
     parser.add_argument("--minutes", type=float, help="virtual minutes with faults (default: a third)")
     parser.add_argument("--scenario", help="the kind of faults, or a pattern such as `durable*`; `list` prints all")
     parser.add_argument(
@@ -76,7 +84,14 @@ def _until(end_ms: int, first: int) -> Iterator[int]:
 def _try(scenario: str, seed: int, duration_ms: int, options: argparse.Namespace) -> bool:
     """Run one seed and print the outcome. Return False if it has failed."""
     try:
-        plan = plan_run(scenario, seed, nodes=options.nodes, duration_ms=duration_ms, takeover=seed % 5 == 0)
+        plan = plan_run(
+            scenario,
+            seed,
+            nodes=options.nodes,
+            sentinels=options.sentinels,
+            duration_ms=duration_ms,
+            takeover=seed % 5 == 0,
+        )
     except ValueError as problem:
         sys.exit(f"--nodes: {problem}")
     lines: list[str] = []

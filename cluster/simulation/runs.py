@@ -21,6 +21,7 @@ from cluster.simulation.world import World
 ALL_SCENARIOS: Final = SCENARIOS | DURABLE_SCENARIOS
 DURATION_MS: Final = 20_000
 HEAL_MS: Final = 90_000
+SENTINELS: Final = 3
 
 _SHAPES: Final[list[tuple[Cluster, Settings]]] = [
     (Cluster(3, 1), {}),
@@ -79,13 +80,19 @@ class Outcome:
 
 
 def plan_run(
-    scenario: str, seed: int, *, nodes: int | None = None, duration_ms: int = DURATION_MS, takeover: bool = False
+    scenario: str,
+    seed: int,
+    *,
+    nodes: int | None = None,
+    sentinels: int = SENTINELS,
+    duration_ms: int = DURATION_MS,
+    takeover: bool = False,
 ) -> Run:
     """Return the run of a scenario for a seed. ``takeover``: operators may force failovers without a vote."""
     row, rng = ALL_SCENARIOS[scenario], Random(f"{scenario} {seed}")
     if row.has_sentinels:
-        faults = row.plan(rng, Cluster(2, 2), duration_ms)  # Six machines: three servers and three Sentinels.
-        return Run(seed, Cluster(1, 2), tuple(faults), duration_ms, rng.choice(row.load_ms), row.settings, 3)
+        faults = row.plan(rng, Cluster(3 + sentinels, 0), duration_ms)  # The machines: servers, then Sentinels.
+        return Run(seed, Cluster(1, 2), tuple(faults), duration_ms, rng.choice(row.load_ms), row.settings, sentinels)
     shapes = SHAPES if scenario in DURABLE_SCENARIOS else _SHAPES
     cluster, settings = shapes[seed % len(shapes)]
     if nodes is not None:

@@ -1,7 +1,7 @@
 """Sentinels in a simulation: real engines that watch servers with real replication.
 
-Role        :class:`SentinelProcess` runs an engine of cluster.sentinel with its configuration file, and checks its
-            votes. :class:`SimulatedSentinel` connects it to the network. :class:`WatchedServer` answers its commands.
+Role        :class:`SimulatedSentinel` runs an engine of cluster.sentinel with its configuration file and its
+            connections, and checks its votes. :class:`WatchedServer` answers its commands.
             :class:`SentinelWorld` is the simulation of one master with its replicas and Sentinels.
 Invariants  A vote is on disk before it leaves, unless the disk fails. A Sentinel gives one vote in an epoch, and no
             epoch has two leaders. The exception is a vote that was never on disk and was forgotten in a restart.
@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import random
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 import attrs
@@ -49,11 +49,21 @@ class Violation(AssertionError):
     """The error for a broken rule of the protocol."""
 
 
-class SentinelProcess:
-    """An engine with its configuration file. Subclasses perform Open, Send and Close."""
+@attrs.define(eq=False)
+class _Channel:
+    """A connection from a Sentinel, with the commands that have no answer yet."""
 
-    def __init__(self, port: int, lines: list[str]) -> None:
-        self.port = port
+    connection: Connection
+    requests: deque[Request] = attrs.field(factory=deque)
+    unsent: list[Call] = attrs.field(factory=list)
+    is_up: bool = False
+
+
+class SimulatedSentinel(Machine):
+    """A Sentinel engine with its configuration file, on a machine of its own."""
+
+    def __init__(self, world: SentinelWorld, index: int, number: int, lines: list[str]) -> None:
+        super().__init__(world, index, f"sentinel{number}", f"10.1.0.{number + 1}")
         self.disk = lines
         self.disk_is_full = False
         self.disk_ms = 0
@@ -68,159 +78,16 @@ class SentinelProcess:
         self.forgotten: set[int] = set()
         """The epochs of votes that were not on disk when the process ended."""
         self.engine: SentinelEngine
-
-    @property
-    def now_ms(self) -> int:
-        """The monotonic clock of this machine."""
-        raise NotImplementedError
-
-    @property
-    def master(self) -> Master:
-        return self.engine.state.masters[MASTER]
-
-    def start_engine(self, rng: random.Random) -> None:
-        """Create the engine from the configuration file."""
-        now_ms = self.now_ms
-        self.listening_until_ms = now_ms + election.LISTENING_MS
-        saved = max((int(line.split()[2]) for line in self.disk if line.startswith("leader-epoch ")), default=0)
-        self.forgotten.update(epoch for epoch in self.votes if epoch > saved)
-        self.engine = SentinelEngine(SentinelState(), rng, now_ms)
-        self.engine.ctx.my_port = self.port
-        for number in range(3):
-            for line in self.disk:
-                argv = line.split()
-                if directives.read_round(argv[0]) == number:
-                    directives.apply(self.engine.ctx, argv)
-        self.engine.take()
-        self.perform(self.engine.started(now_ms))
-
-    def perform(self, effects: list[Effect]) -> None:
-        """Save if an effect asks for it, then perform the others in the order given."""
-        if any(isinstance(effect, SaveConfig) for effect in effects):
-            took_ms = self.disk_ms
-            self.stand_still(took_ms, lambda: self._save_and_perform(effects, took_ms))
-        else:
-            self._perform(effects)
-
-    def stand_still(self, _duration_ms: int, then: Callable[[], None]) -> None:
-        """Wait for the disk, then go on with ``then``. Every other input waits too."""
-        then()
-
-    def deliver(self, action: Callable[[], None]) -> None:
-        """Run ``action`` as soon as this process does not stand still."""
-        action()
-
-    def _save_and_perform(self, effects: list[Effect], took_ms: int) -> None:
-        self.is_saved = not self.disk_is_full
-        if self.is_saved:
-            self.disk = [f"{name} {value}" for name, value, _ in directives.lines(self.engine.state)]
-        self.engine.config_saved(self.now_ms, took_ms=took_ms, is_saved=self.is_saved)
-        self._perform(effects)
-
-    def _perform(self, effects: list[Effect]) -> None:
-        for effect in effects:
-            match effect:
-                case SaveConfig():
-                    pass
-                case Event():
-                    self.events.append((self.now_ms, effect.name, effect.text))
-                    self.on_event(effect)
-                case Open() | Send() | Close():
-                    self.transmit(effect)
-                case Log() | LogDelay():
-                    pass
-                case _:
-                    raise AssertionError(f"not simulated: {effect}")
-
-    def transmit(self, effect: Open | Send | Close) -> None:
-        """Use a connection."""
-        raise NotImplementedError
-
-    def on_event(self, event: Event) -> None:
-        """Note an event."""
-
-    def order_failover(self, *, is_coordinated: bool) -> None:
-        """Do SENTINEL FAILOVER. Raises CommandError if it is refused."""
-        self.engine.ctx.now_ms = self.now_ms
-        try:
-            self.engine.operations.fail_over(MASTER, is_coordinated=is_coordinated)
-        finally:
-            self.perform(self.engine.take())
-
-    def answer_command(self, argv: tuple[str, ...]) -> object:
-        """Return the reply to another Sentinel, in the types of hiredis."""
-        now_ms = self.now_ms
-        match argv:
-            case ("PING",):
-                return b"PONG"
-            case ("PUBLISH", _, payload):
-                self.perform(self.engine.hello_received(payload, now_ms))
-                return 1
-            case ("SENTINEL", "is-master-down-by-addr", host, port, epoch, candidate):
-                self.engine.ctx.now_ms = now_ms
-                opinion = self.engine.operations.is_master_down(host, int(port), int(epoch), candidate)
-                self.perform(self.engine.take())
-                if opinion.leader is not None:
-                    leader, vote_epoch = opinion.leader, opinion.leader_epoch
-                    self.deliver(lambda: self.check_vote(leader, vote_epoch))
-                return [int(opinion.is_down), (opinion.leader or "*").encode(), opinion.leader_epoch]
-        return b"OK"
-
-    def check_vote(self, leader: str, epoch: int) -> None:
-        """Check that this is the only vote in an epoch, and that it is on disk if the disk works."""
-        if self.votes.setdefault(epoch, leader) != leader:
-            is_listening = self.disk_is_full and self.now_ms < self.listening_until_ms
-            if epoch not in self.forgotten or is_listening:
-                raise Violation(f"{self.port} voted for {leader} and {self.votes[epoch]} in epoch {epoch}")
-            self.votes[epoch] = leader
-        if self.is_saved and not self.has_saved_vote(epoch):
-            raise Violation(f"{self.port} gave a vote of epoch {epoch} that is not on disk")
-
-    def has_saved_vote(self, epoch: int) -> bool:
-        """Return whether the disk has the vote of an epoch. After a restart, the Sentinel then does not vote again."""
-        return f"leader-epoch {MASTER} {epoch}" in self.disk
-
-
-def check_leader(leader: SentinelProcess, sentinels: Sequence[SentinelProcess], leaders: dict[int, str]) -> None:
-    """Check that a majority has voted for a new leader, and that no other was elected in the same epoch.
-
-    ``leaders`` has the id of the leader for each earlier epoch.
-    """
-    master, my_id = leader.master, leader.engine.state.my_id
-    if master.flags & Flag.FORCE_FAILOVER:
-        return
-    epoch = master.failover_epoch
-    if master.leader == my_id and master.leader_epoch == epoch:
-        leader.check_vote(my_id, epoch)
-    votes = sum(each.votes.get(epoch) == my_id for each in sentinels)
-    if votes <= len(sentinels) // 2:
-        raise Violation(f"{leader} leads in epoch {epoch} with {votes} votes")
-    if leaders.setdefault(epoch, my_id) != my_id and not any(epoch in each.forgotten for each in sentinels):
-        raise Violation(f"two leaders in epoch {epoch}")
-
-
-@attrs.define(eq=False)
-class _Channel:
-    """A connection from a Sentinel, with the commands that have no answer yet."""
-
-    connection: Connection
-    requests: deque[Request] = attrs.field(factory=deque)
-    unsent: list[Call] = attrs.field(factory=list)
-    is_up: bool = False
-
-
-class SimulatedSentinel(Machine, SentinelProcess):
-    """A Sentinel on a machine of its own."""
-
-    def __init__(self, world: SentinelWorld, index: int, number: int, lines: list[str]) -> None:
-        Machine.__init__(self, world, index, f"sentinel{number}", f"10.1.0.{number + 1}")
-        SentinelProcess.__init__(self, SENTINEL_PORT, lines)
         self._sentinels = world
         self._sockets: dict[Connection, Socket] = {}
         self._is_saving = False
         self._delayed: list[Callable[[], None]] = []
         """The inputs that wait for the disk."""
         self._was_stopped = False
+
+    @property
+    def master(self) -> Master:
+        return self.engine.state.masters[MASTER]
 
     # -- the process ----------------------------------------------------------------------------------
 
@@ -236,7 +103,8 @@ class SimulatedSentinel(Machine, SentinelProcess):
         else:
             super().deliver(action)
 
-    def stand_still(self, duration_ms: int, then: Callable[[], None]) -> None:
+    def _stand_still(self, duration_ms: int, then: Callable[[], None]) -> None:
+        """Wait for the disk, then go on with ``then``. Every other input waits too."""
         if not duration_ms:
             then()
             return
@@ -256,7 +124,20 @@ class SimulatedSentinel(Machine, SentinelProcess):
         self._was_stopped = True
 
     def finish_start(self) -> None:
-        self.start_engine(random.Random(self.rng.random()))
+        """Create the engine from the configuration file."""
+        now_ms = self.now_ms
+        self.listening_until_ms = now_ms + election.LISTENING_MS
+        saved = max((int(line.split()[2]) for line in self.disk if line.startswith("leader-epoch ")), default=0)
+        self.forgotten.update(epoch for epoch in self.votes if epoch > saved)
+        self.engine = SentinelEngine(SentinelState(), random.Random(self.rng.random()), now_ms)
+        self.engine.ctx.my_port = SENTINEL_PORT
+        for number in range(3):
+            for line in self.disk:
+                argv = line.split()
+                if directives.read_round(argv[0]) == number:
+                    directives.apply(self.engine.ctx, argv)
+        self.engine.take()
+        self.perform(self.engine.started(now_ms))
         self.deliver(self._tick)
 
     def _tick(self) -> None:
@@ -267,19 +148,55 @@ class SimulatedSentinel(Machine, SentinelProcess):
         self.disk_is_full = is_failing
 
     def fail_over(self, mode: FailoverMode) -> None:
-        """Order a failover: a coordinated one, or one that does not ask the master."""
+        """Order a failover: a coordinated one, or one that does not ask the master. Raises CommandError."""
         is_coordinated = mode is FailoverMode.NORMAL
-        self.order_failover(is_coordinated=is_coordinated)
+        self.engine.ctx.now_ms = self.now_ms
+        try:
+            self.engine.operations.fail_over(MASTER, is_coordinated=is_coordinated)
+        finally:
+            self.perform(self.engine.take())
         for server in self._sentinels.nodes:
             if is_coordinated:
                 server.ordered_failover_ms = self.world.now_ms
             else:
                 server.forced_failover_ms = self.world.now_ms
 
-    def on_event(self, event: Event) -> None:
+    # -- effects ----------------------------------------------------------------------------------------
+
+    def perform(self, effects: list[Effect]) -> None:
+        """Save if an effect asks for it, then perform the others in the order given."""
+        if any(isinstance(effect, SaveConfig) for effect in effects):
+            took_ms = self.disk_ms
+            self._stand_still(took_ms, lambda: self._save_and_perform(effects, took_ms))
+        else:
+            self._perform(effects)
+
+    def _save_and_perform(self, effects: list[Effect], took_ms: int) -> None:
+        self.is_saved = not self.disk_is_full
+        if self.is_saved:
+            self.disk = [f"{name} {value}" for name, value, _ in directives.lines(self.engine.state)]
+        self.engine.config_saved(self.now_ms, took_ms=took_ms, is_saved=self.is_saved)
+        self._perform(effects)
+
+    def _perform(self, effects: list[Effect]) -> None:
+        for effect in effects:
+            match effect:
+                case SaveConfig():
+                    pass
+                case Event():
+                    self.events.append((self.now_ms, effect.name, effect.text))
+                    self._on_event(effect)
+                case Open() | Send() | Close():
+                    self._transmit(effect)
+                case Log() | LogDelay():
+                    pass
+                case _:
+                    raise AssertionError(f"not simulated: {effect}")
+
+    def _on_event(self, event: Event) -> None:
         self.note(f"{event.name} {event.text}")
         if event.name == "+elected-leader":
-            check_leader(self, self._sentinels.sentinels, self._sentinels.leaders)
+            self._check_election()
         elif event.name == "+tilt" and not self._was_stopped:
             raise Violation(f"{self} is in TILT, although its process was never stopped")
         elif event.name == "+promoted-slave":
@@ -289,9 +206,59 @@ class SimulatedSentinel(Machine, SentinelProcess):
             if promoted is not None:
                 self.world.history.take_slots(promoted, range(SLOT_COUNT))
 
+    # -- votes ------------------------------------------------------------------------------------------
+
+    def answer_command(self, argv: tuple[str, ...]) -> object:
+        """Return the reply to another Sentinel, in the types of hiredis."""
+        now_ms = self.now_ms
+        match argv:
+            case ("PING",):
+                return b"PONG"
+            case ("PUBLISH", _, payload):
+                self.perform(self.engine.hello_received(payload, now_ms))
+                return 1
+            case ("SENTINEL", "is-master-down-by-addr", host, port, epoch, candidate):
+                self.engine.ctx.now_ms = now_ms
+                opinion = self.engine.operations.is_master_down(host, int(port), int(epoch), candidate)
+                self.perform(self.engine.take())
+                if opinion.leader is not None:
+                    leader, vote_epoch = opinion.leader, opinion.leader_epoch
+                    self.deliver(lambda: self._check_vote(leader, vote_epoch))
+                return [int(opinion.is_down), (opinion.leader or "*").encode(), opinion.leader_epoch]
+        return b"OK"
+
+    def _check_vote(self, leader: str, epoch: int) -> None:
+        """Check that this is the only vote in an epoch, and that it is on disk if the disk works."""
+        if self.votes.setdefault(epoch, leader) != leader:
+            is_listening = self.disk_is_full and self.now_ms < self.listening_until_ms
+            if epoch not in self.forgotten or is_listening:
+                raise Violation(f"{self} voted for {leader} and {self.votes[epoch]} in epoch {epoch}")
+            self.votes[epoch] = leader
+        if self.is_saved and not self._has_saved_vote(epoch):
+            raise Violation(f"{self} gave a vote of epoch {epoch} that is not on disk")
+
+    def _has_saved_vote(self, epoch: int) -> bool:
+        """Return whether the disk has the vote of an epoch. After a restart, the Sentinel then does not vote again."""
+        return f"leader-epoch {MASTER} {epoch}" in self.disk
+
+    def _check_election(self) -> None:
+        """Check that a majority has voted for this new leader, and that no other was elected in the same epoch."""
+        master, my_id = self.master, self.engine.state.my_id
+        sentinels, leaders = self._sentinels.sentinels, self._sentinels.leaders
+        if master.flags & Flag.FORCE_FAILOVER:
+            return
+        epoch = master.failover_epoch
+        if master.leader == my_id and master.leader_epoch == epoch:
+            self._check_vote(my_id, epoch)
+        votes = sum(each.votes.get(epoch) == my_id for each in sentinels)
+        if votes <= len(sentinels) // 2:
+            raise Violation(f"{self} leads in epoch {epoch} with {votes} votes")
+        if leaders.setdefault(epoch, my_id) != my_id and not any(epoch in each.forgotten for each in sentinels):
+            raise Violation(f"two leaders in epoch {epoch}")
+
     # -- connections ------------------------------------------------------------------------------------
 
-    def transmit(self, effect: Open | Send | Close) -> None:
+    def _transmit(self, effect: Open | Send | Close) -> None:
         network = self.world.network
         match effect:
             case Open(connection, ip, port):
@@ -309,6 +276,12 @@ class SimulatedSentinel(Machine, SentinelProcess):
                 socket = self._sockets.pop(connection)
                 socket.is_open = False
                 network.close(socket)
+
+    def reset_connection(self, connection: Connection) -> None:
+        """Break a connection, or the attempt to make it."""
+        socket = self._sockets[connection]
+        self.world.network.close(socket, is_reset=True)
+        self._lose(socket)
 
     def accepted(self, peer_ip: str, port: int) -> End | None:
         return Socket(port) if self.is_running else None
@@ -370,6 +343,8 @@ class WatchedServer(SimulatedServer):
         self._queued: dict[Socket, list[tuple[str, ...]]] = {}
         """The commands after MULTI."""
         self._subscribers: list[Socket] = []
+        self.intercept: Callable[[tuple[str, ...]], object] | None = None
+        """Called with each command of a Sentinel. A result other than None is the reply, and nothing is executed."""
 
     def replicate(self, master: Machine) -> None:
         """Send REPLICAOF to this replica. ``master`` may be a replica too, but not one of this server."""
@@ -412,6 +387,8 @@ class WatchedServer(SimulatedServer):
         if queued is not None and argv != ("EXEC",):
             queued.append(argv)
             return b"QUEUED"
+        if self.intercept is not None and (reply := self.intercept(argv)) is not None:
+            return reply
         if self.is_loading and argv[0] in _NOT_WHILE_LOADING:
             return Exception("LOADING Redis is loading the dataset in memory")
         state = self.replication.state

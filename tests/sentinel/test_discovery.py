@@ -9,19 +9,26 @@ from hypothesis import strategies as st
 
 from cluster.sentinel.effects import Close, Event, Request, RequestKind, SaveConfig, Send
 from cluster.sentinel.state import Connection
-from tests.support.sentinel_world import HOST, MASTER, SimSentinel, World
+from cluster.simulation.sentinels import MASTER, SimulatedSentinel
+from tests.sentinel.stories import (
+    HOST,
+    PORT,
+    started,
+)
 
 
-def tell(sentinel: SimSentinel, run_id: str, port: int, *, epoch: int = 0, master: str = "7000,0") -> list[str]:
+def tell(
+    sentinel: SimulatedSentinel, run_id: str, port: int, *, epoch: int = 0, master: str = f"{PORT},0"
+) -> list[str]:
     """Send a hello message. Return the names of the events that it causes."""
     count = len(sentinel.events)
     payload = f"{HOST},{port},{run_id},{epoch},{MASTER},{HOST},{master}"
-    sentinel.perform(sentinel.engine.hello_received(payload, sentinel.world.now_ms))
+    sentinel.perform(sentinel.engine.hello_received(payload, sentinel.now_ms))
     return [name for _, name, _ in sentinel.events[count:]]
 
 
-def alone() -> SimSentinel:
-    return World(sentinels=1, quorum=1).sentinels[0]
+def alone() -> SimulatedSentinel:
+    return started(sentinels=1, quorum=1).sentinels[0]
 
 
 def test_a_sentinel_that_moves_keeps_its_id() -> None:
@@ -56,7 +63,7 @@ def test_sentinels_that_share_two_masters_share_one_link() -> None:
     sentinel.perform(sentinel.engine.take())
     tell(sentinel, "a" * 40, 1)
     payload = f"{HOST},1,{'a' * 40},0,other,{HOST},7002,0"
-    sentinel.perform(sentinel.engine.hello_received(payload, sentinel.world.now_ms))
+    sentinel.perform(sentinel.engine.hello_received(payload, sentinel.now_ms))
     masters = sentinel.engine.state.masters
     one, other = (masters[name].sentinels["a" * 40] for name in (MASTER, "other"))
     assert one.link is other.link
@@ -71,13 +78,13 @@ def test_sentinels_that_share_two_masters_share_one_link() -> None:
     assert masters[MASTER].sentinels["a" * 40].link.owners == [masters[MASTER].sentinels["a" * 40]]
 
 
-WORDS = st.sampled_from(["", "1", "-1", "127.0.0.1", "x", "a" * 40, MASTER, "9" * 30, "7000", "\n", "\r\nx", "é"])
+WORDS = st.sampled_from(["", "1", "-1", HOST, "x", "a" * 40, MASTER, "9" * 30, str(PORT), "\n", "\r\nx", "é"])
 
 
 @given(st.one_of(st.lists(WORDS, min_size=7, max_size=9).map(",".join), st.text(max_size=40)))
 def test_no_hello_message_does_harm(payload: str) -> None:
     sentinel = alone()
-    effects = sentinel.engine.hello_received(payload, sentinel.world.now_ms)
+    effects = sentinel.engine.hello_received(payload, sentinel.now_ms)
     assert not any("\n" in effect.text for effect in effects if isinstance(effect, Event))
     sentinel.perform(effects)
     assert all("\n" not in line for line in sentinel.disk)
@@ -102,7 +109,7 @@ INFO = st.lists(
 
 @given(st.lists(st.tuples(st.sampled_from(list(RequestKind)), st.one_of(REPLIES, INFO)), max_size=5))
 def test_no_answer_does_harm(answers: list[tuple[RequestKind, Any]]) -> None:
-    world = World(sentinels=2, quorum=1)
+    world = started(sentinels=2, quorum=1)
     world.run(3000)
     sentinel = world.sentinels[0]
     master = sentinel.master
@@ -110,7 +117,7 @@ def test_no_answer_does_harm(answers: list[tuple[RequestKind, Any]]) -> None:
         connection = instance.link.commands
         assert isinstance(connection, Connection)
         for kind, reply in answers:
-            effects = sentinel.engine.answered(connection, Request(kind, instance), reply, world.now_ms)
+            effects = sentinel.engine.answered(connection, Request(kind, instance), reply, sentinel.now_ms)
             assert all(isinstance(effect, SaveConfig | Send | Event | Close) or effect for effect in effects)
             sentinel.perform(effects)
     world.run(1000)

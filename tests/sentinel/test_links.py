@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any
-
-from tests.support.sentinel_world import World
+from tests.sentinel.stories import (
+    discovered,
+    started,
+)
 
 
 def test_a_dead_server_owes_three_answers_and_a_dead_sentinel_two() -> None:
     """They are PING, PUBLISH and, for servers, INFO. Monitoring tools compare the number with Redis's."""
-    world = World()
-    world.run_until(world.discovered)
+    world = discovered(started())
     world.run(3000)
     watcher = world.sentinels[0]
     assert watcher.master.link.pending_commands == 0
@@ -19,43 +19,42 @@ def test_a_dead_server_owes_three_answers_and_a_dead_sentinel_two() -> None:
 
     world.run(12_000)
 
-    replica = next(each for each in watcher.master.replicas.values() if each.address.port == 7002)
-    sentinel = next(each for each in watcher.master.sentinels.values() if each.address.port == 8002)
-    world.run_until(lambda: replica.link.commands is None, within_ms=1000)
+    replica = next(each for each in watcher.master.replicas.values() if each.address.ip == world.nodes[2].ip)
+    sentinel = next(each for each in watcher.master.sentinels.values() if each.address.ip == world.sentinels[2].ip)
+    world.run_until(lambda: replica.link.commands is None, 1000)
     assert replica.link.pending_commands == 3
-    world.run_until(lambda: sentinel.link.commands is None, within_ms=1000)
+    world.run_until(lambda: sentinel.link.commands is None, 1000)
     assert sentinel.link.pending_commands == 2
 
     world.nodes[2].start()
-    world.run_until(lambda: replica.link.pending_commands == 0, within_ms=3000)
+    world.run_until(lambda: replica.link.pending_commands == 0, 3000)
 
 
 def test_subscriptions_that_fail_again_and_again_do_not_stop_the_pings() -> None:
-    world = World(sentinels=1, quorum=1)
+    world = started(sentinels=1, quorum=1)
     world.run(3000)
     link = world.sentinels[0].master.link
     for _ in range(200):
         assert link.pubsub is not None
-        world.lose(link.pubsub)
-        world.run_until(lambda: link.pubsub is not None, within_ms=2000)
+        world.sentinels[0].reset_connection(link.pubsub)
+        world.run_until(lambda: link.pubsub is not None, 2000)
 
     assert link.pending_commands < 5
 
 
 def test_a_hello_message_that_a_server_refuses_is_not_repeated_at_every_tick() -> None:
-    world = World(sentinels=1, quorum=1)
+    world = started(sentinels=1, quorum=1)
     world.run(3000)
-    node = world.nodes[0]
-    answer, refused = node.answer, 0
+    refused = 0
 
-    def refuse(channel: Any, argv: tuple[str, ...]) -> object:
+    def refuse(argv: tuple[str, ...]) -> object:
         nonlocal refused
         if argv[0] != "PUBLISH":
-            return answer(channel, argv)
+            return None
         refused += 1
         return Exception("NOPERM this user has no permissions to access one of the channels used as arguments")
 
-    node.answer = refuse  # type: ignore[method-assign]
+    world.nodes[0].intercept = refuse
 
     world.run(20_000)
 
