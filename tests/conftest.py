@@ -79,6 +79,8 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
     OurNode.is_forked = item.get_closest_marker("exec_nodes") is None
+    if item.get_closest_marker("linux"):
+        processes.require_linux("calls, files or loopback addresses")
     if item.get_closest_marker("real_redis"):
         require_real_redis()
     if item.get_closest_marker("newer_servers"):

@@ -102,6 +102,7 @@ def test_pages_of_other_sites_are_refused() -> None:
         asyncio.run(open_socket("http://elsewhere.example"))
 
 
+@pytest.mark.linux
 def test_the_view_of_a_page_ends_when_the_server_is_killed(tmp_path: Path) -> None:
     pytest.importorskip("textual_serve")
     import aiohttp

@@ -427,6 +427,7 @@ def test_saved_and_loaded_again(with_file: tuple[ServerHarness, Path]) -> None:
     assert os.listdir(path.parent) == [path.name]
 
 
+@pytest.mark.linux
 def test_a_power_cut_after_saving_leaves_a_whole_file(
     with_file: tuple[ServerHarness, Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -55,6 +55,7 @@ def test_a_port_in_use_is_refused_and_nothing_changes(node: OurNode) -> None:
         assert node.call("PING") == b"PONG"
 
 
+@pytest.mark.linux
 def test_new_addresses_are_bound(node: OurNode) -> None:
     assert node.call("CONFIG", "SET", "bind", "127.0.0.1 127.0.0.2") == b"OK"
     with RawConnection(node.port, "127.0.0.2") as client:
@@ -145,12 +146,14 @@ def shown_by_ps(node: OurNode) -> str:
     return Path(f"/proc/{node.pid}/cmdline").read_bytes().replace(b"\0", b" ").decode().strip()
 
 
+@pytest.mark.linux
 def test_ps_shows_what_the_process_is(node: OurNode) -> None:
     assert shown_by_ps(node) == f"redis-cluster-node 127.0.0.1:{node.port}"
     node.call("CONFIG", "SET", "proc-title-template", "{port} is mine")
     assert shown_by_ps(node) == f"{node.port} is mine"
 
 
+@pytest.mark.linux
 def test_a_title_may_be_left_alone() -> None:
     with OurNode(set_proc_title="no") as node:
         assert "-m cluster.node" in shown_by_ps(node)
@@ -360,6 +363,7 @@ def test_a_signal_can_be_taken_back_before_it_is_obeyed(node: OurNode) -> None:
         assert str(client.ask("SHUTDOWN", "ABORT")) == "ERR No shutdown in progress."
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize("number", [signal.SIGHUP, signal.SIGPIPE])
 def test_the_terminal_may_go_away(node: OurNode, number: int) -> None:
     ignored = re.search(r"^SigIgn:\s+(\w+)$", Path(f"/proc/{node.pid}/status").read_text(), re.M)

@@ -13,6 +13,7 @@ import gc
 import random
 import resource
 import signal
+import sys
 import time
 import traceback
 from collections.abc import Callable, Iterator, Sequence
@@ -230,9 +231,10 @@ def limits() -> Iterator[None]:
         last = _checked
 
     before = resource.getrlimit(resource.RLIMIT_AS)
-    used = int(Path("/proc/self/statm").read_text().split()[0]) * resource.getpagesize()
     handler = signal.signal(signal.SIGVTALRM, stop)
-    resource.setrlimit(resource.RLIMIT_AS, (used + MEMORY_BYTES, before[1]))
+    if sys.platform == "linux":  # Elsewhere, the memory has no limit.
+        used = int(Path("/proc/self/statm").read_text().split()[0]) * resource.getpagesize()
+        resource.setrlimit(resource.RLIMIT_AS, (used + MEMORY_BYTES, before[1]))
     signal.setitimer(signal.ITIMER_VIRTUAL, CPU_S, CPU_S)
     gc.freeze()  # The collector need not look at all modules again and again.
     try:

@@ -217,6 +217,7 @@ class TestOutboundLinks:
             for sock in (full, *fillers):
                 sock.close()
 
+    @pytest.mark.linux
     @in_trio
     async def test_bind_source_addr(self, tmp_path: Path) -> None:
         async with running(tmp_path, Settings(bind_source_addr="127.0.0.2")) as bench:

@@ -200,6 +200,7 @@ def test_what_does_not_fit_a_block_gets_a_new_file(path: Path) -> None:
     file.close()
 
 
+@pytest.mark.linux
 def test_sync_puts_the_file_and_its_name_on_disk_once(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     file = NodesConfFile(path)
     file.sync()  # Nothing is open: nothing to do.

@@ -56,6 +56,7 @@ def test_a_source_address_that_the_machine_lacks_is_done_without(source: str) ->
         assert sock.getpeername() == listener.getsockname()
 
 
+@pytest.mark.linux
 def test_a_source_address_of_the_machine_is_used() -> None:
     with (
         listen_on("127.0.0.1", 0, 1) as listener,
@@ -64,6 +65,7 @@ def test_a_source_address_of_the_machine_is_used() -> None:
         assert sock.getsockname()[0] == "127.0.0.3"
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize("seconds", [86_400, 2**31, 2**70])
 def test_a_connection_is_served_without_the_option_that_the_kernel_refuses(seconds: int) -> None:
     with socket.socket() as sock:

@@ -102,6 +102,7 @@ def test_a_directory_may_have_any_name(tmp_path: Path) -> None:
         assert server.client().ping()
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize(
     ("options", "reason"),
     [

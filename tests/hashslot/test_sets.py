@@ -86,6 +86,7 @@ def test_a_server_that_disconnected_all_clients_can_be_asked() -> None:
         assert server.call("ECHO", "paid") == b"paid"
 
 
+@pytest.mark.linux
 def test_servers_end_with_the_process_that_forked_them() -> None:
     with hashslot.Node() as server:
         pid, folder = server.nodes[0].pid, server.folder

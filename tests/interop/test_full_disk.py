@@ -25,6 +25,8 @@ from tests.support.servers import Kind, Server, make_server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
 
+pytestmark = pytest.mark.linux
+
 LIMIT_BYTES = 60_000
 """The limit of a file's size. It is larger than the log, and smaller than the data to store."""
 DATA = os.urandom(150_000)

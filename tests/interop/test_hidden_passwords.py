@@ -72,6 +72,7 @@ def traces() -> Iterator[dict[str, str]]:
         yield texts
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize(
     "place",
     ["MONITOR", "SLOWLOG", "CLIENT LIST", "INFO", "ACL LOG", "LATENCY", "process title", "log", "crash report"],
@@ -81,6 +82,7 @@ def test_a_node_does_not_show_passwords(traces: dict[str, str], place: str) -> N
     assert PASSWORD not in traces[place]
 
 
+@pytest.mark.linux
 def test_the_search_would_find_them(traces: dict[str, str]) -> None:
     """All commands ran, so a password that is not replaced would be in the texts."""
     assert traces["SLOWLOG"].count("AUTH") >= 8

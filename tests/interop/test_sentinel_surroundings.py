@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.support.sentinels import OurSentinel, fields_of
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually
@@ -21,6 +23,7 @@ def make_script(path: Path) -> Path:
     return path
 
 
+@pytest.mark.linux
 def test_scripts_are_told_what_happens_and_inherit_no_sockets(tmp_path: Path) -> None:
     notify, reconfigure = make_script(tmp_path / "notify"), make_script(tmp_path / "reconfigure")
     lines = [

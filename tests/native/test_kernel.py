@@ -147,6 +147,7 @@ def test_sockets(compiled: ModuleType) -> None:
                 module.send_reply(fd, [b"z"])
 
 
+@pytest.mark.linux
 @pytest.mark.skipif(not hasattr(select, "epoll"), reason="this platform has no epoll")
 def test_ready_sockets(compiled: ModuleType) -> None:
     ours, peer = socket.socketpair()

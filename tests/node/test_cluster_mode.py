@@ -31,6 +31,7 @@ class TestListening:
         yield lease.port
         lease.release()
 
+    @pytest.mark.linux
     def test_on_every_bind_address(self, port: int) -> None:
         with bound(Settings(bind=["127.0.0.1", "127.0.0.2"], cluster_port=port)) as listeners:
             assert [listener.getsockname() for listener in listeners] == [("127.0.0.1", port), ("127.0.0.2", port)]

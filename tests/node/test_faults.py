@@ -60,6 +60,7 @@ def test_a_server_that_pretends_to_load_still_takes_orders(client: BenchClient) 
     assert client.ask(b"GET", b"k") == b"$-1\r\n"
 
 
+@pytest.mark.linux
 def test_a_full_disk_ends_only_the_record(
     bench: ServerHarness, client: BenchClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -12,7 +12,7 @@ from typing import NoReturn
 import attrs
 import pytest
 
-from cluster import clock
+from cluster import clock, system
 from cluster.errors import ConfigError
 from cluster.keyspace.database import Keyspace
 from cluster.keyspace.effects import ReplicasOnly
@@ -211,7 +211,7 @@ def test_always_makes_a_whole_pass_durable_at_once(tmp_path: Path, monkeypatch: 
     events: list[str] = []
     write = os.write
     monkeypatch.setattr(os, "write", lambda fd, data: (events.append("write"), write(fd, data))[1])
-    monkeypatch.setattr(os, "fdatasync", lambda fd: events.append("sync"))
+    monkeypatch.setattr(system, "sync_data", lambda fd: events.append("sync"))
     for number in range(100):
         bench.feed(("SET", "a", str(number)))
     bench.aof.flush()
@@ -385,7 +385,7 @@ def test_always_ends_the_process_when_it_cannot_sync(tmp_path: Path, monkeypatch
     def refuse(_fd: int) -> None:
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
-    monkeypatch.setattr(os, "fdatasync", refuse)
+    monkeypatch.setattr(system, "sync_data", refuse)
     bench.feed(("SET", "b", "2"))
     with pytest.raises(Died):
         bench.aof.flush()
@@ -395,7 +395,7 @@ def test_always_ends_the_process_when_it_cannot_sync(tmp_path: Path, monkeypatch
 def test_no_sync_while_a_child_writes_if_told_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     bench = opened(tmp_path, appendfsync="always", no_appendfsync_on_rewrite=True)
     syncs: list[int] = []
-    monkeypatch.setattr(os, "fdatasync", syncs.append)
+    monkeypatch.setattr(system, "sync_data", syncs.append)
     bench.host.child = True
     bench.feed(("SET", "b", "2"))
     bench.aof.flush()

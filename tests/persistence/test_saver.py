@@ -179,6 +179,7 @@ def test_a_target_that_cannot_be_replaced_leaves_no_temp_file(tmp_path: Path) ->
     assert os.listdir(tmp_path) == ["dump.rdb"]
 
 
+@pytest.mark.linux
 def test_a_full_disk_leaves_the_old_snapshot(tmp_path: Path) -> None:
     """/dev/full refuses all writes."""
     (tmp_path / "dump.rdb").write_bytes(b"old")
@@ -295,6 +296,7 @@ def test_a_reader_that_goes_away_ends_the_stream_child(tmp_path: Path) -> None:
     assert lines[-1] == ("warning", "Background transfer error")
 
 
+@pytest.mark.linux
 def test_a_child_holds_none_of_the_parents_descriptors() -> None:
     read_end, write_end = os.pipe()
     result_read, result_write = os.pipe()

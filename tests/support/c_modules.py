@@ -15,6 +15,7 @@ from types import ModuleType
 
 import pytest
 
+from tests.support.processes import require_linux
 from tests.support.real_servers import in_ci
 from tests.support.servers import REPOSITORY
 
@@ -22,6 +23,7 @@ from tests.support.servers import REPOSITORY
 @functools.cache
 def compiled_kernel() -> ModuleType:
     """Compile cluster/native with all warnings as errors, and load it. Skip the test if that is impossible."""
+    require_linux("compiled build")
     compiler, *flags = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")
     headers = sysconfig.get_path("include")
     if shutil.which(compiler) is None or not Path(headers, "Python.h").exists():

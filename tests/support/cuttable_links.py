@@ -19,6 +19,7 @@ from collections.abc import Coroutine, Sequence
 from types import TracebackType
 from typing import Any, Final, Self
 
+from tests.support.processes import require_linux
 from tests.support.servers import Server
 from tests.support.waiting import PATIENCE
 
@@ -35,6 +36,7 @@ class CuttableLinks:
     """The relay for the connections between some servers. It runs in a thread until the end of the block."""
 
     def __init__(self, servers: Sequence[Server]) -> None:
+        require_linux("many loopback addresses")
         self._servers = list(servers)
         self._cut: frozenset[_Ends] = frozenset()
         self._loop = asyncio.new_event_loop()

@@ -19,6 +19,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.processes import require_linux
 from tests.support.real_servers import in_ci
 from tests.support.servers import OurNode
 
@@ -28,6 +29,7 @@ SOURCE = Path(__file__).with_suffix(".c")
 @functools.cache
 def library() -> Path:
     """Compile the library and return its path. It is removed when the tests end."""
+    require_linux("LD_PRELOAD")
     compiler = shutil.which("cc") or shutil.which("gcc") or shutil.which("clang")
     if compiler is None:
         reason = "no C compiler (cc, gcc, clang) to build the library that makes system calls fail"

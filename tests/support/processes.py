@@ -14,6 +14,7 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
 import threading
 import time
 from collections.abc import Mapping, Sequence
@@ -75,6 +76,12 @@ def _fork_server(_owner: int, build: str | None) -> ForkServer:
     return starter
 
 
+def require_linux(what: str) -> None:
+    """Skip the test on other systems than Linux. `what` names the need."""
+    if sys.platform != "linux":
+        pytest.skip(f"needs the {what} of Linux")
+
+
 def hear_interrupts() -> None:
     """Stop ignoring SIGINT. `make test &` starts pytest with SIGINT ignored, and test processes would inherit this."""
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
@@ -130,6 +137,8 @@ def _group_lives(group: int) -> bool:
         os.killpg(group, 0)
     except (ProcessLookupError, PermissionError):
         return False
+    if sys.platform != "linux":
+        return True  # macOS refuses the signal if the group has only zombies.
     for path in Path("/proc").glob("[0-9]*/stat"):
         try:
             state, _parent, its_group = path.read_text().rpartition(")")[2].split()[:3]
@@ -142,10 +151,24 @@ def _group_lives(group: int) -> bool:
 
 def state_of(pid: int) -> str:
     """Return the letter that ps shows for a process, such as T for a stopped one. X stands for no process."""
+    if sys.platform != "linux":
+        return _ask_ps(pid, "state")[:1] or "X"
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
     except OSError:
         return "X"
+
+
+def resident_bytes(pid: int) -> int:
+    """Return the resident memory of a process."""
+    if sys.platform != "linux":
+        return int(_ask_ps(pid, "rss")) * 1024
+    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+
+
+def _ask_ps(pid: int, column: str) -> str:
+    command = ["ps", "-o", f"{column}=", "-p", str(pid)]
+    return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
 
 
 def lives(pid: int) -> bool:

@@ -253,8 +253,7 @@ class Server:
 
     def resident_bytes(self) -> int:
         """Return the resident memory of the process."""
-        fields = Path(f"/proc/{self.pid}/statm").read_text().split()
-        return int(fields[1]) * os.sysconf("SC_PAGE_SIZE")
+        return processes.resident_bytes(self.pid)
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} :{self._lease.port if self._lease else '?'}>"

@@ -19,14 +19,6 @@ from tests.support.waiting import Timeout
 from tests.support.wire import ReplyError
 
 
-def is_alive(pid: int) -> bool:
-    try:
-        state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except OSError:
-        return False
-    return state != "Z"
-
-
 def test_a_server_answers_and_is_gone_afterwards(kind: Kind) -> None:
     with make_server(kind) as server:
         assert server.call("PING") == b"PONG"
@@ -34,7 +26,7 @@ def test_a_server_answers_and_is_gone_afterwards(kind: Kind) -> None:
         assert server.call("GET", "key") == b"value"
         assert "Ready to accept connections" in server.log_text()
         pid, directory = server.pid, server.directory
-    assert not is_alive(pid)
+    assert not processes.lives(pid)
     assert not directory.exists()
 
 
@@ -54,7 +46,7 @@ def test_a_paused_server_is_killed_at_the_end(kind: Kind) -> None:
         assert server.call("PING") == b"PONG"
         server.pause()
         pid = server.pid
-    assert not is_alive(pid)
+    assert not processes.lives(pid)
 
 
 def test_restart_keeps_port_and_files(kind: Kind) -> None:
@@ -86,10 +78,10 @@ def test_servers_die_with_the_test_run(kind: Kind) -> None:
     )
     assert parent.stdout is not None
     pid, directory = parent.stdout.readline().decode().split()
-    assert is_alive(int(pid))
+    assert processes.lives(int(pid))
     parent.kill()
     parent.communicate()
-    eventually(lambda: not is_alive(int(pid)))
+    eventually(lambda: not processes.lives(int(pid)))
     shutil.rmtree(directory)  # The killed process could not do this.
 
 
@@ -97,7 +89,7 @@ def test_ending_a_process_ends_its_children(tmp_path: Path) -> None:
     shell = processes.spawn(["sh", "-c", "sleep 1000 & echo $!; wait"], cwd=tmp_path, log=tmp_path / "out")
     child = int(eventually(lambda: (tmp_path / "out").read_text().strip()))
     processes.end(shell)
-    assert not is_alive(child)
+    assert not processes.lives(child)
     assert shell not in processes.leftovers()
 
 

@@ -238,6 +238,7 @@ def test_suggested_commands_ask_for_a_password_that_was_typed(options: list[str]
     assert cli._login_options(cli.parse([*options, "check", "h:1"])[1]) == login
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&- 2>&-", ">/dev/full", "2>/dev/full"])
 @pytest.mark.parametrize(("words", "status"), [("help", 0), ("check 127.0.0.1:1", 1)])
 def test_without_its_standard_streams_it_does_what_it_can(closed: str, words: str, status: int) -> None:

@@ -25,6 +25,7 @@ def is_allowed(mark: int) -> bool:
         return True
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize("mark", [0, 7])
 def test_listeners_are_marked_where_that_is_allowed_and_open_in_any_case(mark: int) -> None:
     lease = lease_port()

@@ -75,6 +75,7 @@ def test_the_idle_are_dropped(connections: MigrateConnections, listener: socket.
     accepted.close()
 
 
+@pytest.mark.linux
 def test_there_are_never_too_many(connections: MigrateConnections) -> None:
     """All addresses in 127/8 belong to this machine. So one listener on all addresses provides many targets."""
     with socket.create_server(("0.0.0.0", 0), backlog=200) as listener:

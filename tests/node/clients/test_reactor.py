@@ -384,6 +384,7 @@ def test_maxclients(bench: ServerHarness, cluster: bool) -> None:
     theirs.close()
 
 
+@pytest.mark.linux
 def test_connections_have_the_options_of_tcp_keepalive(bench: ServerHarness) -> None:
     """They inherit them from the listener, which must follow CONFIG SET."""
     acceptor, found = bench.server.reactor.acceptor, []

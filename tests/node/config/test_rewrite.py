@@ -260,6 +260,7 @@ def test_only_the_owner_can_read_a_new_file(in_directory: Path) -> None:
     assert (in_directory / "x.conf").stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.linux
 def test_the_new_file_is_on_disk_before_it_replaces_the_old(
     in_directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -135,6 +135,7 @@ def test_expired_keys_stay_until_all_is_loaded(node: OurNode) -> None:
     assert node.call("GET", "string") == b"xy"
 
 
+@pytest.mark.linux
 def test_a_full_disk_refuses_writes_and_recovers(node: OurNode) -> None:
     node.call("SET", "a", "x" * 100_000)
     limit_files(node, len(written(node)) + 10)
@@ -157,6 +158,7 @@ def test_a_full_disk_refuses_writes_and_recovers(node: OurNode) -> None:
     assert sorted(node.call("KEYS", "*")) == [b"a", b"b", b"d"]
 
 
+@pytest.mark.linux
 def test_always_keeps_its_word_on_a_full_disk() -> None:
     with OurNode(appendonly="yes", appendfsync="always") as node:
         node.call("SET", "a", "x" * 100_000)
@@ -170,6 +172,7 @@ def test_always_keeps_its_word_on_a_full_disk() -> None:
         assert node.call("KEYS", "*") == [b"a"]
 
 
+@pytest.mark.linux
 def test_a_rewrite_on_a_full_disk_changes_nothing(node: OurNode) -> None:
     node.call("SET", "a", random.Random(1).randbytes(50_000))
     settle(node)

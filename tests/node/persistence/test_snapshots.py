@@ -18,6 +18,7 @@ def _score(pid: int) -> int:
     return int(Path(f"/proc/{pid}/oom_score_adj").read_text())
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize(
     ("command", "announcement"),
     [

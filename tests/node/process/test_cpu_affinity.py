@@ -34,6 +34,7 @@ def test_huge_numbers_cost_nothing() -> None:
     assert max(parse_cpu_list("1-99999999999999999999")) < 10_000
 
 
+@pytest.mark.linux
 def test_without_a_list_everything_stays_as_it_is() -> None:
     before = os.sched_getaffinity(0)
     confine("")
@@ -42,6 +43,7 @@ def test_without_a_list_everything_stays_as_it_is() -> None:
     assert os.sched_getaffinity(0) == before
 
 
+@pytest.mark.linux
 def test_a_node_keeps_to_its_processors() -> None:
     one = min(os.sched_getaffinity(0))
     with OurNode(arguments=["--server_cpulist", str(one)]) as node:

@@ -53,6 +53,7 @@ NECESSARY = {
 }
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize("limits", ["getrlimit64", "setrlimit64"])
 def test_a_node_starts_and_saves_without_any_optional_call(limits: str) -> None:
     failing = dict.fromkeys([*OPTIONAL, limits], errno.EPERM)
@@ -68,6 +69,7 @@ def test_a_node_starts_and_saves_without_any_optional_call(limits: str) -> None:
         assert node.stop() == 0
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize("cluster", [False, True])
 def test_nodes_find_one_another_without_options_of_their_connections(cluster: bool) -> None:
     with FailingNode(fail={}, cluster=cluster) as master, FailingNode(fail={}, cluster=cluster) as other:
@@ -87,6 +89,7 @@ def test_nodes_find_one_another_without_options_of_their_connections(cluster: bo
         assert master.log_text().count("Serving clients without a socket option. setsockopt TCP_NODELAY") == 1
 
 
+@pytest.mark.linux
 def test_a_node_outlives_every_call_that_fails_for_a_while() -> None:
     with FailingNode(fail={}) as node, node.raw() as connection:
         connection.call("PING")
@@ -153,6 +156,7 @@ def test_a_client_that_epoll_does_not_take_is_closed() -> None:
         assert len(reactor) == len(bench.server.sessions.by_id) == 0
 
 
+@pytest.mark.linux
 def test_a_node_without_standard_streams_writes_its_log_nowhere(tmp_path: Path) -> None:
     """Otherwise, another file or a socket could get the number of standard output, and with it the log lines."""
     code = (
@@ -165,6 +169,7 @@ def test_a_node_without_standard_streams_writes_its_log_nowhere(tmp_path: Path) 
     assert (tmp_path / "seen").read_text() == str(["/dev/null"] * 3)
 
 
+@pytest.mark.linux
 def test_work_is_done_although_no_thread_can_be_started() -> None:
     refused = {"pthread_create": errno.EAGAIN}
     with OurNode() as other, FailingNode(fail=refused, appendonly="yes", appendfsync="everysec") as node:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import shlex
 from pathlib import Path
 
+import pytest
+
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually
 
@@ -38,6 +40,7 @@ def save(node: OurNode) -> str:
     return node.info("persistence")["rdb_last_bgsave_status"]
 
 
+@pytest.mark.linux
 def test_children_of_others_are_collected() -> None:
     """Otherwise they fill a container up to its limit of processes."""
     node = NodeOfShell()

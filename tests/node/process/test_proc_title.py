@@ -43,7 +43,7 @@ def test_where_the_server_listens() -> None:
     assert address(port=0, unixsocket="/s") == "unixsocket:/s"
 
 
-@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="the title is written through /proc")
+@pytest.mark.linux
 def test_the_title_is_seen_by_others() -> None:
     """The test uses a separate process. Long titles overwrite the memory of the environment, which must stay intact."""
     program = (

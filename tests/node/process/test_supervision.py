@@ -60,6 +60,7 @@ def test_a_replica_is_ready_for_reading(systemd: socket.socket) -> None:
         assert systemd.recv(1000) == b"STATUS=%b\n" % status
 
 
+@pytest.mark.linux
 def test_a_socket_without_a_file() -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
         name = f"hashslot-test-{os.getpid()}"
@@ -85,6 +86,7 @@ def test_where_nobody_listens_the_node_serves_all_the_same(
         assert line in node.log_text()
 
 
+@pytest.mark.linux
 def test_upstart_sees_the_process_stop() -> None:
     node = supervised_node({"UPSTART_JOB": "redis"}, supervised="auto")
     try:
