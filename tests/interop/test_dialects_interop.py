@@ -13,7 +13,7 @@ from cluster.acl.catalog import CATEGORIES
 from cluster.dialects import REDIS_8_0, VALKEY_9_1
 from cluster.scripting.api import sha1_hex
 from tests.support.differential.pair import RESP3_CONNECTION, Pair
-from tests.support.differential.servers import both_servers
+from tests.support.differential.servers import both_servers, release_of
 from tests.support.servers import parse_info
 from tests.support.waiting import eventually
 
@@ -46,14 +46,41 @@ def is_documented(name: str) -> bool:
     return f"`{name}`" in _PAGE
 
 
+_OTHER_KEY_FLAGS = {
+    # Debian's Redis 8.0.2 has a fix that 8.0.6 lacks: it calls these key specifications incomplete, with a note.
+    "redis-8.0.2": dict.fromkeys((b"georadius", b"georadiusbymember", b"xread", b"xreadgroup"), b"incomplete"),
+    # Valkey 9.1.0 lacks these flags of 9.1.2.
+    "valkey-9.1.0": {b"georadius": b"variable_flags", b"georadiusbymember": b"variable_flags", b"hgetex": b"update"},
+}
+
+
+def without_key_flag(info: list[Any], flag: bytes) -> list[Any]:
+    """Return an entry of COMMAND INFO without one flag of its key specifications, and without the note about it."""
+    specifications = [as_dict(specification) for specification in info[8]]
+    for specification in specifications:
+        if flag in specification[b"flags"]:
+            specification[b"flags"].remove(flag)
+            specification.pop(b"notes", None)
+    return [*info[:8], specifications, *info[9:]]
+
+
 def test_commands_have_the_same_metadata_and_syntax(pair: Pair) -> None:
+    release = release_of(pair.servers[1])
+    other_flags = _OTHER_KEY_FLAGS.get(release, {})
     ours, theirs = map(set, both(pair, "COMMAND", "LIST"))
     assert ours <= theirs
     assert theirs - ours <= {
         b"cluster|" + name for name in b"migrateslots getslotmigrations cancelslotmigrations syncslots".split()
     }
     for name in ours - {name.partition(b"|")[0] for name in ours if b"|" in name}:
-        pair.ask(RESP3_CONNECTION, (b"COMMAND", b"INFO", name))
+        if name in other_flags:
+            infos = [without_key_flag(info, other_flags[name]) for (info,) in both(pair, "COMMAND", "INFO", name)]
+            assert infos[0] == infos[1]
+        elif release == "valkey-9.1.0":  # Its empty list of subcommands is a set. That of 9.1.2 is an array.
+            raw = [side.connections[RESP3_CONNECTION].ask(b"COMMAND", b"INFO", name) for side in pair.sides]
+            assert raw[0] == raw[1].removesuffix(b"~0\r\n") + b"*0\r\n"
+        else:
+            pair.ask(RESP3_CONNECTION, (b"COMMAND", b"INFO", name))
         if name.islower():  # Redis does not document the commands of its module for vector sets.
             docs = [as_dict(reply[1]) for reply in both(pair, "COMMAND", "DOCS", name)]
             assert docs[0][b"summary"], name
@@ -77,6 +104,8 @@ def test_directives_have_the_same_defaults(pair: Pair) -> None:
     ours, theirs = map(as_dict, both(pair, "CONFIG", "GET", "*"))
     for own in (b"port", b"dir", b"logfile"):
         del ours[own], theirs[own]
+    if release_of(pair.servers[1]) == "valkey-9.1.0":
+        del theirs[b"sanitize-dump-payload"]  # Valkey 9.1.2 does not list this directive.
     assert ours == theirs
 
 
@@ -178,14 +207,28 @@ def test_encodings_and_the_order_of_small_sets(pair: Pair) -> None:
 )
 def test_users(pair: Pair, rules: str) -> None:
     pair.begin()
-    ask_all(pair, f"ACL DELUSER u; ACL LOG RESET; ACL SETUSER u on >p; ACL SETUSER u {rules}; ACL GETUSER u; ACL LIST")
+    ask_all(pair, f"ACL DELUSER u; ACL LOG RESET; ACL SETUSER u on >p; ACL SETUSER u {rules}")
+    is_valkey_9_1_0 = release_of(pair.servers[1]) == "valkey-9.1.0"
+    if is_valkey_9_1_0:
+        # Valkey 9.1.0 shows the flag [skip-]sanitize-payload, and alldbs in ACL LIST. Valkey 9.1.2 shows neither.
+        ours, theirs = both(pair, "ACL", "GETUSER", "u")
+        theirs[1] = [flag for flag in theirs[1] if not flag.endswith(b"sanitize-payload")]
+        assert ours == theirs
+        ours, theirs = both(pair, "ACL", "LIST")
+        assert ours == [re.sub(rb" (alldbs|(skip-)?sanitize-payload)", b"", line) for line in theirs]
+    else:
+        ask_all(pair, "ACL GETUSER u; ACL LIST")
     ask_all(pair, "AUTH u p", 2)
     requests = (
         "GET a; SET b 1; HTTL a FIELDS 1 f; HEXPIRE a 9 FIELDS 1 f; PUBLISH c m; DBSIZE; MOVE b 2; COPY a b DB 3; "
         "SWAPDB 0 1; FLUSHALL; SELECT 2; SELECT 99; SELECT 1; GET a"
     )
     for request in requests.split(";"):
-        ask_all(pair, f"ACL DRYRUN u {request}")
+        if is_valkey_9_1_0 and "COPY" in request:  # Its refusal names the command where 9.1.2 names the database.
+            ours, theirs = both(pair, "ACL", "DRYRUN", "u", *request.split())
+            assert ours == theirs.replace(b"database COPY", b"database 3")
+        else:
+            ask_all(pair, f"ACL DRYRUN u {request}")
         ask_all(pair, f"EVAL return(redis.pcall(unpack(ARGV))) 0 {request}; {request}", 2)
     ours, theirs = ([(entry[::2], entry[:6]) for entry in log] for log in both(pair, "ACL", "LOG", 3))
     assert ours == theirs

@@ -19,6 +19,7 @@ from tests.support.differential import scenario
 from tests.support.differential.grammar_pair import GrammarPair, run_step
 from tests.support.differential.pair import CONNECTIONS
 from tests.support.differential.scripts import CORPUS
+from tests.support.differential.servers import BothServers
 from tests.support.differential.vocabulary import Request
 
 pytestmark = pytest.mark.newer_servers
@@ -46,8 +47,18 @@ _STEP_LEFT_OUT = re.compile(
 )
 
 
+def collate_alike(both: BothServers) -> None:
+    """Give both servers one locale for SORT ALPHA. The node starts with the machine's, the real server with C."""
+    for server in both.servers:
+        server.call("CONFIG", "SET", "locale-collate", "C")
+
+
 class DialectPair(GrammarPair):
     """Two servers with the differences that docs/redis-8-and-valkey-9.md lists."""
+
+    def connect(self) -> None:
+        collate_alike(self)
+        super().connect()
 
     def may_ask(self, request: Request) -> bool:
         if _LEFT_OUT.match(b" ".join(request).lower()):
@@ -125,6 +136,7 @@ def test_scripts_are_answered_alike(dialect: str) -> None:
 def test_rare_calls_are_answered_alike(dialect: str) -> None:
     text = Path(scenario.__file__).with_name("stories_calls.txt").read_text()
     with scenario.Stage(dialect=dialect) as stage:
+        collate_alike(stage)
         for story in scenario.stories(_STEP_LEFT_OUT.sub("", text)).values():
             stage.check(story)
 

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.differential.servers import release_of
 from tests.support.every_type import FAR_MS
 from tests.support.replication import follow, in_step
 from tests.support.servers import Kind, OurNode, make_server
@@ -67,6 +68,11 @@ def random_request(rng: random.Random) -> list[Any]:
     return request
 
 
+def lacks_the_word_fields(request: list[Any]) -> bool:
+    """Return whether a command without options has another word in the place of FIELDS."""
+    return request[0] in ("HPERSIST", "HGETDEL", "HEXPIRETIME", "HPEXPIRETIME") and str(request[2]).upper() != "FIELDS"
+
+
 def contents(connection: RawConnection, key: str, *, in_order: bool = False) -> list[Any]:
     flat = connection.call("HGETALL", key)
     times = connection.call("HPEXPIRETIME", key, "FIELDS", len(flat) // 2, *flat[::2]) if flat else []
@@ -104,9 +110,13 @@ def test_random_requests(version: Kind, other: Kind, counter: str) -> None:
         for connection, listener in ((to_real, real_events), (to_ours, our_events)):
             connection.call("SET", "text", "x")
             listener.call("PSUBSCRIBE", "__*")
+        takes_any_word = release_of(real) == "valkey-9.1.0"  # Valkey 9.1.2 checks the word FIELDS, and 9.1.0 does not.
         for number in range(REQUESTS):
             request = random_request(rng)
-            assert outcome(to_ours, our_events, request) == outcome(to_real, real_events, request), request
+            if takes_any_word and lacks_the_word_fields(request):
+                assert str(to_ours.ask(*request)).startswith(("ERR syntax error", "ERR wrong number of arg")), request
+            else:
+                assert outcome(to_ours, our_events, request) == outcome(to_real, real_events, request), request
             if number % 100 == 0:
                 in_step(ours, replica)
                 assert contents(to_replica, "h") == contents(to_ours, "h")

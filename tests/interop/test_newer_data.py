@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from tests.support.differential.servers import release_of
 from tests.support.every_type import FAR_MS, Command, every_type, functions, run, touch_every_type
 from tests.support.replication import follow, in_step, link_is
 from tests.support.servers import Kind, OurNode, RealRedis, Server, make_server
@@ -47,6 +48,16 @@ def expiring_fields(prefix: str = "fields") -> list[Command]:
         ("HGETEX", f"{prefix}:persisted", "PERSIST", "FIELDS", 1, "a"),
         ("PEXPIREAT", f"{prefix}:5", FAR_MS),
     ]
+
+
+def later_changes(source: Server) -> list[Command]:
+    """Return the commands that ``source`` passes on in its replication stream or append-only file."""
+    commands = touch_every_type("word") + expiring_fields("later")
+    if release_of(source) == "redis-8.0.2":
+        # Unlike 8.0.6, it passes HINCRBYFLOAT on as HSET, which removes the field's expiry. So set the expiry again.
+        fields = [command[1:3] for command in expiring_fields("later") if command[0] == "HINCRBYFLOAT"]
+        commands += [("HPEXPIREAT", key, FAR_MS, "FIELDS", 1, field) for key, field in fields]
+    return commands
 
 
 def all_data() -> list[Command]:
@@ -100,7 +111,7 @@ def test_replication(way: Way) -> None:
     run(source, all_data())
     follow(ours, source)
     follow(target, ours)
-    run(source, touch_every_type("word") + expiring_fields("later"))
+    run(source, later_changes(source))
     source.call("HPEXPIRE", "later:1", 1, "FIELDS", 1, "f0")
     eventually(lambda: not source.call("EXISTS", "later:1"))
     assert_replicated(source, ours)
@@ -199,7 +210,7 @@ def test_append_only_files(way: Way) -> None:
     source, ours, target = way
     run(source, [*all_data(), ("CONFIG", "SET", "appendfsync", "always", "appendonly", "yes")])
     rewrite_ends(source)
-    run(source, touch_every_type("word") + expiring_fields("later"))
+    run(source, later_changes(source))
     start_with_files(ours, source, appendonly="yes", aof_use_rdb_preamble="no")
     ours.call("BGREWRITEAOF")
     rewrite_ends(ours)

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.differential.servers import release_of
 from tests.support.replication import follow, in_step
 from tests.support.servers import OurNode, Server, make_server
 from tests.support.waiting import eventually
@@ -102,11 +103,18 @@ def fill(server: Server, seed: int) -> None:
 def contents(server: Server) -> list[Any]:
     """Return all vectors with their attributes and their similarity to one of them."""
     found = []
+    lacks_withattribs = release_of(server) == "redis-8.0.2"
     with server.raw() as link:
         for key in range(len(KEYS)):
             found.append(link.call("VINFO", key))
-            reply = link.call("VSIM", key, "ELE", 0, "TRUTH", "COUNT", 99, "WITHSCORES", "WITHATTRIBS")
-            for name, *details in sorted(zip(reply[::3], reply[1::3], reply[2::3], strict=True)):
+            search = ("VSIM", key, "ELE", 0, "TRUTH", "COUNT", 99, "WITHSCORES")
+            if lacks_withattribs:
+                reply = link.call(*search)
+                columns = reply[::2], reply[1::2], [link.call("VGETATTR", key, name) for name in reply[::2]]
+            else:
+                reply = link.call(*search, "WITHATTRIBS")
+                columns = reply[::3], reply[1::3], reply[2::3]
+            for name, *details in sorted(zip(*columns, strict=True)):
                 found.append([name, *details, link.call("VEMB", key, name)])
     return flat(found)
 
@@ -116,10 +124,18 @@ def test_replies_are_those_of_redis(ours: Server, real: Server, protocol: int) -
     requests = [shlex.split(request) for request in REQUESTS.split(";")]
     requests.append(["VADD", "f", "VALUES", "1", "1", "e", "SETATTR", ATTRIBUTES])
     requests += [["VSIM", "f", "ELE", "e", "FILTER", text.strip()] for text in ("", *FILTERS.split(";"))]
+    pairs = [(request, request) for request in requests]
+    if release_of(real) == "redis-8.0.2":
+        # Unlike 8.0.6, it has no WITHATTRIBS, and measures EPSILON on a scale from 0 to 2 instead of 0 to 1.
+        pairs = [
+            (request, [*request[:-1], "0.4"] if request[-2:] == ["EPSILON", "0.2"] else request)
+            for request in requests
+            if "WITHATTRIBS" not in request
+        ]
     with ours.raw() as one, real.raw() as other:
         for link in (one, other):
             link.call("HELLO", protocol)
-        replies = [(request, flat(one.ask(*request)), flat(other.ask(*request))) for request in requests]
+        replies = [(request, flat(one.ask(*request)), flat(other.ask(*theirs))) for request, theirs in pairs]
     assert [row for row in replies if row[1] != pytest.approx(row[2], abs=1e-5)] == []
 
 

@@ -17,6 +17,12 @@ def both_servers(dialect: str, **directives: Any) -> list[Server]:
     return [OurNode(compatible_with=dialect, **directives), make_server(REAL_KIND[dialect], **directives)]
 
 
+def release_of(server: Server) -> str:
+    """Return the exact release of a running server, such as valkey-9.1.0, for tests of what differs by patch level."""
+    info = server.info("server")
+    return f"valkey-{info['valkey_version']}" if "valkey_version" in info else f"redis-{info['redis_version']}"
+
+
 class BothServers:
     """A context in which both servers run with the same settings. The node comes first in ``servers``.
 
