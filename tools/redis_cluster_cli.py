@@ -243,7 +243,7 @@ COMMANDS: dict[str, Command] = {
         at_most=2,
         add_options=_watch_options,
         example="watch 127.0.0.1:7000",
-        more="The address can also be a Sentinel's. Needs Textual: pip install 'hashslot[view]'.",
+        more="The address can also be a Sentinel's. Needs Textual: pip install textual textual-serve",
     ),
     "reshard": Command(
         _CONTACT,

@@ -147,7 +147,7 @@ def run_watch(context: Context, arguments: argparse.Namespace) -> bool:
     except ModuleNotFoundError as error:
         if (error.name or "").partition(".")[0] not in ("textual", "textual_serve", "rich", "aiohttp"):
             raise
-        raise Refused("[ERR] The live view needs Textual. Install it with: pip install 'hashslot[view]'") from None
+        raise Refused("[ERR] The live view needs Textual. Install it with: pip install textual textual-serve") from None
     return True
 
 

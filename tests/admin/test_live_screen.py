@@ -83,7 +83,7 @@ def test_a_missing_textual_is_explained_in_one_line(monkeypatch: pytest.MonkeyPa
     monkeypatch.delitem(sys.modules, "cluster.admin.live_screen", raising=False)
     _, arguments = parse(["watch", "127.0.0.1:7000"])
 
-    with pytest.raises(Refused, match=r"pip install 'hashslot\[view\]'"):
+    with pytest.raises(Refused, match="pip install textual textual-serve"):
         run_watch(person_at(three_masters()).context, arguments)
 
 
