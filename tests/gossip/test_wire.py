@@ -348,8 +348,9 @@ class TestDiscarded:
         assert item.type_number == MessageType.MFSTART
 
     def test_an_unknown_type(self) -> None:
-        item = self.discard(replace_at(encode(message(EMPTY, MessageType.MFSTART)), 12, struct.pack(">H", 11)))
-        assert item.text == "Received unknown packet type: 11"
+        unknown = len(MessageType)
+        item = self.discard(replace_at(encode(message(EMPTY, MessageType.MFSTART)), 12, struct.pack(">H", unknown)))
+        assert item.text == f"Received unknown packet type: {unknown}"
         assert not item.is_countable
 
     @pytest.mark.parametrize("message_type", list(MessageType))

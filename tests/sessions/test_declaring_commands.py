@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from cluster.keyspace.hashes import HashValue
@@ -11,6 +13,7 @@ from cluster.sessions.key_positions import keys_of
 from cluster.sessions.metadata import Metadata, counted_keys, key_range
 from cluster.sessions.registry import Flag, command, load_command_table, read_records
 from cluster.sessions.session import Session
+from tests.support.servers import REPOSITORY
 from tests.support.sessions import BenchClient, ServerHarness
 
 _DOCS = {
@@ -125,3 +128,14 @@ def test_metadata_becomes_the_record_that_redis_would_give() -> None:
             expected = record if name == record[0] else next(each for each in record[9] if each[0] == name)
             assert made[:1] + made[3:] == expected[:1] + expected[3:]
             assert sorted(made[2]) == sorted(expected[2])
+
+
+def test_every_module_with_handlers_is_loaded() -> None:
+    """A node answers "unknown command" for the handlers of a module that the table does not import."""
+    declaring = {
+        f"cluster.commands.{path.stem}"
+        for path in (REPOSITORY / "cluster" / "commands").glob("*.py")
+        if re.search(r"^\s*@?command\(", path.read_text(), re.MULTILINE)
+    }
+
+    assert declaring == set(registry._HANDLER_MODULES), "correct _HANDLER_MODULES in cluster/sessions/registry.py"
