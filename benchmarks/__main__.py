@@ -1,4 +1,4 @@
-"""Measure Hashslot and redis-server, and write benchmarks/*.json and benchmarks/RESULTS.md.
+"""Measure Hashslot and redis-server, and write benchmarks/*.json, benchmarks/RESULTS.md and the figures of README.md.
 
 A complete run takes about an hour on two cores. --quick makes a tenth of the requests, and writes nothing.
 """
@@ -16,7 +16,9 @@ from benchmarks import (
     commands,
     durable,
     encrypted,
+    everyday,
     footprint,
+    headlines,
     key_memory,
     latency,
     persistence,
@@ -39,7 +41,11 @@ def main() -> int:
     names = list(measurements(quick=False))
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"some of: {', '.join(names)} (default: all)")
     parser.add_argument("--quick", action="store_true", help="try the measurements, without writing the results")
+    parser.add_argument("--pages", action="store_true", help="measure nothing, and write the pages from the JSON files")
     options = parser.parse_args()
+    if options.pages:
+        write_pages()
+        return 0
     if unknown := set(options.names).difference(names):
         parser.error(f"no such measurement: {', '.join(sorted(unknown))}")
     if reason := real_redis_missing():
@@ -54,8 +60,14 @@ def main() -> int:
         print("", name, section.command, section.remark, "", *report.table(section), sep="\n", flush=True)
         if not options.quick:
             save(name, section, report.conditions(build, datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d")))
-            report.write_results()
+            write_pages()
     return 0
+
+
+def write_pages() -> None:
+    """Write the saved figures into RESULTS.md and README.md."""
+    report.write_results()
+    headlines.write_readme()
 
 
 def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
@@ -63,6 +75,7 @@ def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
     scale, few, many = (0.1, 1, 3) if quick else (1.0, 5, 11)
     return {
         "commands": lambda progress: commands.measure(few, scale, progress),
+        "everyday": lambda progress: everyday.measure(min(few, 3), scale, progress),
         "cluster-mode": lambda progress: throughput.measure(few, scale, progress),
         "tls": lambda progress: encrypted.measure(few, scale, progress),
         "cache": lambda progress: cache.measure(min(few, 3), scale, progress),
@@ -76,7 +89,7 @@ def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
         "memory": lambda progress: footprint.measure_memory(few, progress),
         "start": lambda progress: footprint.measure_start(many, progress),
         "persistence": lambda progress: persistence.measure(0.05 if quick else 1.0, progress),
-        "outage": lambda progress: availability.measure(1 if quick else 10, progress),
+        "outage": lambda progress: availability.measure(few, progress),
         "sentinel": lambda progress: sentinel_outage.measure(1 if quick else 10, progress),
         "resharding": lambda progress: resharding.measure(1 if quick else 3, scale, progress),
         "setslot": lambda progress: setslot.measure(few, scale, progress),

@@ -1,4 +1,4 @@
-"""Duration of a cluster failover for a client: the time without writes after a master is killed or stopped."""
+"""Duration of a cluster failover for a client: the time without writes after a master ends or falls silent."""
 
 from __future__ import annotations
 
@@ -16,7 +16,8 @@ from tests.support.writers import ContinuousWriter
 
 NODE_TIMEOUT_MS: Final = 15_000
 """The default of both servers. Clusters of tests have a shorter one."""
-SIGNALS: Final = (signal.SIGKILL, signal.SIGTERM)
+SIGNALS: Final = (signal.SIGKILL, signal.SIGTERM, signal.SIGSTOP)
+"""SIGSTOP stands for a lost machine: the master answers nothing, and no connection is closed or refused."""
 FAILOVER_SECONDS: Final = 60.0
 MASTERS: Final = 3
 PING_SECONDS: Final = 1.0
@@ -32,7 +33,8 @@ def measure(repetitions: int, progress: Progress) -> Section:
         rows=[_row(ending, repetitions, progress) for ending in SIGNALS],
         remark=(
             "Three masters, one replica each; a writer on the killed master's slots that follows redirections. The "
-            f"longest time without an acknowledged write. {repetitions} clusters of each kind for each signal."
+            "longest time without an acknowledged write. The writer waits one second for a reply, then asks another "
+            f"node. {repetitions} clusters of each kind for each signal."
         ),
     )
 
@@ -60,8 +62,11 @@ def outage(kind: Kind, ending: signal.Signals) -> float:
         with ContinuousWriter([node.port for node in others], keys, key_slot, timeout=1.0, pause=0.001) as writer:
             writer.wait_for_writes(100)
             time.sleep(random.uniform(0, PING_SECONDS))
-            victim.signal(ending)
-            eventually(lambda: not victim.running)
+            if ending is signal.SIGSTOP:
+                victim.pause()
+            else:
+                victim.signal(ending)
+                eventually(lambda: not victim.running)
             writer.wait_for_writes(100, FAILOVER_SECONDS)
             return writer.stop().longest_gap
 

@@ -58,3 +58,9 @@ def saved(name: str) -> Section:
     found = json.loads((FOLDER / f"{name}.json").read_text())
     rows = [Row(**row) for row in found["rows"]]
     return Section(found["command"], found["unit"], rows, found["remark"])
+
+
+def saved_row(name: str, row_name: str) -> tuple[Section, Row]:
+    """Read a section from its file, and find one of its rows. Raises KeyError if the file lacks the row."""
+    section = saved(name)
+    return section, {row.name: row for row in section.rows}[row_name]

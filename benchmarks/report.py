@@ -9,11 +9,18 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from benchmarks.figures import FOLDER, Row, Samples, Section, ratio, saved
+from benchmarks.figures import FOLDER, Row, Samples, Section, ratio, saved_row
 
+COMPOUND: Final = "transactions, scripts, queues and PUBLISH"
 SHOWN: Final = (
-    ("requests per second, mean of all commands", "commands", "geometric mean, -P 1"),
+    ("requests per second, mean of redis-benchmark's tests", "commands", "geometric mean, -P 1"),
     ("the same with pipelines of 16 requests", "commands", "geometric mean, -P 16"),
+    ("processor time of a request, mean of 48 everyday cases", "everyday", "all cases, -P 1"),
+    ("of these, transactions, scripts, queues and `PUBLISH`", "everyday", f"{COMPOUND}, -P 1"),
+    ("of these, the worst case ({case})", "everyday", "worst case, -P 1"),
+    ("the 48 cases with pipelines of 16 requests", "everyday", "all cases, -P 16"),
+    ("of these, transactions, scripts, queues and `PUBLISH`", "everyday", f"{COMPOUND}, -P 16"),
+    ("of these, the worst case ({case})", "everyday", "worst case, -P 16"),
     ("`SET` in cluster mode, pipelines of 16", "cluster-mode", "SET, -P 16"),
     ("`SET` with TLS", "tls", "SET, -P 1"),
     ("`SET` with a replica", "replicated", "SET, -P 1, one replica"),
@@ -33,7 +40,8 @@ SHOWN: Final = (
     ("loading them at the start", "persistence", "load at start"),
     ("copying them to a new replica", "persistence", "full synchronisation, diskless"),
     ("time without writes after a master is killed, cluster", "outage", "SIGKILL"),
-    ("time without writes after a master is stopped, cluster", "outage", "SIGTERM"),
+    ("time without writes after a master shuts down (SIGTERM), cluster", "outage", "SIGTERM"),
+    ("time without writes after a master falls silent (SIGSTOP), cluster", "outage", "SIGSTOP"),
     ("time without writes after a master is killed, Sentinel", "sentinel", "down-after-milliseconds 30000"),
     ("keys moved by resharding", "resharding", "4,000 slots, 24,000 keys"),
     ("`CLUSTER SETSLOT`, processor time", "setslot", "2,000 empty slots"),
@@ -41,7 +49,7 @@ SHOWN: Final = (
     ("six nodes for a test, the first time", "test-servers", "six nodes, the first of a process"),
     ("six nodes for a test, again", "test-servers", "six nodes, the next"),
 )
-"""The rows of RESULTS.md: their text, their file, and their name in this file."""
+"""The rows of RESULTS.md: their text, their file, and their name in this file. Braces name a note of the row."""
 
 HEAD: Final = """\
 # Results
@@ -52,6 +60,10 @@ HEAD: Final = """\
 METHOD: Final = """
 `make bench` measures Hashslot's compiled build and redis-server 7.0.15 in turn, on one machine with the same settings,
 and writes this page. Each figure is the median of its repetitions. Clients and servers share two cores.
+`HASHSLOT_PACKAGE=build/compiled python -m benchmarks NAME` repeats one part, and writes `NAME.json`.
+
+Means are geometric. In the everyday cases both servers get the same requests, and only the server's processor time
+counts. A silent master stands for a lost machine: `cluster-node-timeout`, 15 s by default, must pass first.
 
 The JSON files in this folder list the repetitions, further measurements, and the machine and date of each.
 """
@@ -63,9 +75,9 @@ def results() -> str:
     for text, name, row_name in SHOWN:
         if not (FOLDER / f"{name}.json").exists():
             continue
-        section = saved(name)
-        row = next(row for row in section.rows if row.name == row_name)
-        lines.append(f"| {text} | {' | '.join(_cells(row, section.unit))} | {section.command} |\n")
+        section, row = saved_row(name, row_name)
+        cells = [text.format_map(row.notes), *_cells(row, section.unit), section.command]
+        lines.append(f"| {' | '.join(cells)} |\n")
     return HEAD + "".join(lines) + METHOD
 
 

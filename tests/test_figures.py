@@ -1,0 +1,37 @@
+"""Tests that README.md and benchmarks/RESULTS.md show the figures of benchmarks/*.json."""
+
+from __future__ import annotations
+
+import statistics
+
+from benchmarks import headlines, report
+from benchmarks.everyday_cases import CASES
+from benchmarks.figures import FOLDER, ratio, saved, saved_row
+
+ADVICE = "python -m benchmarks --pages writes the saved figures"
+
+
+def test_the_readme_shows_the_saved_figures() -> None:
+    readme = headlines.README.read_text()
+
+    assert readme == headlines.updated(readme), ADVICE
+
+
+def test_the_results_show_the_saved_figures() -> None:
+    assert (FOLDER / "RESULTS.md").read_text() == report.results(), ADVICE
+
+
+def test_the_everyday_figures_are_of_the_present_cases() -> None:
+    measured = {row.name for row in saved("everyday").rows}
+
+    assert {f"{name}, -P 1" for name in CASES} <= measured
+    assert f"{len(CASES)} everyday cases" in headlines.README.read_text()
+
+
+def test_the_claims_beside_the_table_hold() -> None:
+    def share(name: str, row_name: str) -> float:
+        return ratio(saved_row(name, row_name)[1]) or 0.0
+
+    assert statistics.median(saved_row("outage", "SIGKILL")[1].ours) < 1, "failover in a second"
+    assert share("commands", "geometric mean, -P 1") > 0.9, "keeps up in redis-benchmark"
+    assert share("everyday", f"{report.COMPOUND}, -P 16") > share("everyday", "all cases, -P 16"), "more than the mean"
