@@ -11,6 +11,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import resource
 import select
 import socket
 import sys
@@ -67,6 +68,7 @@ def begin() -> None:
     fcntl.F_FULLFSYNC = _F_FULLFSYNC
     fcntl.fcntl = _fcntl
     os.killpg = _killpg
+    resource.getrusage = _getrusage
     socket.socket.shutdown = _shutdown
     for module, names in LINUX_ONLY.items():
         _replace(__import__(module), names, {})
@@ -111,6 +113,12 @@ def _refuse_path(path: str | bytes | os.PathLike[str]) -> None:
 
 def _fcntl(descriptor: int, command: int, argument: Any = 0, real: Any = fcntl.fcntl) -> Any:
     return os.fsync(descriptor) if command == _F_FULLFSYNC else real(descriptor, command, argument)
+
+
+def _getrusage(who: int, real: Any = resource.getrusage) -> resource.struct_rusage:
+    """Report the peak of memory in bytes, where Linux uses kilobytes."""
+    user_s, system_s, peak, *rest = real(who)
+    return resource.struct_rusage((user_s, system_s, peak * 1024, *rest))
 
 
 def _killpg(group: int, number: int, real: Any = os.killpg) -> None:

@@ -56,7 +56,8 @@ def test_a_node_saves_and_stops_and_its_files_are_loaded(tmp_path: Path) -> None
             assert client.execute_command("WAITAOF", 1, 0, 0) == [1, 0]
             assert client.memory_purge()
             info = client.info("everything")
-            assert info["used_memory_rss"] > 0 and info["multiplexing_api"] == "kqueue"
+            assert info["used_memory"] < info["used_memory_rss"] < 1 << 30
+            assert info["multiplexing_api"] == "kqueue"
         finally:
             node.send_signal(signal.SIGTERM)
     ports.release()

@@ -12,6 +12,7 @@ import attrs
 import pytest
 import trio
 
+from cluster import system
 from cluster.errors import RdbError
 from cluster.keyspace.database import Keyspace
 from cluster.persistence.child import ChildKind, ChildProcess, ChildReporter, fork_child
@@ -212,7 +213,8 @@ def test_bgsave_saves_the_moment_of_the_fork(tmp_path: Path) -> None:
     assert keyspace.dirty == 1
     assert saver.last_bgsave_ok
     assert saver.last_bgsave_duration_s >= 0
-    assert saver.last_cow_bytes == child.cow_peak_bytes > 0
+    assert saver.last_cow_bytes == child.cow_peak_bytes
+    assert (child.cow_peak_bytes > 0) == system.IS_LINUX
     texts = [text for _level, text in lines]
     assert texts[0] == f"Background saving started by pid {pid}"
     assert texts[1] == "DB saved on disk"

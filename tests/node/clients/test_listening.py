@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 import stat
+import sys
 from pathlib import Path
 
 import pytest
@@ -103,7 +104,7 @@ def test_the_unix_socket_takes_the_place_of_a_stale_one_and_goes_with_the_server
     ("path", "reason"),
     [
         ("no/such/folder/redis.sock", "bind: No such file or directory"),
-        ("x" * 108, "unix socket path too long (108), must be under 108"),
+        ("x" * 108, f"unix socket path too long (108), must be under {108 if sys.platform == 'linux' else 104}"),
     ],
 )
 def test_a_unix_socket_that_cannot_be_had_is_told_with_the_reason(path: str, reason: str, tmp_path: Path) -> None:

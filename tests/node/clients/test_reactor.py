@@ -131,6 +131,7 @@ def test_quit_behind_a_big_reply_closes_only_after_it(bench: ServerHarness, clie
     assert client.closed and answer.endswith(b"\r\n+OK\r\n") and len(answer) > len(value)
 
 
+@pytest.mark.linux
 def test_the_reply_to_quit_arrives_with_the_end_of_the_connection(
     bench: ServerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -292,6 +293,7 @@ def test_the_masters_stream_is_read_before_clients_are_served(bench: ServerHarne
     masters.close()
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize("has_request", [False, True])
 def test_a_resting_stream_is_read_after_a_moment_or_before_a_request(
     bench: ServerHarness, client: BenchClient, *, has_request: bool
