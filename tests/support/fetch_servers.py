@@ -133,9 +133,12 @@ def _unpack(product: Product, programs: Path, libraries: Path) -> None:
 
 def _extract(members: tarfile.TarFile, member: tarfile.TarInfo, target: Path) -> None:
     """Write a file, or a link to a file in the same folder. No path in the archive decides where anything goes."""
+    linked = PurePosixPath(member.linkname).name
+    if member.issym() and linked == target.name:
+        return  # On ARM, lib has a link to the loader in its subfolder.
     target.unlink(missing_ok=True)
     if member.issym():
-        target.symlink_to(PurePosixPath(member.linkname).name)
+        target.symlink_to(linked)
     elif content := members.extractfile(member):
         target.write_bytes(content.read())
         target.chmod(0o755)

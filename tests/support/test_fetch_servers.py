@@ -24,12 +24,15 @@ INDEX = "dists/stable/main/binary-amd64/Packages.xz"
 
 
 def deb(files: dict[str, str]) -> bytes:
-    """Return a Debian package with the files."""
+    """Return a Debian package with the files. A text that begins with an arrow is a link."""
     data = io.BytesIO()
     with tarfile.open(fileobj=data, mode="w:gz") as archive:
         for name, text in files.items():
             member = tarfile.TarInfo(name)
-            member.size = len(text)
+            if text.startswith("-> "):
+                member.type, member.linkname = tarfile.SYMTYPE, text[3:]
+            else:
+                member.size = len(text)
             archive.addfile(member, io.BytesIO(text.encode()))
     members = {"control.tar": b"odd", "data.tar.gz": data.getvalue()}
     return b"!<arch>\n" + b"".join(
@@ -60,7 +63,11 @@ def publish(host: str = "mirror", *, listed: str = "1.2.3", printed: str = "1.2.
     """Put the server's package, its library and their index on a host."""
     packages = {
         "mock-tools": {"./usr/bin/mock-check": f"#!/bin/sh\necho Mock server v={printed}\n"},
-        "libmock1": {"./usr/lib/x86_64-linux-gnu/libmock.so.1": "code", "../../outside.so.1": "code"},
+        "libmock1": {
+            "./usr/lib/x86_64-linux-gnu/libmock.so.1": "code",
+            "./usr/lib/libmock.so.1": "-> x86_64-linux-gnu/libmock.so.1",
+            "../../outside.so.1": "code",
+        },
     }
     index = ""
     for name, files in packages.items():
@@ -95,7 +102,7 @@ def test_a_server_is_unpacked_once_with_its_libraries(host: str, tmp_path: Path)
     publish(host)
     assert main([]) == 0
     assert reported_version(tmp_path / "hashslot/servers/mock-1.2.3/bin/mock-server") == "1.2.3"
-    assert [path.name for path in tmp_path.rglob("*.so.*")] == ["libmock.so.1"]
+    assert [(path.name, path.read_text()) for path in tmp_path.rglob("*.so.*")] == [("libmock.so.1", "code")]
     Mirror.requests.clear()
     assert main([]) == 0
     assert Mirror.requests == []
