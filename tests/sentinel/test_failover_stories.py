@@ -299,9 +299,10 @@ def test_a_replica_without_data_is_promoted_when_the_master_has_been_down_for_fa
         assert sum(names(sentinel, began_ms).count("+try-failover") for sentinel in world.sentinels) <= 4
 
 
-def test_a_master_that_returns_with_its_data_in_time_stays_the_master() -> None:
+@pytest.mark.parametrize("away_ms", [2500, 4500])
+def test_a_master_that_returns_with_its_data_in_time_stays_the_master(away_ms: int) -> None:
     world = cache_without_master(caches=(1, 2))
-    world.run(4500)
+    world.run(away_ms)
     world.nodes[0].start()
 
     world.run(60_000)
@@ -438,6 +439,7 @@ def test_two_operators_who_replace_a_master_at_once_leave_one_master() -> None:
 def test_servers_that_follow_one_another_get_a_master_again() -> None:
     world = ready()
     world.nodes[0].follow(world.nodes[1].ip, PORT)
+    world.nodes[0].disconnect_replicas()  # No server is in step with its master then, so all refuse PSYNC.
 
     settle(world)
 
