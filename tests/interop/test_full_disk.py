@@ -1,8 +1,7 @@
 """Tests with a full disk: refused commands, working commands, stored data, and the recovery.
 
 There are two kinds of full disk. ``limit`` limits the size of the node's files (RLIMIT_FSIZE), which needs no
-privileges. ``tmpfs`` is a full file system of one megabyte, which only root can mount. Its tests also pass with
-`--cluster-kinds real`.
+privileges. ``tmpfs`` is a full file system of one megabyte, which only root can mount.
 """
 
 from __future__ import annotations
@@ -69,10 +68,8 @@ class Disk:
 
 
 @pytest.fixture(params=["limit", "tmpfs"])
-def disk(request: pytest.FixtureRequest, kind: Kind) -> str:
+def disk(request: pytest.FixtureRequest) -> str:
     """Return the name of each kind of full disk."""
-    if request.param == "limit" and kind != "ours":
-        pytest.skip("SIGXFSZ ends redis-server when a file reaches the limit")
     return str(request.param)
 
 
