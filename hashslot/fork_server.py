@@ -35,8 +35,13 @@ _running: set[int] = set()
 
 
 def main() -> None:
-    """Answer requests until the test process ends. The arguments are its id and the directory of its servers."""
-    parent, folder = int(sys.argv[1]), sys.argv[2]
+    """Answer requests until the test process ends.
+
+    The arguments are its id, the directory of its servers, and the folder of another build of the server or "".
+    """
+    parent, folder, build = int(sys.argv[1]), sys.argv[2], sys.argv[3]
+    if build:
+        sys.path.insert(0, build)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     try:
         while os.getppid() == parent:

@@ -27,16 +27,13 @@ _END_S: Final = 60.0
 _RUN_MODULE: Final = "import sys; sys.path[:] = {first!a} + sys.path + {last!a}; from {module} import main; main()"
 
 
-def python_command(module: str, build: str | None = None) -> list[str]:
+def python_command(module: str) -> list[str]:
     """Return the command line of a Python process that runs ``main`` of a module of this package.
 
     The process ignores the working directory and variables like PYTHONPATH, where an application may have a module
     ``cluster``. This process's search path comes last, for libraries that are installed nowhere else.
-    ``build`` is a folder with another build of Hashslot, which comes first.
     """
     first = [] if _ROOT in site.getsitepackages() else [_ROOT]
-    if build is not None:
-        first.insert(0, build)
     last = [os.path.abspath(folder) for folder in sys.path]
     return [sys.executable, "-E", "-P", "-c", _RUN_MODULE.format(first=first, last=last, module=module)]
 
@@ -44,14 +41,15 @@ def python_command(module: str, build: str | None = None) -> list[str]:
 class ForkServer:
     """The connection to one fork server. Its methods may be called from any thread."""
 
-    def __init__(self, build: str | None = None) -> None:
+    def __init__(self, build: str = "") -> None:
+        """Start the fork server. With ``build``, it imports the server from that folder."""
         self.owner = os.getpid()
         self.folder = Path(tempfile.mkdtemp(prefix="hashslot-"))
         """A directory for the servers' files. The fork server deletes it at its end."""
         self._lock = threading.Lock()
         self._requests = 0
         self._process = subprocess.Popen(
-            [*python_command("hashslot.fork_server", build), str(self.owner), str(self.folder)],
+            [*python_command("hashslot.fork_server"), str(self.owner), str(self.folder), build],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             cwd="/",

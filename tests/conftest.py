@@ -30,7 +30,7 @@ settings.register_profile("default", _COMMON, derandomize=True, database=None)
 settings.register_profile("explore", _COMMON, derandomize=False)
 # make compat: many more examples for the comparisons with a real server, and new ones in each run.
 settings.register_profile("compat", _COMMON, derandomize=False, max_examples=3000)
-# make quick: a first look.
+# make test: few examples. make test-all runs the same tests with the default profile.
 settings.register_profile(
     "quick",
     settings.get_profile("default"),
@@ -41,6 +41,7 @@ settings.load_profile("default")
 
 processes.hear_interrupts()
 
+pytest_plugins = ["tests.support.tiers"]
 collect_ignore = ["clients"]  # make test-clients installs the libraries that these tests need, and runs them.
 
 # Hypothesis uses constants of the imported modules as values. Import all modules now, so that the examples do not

@@ -38,6 +38,7 @@ def test_a_name_is_told_from_a_path(line: str, expected: bool) -> None:
 def test_install_commands_name_a_path_or_a_dependency() -> None:
     paths = [*ROOT.iterdir(), *(path for folder in FOLDERS for path in (ROOT / folder).rglob("*"))]
     texts = [path for path in paths if path.suffix in SUFFIXES and path.is_file() and not path.samefile(__file__)]
+    texts = [path for path in texts if path.parent.suffix != ".egg-info"]  # pip writes these.
     found = [
         f"{path.relative_to(ROOT)}: {line.strip()}"
         for path in texts

@@ -19,6 +19,8 @@ import cluster
 from tests.support.servers import REPOSITORY
 from tests.support.wheels import build_wheel, copy_sources, install, run
 
+pytestmark = pytest.mark.release
+
 
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:

@@ -79,6 +79,7 @@ def test_a_replica_is_replaced_without_a_failover() -> None:
 
 
 @pytest.mark.parametrize("steps", [1, 8, 13, 14, 20, 40])
+@pytest.mark.slow
 def test_stopped_after_any_step_it_can_be_repeated(steps: int) -> None:
     cluster = six_nodes()
     changes = 0
@@ -117,6 +118,7 @@ def test_a_lost_election_is_repeated_when_the_masters_vote_again() -> None:
     assert "Next try in 30 seconds." in person.complaints
 
 
+@pytest.mark.slow
 def test_a_failover_that_never_comes_is_an_error() -> None:
     cluster = six_nodes()
     cluster.nodes[6].lost_elections = 9

@@ -21,6 +21,7 @@ from cluster.admin.view import ClusterView, load_view
 from cluster.slots.hashing import key_slot
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.people import person_at
+from tests.support.examples import examples
 
 SLOT = key_slot(b"{moving}")
 KEYS = [b"{moving}:%d" % number for number in range(25)]
@@ -108,7 +109,7 @@ def test_every_key_is_readable_through_every_node_after_every_step() -> None:
     assert all(looks)
 
 
-@settings(max_examples=40)
+@settings(max_examples=examples(40))
 @given(st.integers(1, 25), st.integers(0, 60), st.booleans())
 def test_a_tool_that_dies_at_any_step_loses_nothing_and_fix_finishes_its_work(
     pipeline: int, steps_done: int, gossip_comes_first: bool

@@ -150,6 +150,7 @@ def test_on_request_holds_only_the_clients_that_ask_and_can_be_turned_off() -> N
         assert master.call("INCR", "k") == 2
 
 
+@pytest.mark.story
 def test_a_shard_without_files_survives_its_masters_but_not_the_loss_of_a_majority() -> None:
     with DurableCluster(create="hashslot-cli", durable_writes="no", save='""') as cluster:
         first = cluster.elected()

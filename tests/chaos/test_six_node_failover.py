@@ -74,6 +74,7 @@ def dump(node: Server, keys: list[str]) -> dict[str, bytes | None]:
         return {key: connection.call("GET", key) for key in keys}
 
 
+@pytest.mark.story
 def test_kill_9_of_a_master(cluster: ClusterFixture) -> None:
     """A replica takes over the slots. The old master returns as a replica and resynchronises."""
     master = cluster.nodes[0]

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from cluster.sessions.channels import ChannelTable, Kind
 from cluster.slots.hashing import key_slot
 from tests.support.costs import counted_calls
+from tests.support.examples import examples
 from tests.support.sessions import ServerHarness
 from tests.support.wire import encode
 
@@ -240,7 +241,7 @@ def test_slots_that_leave_take_their_channels_with_them(bench: ServerHarness) ->
     assert list(bench.server.channels.subscribers[Kind.SHARD]) == [b"b"]
 
 
-@settings(max_examples=25)
+@settings(max_examples=examples(25))
 @given(
     steps=st.lists(
         st.tuples(st.integers(0, 2), st.sampled_from(list(Kind)), st.sampled_from((b"a", b"b", b"c*")), st.booleans())

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.support.examples import examples
 from tests.support.sessions import BenchClient, ServerHarness
 from tests.support.wire import encode
 
@@ -326,7 +327,7 @@ def test_nothing_is_watched_once_nobody_tracks(bench: ServerHarness) -> None:
     assert bench.server.tracking.clients == {} and bench.server.tracking.prefixes == {}
 
 
-@settings(max_examples=25)
+@settings(max_examples=examples(25))
 @given(
     steps=st.lists(st.tuples(st.sampled_from(("read", "write", "flush")), st.integers(0, 2), st.sampled_from("abc"))),
 )

@@ -38,6 +38,7 @@ from cluster.simulation.checker import inconsistency
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import slots_to_bitmap
 from tests.support.engines import START_MS, TIMEOUT_MS, UNIX_OFFSET_MS, FakeFacts, assert_order, node_id
+from tests.support.examples import examples
 
 MY_ID = node_id("m")
 IDS = [node_id(letter) for letter in "abcmyz"]
@@ -288,5 +289,5 @@ class AnyEngine(RuleBasedStateMachine):
         assert problem is None, problem
 
 
-AnyEngine.TestCase.settings = settings(max_examples=60, stateful_step_count=40, deadline=None)
+AnyEngine.TestCase.settings = settings(max_examples=examples(60), stateful_step_count=40, deadline=None)
 TestAnyEngine = AnyEngine.TestCase

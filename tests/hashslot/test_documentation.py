@@ -21,6 +21,7 @@ def test_every_example_has_a_name() -> None:
 
 
 @pytest.mark.parametrize("name", [name for name, _ in EXAMPLES if name.endswith(".py")])
+@pytest.mark.slow
 def test_an_example_passes(name: str, tmp_path: Path) -> None:
     framework = FRAMEWORKS.get(name)
     if framework is not None and find_spec(framework) is None:

@@ -13,6 +13,8 @@ from tests.support.processes import lives
 from tests.support.waiting import eventually
 from tests.support.wheels import build_wheel, install, run
 
+pytestmark = pytest.mark.slow
+
 PROJECT = """\
 import os
 import time

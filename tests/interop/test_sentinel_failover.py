@@ -16,7 +16,7 @@ from tests.support.wire import ReplyError
 @pytest.mark.parametrize(
     ("sentinels", "nodes"),
     [
-        pytest.param(["ours"] * 3, ["ours"] * 3, id="ours"),
+        pytest.param(["ours"] * 3, ["ours"] * 3, id="ours", marks=pytest.mark.story),
         pytest.param(["ours", "real", "ours"], ["ours", "real", "ours"], id="mixed", marks=pytest.mark.real_redis),
         pytest.param(["real", "ours", "real"], ["real", "ours", "real"], id="mixed-2", marks=pytest.mark.real_redis),
     ],

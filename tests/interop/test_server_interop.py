@@ -521,6 +521,7 @@ def test_errors_of_a_locked_server() -> None:
             assert replies[0] == replies[1]
 
 
+@pytest.mark.exec_nodes
 def test_memory_that_the_program_frees_after_its_start_was_never_used() -> None:
     with OurNode() as node:
         told = node.info("memory")

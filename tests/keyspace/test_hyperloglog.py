@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from cluster.keyspace import hyperloglog as hll
 from cluster.keyspace.hyperloglog import CorruptedError
+from tests.support.examples import examples
 
 MOST = 3000
 SEED = 0xADC83B19
@@ -39,7 +40,7 @@ def test_registers_are_those_of_the_reference() -> None:
     assert hll.describe_runs(content) == b"Z:8436 v:1,1 Z:4274 v:2,1 Z:3068 v:1,1 Z:603"  # As redis-server shows it.
 
 
-@settings(max_examples=30)
+@settings(max_examples=examples(30))
 @given(seed=st.integers(0, 2**32), counts=st.lists(st.sampled_from((1, 3, 40, 700)), min_size=1, max_size=4))
 def test_both_encodings_and_both_ways_to_add_hold_the_same_registers(seed: int, counts: list[int]) -> None:
     rng = random.Random(seed)
@@ -81,7 +82,7 @@ def test_the_estimate_is_as_near_as_it_should_be(count: int) -> None:
     assert abs(hll.count(content) - count) <= max(1, count * 4 * 1.04 / 128)
 
 
-@settings(max_examples=30)
+@settings(max_examples=examples(30))
 @given(seed=st.integers(0, 2**32), sizes=st.lists(st.sampled_from((0, 1, 30, 800)), min_size=2, max_size=3))
 def test_merging_is_the_greatest_of_each_register(seed: int, sizes: list[int]) -> None:
     rng = random.Random(seed)

@@ -13,6 +13,7 @@ from cluster.keyspace import lists
 from cluster.keyspace.digest import EMPTY_DIGEST
 from cluster.keyspace.lists import NODE_BYTES, NODE_ELEMENTS, ListValue
 from tests.support.costs import counted_calls
+from tests.support.examples import examples
 
 _elements = st.one_of(
     st.sampled_from((b"", b"a", b"b", b"s\x01\x00\x00\x00a", b"x" * (NODE_BYTES // 2))),
@@ -111,7 +112,7 @@ def expect(model: list[bytes], step: tuple[Any, ...]) -> Any:
     return None
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(st.lists(_elements, max_size=300), _steps)
 def test_does_what_a_plain_list_does(initial: list[bytes], steps: list[tuple[Any, ...]]) -> None:
     value, model = ListValue.of(initial), list(initial)

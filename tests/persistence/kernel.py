@@ -24,6 +24,7 @@ from cluster.persistence import (
 )
 from cluster.persistence.native import prepared
 from tests.support import c_modules
+from tests.support.examples import examples
 
 
 @functools.cache
@@ -56,9 +57,10 @@ def given(*drawn: Any, **named: Any) -> Callable[[Callable[..., None]], Callable
 
     def decorate(test: Callable[..., None]) -> Callable[[str], None]:
         in_c = hypothesis.given(*drawn, **named)(test)  # type: ignore[no-untyped-call]
-        fewer = hypothesis.settings(max_examples=max(hypothesis.settings().max_examples // 10, 1))
+        fewer = hypothesis.settings(max_examples=examples(10))
         in_python = fewer(hypothesis.given(*drawn, **named)(test))  # type: ignore[no-untyped-call]
 
+        @pytest.mark.hypothesis
         def run(each_build: str) -> None:
             (in_c if each_build == "C" else in_python)()
 

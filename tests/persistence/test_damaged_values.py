@@ -22,6 +22,7 @@ from cluster.persistence.snapshot import KeyspaceSink
 from cluster.settings import Settings
 from tests.persistence.compact_samples import stored, stream, stream_node, ziplist
 from tests.persistence.rdb_samples import mutations, parse_error, rdb
+from tests.support.examples import examples
 
 SETTINGS = Settings()
 
@@ -257,7 +258,7 @@ def test_a_pending_entry_of_nobody_goes_to_the_first_consumer() -> None:
     assert len(group_of([1], {}).pending) == 0
 
 
-@settings(max_examples=300)
+@settings(max_examples=examples(300))
 @given(data=st.data(), name=st.sampled_from(sorted(DAMAGED)))
 def test_what_was_repaired_is_sound(data: st.DataObject, name: str) -> None:
     """Its new payload passes all checks and has the same content, for any damage."""

@@ -34,6 +34,7 @@ from tests.persistence.compact_samples import stored, stream, stream_node
 from tests.persistence.kernel import given
 from tests.persistence.rdb_samples import mutations, rdb
 from tests.support.costs import counted_calls
+from tests.support.examples import examples
 
 pytestmark = pytest.mark.usefixtures("each_build")
 
@@ -146,7 +147,7 @@ def test_lzf_unpacks_to_no_more_than_its_bytes_can_say(data: bytes, length: int)
 
 
 @pytest.mark.parametrize("decode", [listpack.decode, ziplist.decode, intset.decode, zipmap.decode])
-@settings(max_examples=50)
+@settings(max_examples=examples(50))
 @hypothesis.given(head=st.binary(max_size=12), filler=st.binary(min_size=1, max_size=3), size=st.integers(0, 30_000))
 def test_long_nonsense_for_the_compact_layouts(
     decode: Callable[[bytes], object], head: bytes, filler: bytes, size: int
@@ -204,6 +205,7 @@ BIG_TABLES = {
 
 
 @pytest.mark.parametrize("name", BIG_TABLES)
+@pytest.mark.slow
 def test_a_tiny_member_costs_its_place_in_a_table_and_no_more(name: str) -> None:
     code, body = BIG_TABLES[name]
     data = payload(bytes((code,)) + body)
@@ -238,6 +240,7 @@ SMALL_COLLECTIONS = {
 
 
 @pytest.mark.parametrize("name", SMALL_COLLECTIONS)
+@pytest.mark.slow
 def test_small_collections_are_packed(name: str, each_build: str) -> None:
     data = SMALL_COLLECTIONS[name]
     load(data, Keyspace(1))
@@ -255,6 +258,7 @@ TINY = {
 
 
 @pytest.mark.parametrize("name", TINY)
+@pytest.mark.slow
 def test_a_key_costs_two_objects_and_a_place_and_no_more(name: str, each_build: str) -> None:
     """A valid key with a tiny value may be too small for the normal limit."""
     code, body = TINY[name]

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from cluster.sessions.key_positions import key_positions, keys_of
 from cluster.sessions.registry import Flag, load_command_table
 from cluster.slots.hashing import key_slot
+from tests.support.examples import examples
 from tests.support.servers import RealRedis
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError
@@ -73,7 +74,7 @@ def connection() -> Iterator[RawConnection]:
 
 
 @pytest.mark.real_redis
-@settings(max_examples=600)
+@settings(max_examples=examples(600))
 @given(name=st.sampled_from(sorted(_WITH_KEYS)), arguments=st.lists(_WORDS, max_size=9))
 def test_a_real_server_names_the_same_keys(connection: RawConnection, name: str, arguments: list[bytes]) -> None:
     row = _WITH_KEYS[name]
@@ -111,7 +112,7 @@ _stream_request = st.tuples(st.sampled_from(["xread", "xreadgroup"]), st.lists(_
 
 
 @pytest.mark.real_redis
-@settings(max_examples=600)
+@settings(max_examples=examples(600))
 @given(request=st.one_of(_any_request, _counting_request, _stream_request))
 def test_a_real_server_routes_by_the_same_keys(
     cluster_connection: RawConnection, request: tuple[str, list[bytes]]

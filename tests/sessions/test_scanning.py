@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.support.examples import examples
 from tests.support.sessions import BenchClient, ServerHarness
 
 _ADDING = {"HSCAN": "HSET", "SSCAN": "SADD", "ZSCAN": "ZADD"}
@@ -65,7 +66,7 @@ def test_without_count_a_compact_value_is_returned_at_once(client: BenchClient, 
 
 
 @pytest.mark.parametrize("scan", _ADDING)
-@settings(max_examples=40)
+@settings(max_examples=examples(40))
 @given(
     kept=st.integers(1, 200),
     count=st.integers(1, 60),

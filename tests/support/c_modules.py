@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import fcntl
 import functools
+import hashlib
 import importlib.util
 import os
 import shlex
 import shutil
 import subprocess
+import sys
 import sysconfig
-import tempfile
 from pathlib import Path
 from types import ModuleType
 
@@ -31,16 +33,26 @@ def compiled_kernel() -> ModuleType:
         if in_ci():
             pytest.fail(f"under CI=true this may not be skipped: {reason}")
         pytest.skip(reason)
-    with tempfile.TemporaryDirectory(prefix="hashslot-c-module-") as folder:
-        library = Path(folder, "kernel.so")
-        options = ["-shared", "-fPIC", "-O1", "-fvisibility=hidden", "-isystem", headers]
-        warnings = ["-Wall", "-Wextra", "-Wno-unused-parameter", "-Werror"]
-        subprocess.run(
-            [compiler, *flags, *options, *warnings, *Path(REPOSITORY, "cluster/native").glob("*.c"), "-o", library],
-            check=True,
-        )
-        spec = importlib.util.spec_from_file_location("kernel", library)
-        assert spec is not None and spec.loader is not None
-        module = importlib.util.module_from_spec(spec)
-        spec.loader.exec_module(module)
-        return module
+    options = ["-shared", "-fPIC", "-O1", "-fvisibility=hidden", "-isystem", headers]
+    warnings = ["-Wall", "-Wextra", "-Wno-unused-parameter", "-Werror"]
+    library = _build([compiler, *flags, *options, *warnings])
+    spec = importlib.util.spec_from_file_location("kernel", library)
+    assert spec is not None and spec.loader is not None
+    module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module
+
+
+def _build(command: list[str]) -> Path:
+    """Return the library that `command` makes of the sources. All test processes share it until the sources change."""
+    sources = sorted(Path(REPOSITORY, "cluster/native").glob("*.[ch]"))
+    digest = hashlib.sha256(repr([sys.version, command, [path.read_bytes() for path in sources]]).encode())
+    library = REPOSITORY / "build" / "test-kernels" / f"{digest.hexdigest()[:16]}.so"
+    library.parent.mkdir(parents=True, exist_ok=True)
+    with open(library.with_suffix(".lock"), "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not library.exists():
+            unfinished = library.with_suffix(".part")
+            subprocess.run([*command, *(path for path in sources if path.suffix == ".c"), "-o", unfinished], check=True)
+            unfinished.rename(library)
+    return library

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import binascii
 import contextlib
+import functools
 import itertools
 import time
 from collections.abc import Callable, Sequence
@@ -62,7 +63,7 @@ class NodeView:
     def parse(cls, line: str) -> Self:
         node_id, address, flags, master, _ping, _pong, epoch, link, *ranges = line.split(" ")
         client, _, bus = address.partition(",")[0].rpartition(":")[2].partition("@")
-        slots: set[int] = set()
+        owned: list[str] = []
         migrating: set[int] = set()
         importing: set[int] = set()
         for text in ranges:
@@ -70,8 +71,7 @@ class NodeView:
                 slot, _, _ = text[1:-1].partition("-")
                 (migrating if "->-" in text else importing).add(int(slot))
             else:
-                first, _, last = text.partition("-")
-                slots.update(range(int(first), int(last or first) + 1))
+                owned.append(text)
         return cls(
             node_id=node_id,
             port=int(client),
@@ -80,10 +80,17 @@ class NodeView:
             master_id=None if master == "-" else master,
             config_epoch=int(epoch),
             connected=link == "connected",
-            slots=frozenset(slots),
+            slots=_slots_of(*owned),
             migrating=frozenset(migrating),
             importing=frozenset(importing),
         )
+
+
+@functools.lru_cache(maxsize=32)
+def _slots_of(*ranges: str) -> frozenset[int]:
+    """Return the slots of ranges such as 0-5460 and 5461. Waiting tests ask for the same ones many times a second."""
+    ends = (text.partition("-") for text in ranges)
+    return frozenset(slot for first, _, last in ends for slot in range(int(first), int(last or first) + 1))
 
 
 def nodes_seen_by(server: Server) -> dict[str, NodeView]:
@@ -271,9 +278,11 @@ class ClusterFixture:
                 if info["master_link_status"] != "up":
                     return False
                 master = next((one for one in self.running if one.port == int(info["master_port"])), None)
-                if master is None or int(info["slave_repl_offset"]) < int(
-                    master.info("replication")["master_repl_offset"]
-                ):
+                if master is None:
+                    return False
+                # The master is asked first. Otherwise a client that writes all the time keeps it ahead.
+                wanted = int(master.info("replication")["master_repl_offset"])
+                if int(node.info("replication").get("slave_repl_offset", -1)) < wanted:
                     return False
             return True
 

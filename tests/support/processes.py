@@ -69,7 +69,7 @@ class Process:
 
 
 @functools.cache
-def _fork_server(_owner: int, build: str | None) -> ForkServer:
+def _fork_server(_owner: int, build: str) -> ForkServer:
     """Start the fork server of one test process for one build."""
     starter = ForkServer(build and str(Path(build).resolve()))
     atexit.register(starter.close)
@@ -99,7 +99,7 @@ def spawn(argv: Sequence[str], *, cwd: Path, log: Path, env: Mapping[str, str] |
     if program is None:
         raise FileNotFoundError(f"there is no program {argv[0]}")
     with _lock:
-        starter = _fork_server(os.getpid(), os.environ.get(BUILD_VARIABLE) or None)
+        starter = _fork_server(os.getpid(), os.environ.get(BUILD_VARIABLE, "") if program == FORKED_NODE else "")
     log.touch()
     pid = starter.start([program, *argv[1:]], log.absolute(), str(cwd.absolute()), dict(env or os.environ))
     process = Process(starter, argv, pid)

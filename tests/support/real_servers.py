@@ -19,6 +19,8 @@ from pathlib import Path
 import pytest
 
 NEWER_VARIABLE = "HASHSLOT_NEWER_SERVERS"
+are_allowed = True
+"""False during a test of `make test`, which must pass on a machine without real servers."""
 
 
 @dataclass(frozen=True)
@@ -164,6 +166,8 @@ def require_newer_servers() -> None:
 
 
 def _skip_for(reason: str | None) -> None:
+    if not are_allowed:
+        pytest.fail("this test needs a real server: mark it with real_redis or newer_servers")
     if reason is None:
         return
     if in_ci():

@@ -21,6 +21,8 @@ from tests.support.differential import grammar
 from tests.support.differential.vocabulary import Request
 from tests.support.sessions import BenchClient, ServerHarness
 
+pytestmark = pytest.mark.slow
+
 _NOT_ASKED = frozenset(
     b"bgrewriteaof bgsave client|pause debug failover migrate monitor psync replconf replicaof save shutdown slaveof "
     b"script|debug sync".split()

@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 from cluster.errors import ConfigError
 from cluster.node.persistence.aof_loading import LoadResult, load_slices
 from cluster.persistence.aof_manifest import Manifest
+from tests.support.examples import examples
 from tests.support.sessions import ServerHarness
 from tests.support.wire import encode
 
@@ -105,7 +106,7 @@ def test_the_whole_is_loaded(loader: ServerHarness) -> None:
     assert loader.server.statistics.internal_errors == 0
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 @given(st.integers(0, len(WHOLE) - 1), st.booleans())
 def test_a_file_that_was_cut(loader: ServerHarness, cut: int, truncated: bool) -> None:
     result, left = load(loader, WHOLE[:cut], truncated=truncated)
@@ -126,7 +127,7 @@ def test_a_file_that_was_cut(loader: ServerHarness, cut: int, truncated: bool) -
         assert left == WHOLE[:cut]
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(st.lists(st.tuples(st.integers(0, len(WHOLE) - 1), st.binary(max_size=3)), min_size=1, max_size=4))
 def test_a_file_that_was_damaged(loader: ServerHarness, damages: list[tuple[int, bytes]]) -> None:
     """If the damage changes a word, the command may fail. It is then reported as for clients."""
@@ -139,7 +140,7 @@ def test_a_file_that_was_damaged(loader: ServerHarness, damages: list[tuple[int,
     assert result in LoadResult
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(
     st.lists(
         st.tuples(

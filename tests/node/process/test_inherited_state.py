@@ -10,6 +10,8 @@ import pytest
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.exec_nodes
+
 
 class NodeOfShell(OurNode):
     """A node that takes the place of a shell, as in the entry points of containers."""

@@ -10,6 +10,8 @@ import pytest
 from tests.support.sentinels import OurSentinel
 from tests.support.servers import OurNode
 
+pytestmark = pytest.mark.exec_nodes
+
 
 def start_again(node: OurNode, conf: Path) -> int:
     """Start a server with the same configuration; return its exit status."""

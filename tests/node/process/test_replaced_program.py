@@ -17,6 +17,8 @@ from tests.support.servers import OurNode, package_path
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
 
+pytestmark = pytest.mark.exec_nodes
+
 FUNCTION = '#!lua name=fruit\nredis.register_function("apple", function() return cjson.encode({1}) end)'
 REQUESTS: list[tuple[Any, ...]] = [
     ("INFO", "everything"),

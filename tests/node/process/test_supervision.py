@@ -14,6 +14,8 @@ import pytest
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.exec_nodes
+
 
 class SupervisedNode(OurNode):
     """A node with additional environment variables."""

@@ -87,6 +87,7 @@ def test_a_period_that_housekeeping_cannot_keep_is_lengthened() -> None:
         assert node.call("CONFIG", "GET", "watchdog-period") == [b"watchdog-period", b"200"]
 
 
+@pytest.mark.exec_nodes
 def test_a_restart_takes_no_alarm_along() -> None:
     with OurNode() as node:
         run_id = node.info("server")["run_id"]

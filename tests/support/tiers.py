@@ -1,0 +1,100 @@
+"""The three tiers of tests, as a pytest plugin. Markers and folders choose the tier of a test.
+
+    pytest                      the tier `test`, which `make test` runs
+    pytest --tier test-all      another tier; the option may be given several times
+    pytest tests/chaos          the named files and folders, with the tests of all tiers
+
+tests/README.md says which marker a new test needs.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+import hypothesis
+import pytest
+
+from tests.support import real_servers
+
+TEST: Final = "test"
+TEST_ALL: Final = "test-all"
+RELEASE: Final = "release"
+
+_TIER_OF_MARKER: Final = {
+    "release": RELEASE,
+    "real_redis": TEST_ALL,
+    "newer_servers": TEST_ALL,
+    "slow": TEST_ALL,
+    "story": TEST,
+}
+"""The first marker that a test has decides, before its folder does."""
+_TIER_OF_FOLDER: Final = {"tests/interop/": TEST_ALL, "tests/chaos/": TEST_ALL}
+_NODE_STARTERS: Final = ("OurNode", "FailingNode", "ClusterFixture", "make_server")
+_WORKERS_MAX: Final = 12
+
+
+def tier_of(item: pytest.Item) -> str:
+    """Return the first tier that runs a test."""
+    for marker, tier in _TIER_OF_MARKER.items():
+        if item.get_closest_marker(marker):
+            return tier
+    return next((tier for folder, tier in _TIER_OF_FOLDER.items() if item.nodeid.startswith(folder)), TEST)
+
+
+def tiers_of(item: pytest.Item) -> set[str]:
+    """Return all tiers that run a test. `test-all` repeats the tests that gain by more examples or compiled nodes."""
+    tier = tier_of(item)
+    return {TEST, TEST_ALL} if tier == TEST and (_is_random(item) or _starts_nodes(item)) else {tier}
+
+
+def _is_random(item: pytest.Item) -> bool:
+    return hypothesis.is_hypothesis_test(getattr(item, "obj", None)) or bool(item.get_closest_marker("hypothesis"))
+
+
+def _starts_nodes(item: pytest.Item) -> bool:
+    if item.get_closest_marker("story") or "node" in getattr(item, "fixturenames", ()):
+        return True
+    return any(hasattr(getattr(item, "module", None), name) for name in _NODE_STARTERS)
+
+
+def chosen_tiers(config: pytest.Config) -> set[str]:
+    """Return the tiers that the command line asks for."""
+    if named := config.getoption("--tier"):
+        return set(named)
+    return {TEST, TEST_ALL, RELEASE} if config.args_source is pytest.Config.ArgsSource.ARGS else {TEST}
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--tier",
+        action="append",
+        choices=(TEST, TEST_ALL, RELEASE),
+        help="the tests of this make target. Default: test, or all tests of the files and folders that are named",
+    )
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_configure(config: pytest.Config) -> None:
+    """Let the tier `test` draw few examples. Hypothesis's own option comes later, and wins."""
+    tiers = chosen_tiers(config)
+    config.option.tier = sorted(tiers)  # The workers of pytest-xdist get the options, but not the source of the paths.
+    if tiers == {TEST}:
+        hypothesis.settings.load_profile("quick")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    tiers = chosen_tiers(config)
+    config.hook.pytest_deselected(items=[item for item in items if not tiers & tiers_of(item)])
+    items[:] = [item for item in items if tiers & tiers_of(item)]
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    real_servers.are_allowed = tier_of(item) != TEST or item.config.getoption("--cluster-kinds") != "ours"
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
+    """Return more workers than cores, because tests with servers spend much of their time waiting for timeouts."""
+    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    return min(cores + 1 if chosen_tiers(config) == {TEST} else 2 * cores + 1, _WORKERS_MAX)
