@@ -555,7 +555,7 @@ def show_help(words: Sequence[str]) -> int:
         print(overview())
         return 0
     if words[0] not in COMMANDS:
-        print(_unknown_command(words[0]), file=sys.stderr)
+        _print_error(_unknown_command(words[0]))
         return 1
     print(_command_parser(words[0]).format_help().rstrip())
     return 0
@@ -579,15 +579,23 @@ def main(argv: Sequence[str] | None = None) -> int:
         sys.stdout.flush()
         return status
     except CommandLineError as error:
-        print(error, file=sys.stderr)
+        _print_error(str(error))
     except KeyboardInterrupt:
-        print("\n*** Interrupted.", file=sys.stderr)
+        _print_error("\n*** Interrupted.")
     except OSError as error:
-        # The pipe is closed, or the disk is full. The interpreter flushes at its end, which must not fail again.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        from cluster.admin.console import discard
+
+        discard(sys.stdout)  # The pipe is closed, or the disk is full.
         if not isinstance(error, BrokenPipeError):
-            print(f"[ERR] {error.strerror or error}", file=sys.stderr)
+            _print_error(f"[ERR] {error.strerror or error}")
     return 1
+
+
+def _print_error(text: str) -> None:
+    """Print to standard error, if it can be written."""
+    from cluster.admin.console import Console
+
+    Console.from_process(os.environ).complain(text)
 
 
 def _open_missing_streams() -> None:

@@ -7,7 +7,6 @@ Source      Colours and levels: clusterManagerLog in redis-cli.c, which also col
 
 from __future__ import annotations
 
-import contextlib
 import os
 import shlex
 import shutil
@@ -93,9 +92,11 @@ class Console:
         """Print a failure of the call itself, on standard error."""
         self._hide_bar()
         self._write("", at_once=True)  # Both streams can be the same terminal, so keep the order.
-        with contextlib.suppress(OSError):  # A full disk or a closed pipe must not stop the work.
+        try:
             self.err.write(text + "\n")
             self.err.flush()
+        except OSError:  # A full disk or a closed pipe must not stop the work.
+            discard(self.err)
 
     def hint(self, text: str) -> None:
         """Print advice on what to do next. A pipe does not get it."""
@@ -141,8 +142,7 @@ class Console:
             if at_once:
                 self.out.flush()
         except OSError:
-            with open(os.devnull, "w") as nowhere:
-                os.dup2(nowhere.fileno(), self.out.fileno())
+            discard(self.out)
 
     def _hide_bar(self) -> None:
         if self._bar is not None:
@@ -206,6 +206,12 @@ def _program_to_type() -> str:
         return PROGRAM
     relative = os.path.relpath(path)
     return shlex.quote(path if relative.startswith(os.pardir) else relative)
+
+
+def discard(stream: TextIO) -> None:
+    """Send a stream that cannot be written to /dev/null. Otherwise Python's last flush fails, and it exits with 120."""
+    with open(os.devnull, "w") as nowhere:
+        os.dup2(nowhere.fileno(), stream.fileno())
 
 
 def _is_terminal(stream: TextIO) -> bool:

@@ -1,7 +1,8 @@
 """Tests with a full disk: refused commands, working commands, stored data, and the recovery.
 
 There are two kinds of full disk. ``limit`` limits the size of the node's files (RLIMIT_FSIZE), which needs no
-privileges. ``tmpfs`` is a full file system of one megabyte, which only root can mount.
+privileges. ``tmpfs`` is a full file system of one megabyte, which only root can mount, or a user in a namespace
+as .ci/run makes it.
 """
 
 from __future__ import annotations

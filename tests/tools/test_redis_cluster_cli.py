@@ -240,9 +240,9 @@ def test_suggested_commands_ask_for_a_password_that_was_typed(options: list[str]
 
 @pytest.mark.linux
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&- 2>&-", ">/dev/full", "2>/dev/full"])
-@pytest.mark.parametrize(("words", "status"), [("help", 0), ("check 127.0.0.1:1", 1)])
+@pytest.mark.parametrize(("words", "status"), [("help", 0), ("check 127.0.0.1:1", 1), ("check", 1)])
 def test_without_its_standard_streams_it_does_what_it_can(closed: str, words: str, status: int) -> None:
-    program = f"{sys.executable} tools/redis_cluster_cli.py {words}"
+    program = f"unset PYTHONUNBUFFERED; {sys.executable} tools/redis_cluster_cli.py {words}"
     done = subprocess.run(
         ["sh", "-c", f"{program} {closed}"], capture_output=True, text=True, cwd=REPOSITORY, check=False
     )
