@@ -31,7 +31,7 @@ from redis.retry import Retry
 from tests.support import processes, real_servers
 from tests.support.ports import BUS_PORT_OFFSET, PortLease, lease_port
 from tests.support.processes import BUILD_VARIABLE
-from tests.support.real_servers import Product, in_ci, require_real_redis
+from tests.support.real_servers import Product, require_real_redis
 from tests.support.waiting import PATIENCE, eventually
 from tests.support.wire import Argument, RawConnection, ReplyError
 
@@ -430,7 +430,6 @@ __all__ = [
     "StartFailure",
     "eventually",
     "hashslot_cli",
-    "in_ci",
     "make_server",
     "parse_info",
     "redis_cli",
