@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import importlib
+import os
 import pkgutil
 import sys
 import time
@@ -15,6 +17,7 @@ from hypothesis import HealthCheck, settings
 
 import cluster
 from cluster import clock
+from hashslot.processes import ForkServer
 from tests.persistence.kernel import with_kernel
 from tests.support import processes
 from tests.support.real_servers import in_ci, require_newer_servers, require_real_redis
@@ -35,7 +38,8 @@ settings.register_profile(
     "quick",
     settings.get_profile("default"),
     max_examples=10,
-    suppress_health_check=[HealthCheck.data_too_large],  # One large example is already a great share of ten.
+    # One large example is already a great share of ten.
+    suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
 )
 settings.load_profile("default")
 
@@ -72,6 +76,15 @@ def pytest_configure(config: pytest.Config) -> None:
     processes.are_allowed = not config.getoption("--quick")
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _tested_build() -> Iterator[None]:
+    """Let the package `hashslot` start the build that HASHSLOT_PACKAGE names, as `OurNode` does."""
+    with pytest.MonkeyPatch.context() as patch:
+        if build := os.environ.get(processes.BUILD_VARIABLE):
+            patch.setattr("hashslot.processes.ForkServer", functools.partial(ForkServer, os.path.abspath(build)))
+        yield
+
+
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if "kind" in metafunc.fixturenames:
         kinds = metafunc.config.getoption("--cluster-kinds").split(",")
@@ -92,7 +105,17 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Iterator[None]:
     """Under CI=true, report skipped tests as failed."""
     outcome = yield
-    report = outcome.get_result()  # type: ignore[attr-defined]
+    _fail_if_skipped(outcome.get_result())  # type: ignore[attr-defined]
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
+    """Under CI=true, report skipped modules as errors."""
+    outcome = yield
+    _fail_if_skipped(outcome.get_result())  # type: ignore[attr-defined]
+
+
+def _fail_if_skipped(report: pytest.TestReport | pytest.CollectReport) -> None:
     if report.skipped and not hasattr(report, "wasxfail") and in_ci():
         report.outcome = "failed"
         report.longrepr = f"skipped under CI=true: {report.longrepr}"

@@ -30,7 +30,7 @@ _TIER_OF_MARKER: Final = {
 }
 """The first marker that a test has decides, before its folder does."""
 _TIER_OF_FOLDER: Final = {"tests/interop/": TEST_ALL, "tests/chaos/": TEST_ALL}
-_NODE_STARTERS: Final = ("OurNode", "FailingNode", "ClusterFixture", "make_server")
+_NODE_STARTERS: Final = ("OurNode", "FailingNode", "ClusterFixture", "make_server", "hashslot")
 _WORKERS_MAX: Final = 12
 
 

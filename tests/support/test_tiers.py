@@ -1,0 +1,74 @@
+"""Tests of tiers.py and of the rules in conftest.py, with a small suite in a process of its own."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.support.servers import REPOSITORY
+
+SUITE = {
+    "pytest.ini": "[pytest]\ntestpaths = tests\naddopts = --import-mode=importlib\n",
+    "tests/chaos/test_kills.py": """
+import pytest
+
+def test_kill(): pass
+
+@pytest.mark.story
+def test_story(): pass
+""",
+    "tests/test_units.py": """
+import hypothesis, pytest
+from hypothesis import strategies
+from tests.support.servers import RealRedis
+
+def test_unit(): pass
+
+def test_unmarked(): RealRedis()
+
+@hypothesis.given(strategies.none())
+def test_property(nothing): print(f"{hypothesis.settings().max_examples} examples")
+
+@pytest.mark.slow
+def test_slow(): pytest.skip("no program")
+
+@pytest.mark.release
+def test_release(): pass
+""",
+}
+
+
+def run_suite(folder: Path, *words: str, ci: str = "") -> str:
+    for name, text in SUITE.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+    command = [sys.executable, "-P", "-m", "pytest", "-p", "tests.conftest", "-qsrA", "--tb=line", *words]
+    environment = os.environ | {"PYTHONPATH": str(REPOSITORY), "CI": ci, "PYTEST_ADDOPTS": ""}
+    return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False).stdout
+
+
+def names_with(result: str, output: str) -> set[str]:
+    return {line.split()[1].partition("::test_")[2] for line in output.splitlines() if line.startswith(result)}
+
+
+def test_the_first_tier_has_few_examples_and_no_real_server(tmp_path: Path) -> None:
+    output = run_suite(tmp_path)
+
+    assert names_with("PASSED", output) == {"unit", "property", "story"}
+    assert names_with("FAILED", output) == {"unmarked"}
+    assert "mark it with real_redis" in output
+    assert "10 examples" in output
+
+
+def test_the_second_tier_has_the_rest_and_all_examples_and_no_skip_passes_in_ci(tmp_path: Path) -> None:
+    (tmp_path / "tests").mkdir()
+    (tmp_path / "tests/test_skipped.py").write_text("import pytest; pytest.importorskip('no_such_module')")
+
+    output = run_suite(tmp_path, "--tier", "test-all", "--continue-on-collection-errors", ci="true")
+
+    assert names_with("PASSED", output) == {"kill", "property", "story"}
+    assert names_with("FAILED", output) == {"slow"}
+    assert "ERROR tests/test_skipped.py" in output
+    assert "100 examples" in output
