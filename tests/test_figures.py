@@ -34,4 +34,5 @@ def test_the_claims_beside_the_table_hold() -> None:
 
     assert statistics.median(saved_row("outage", "SIGKILL")[1].ours) < 1, "failover in a second"
     assert share("commands", "geometric mean, -P 1") > 0.9, "keeps up in redis-benchmark"
-    assert share("everyday", f"{report.COMPOUND}, -P 16") > share("everyday", "all cases, -P 16"), "more than the mean"
+    for depth in ("-P 1", "-P 16"):
+        assert share("everyday", f"{report.COMPOUND}, {depth}") > share("everyday", f"all cases, {depth}"), "behind"
