@@ -245,12 +245,19 @@ class Checker:
                 self.fail(f"{node} gives slot {slot} of {former} to {owner}, whose epoch is not greater")
 
     def _still_claims(self, owner: Node, slot: int) -> bool:
-        """Return whether a master has claimed ``slot`` ever since it got its epoch, and still does."""
+        """Return whether a master has claimed ``slot`` ever since it got its epoch, and has not given the slot up.
+
+        A master that starts from a backup with an older epoch has only forgotten the slot.
+        """
         claimed = self._claims.get((owner.node_id, owner.config_epoch), b"")
         if not int.from_bytes(claimed, "little") >> slot & 1:
             return False
-        states = [node.state for node in self.world.nodes if node.state.myself.node_id == owner.node_id]
-        return any(state.owners[slot] is state.myself for state in states)
+        return any(
+            node.state.owners[slot] is node.state.myself
+            or (node.backup is not None and node.state.myself.config_epoch < owner.config_epoch)
+            for node in self.world.nodes
+            if node.state.myself.node_id == owner.node_id
+        )
 
     def check_agreement(self) -> None:
         """Check the state on which all nodes agree after the faults."""

@@ -316,6 +316,22 @@ def _late_votes(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     return faults
 
 
+def _moved_candidate(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
+    """Give a candidate another failed master while its votes are on their way.
+
+    Both shards of the cache have lost all data, so the empty candidate may replace either master. The candidate
+    requests votes 4500 ms after the failure, or 500 ms later if the other shard has the first turn.
+    """
+    master, other = rng.sample(range(cluster.masters), 2)
+    candidate = cluster.replicas_of(master)[0]
+    lost = (master, other, *cluster.replicas_of(master), *cluster.replicas_of(other))
+    return [
+        *(Fault(1000, "kill-all", lost), Fault(1100, "start", (candidate,))),
+        *(Fault(1100, "delay-votes", (), 800), Fault(rng.randint(5800, 6400), "replicate", (candidate, other))),
+        *(Fault(9000, "mend"), Fault(9000, "start", lost)),
+    ]
+
+
 def _late_candidate(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     """Delay requests for votes until the failed master is back, or until the cluster has newer epochs."""
     faults: list[Fault] = []
@@ -494,6 +510,25 @@ def _reshard_during_failover(rng: Random, cluster: Cluster, duration_ms: int) ->
                 faults.append(Fault(moved_ms, "move-slot-now", (new_owner,), slot))
         faults.append(Fault(at_ms + 12_000, "start", (victim,)))
     return faults
+
+
+def _old_backups(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
+    """Move a slot, and start both masters from backups that are older than the move.
+
+    The target returns first, with its old epoch and without the slot. The source returns within the crash timeout,
+    and claims the slot again. The target's replica knows of the move, so an operator lets that replica take over.
+    """
+    target = rng.randrange(cluster.masters - 1)  # The last master has the greatest epoch, and would keep it.
+    source = rng.choice([master for master in range(cluster.masters) if master != target])
+    slot = rng.choice([slot for slot in SLOTS_WITH_KEYS if slot * cluster.masters // SLOT_COUNT == source])
+    both, back_ms = (source, target), 4000 + rng.randint(100, 400)
+    return [
+        *(Fault(1000, "back-up", both), Fault(1500, "move-slot", (target,), slot)),
+        *(Fault(4000, "kill-all", both), Fault(4000, "restore", both)),
+        *(Fault(4000, "start", (target,)), Fault(back_ms, "start", (source,))),
+        Fault(8000, "failover-force", (cluster.replicas_of(target)[0],)),
+        Fault(9000, "bump-epoch", (target,)),  # If it stays a master, the others still know its newer epoch.
+    ]
 
 
 def _old_failure_marks(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
@@ -677,6 +712,13 @@ SCENARIOS: Final[dict[str, Scenario]] = {
     "late-votes": Scenario(
         "votes arrive late, when they mean nothing any more", _late_votes, load_ms=(0,), cluster=Cluster(3, 1)
     ),
+    "moved-candidate": Scenario(
+        "a replica is given another failed master during its election",
+        _moved_candidate,
+        {"appendonly": False, "save": "", "cluster_node_timeout": 1000},
+        load_ms=(0,),
+        cluster=Cluster(5, 1),
+    ),
     "late-candidate": Scenario(
         "requests for votes arrive late, when the cluster has changed",
         _late_candidate,
@@ -709,6 +751,12 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         "slots move while another master is replaced",
         _reshard_during_failover,
         {"cluster_require_full_coverage": False},
+    ),
+    "old-backups": Scenario(
+        "two masters start from backups that are older than the move of a slot",
+        _old_backups,
+        load_ms=(0,),
+        cluster=Cluster(3, 1),
     ),
     "old-failure-marks": Scenario(
         "the whole cluster is restarted after a master has failed", _old_failure_marks, load_ms=(0, 300)

@@ -120,7 +120,7 @@ MUTATIONS = [
         "    ctx.hooks.on_new_master.append(lambda: abandon(ctx))\n",
         "",
         "votes to replace one master are used to replace another",
-        "late-votes",
+        "moved-candidate",
     ),
     Mutation(
         "wins-without-reason",
@@ -268,7 +268,6 @@ MUTATIONS = [
         "    if reports < ctx.state.quorum:",
         "    if False:",
         "one node alone declares another one failed",
-        "flapping-link",
     ),
     Mutation(
         "sleeper-serves",
@@ -431,7 +430,7 @@ MUTATIONS = [
         "    if config_epoch >= owner.config_epoch:  # Otherwise it is an old message.",
         "    if True:",
         "an old message makes slots free for any master",
-        "reshard-during-failover",
+        "old-backups",
     ),
     Mutation(
         "collision-stays",
