@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 import resource
 import shutil
 import signal
@@ -806,6 +807,17 @@ def find(mutation: Mutation, seconds: float) -> tuple[str, float]:
         return failure, _child_seconds() - began_s
 
 
+def fails_unchanged(failure: str) -> bool:
+    """Return whether the run that ``failure`` names also fails without a mutation. Then it has found nothing."""
+    named = re.match(r"seed (\d+), scenario ([\w-]+):", failure)
+    if named is None:
+        return False
+    command = [sys.executable, "-m", "cluster.simulation", "--runs-to-shorten", "0", "--seed", named[1]]
+    return (
+        subprocess.run([*command, "--scenario", named[2]], cwd=ROOT, capture_output=True, check=False).returncode != 0
+    )
+
+
 def _child_seconds() -> float:
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
     return used.ru_utime + used.ru_stime
@@ -845,8 +857,13 @@ def main(arguments: list[str]) -> int:
     found = 0
     for mutation in chosen:
         failure, took_s = find(mutation, options.minutes * 60)
-        found += bool(failure)
-        print(f"{mutation.name:32} {took_s:6.0f} s  {failure or 'NOT FOUND: ' + mutation.breaks}", flush=True)
+        if not failure:
+            failure = f"NOT FOUND: {mutation.breaks}"
+        elif fails_unchanged(failure):
+            failure = f"NOT FOUND: this run fails without the mutation too: {failure}"
+        else:
+            found += 1
+        print(f"{mutation.name:32} {took_s:6.0f} s  {failure}", flush=True)
     print(f"{found} of {len(chosen)} mutations found within {options.minutes:g} minutes each")
     return int(found < len(chosen))
 
