@@ -57,7 +57,7 @@ test: $(VENV)/.testing  ## the tests of all parts, in five minutes; needs no roo
 test-all: $(VENV)/.development redis $(COMPILED)/.done  ## the rest, after `make test`: real servers, chaos, compiled nodes, more random examples
 	HASHSLOT_PACKAGE=$(COMPILED) $(PYTEST) --tier test-all $(PYTEST_ARGS)
 
-release:  ## what a release needs beyond .ci/run; a missing program or a skip is an error
+release:  ## what a release needs beyond .ci/run; a skipped test is an error
 	CI=true $(MAKE) --keep-going --jobs=1 $(RELEASE_STEPS)
 
 quick: $(VENV)/.testing  ## the tests of `make test` that start no server
