@@ -107,6 +107,7 @@ def test_stopped_after_any_step_it_can_be_repeated(steps: int) -> None:
     assert all(set(node.known) == {one.node_id for one in new} for node in new)
 
 
+@pytest.mark.slow
 def test_a_lost_election_is_repeated_when_the_masters_vote_again() -> None:
     cluster = six_nodes()
     cluster.nodes[6].lost_elections = 1

@@ -229,6 +229,7 @@ def test_a_walk_finds_what_is_there_throughout(client: BenchClient) -> None:
     assert {b"keep%d" % n for n in range(1000)} <= found and step > 10
 
 
+@pytest.mark.slow
 def test_a_large_one_answers_at_once(bench: ServerHarness, client: BenchClient) -> None:
     """With 200,000 members, ranks, ranges and changes take few steps. None of these copies or counts the members."""
     count = 200_000

@@ -63,6 +63,7 @@ def states(status: dict[str, Any]) -> list[str]:
     return [node["state"] for node in status["nodes"]]
 
 
+@pytest.mark.slow
 def test_a_cluster_goes_on_after_the_command_and_takes_faults(shell: Shell) -> None:
     started = shell.run("up")
     assert [node["role"] for node in started["nodes"]] == ["master"] * 3 + ["replica"] * 3
@@ -139,6 +140,7 @@ def test_what_is_refused(shell: Shell) -> None:
     assert "A single server has no --replicas" in shell.fails("up", "--single", "--replicas", "1")
 
 
+@pytest.mark.slow
 def test_a_single_server_with_faults_time_and_a_record(shell: Shell) -> None:
     started = shell.run("up", "--single", "--password", "secret", "--tls")
     client = redis.from_url(started["environment"]["REDIS_URL"], retry=None, socket_timeout=60)

@@ -145,6 +145,7 @@ def test_a_claim_costs_nothing() -> None:
     assert peak < 1 << 20
 
 
+@pytest.mark.slow
 def test_a_large_command_is_read_once() -> None:
     """The time grows linearly for many words, for one long word, and for many words of an unusual length."""
     words = [b"SADD", b"key", *(b"%d" % number for number in range(300_000))]

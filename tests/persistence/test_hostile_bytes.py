@@ -178,6 +178,7 @@ BIG = {
 
 
 @pytest.mark.parametrize("name", BIG)
+@pytest.mark.slow
 def test_a_big_list_of_tiny_elements_is_packed_as_it_comes(name: str) -> None:
     code, body = BIG[name]
     data = payload(bytes((code,)) + body)

@@ -468,6 +468,7 @@ def test_a_big_value_in_small_pieces_is_copied_once(parser: RequestParser) -> No
     assert allocated_bytes(pieces()) < 2 * size
 
 
+@pytest.mark.slow
 def test_bytes_that_wait_are_copied_once(parser: RequestParser) -> None:
     """A blocked client may send more data. The parser neither copies nor parses these bytes again and again."""
     chunks, per_chunk = 800, 64
@@ -502,6 +503,7 @@ def test_bytes_that_wait_are_copied_once(parser: RequestParser) -> None:
     ],
     ids=["escapes", "backslashes", "escaped quotes", "open", "open single", "open escapes", "unseparated", "empty"],
 )
+@pytest.mark.slow
 def test_hostile_quotes_are_looked_at_once(parser: RequestParser, line: bytes) -> None:
     """The text is a hundred times longer than allowed. A linear check is fast, but trying two ways would take days."""
     assert len(line) < MAX_LINE_BYTES

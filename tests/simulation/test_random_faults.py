@@ -25,6 +25,7 @@ def test_a_cluster_survives_random_faults(seed: int) -> None:
 
 
 @pytest.mark.parametrize("scenario", [name for name in ALL_SCENARIOS if name != "random"])
+@pytest.mark.slow
 def test_a_cluster_survives_the_scenario(scenario: str) -> None:
     run(plan_run(scenario, seed=0, duration_ms=DURATION_MS))
 

@@ -88,6 +88,7 @@ def test_waiting_replies_hold_a_big_value_once(bench: ServerHarness, client: Ben
     assert len(bench.server.keyspace.databases[0]) == 0
 
 
+@pytest.mark.slow
 def test_a_slow_reader_keeps_nobody_waiting(bench: ServerHarness, client: BenchClient) -> None:
     """The server copies only as much as the socket accepts, then serves the next client."""
     _put(bench, "big", _big_value(100 * MEGABYTE))

@@ -55,6 +55,7 @@ def bench(request: pytest.FixtureRequest) -> Iterator[ServerHarness]:
 
 
 @pytest.mark.parametrize("name", LOADS)
+@pytest.mark.slow
 def test_data_counts_as_much_as_it_takes(bench: ServerHarness, client: BenchClient, name: str) -> None:
     used = bench.server.memory.used_bytes
     empty = used()

@@ -70,6 +70,7 @@ def late_imports(server: OurNode) -> list[str]:
 
 
 @pytest.mark.parametrize("is_encrypted", [False, True])
+@pytest.mark.slow
 def test_a_server_does_all_its_work_without_its_files(is_encrypted: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     tls = shared_certificates() if is_encrypted else None
     node = OurNode(tls=tls, appendonly="yes", enable_debug_command="yes")
