@@ -1,7 +1,7 @@
 """Planned stops: a master that shuts down passes its role to a replica first.
 
 Role        On the master: say who could take over, and order a replica to do it. On the replica: begin a manual
-            failover (manual.py) on that order. cluster/node/process/succession.py decides when, and which replica.
+            failover (manual.py) on that order. successor_search.py decides when, and which replica.
 Messages    A node that shuts down sets the flag STOPPING in its messages. The order is MFSTART from a master to its
             replica. Redis ignores both, so a replica of Redis gets the command ``CLUSTER FAILOVER`` instead.
 Invariants  The master pauses writes only when the replica asks for it. A replica may get the order late, when the

@@ -1,10 +1,7 @@
 """The succession of a master that shuts down in cluster mode: a replica takes over before the process ends.
 
-Steps       Choose the replica with most data, and order it to take over (cluster/failover/planned_stop.py). When it has
-            done so, this node redirects clients for a moment. Then it can stop, and no client notices.
-Limits      A replica that does not take over within ATTEMPT_MS gets a second order after the others. Then the node
-            stops without a successor. Replicas that are shutting down too get none, so a whole cluster can stop
-            without delay.
+Steps       Choose a replica (cluster/failover/successor_search.py), and order it to take over (planned_stop.py beside
+            it). When it has done so, this node redirects clients for a moment. Then it can stop, and no client notices.
 Source      Valkey 9 (SHUTDOWN FAILOVER), whose master does not wait for the election.       Units  monotonic ms.
 """
 
@@ -16,18 +13,13 @@ import trio
 
 from cluster import clock
 from cluster.errors import reason_of
+from cluster.failover.successor_search import ATTEMPT_MS, SuccessorSearch
 from cluster.node.replication.peer_commands import PeerConnection
-from cluster.replication.replica import ReplicaState
 
 if TYPE_CHECKING:
     from cluster.gossip.state import Node
     from cluster.node.server import Server
 
-GRACE_MS: Final = 100
-"""The master serves for this long before it gives an order. If the whole cluster stops, its replicas say so."""
-ATTEMPT_MS: Final = 2000
-ATTEMPTS_MAX: Final = 2
-"""The most orders for one replica. The first election can fail because voters have given their votes to another one."""
 QUIET_MS: Final = 200
 """The node stops when it has redirected no client for this long."""
 REDIRECT_MS_MAX: Final = 1000
@@ -39,10 +31,9 @@ class Succession:
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        self._tried: list[Node] = []
-        """The replicas that were ordered to take over, in this order."""
+        assert server.engine is not None
         self._began_ms = clock.monotonic_ms()
-        self._attempt_until_ms = 0
+        self._search = SuccessorSearch(server.engine.planned_stop, self._began_ms)
         self._replaced_ms = 0
         """The time at which this node noticed that a replica has taken over."""
         self._redirected_ms = 0
@@ -57,18 +48,11 @@ class Succession:
         """Do the next step. Return False if there is nothing to wait for."""
         server, now_ms = self._server, clock.monotonic_ms()
         assert server.cluster is not None and server.engine is not None
-        if self._tried and server.cluster.myself.is_replica:
+        if self._search.tried and server.cluster.myself.is_replica:
             return self._redirect_clients(now_ms)
-        successors = server.engine.planned_stop.successors()
-        if self._tried and self._tried[-1] in successors and now_ms < self._attempt_until_ms:
-            return True
-        chosen = self._choose([node for node in successors if self._tried.count(node) < ATTEMPTS_MAX])
+        chosen = self._search.advance(server.replication.feed.replicas, now_ms)
         if chosen is None:
-            return False
-        if now_ms - self._began_ms < GRACE_MS + server.engine.planned_stop.wait_for_turn_ms():
-            return True
-        self._tried.append(chosen)
-        self._attempt_until_ms = now_ms + ATTEMPT_MS
+            return self._search.has_candidate
         server.log.notice(f"Perform auto failover to replica {chosen.node_id} on shutdown.")
         if chosen.members:
             assert server.bus is not None
@@ -83,22 +67,6 @@ class Succession:
         cluster = self._server.cluster
         if cluster is not None and cluster.myself.is_master and cluster.myself.slot_count:
             self._server.log.notice("Unable to find a replica to perform the auto failover on shutdown.")
-
-    def _choose(self, nodes: list[Node]) -> Node | None:
-        """Return the node with the fewest orders that has acknowledged most of the stream, or None."""
-        offsets = {
-            (replica.host, replica.announced.listening_port): replica.acknowledged_offset
-            for replica in self._server.replication.feed.replicas
-            if replica.state is ReplicaState.ONLINE and not replica.leaving
-        }
-        if not offsets:
-            return None
-        # Behind NAT, the cluster knows a replica by another address than its replication link shows.
-        return max(
-            nodes,
-            key=lambda node: (-self._tried.count(node), offsets.get((node.ip, node.port), -1), node.repl_offset),
-            default=None,
-        )
 
     def _redirect_clients(self, now_ms: int) -> bool:
         """Return whether clients still come to this node because they do not know the new master."""

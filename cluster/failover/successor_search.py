@@ -1,0 +1,64 @@
+"""The search of a stopping master for a successor: which replica gets the order to take over, and when.
+
+Limits      A replica that does not take over within ATTEMPT_MS gets a second order after the others. Then the master
+            stops without a successor. Replicas that are shutting down too get none, so a whole cluster can stop
+            without delay.
+Units       Monotonic ms.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from cluster.failover.planned_stop import PlannedStop
+from cluster.gossip.state import Node
+from cluster.replication.replica import Replica, ReplicaState
+
+GRACE_MS: Final = 100
+"""The master serves for this long before it gives an order. If the whole cluster stops, its replicas say so."""
+ATTEMPT_MS: Final = 2000
+ATTEMPTS_MAX: Final = 2
+"""The most orders for one replica. The first election can fail because voters have given their votes to another one."""
+
+
+class SuccessorSearch:
+    """The search during one shutdown."""
+
+    def __init__(self, planned_stop: PlannedStop, now_ms: int) -> None:
+        self._planned_stop = planned_stop
+        self._began_ms = now_ms
+        self._attempt_until_ms = 0
+        self.tried: list[Node] = []
+        """The replicas that were ordered to take over, in this order."""
+        self.has_candidate = True
+        """False if the last step found no replica to wait for."""
+
+    def advance(self, replicas: Iterable[Replica], now_ms: int) -> Node | None:
+        """Return the node that must get an order now, or None. ``replicas`` are those that receive the stream."""
+        successors = self._planned_stop.successors()
+        if self.tried and self.tried[-1] in successors and now_ms < self._attempt_until_ms:
+            return None
+        chosen = self._choose([node for node in successors if self.tried.count(node) < ATTEMPTS_MAX], replicas)
+        self.has_candidate = chosen is not None
+        if chosen is None or now_ms - self._began_ms < GRACE_MS + self._planned_stop.wait_for_turn_ms():
+            return None
+        self.tried.append(chosen)
+        self._attempt_until_ms = now_ms + ATTEMPT_MS
+        return chosen
+
+    def _choose(self, nodes: list[Node], replicas: Iterable[Replica]) -> Node | None:
+        """Return the node with the fewest orders that has acknowledged most of the stream, or None."""
+        offsets = {
+            (replica.host, replica.announced.listening_port): replica.acknowledged_offset
+            for replica in replicas
+            if replica.state is ReplicaState.ONLINE and not replica.leaving
+        }
+        if not offsets:
+            return None
+        # Behind NAT, the cluster knows a replica by another address than its replication link shows.
+        return max(
+            nodes,
+            key=lambda node: (-self.tried.count(node), offsets.get((node.ip, node.port), -1), node.repl_offset),
+            default=None,
+        )
