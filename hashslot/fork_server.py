@@ -29,6 +29,7 @@ from typing import Any, Final
 
 _PARENT_LOOK_S: Final = 1.0
 _POLL_S: Final = 0.001
+_RUN_NODE: Final = "import sys; sys.path[:] = {path!a}; from cluster.node.__main__ import main; main()"
 
 _running: set[int] = set()
 """The process ids of the nodes that were not waited for."""
@@ -103,6 +104,8 @@ def _start(argv: list[str], log: str, directory: str | None, environment: dict[s
         if environment is not None:
             os.environ.clear()
             os.environ.update(environment)
+        # DEBUG RESTART runs this command line again. Unchanged, it would start another fork server.
+        sys.orig_argv = [sys.executable, "-E", "-P", "-c", _RUN_NODE.format(path=sys.path), *argv[1:]]
         status = run(argv)
     except BaseException:
         traceback.print_exc()

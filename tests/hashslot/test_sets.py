@@ -97,3 +97,13 @@ def test_servers_end_with_the_process_that_forked_them() -> None:
     assert not folder.exists()
     with hashslot.Node() as server:
         assert server.call("PING") == b"PONG"
+
+
+def test_a_server_returns_after_debug_restart() -> None:
+    with hashslot.Node() as server:
+        server.call("SET", "order:17", "paid")
+        server.call("SAVE")
+        with pytest.raises(ConnectionError):
+            server.call("DEBUG", "RESTART")
+        server.wait_until_ok()
+        server.wait_for(lambda: server.call("GET", "order:17") == b"paid")
