@@ -27,10 +27,12 @@ _NO_TILT: Final = ("TILT-TRIGGER", 1_000_000_000)
 """A setting of Sentinels for tests. On a busy machine, a Sentinel may often get no CPU time for two seconds. Then it
 would enter TILT again and again, and never fail over. Without TILT, it still does not count such a pause as silence of
 the other servers."""
-_ALERT: Final = tuple(
-    word for name in ("INFO-PERIOD", "PING-PERIOD", "ASK-PERIOD", "PUBLISH-PERIOD") for word in (name, 100)
-)
+_ALERT: Final = tuple(word for name in ("INFO-PERIOD", "PING-PERIOD", "ASK-PERIOD") for word in (name, 100))
 """Settings of Sentinels from the first fault on. They notice changes within 0.1 s, which costs CPU time."""
+_PUBLISH_MS: Final = 100
+_OTHERS_PUBLISH_MS: Final = 500
+"""The period of hello messages for other servers. Their leader needs up to a second to see that its replica is a
+master. After four periods without this news, the other Sentinels turn that master into a replica again."""
 
 
 class Replication(ServerSet):
@@ -232,9 +234,12 @@ class Sentinel(Replication):
         sentinel = next(node for node in self.sentinels if node.is_reachable)
         self._order(
             lambda: self._order_failover(sentinel),
-            lambda: any(node is not master for node in self._writable()),
+            lambda: self._master_port(sentinel) != master.port,  # Until then, the failover can still be undone.
             f"a replica to take over from {master!r}",
         )
+
+    def _master_port(self, sentinel: Server) -> int:
+        return int(sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", self.service_name)[1])
 
     def _reports(self) -> list[dict[bytes, bytes]]:
         """Return the fields of SENTINEL MASTER from each reachable Sentinel."""
@@ -264,11 +269,15 @@ class Sentinel(Replication):
         super()._launch(nodes)
         for node in nodes:
             if node in self.sentinels:
-                node.call("SENTINEL", "DEBUG", *_NO_TILT, *(_ALERT if self.is_disturbed else ()))
+                node.call("SENTINEL", "DEBUG", *_NO_TILT, *(self._alert if self.is_disturbed else ()))
+
+    @property
+    def _alert(self) -> tuple[str | int, ...]:
+        return (*_ALERT, "PUBLISH-PERIOD", _PUBLISH_MS if self.is_hashslot else _OTHERS_PUBLISH_MS)
 
     def _expect_faults(self) -> None:
         if not self.is_disturbed:
-            ask_all([node for node in self.sentinels if node.is_reachable], ("SENTINEL", "DEBUG", *_ALERT))
+            ask_all([node for node in self.sentinels if node.is_reachable], ("SENTINEL", "DEBUG", *self._alert))
         super()._expect_faults()
 
     def _refuse_peers(self, node: Server, ports: list[int]) -> None:
@@ -287,8 +296,8 @@ class Sentinel(Replication):
         """Have a Sentinel replace a lost master at once, instead of after ``down-after-milliseconds``."""
         sentinels = [node for node in self.sentinels if node.is_reachable and (among is None or node in among)]
         if len(sentinels) > self.sentinel_count // 2:
-            address = sentinels[0].call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", self.service_name)
-            if int(address[1]) in [node.port for node in lost] and any(node not in lost for node in self._reachable()):
+            port = self._master_port(sentinels[0])
+            if port in [node.port for node in lost] and any(node not in lost for node in self._reachable()):
                 self._order_failover(sentinels[0])
 
     def _is_ok(self) -> bool:

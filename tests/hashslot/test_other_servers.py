@@ -49,3 +49,11 @@ def test_faults_that_only_hashslot_has_are_refused_with_a_reason() -> None:
             with pytest.raises(hashslot.Unsupported, match=f"^{fault} needs Hashslot's server, not redis-server$"):
                 getattr(server, fault)(*arguments)
         assert not server.is_disturbed
+
+
+@pytest.mark.slow
+def test_three_sentinels_do_not_undo_the_failover_of_one() -> None:
+    with hashslot.Sentinel(server="redis-server") as servers:
+        master = servers.master
+        assert servers.fail_over() is not master
+        assert master in servers.replicas
