@@ -44,6 +44,7 @@ settings.register_profile(
 settings.load_profile("default")
 
 processes.hear_interrupts()
+os.environ["REDISCLI_HISTFILE"] = os.devnull  # On a terminal, redis-cli would write into the user's home.
 
 pytest_plugins = ["tests.support.tiers"]
 collect_ignore = ["clients"]  # make test-clients installs the libraries that these tests need, and runs them.
