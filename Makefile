@@ -130,9 +130,10 @@ bench: $(VENV)/.development redis  ## measure against redis-server and write ben
 
 setup: $(VENV)/.development  ## make .venv with everything that tests and checks need
 
-clean: six-node-stop sentinel-stop  ## remove caches, build results and the example's data
+clean:  ## remove caches, build results and the example's data
+	@if [ -x $(BIN)/python ]; then $(BIN)/python examples/six-node/six_node.py clean; fi
+	@if [ -x $(BIN)/python ]; then $(BIN)/python examples/sentinel/sentinel.py clean; fi
 	rm -rf build dist *.egg-info tools/*.egg-info .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis
-	rm -rf examples/six-node/data examples/sentinel/data
 	find . -path ./$(VENV) -prune -o -name __pycache__ -type d -print | xargs rm -rf
 
 distclean: clean  ## also remove .venv

@@ -8,6 +8,7 @@ import subprocess
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from hashslot import folders
 from hashslot.errors import StartError
 
 _EXTENSIONS: Final = """
@@ -42,7 +43,7 @@ class Certificates(NamedTuple):
 def certificates_in(folder: Path, host: str) -> Certificates:
     """Return the certificates of a folder. Make them if they are missing."""
     if not (folder / "redis.crt").exists():
-        folder.mkdir(mode=0o700, exist_ok=True)
+        folders.make_empty(folder, 0o700)
         make_authority(folder, host)
         sign(folder, "redis", "hashslot")
         (folder / "ca.key").unlink()  # Clients trust the authority, so it must sign nothing else.

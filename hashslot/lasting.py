@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import contextlib
 import json
-import shutil
 from pathlib import Path
 from typing import Any, Final
 
+from hashslot import folders
 from hashslot.clusters import Cluster
 from hashslot.directives import write_private
 from hashslot.errors import ReplyError
@@ -21,6 +21,7 @@ from hashslot.single import Node
 
 _SAVE_S: Final = 60.0
 _SAVED_AFTER: Final = "60 1"
+_ACCESS_FILE: Final = "access.json"
 
 
 class _KeepsData(ServerSet):
@@ -29,25 +30,22 @@ class _KeepsData(ServerSet):
     def __init__(self, *, directives: dict[str, Any], **options: Any) -> None:
         super().__init__(directives={"save": _SAVED_AFTER, **directives}, **options)
 
+    def _folder_of(self, name: str, port: int) -> Path:
+        return super()._folder_of(str(port), port)
+
     def _first_start(self) -> None:
-        assert self.folder is not None
-        for node in self.nodes:
-            node.folder = self.folder / str(node.port)
-        if any(self._has_files(node) for node in self.nodes):
+        if any(folders.contents(node.folder) for node in self.nodes):
             self._use_files()
             self._launch_all()
             return
+        existed = {node.folder: node.folder.exists() for node in self.nodes}
         try:
             self._start_anew()
         except BaseException:
-            folders = [node.folder for node in self.nodes]
             super().stop()
-            for folder in folders:  # The next start must not take these files for a set with data.
-                shutil.rmtree(folder, ignore_errors=True)
+            for folder, stays in existed.items():  # The next start must not take these files for a set with data.
+                (folders.make_empty if stays else folders.remove)(folder)
             raise
-
-    def _has_files(self, node: Server) -> bool:
-        return any((node.folder / name).exists() for name in ("redis.conf", "nodes.conf"))
 
     def _use_files(self) -> None:
         """Prepare servers with existing files for their start."""
@@ -91,18 +89,16 @@ class LastingCluster(_KeepsData, Cluster):
 class LastingSentinel(_KeepsData, Sentinel):
     """A Sentinel set that keeps its data. The configuration files are used unchanged, because they name the master."""
 
-    def _start_anew(self) -> None:
-        write_private(self._access_file, self._access_text())
-        super()._start_anew()
+    def _write_configuration(self, node: Server) -> None:
+        super()._write_configuration(node)
+        write_private(node.folder / _ACCESS_FILE, self._access_text())
 
     def _use_files(self) -> None:
-        if self._access_file.exists() and self._access_file.read_text() != self._access_text():
-            raise ValueError(f"{self.folder} holds a set with another user, password, service name or use of TLS")
-
-    @property
-    def _access_file(self) -> Path:
         assert self.folder is not None
-        return self.folder / "access.json"
+        # An earlier release has put the file beside the servers' folders.
+        paths = [path for folder in (self.nodes[0].folder, self.folder) if (path := folder / _ACCESS_FILE).exists()]
+        if paths and paths[0].read_text() != self._access_text():
+            raise ValueError(f"{self.folder} holds a set with another user, password, service name or use of TLS")
 
     def _access_text(self) -> str:
         """Return the options that both the configuration files and the URLs depend on."""

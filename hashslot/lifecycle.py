@@ -19,6 +19,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self, TypedDict
 
+from hashslot import folders
 from hashslot.access import LOGIN_DIRECTIVES, Access, Login, plan_access
 from hashslot.certificates import Certificates, certificates_in
 from hashslot.directives import Directives, quoted, text_of, word_of, write_private
@@ -172,6 +173,7 @@ class Lifecycle(ABC):
         try:
             ports = self._reserve_ports(len(names))
             self.folder = self._make_folder()
+            folders.refuse_foreign(map(self._folder_of, names, ports))
             if self._uses_tls:
                 self.certificates = certificates_in(self.folder / "tls", self.host)
             access = plan_access(self._login, self.directives, self.certificates, self.folder)
@@ -218,8 +220,7 @@ class Lifecycle(ABC):
         return [lease[index] for index in range(count)]
 
     def _new_server(self, name: str, port: int, access: Access) -> Server:
-        assert self.folder is not None
-        server = Server(name, self.host, port, self.folder / name, access)
+        server = Server(name, self.host, port, self._folder_of(name, port), access)
         server.prefers_unix_socket = self._uses_unix_socket
         if path := word_of(self.directives, "unixsocket"):
             server.socket_name = f"{path}.{port}" if self.nodes and os.path.isabs(path) else path
@@ -227,6 +228,10 @@ class Lifecycle(ABC):
         if path not in ("", LOG_FILE) and not path.startswith(("/dev/", "/proc/")):
             server.log_names.append(path)
         return server
+
+    def _folder_of(self, name: str, port: int) -> Path:
+        assert self.folder is not None
+        return self.folder / name
 
     def _make_folder(self) -> Path:
         assert self._processes is not None
@@ -242,8 +247,7 @@ class Lifecycle(ABC):
     def _start_anew(self) -> None:
         """Start all servers with new files."""
         for node in self.nodes:
-            shutil.rmtree(node.folder, ignore_errors=True)
-            node.folder.mkdir(parents=True)
+            folders.make_empty(node.folder)
             node.mark_log()
             self._write_configuration(node)
             for name, content in self._files(node).items():

@@ -10,6 +10,7 @@ import json
 import os
 import signal
 import subprocess
+import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -75,10 +76,13 @@ def run_up(context: Context, arguments: argparse.Namespace) -> bool:
 def run_program(context: Context, arguments: argparse.Namespace) -> bool:
     """Run a program while a set is up, and exit with the program's status."""
     request = _request(_given_options(arguments), arguments.port)
-    with _refusals(), background.new_keeper(request, stays=False) as status:
+    with _refusals(), background.new_keeper(request, stays=False) as status, contextlib.ExitStack() as files:
         environment = {**os.environ, **status["environment"], "HASHSLOT_PORT": str(status["port"])}
         if request["tls"]:
-            environment["NODE_EXTRA_CA_CERTS"] = _authorities_for_node_js(Path(environment["REDIS_TLS_CA"]))
+            file = files.enter_context(tempfile.NamedTemporaryFile(prefix="hashslot-", suffix=".crt"))
+            file.write(_authorities_for_node_js(Path(environment["REDIS_TLS_CA"])))
+            file.flush()
+            environment["NODE_EXTRA_CA_CERTS"] = file.name
         try:
             exit_status = _exit_status_of(arguments.words, environment)
         except OSError as failure:
@@ -87,14 +91,12 @@ def run_program(context: Context, arguments: argparse.Namespace) -> bool:
     raise SystemExit(exit_status)
 
 
-def _authorities_for_node_js(authority: Path) -> str:
-    """Return a file with the set's authority, and with those that NODE_EXTRA_CA_CERTS names already."""
+def _authorities_for_node_js(authority: Path) -> bytes:
+    """Return the certificate of the set's authority, and those that NODE_EXTRA_CA_CERTS names already."""
     text = authority.read_bytes()
     with contextlib.suppress(KeyError, OSError):
         text += Path(os.environ["NODE_EXTRA_CA_CERTS"]).read_bytes()
-    path = authority.with_name("node-js.crt")
-    path.write_bytes(text)
-    return str(path)
+    return text
 
 
 def _exit_status_of(command: list[str], environment: dict[str, str]) -> int:

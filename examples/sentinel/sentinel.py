@@ -11,6 +11,7 @@ The script uses only the standard library, so that it can be read without knowin
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import signal
@@ -63,6 +64,13 @@ def is_ours(port: int) -> bool:
         return False
 
 
+def has_our_files(port: int) -> bool:
+    """Return whether this script made the folder of a port. Its configuration names the files of the templates."""
+    conf = conf_of(port)
+    lines = conf.read_text(errors="replace").replace('"', "").splitlines() if conf.is_file() else []
+    return {"pidfile node.pid", "logfile node.log", f"port {port}"}.issubset(lines)
+
+
 def is_taken(port: int) -> bool:
     with socket.socket() as probe:
         return probe.connect_ex((HOST, port)) == 0
@@ -89,6 +97,8 @@ def start() -> None:
     for port in missing:
         if is_taken(port):
             raise Problem(f"port {port} is in use by another program")
+        if any(conf_of(port).parent.glob("*")) and not has_our_files(port):
+            raise Problem(f"{conf_of(port).parent} was not made by this script, and stays as it is")
     starting = [(port, launch(port)) for port in missing if port in NODES]
     await_daemons(starting)
     # Start the Sentinels last, so that they find the servers at once.
@@ -224,7 +234,10 @@ def stop_haproxy() -> None:
 
 def clean() -> None:
     stop()
-    shutil.rmtree(DATA, ignore_errors=True)
+    for port in filter(has_our_files, (*NODES, *SENTINELS)):
+        shutil.rmtree(conf_of(port).parent, ignore_errors=True)
+    with contextlib.suppress(OSError):  # It is missing, or has other files.
+        DATA.rmdir()
 
 
 def main() -> int:

@@ -4,7 +4,7 @@
     six_node.py start     start the cluster, or those of its nodes that do not run, and wait until all is well
     six_node.py status    who is who
     six_node.py stop      shut the nodes down; their data stays
-    six_node.py clean     stop, and delete the data
+    six_node.py clean     stop, and delete the nodes' folders
 
 redis-cluster-cli up, status and down do the work. What the nodes share is in common.conf beside this script; what they
 write goes to data/<port>/.
@@ -12,11 +12,14 @@ write goes to data/<port>/.
 
 from __future__ import annotations
 
-import shutil
+import contextlib
+import json
 import subprocess
 import sys
 import time
 from pathlib import Path
+
+from hashslot import folders
 
 HERE = Path(__file__).resolve().parent
 DATA = HERE / "data"
@@ -69,12 +72,17 @@ def stop() -> int:
 
 
 def is_running() -> bool:
-    return cli("status").returncode == 0
+    """Return whether the nodes run. Other servers on the port do not count: `down` would delete their data."""
+    done = cli("status", "--json")
+    return done.returncode == 0 and Path(json.loads(done.stdout)["nodes"][0]["directory"]).parent == DATA.resolve()
 
 
 def clean() -> int:
     stop()
-    shutil.rmtree(DATA, ignore_errors=True)
+    for port in range(PORT, PORT + 6):
+        folders.remove(DATA / str(port))
+    with contextlib.suppress(OSError):  # It is missing, or has other files.
+        DATA.rmdir()
     return 0
 
 

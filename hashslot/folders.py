@@ -1,0 +1,63 @@
+"""The folders of servers and certificates. This package changes only folders that it has made, or found empty.
+
+A file marks each of them. Folders of earlier releases lack the mark, and are recognised by their redis.conf.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from hashslot.errors import StartError
+
+_MARK: Final = ".hashslot"
+_MARK_TEXT: Final = "Hashslot's servers for tests use this folder. A reset deletes all that it contains.\n"
+_FIRST_DIRECTIVES: Final = ([b"dir", b"bind", b"port"], [b"port", b"bind", b"dir"])
+_FURTHER_DIRECTIVES: Final = {b"enable-debug-command", b"repl-diskless-sync-delay", b"unixsocket"}
+"""These two describe every redis.conf of the earlier releases, also after a server has rewritten it."""
+
+
+def is_own(folder: Path) -> bool:
+    """Return whether this package has made a folder."""
+    if (folder / _MARK).is_file():
+        return True
+    try:
+        names = [line.partition(b" ")[0] for line in (folder / "redis.conf").read_bytes().splitlines()]
+    except OSError:
+        return False
+    return names[:3] in _FIRST_DIRECTIVES and _FURTHER_DIRECTIVES.issubset(names)
+
+
+def contents(folder: Path) -> list[Path]:
+    """Return the entries of a folder, without the mark. A missing folder has none."""
+    return [path for path in folder.iterdir() if path.name != _MARK] if folder.is_dir() else []
+
+
+def refuse_foreign(folders: Iterable[Path]) -> None:
+    """Raise StartError if a path is taken by the user's files."""
+    for folder in folders:
+        is_no_folder = not folder.is_dir() and (folder.exists() or folder.is_symlink())
+        if is_no_folder or (contents(folder) and not is_own(folder)):
+            raise StartError(f"{folder} was not made by Hashslot, and stays as it is: choose another directory")
+
+
+def make_empty(folder: Path, mode: int = 0o777) -> None:
+    """Make a folder, or delete the contents of one that this package has made. Raises StartError for any other."""
+    refuse_foreign([folder])
+    folder.mkdir(mode=mode, parents=True, exist_ok=True)
+    (folder / _MARK).write_text(_MARK_TEXT)
+    for path in contents(folder):
+        if path.is_dir() and not path.is_symlink():
+            shutil.rmtree(path, ignore_errors=True)
+        else:
+            path.unlink(missing_ok=True)
+
+
+def remove(folder: Path) -> None:
+    """Delete a folder if this package has made it."""
+    with contextlib.suppress(OSError):
+        if is_own(folder):
+            shutil.rmtree(folder)

@@ -1,0 +1,84 @@
+"""Tests that the servers for tests, and the examples, leave the user's files alone."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import hashslot
+from hashslot import folders
+from hashslot.lasting import LastingCluster, LastingNode, LastingSentinel
+from hashslot.ports import BUS_PORT_OFFSET, lease_ports
+from tests.support.servers import REPOSITORY
+
+TUTORIAL = "port 7000\ncluster-enabled yes\ncluster-config-file nodes.conf\ncluster-node-timeout 5000\nappendonly yes\n"
+OF_EARLIER_RELEASES = 'save 60 1\nenable-debug-command local\nrepl-diskless-sync-delay 0\nunixsocket "control"\n'
+
+
+def write(folder: Path, files: dict[str, str]) -> None:
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+
+
+def read(folder: Path) -> dict[str, str]:
+    return {str(path.relative_to(folder)): path.read_text() for path in folder.rglob("*") if path.is_file()}
+
+
+@pytest.mark.parametrize("set_class", [LastingNode, LastingCluster, LastingSentinel])
+@pytest.mark.parametrize("names", [["dump.rdb"], ["redis.conf"], ["redis.conf", "nodes.conf"]], ids=str)
+def test_the_folders_of_the_tutorial_are_refused(
+    set_class: type[LastingNode], names: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(set_class, "_reserve_ports", lambda _self, count: list(range(7000, 7000 + count)))
+    monkeypatch.setattr(set_class, "_launch_all", lambda *_: None)  # No server may start on these ports.
+    files = {f"7000/{name}": TUTORIAL for name in names}
+    write(tmp_path, files)
+    with pytest.raises(hashslot.StartError, match="7000 was not made by Hashslot"):
+        set_class(directives={}, directory=tmp_path, username="app", password="secret", tls=True).start()
+    assert read(tmp_path) == files
+
+
+@pytest.mark.parametrize("name", ["node/notes.txt", "node", "tls/ca.key"])
+def test_the_python_interface_refuses_the_users_files(name: str, tmp_path: Path) -> None:
+    write(tmp_path, {name: "mine"})
+    with pytest.raises(hashslot.StartError, match="was not made by Hashslot"):
+        hashslot.Node(directory=tmp_path, tls=True).start()
+    assert read(tmp_path) == {name: "mine"}
+
+
+def test_a_directory_is_used_again_and_keeps_other_files(tmp_path: Path) -> None:
+    write(tmp_path, {"access.json": "mine"})
+    lease = lease_ports(2, "127.0.0.1")
+    try:
+        for expected in (None, b"paid"):
+            with LastingSentinel(
+                directives={}, replicas=0, sentinels=1, directory=tmp_path, port=lease.first + BUS_PORT_OFFSET
+            ) as servers:
+                assert servers.master.call("SET", "order:17", "paid", "GET") == expected
+    finally:
+        lease.release()
+    assert (tmp_path / "access.json").read_text() == "mine"
+
+
+@pytest.mark.parametrize("first", ['dir "/data/7000"\nbind ::1\nport 0\n', "port 7000\nbind ::1\ndir /data/7000\n"])
+def test_the_folders_of_earlier_releases_are_recognised(first: str, tmp_path: Path) -> None:
+    write(tmp_path, {"ours/redis.conf": first + OF_EARLIER_RELEASES, "other/redis.conf": first + "save 60 1\n"})
+    assert folders.is_own(tmp_path / "ours")
+    assert not folders.is_own(tmp_path / "other")
+
+
+@pytest.mark.parametrize(("example", "port"), [("six-node/six_node.py", 7000), ("sentinel/sentinel.py", 7100)])
+def test_the_examples_delete_only_their_own_folders(example: str, port: int, tmp_path: Path) -> None:
+    script = shutil.copy(REPOSITORY / "examples" / example, tmp_path)
+    files = {f"{port}/redis.conf": TUTORIAL, "notes.txt": "mine"}
+    own = f"dir /data\nbind ::1\nport {port + 1}\n{OF_EARLIER_RELEASES}pidfile node.pid\nlogfile node.log\n"
+    write(tmp_path / "data", {**files, f"{port + 1}/redis.conf": own})
+    # Without stop, the script asks no server on its fixed ports.
+    program = f"import {Path(script).stem} as example; example.stop = lambda: None; example.clean()"
+    subprocess.run([sys.executable, "-B", "-c", program], cwd=tmp_path, check=True, timeout=120)
+    assert read(tmp_path / "data") == files
