@@ -38,6 +38,10 @@ class Simulation(Generic[ServerT]):
         self.on_trace: Callable[[str], None] | None = None
         """Called with each line of the trace."""
         self.settings: dict[str, int | bool | str] = {"appendonly": True, "repl_diskless_sync_delay": 0} | settings
+        self.own_settings: dict[int, dict[str, int | bool | str]] = {}
+        """The settings that single servers read at each start, by their index."""
+        self.keeps_received_snapshots = False
+        """True if the snapshot of a full synchronisation stays on a replica's disk, where the next start finds it."""
         self.nodes: list[ServerT] = []
         self._sessions = 0
         self._isolated_since_ms: dict[int, int] = {}
@@ -183,6 +187,8 @@ class Simulation(Generic[ServerT]):
         self.network.rejected.clear()
         for host in self.hosts():
             host.has_lost_proxy = False
+        for node in self.nodes:
+            node.has_wrong_password = False
         self.network.delay_ms = (0, 3)
         self.network.lost_percent = self.network.duplicated_percent = 0
         self.network.late_ms = {}

@@ -72,7 +72,11 @@ class SavedSnapshot:
 
     data: bytes
     replid: str
+    """Empty if the server knew no position."""
     offset: int
+
+    def data_set(self) -> DataSet:
+        return decode(self.data)
 
 
 @attrs.define
@@ -89,7 +93,7 @@ class Disk:
     is_complete: bool = False
     """True if the append-only file has had a complete data set once."""
     snapshot: SavedSnapshot | None = None
-    """The snapshot that a server without an append-only file saves when it is shut down."""
+    """The last snapshot. A server without an append-only file starts from it."""
     is_failing: bool = False
     """True while every write fails, because the disk is full or read-only."""
 

@@ -21,6 +21,7 @@ from cluster.simulation import durable_world
 from cluster.simulation.machine import Machine
 from cluster.simulation.network import Socket
 from cluster.simulation.node import SimulatedNode
+from cluster.simulation.operator_steps import OPERATOR_STEPS
 from cluster.simulation.sentinels import SimulatedSentinel
 from cluster.simulation.server import SimulatedServer
 from cluster.simulation.world import World
@@ -395,5 +396,6 @@ KINDS: Final[dict[str, Perform]] = {
     "master-first": durable_world.put_master_first,
     "only-read": durable_world.only_read,
     "cut-off-heir": durable_world.cut_off_heir,
+    **OPERATOR_STEPS,
 }
 """The function for each kind of fault. It gets the simulation, the machines and the value of the fault."""

@@ -76,7 +76,7 @@ class History:
         self.has_clients = True
         rng = self.world.rng
         slot = rng.choice(SLOTS_WITH_KEYS)
-        serving = [node for node in self.world.nodes if node.serves(slot) and self.world.is_known_as_master(node)]
+        serving = [node for node in self.world.nodes if node.serves(slot) and self.may_reach(node)]
         if not self.is_writing:
             serving.clear()
         if serving:
@@ -85,6 +85,10 @@ class History:
             self.read(rng.choice(serving), slot)
         self._write_to_stopped_owner(slot)
         self.world.scheduler.after(WRITE_MS, self.run_clients)
+
+    def may_reach(self, server: SimulatedServer) -> bool:
+        """Return whether clients send writes to ``server``, which takes itself for a master."""
+        return self.world.is_known_as_master(server)
 
     def _write_to_stopped_owner(self, slot: int) -> None:
         """Send a write to the owner of a slot if its process is stopped. It reads that first when it is resumed."""
@@ -186,6 +190,15 @@ class History:
         if limit_ms and age_ms > limit_ms:
             world.checker.fail(f"{successor} became master without {what}. Its data is too old. {state.link.name}")
         return "replication"
+
+    def ended(self, server: SimulatedServer, save: bool | None) -> None:
+        """Note the end of a process. ``save``: the option SAVE or NOSAVE of its shutdown, or None; False for a kill."""
+
+    def flushed(self, server: SimulatedServer) -> None:
+        """Note that an operator is about to delete all keys of a master."""
+        for slot in server.data.writes:
+            for write in self.writes.get(slot, ()):
+                write.window = "operator"
 
     def lost_power(self, server: SimulatedServer) -> None:
         # A failing disk has synced nothing since it began to fail.

@@ -83,6 +83,7 @@ class ReplicaConnection:
         self.last_active_ms = server.now_ms
         self.replica: Replica | None = None
         self.position = StreamPosition()
+        self._peer = server.world.server_at(peer_ip)
         self._requested_offset = 0
         self._parser = StreamParser()
 
@@ -111,6 +112,8 @@ class ReplicaConnection:
         name = argv[0].upper()
         if server.is_loading and name != b"REPLCONF":
             raise CommandError(b"LOADING Redis is loading the dataset in memory")
+        if self._peer is not None and self._peer.has_wrong_password:
+            raise CommandError(b"WRONGPASS invalid username-password pair or user is disabled.")
         match [name, *argv[1:]]:
             case [b"PING"]:
                 self.push(b"+PONG\r\n")
@@ -287,6 +290,8 @@ class MasterLink:
         server.replace_data(decode(self._snapshot), is_complete=True)
         self._snapshot = b""
         self._perform_effects(self.connection.snapshot_loaded(0, server.now_ms))
+        if server.world.keeps_received_snapshots and not self._loads_directly:
+            server.save()
         server.data_is_settled()
         if not self.connection.is_closed:  # Closed if the master was changed during the load.
             self._has_stream = True
@@ -381,7 +386,7 @@ class ReplicationAdapter:
                 case AnswerWait() | UnblockClients():
                     pass  # No client blocks here.
                 case CollectEffects() | DelaySmallPackets() | RemoveSnapshotFile():
-                    pass  # The feed ignores effects itself, packets are not delayed, and no start reads the file.
+                    pass  # The feed ignores effects itself, packets are not delayed, and no start reads this file.
                 case _:
                     assert_never(effect)
 

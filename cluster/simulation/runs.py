@@ -14,11 +14,13 @@ import attrs
 from cluster.simulation.durable_scenarios import DURABLE_SCENARIOS, SHAPES
 from cluster.simulation.durable_world import DurableWorld
 from cluster.simulation.faults import Fault, inject
-from cluster.simulation.scenarios import SCENARIOS, Cluster, Settings
-from cluster.simulation.sentinels import SentinelWorld
+from cluster.simulation.promises import Promises
+from cluster.simulation.routines import PERSISTENCE, ROUTINES, SENTINEL_SERVERS, random_persistence
+from cluster.simulation.scenarios import SCENARIOS, Cluster, Scenario, Settings
+from cluster.simulation.sentinels import DOWN_AFTER_MS, SentinelWorld
 from cluster.simulation.world import World
 
-ALL_SCENARIOS: Final = SCENARIOS | DURABLE_SCENARIOS
+ALL_SCENARIOS: Final = SCENARIOS | ROUTINES | DURABLE_SCENARIOS
 DURATION_MS: Final = 20_000
 HEAL_MS: Final = 90_000
 SENTINELS: Final = 3
@@ -48,20 +50,39 @@ class Run:
     settings: Settings = attrs.field(factory=dict)
     sentinels: int = 0
     """The number of Sentinels. 0: the servers are a cluster."""
+    persistence: tuple[str, ...] = ()
+    """The kind of persistence of each server. With it, the faults are a routine, which promises.py judges."""
+
+    @property
+    def timeout_ms(self) -> int:
+        """The node timeout, or the down-after time of the Sentinels."""
+        name = "down_after_milliseconds" if self.sentinels else "cluster_node_timeout"
+        return int(self.settings.get(name, DOWN_AFTER_MS))
 
     def create(self, on_trace: Callable[[str], None] | None) -> World | SentinelWorld:
         """Return the healthy cluster, or the servers with their Sentinels, before the faults begin."""
         world: World | SentinelWorld
         if self.sentinels:
             world = SentinelWorld(self.seed, self.cluster.nodes, self.sentinels, **self.settings)
-            world.on_trace = on_trace
+            self._prepare(world, on_trace)
+            self._choose_history(world)
             world.create()
         else:
             world = (DurableWorld if "durable_writes" in self.settings else World)(self.seed, 0, **self.settings)
-            world.on_trace = on_trace
+            self._prepare(world, on_trace)
             world.start_cluster(self.cluster.masters, self.cluster.replicas_each)
+            self._choose_history(world)
             world.history.run_clients()
         return world
+
+    def _prepare(self, world: World | SentinelWorld, on_trace: Callable[[str], None] | None) -> None:
+        world.on_trace = on_trace
+        world.own_settings = {index: PERSISTENCE[kind] for index, kind in enumerate(self.persistence)}
+        world.keeps_received_snapshots = bool(self.persistence)
+
+    def _choose_history(self, world: World | SentinelWorld) -> None:
+        if self.persistence:
+            world.history = Promises(world, self.cluster.masters, self.timeout_ms)
 
 
 @attrs.frozen
@@ -90,6 +111,8 @@ def plan_run(
 ) -> Run:
     """Return the run of a scenario for a seed. ``takeover``: operators may force failovers without a vote."""
     row, rng = ALL_SCENARIOS[scenario], Random(f"{scenario} {seed}")
+    if row.has_operator:
+        return _plan_routine(row, rng, seed, nodes, sentinels if row.has_sentinels else 0)
     if row.has_sentinels:
         faults = row.plan(rng, Cluster(3 + sentinels, 0), duration_ms)  # The machines: servers, then Sentinels.
         return Run(seed, Cluster(1, 2), tuple(faults), duration_ms, rng.choice(row.load_ms), row.settings, sentinels)
@@ -106,6 +129,16 @@ def plan_run(
             for fault in faults
         ]
     return Run(seed, cluster, tuple(faults), duration_ms, rng.choice(row.load_ms), settings | row.settings)
+
+
+def _plan_routine(row: Scenario, rng: Random, seed: int, nodes: int | None, sentinels: int) -> Run:
+    """Return a routine, which takes as long as its steps do."""
+    if sentinels:
+        servers, machines = SENTINEL_SERVERS, Cluster(SENTINEL_SERVERS.nodes + sentinels, 0)
+    else:
+        servers = machines = cluster_of(nodes or rng.choice((6, 6, 9)))
+    steps, persistence = tuple(row.plan(rng, machines, 0)), random_persistence(rng, servers)
+    return Run(seed, servers, steps, 0, rng.choice(row.load_ms), row.settings, sentinels, persistence)
 
 
 def cluster_of(nodes: int) -> Cluster:
@@ -170,5 +203,5 @@ def as_test(plan: Run) -> str:
         f"def test_seed_{plan.seed}() -> None:\n"
         f"    faults = (\n{faults}    )\n"
         f"    run(Run({plan.seed}, {plan.cluster}, faults, {plan.duration_ms}, {plan.load_ms}, {plan.settings}, "
-        f"{plan.sentinels}))\n"
+        f"{plan.sentinels}, {plan.persistence}))\n"
     )

@@ -65,6 +65,8 @@ class Scenario:
     """The smallest cluster in which it makes sense. None: each seed takes another size."""
     has_sentinels: bool = False
     """True for a master with two replicas and three Sentinels instead of a cluster."""
+    has_operator: bool = False
+    """True if the faults are a routine (routines.py), and each server has a persistence of its own."""
 
 
 # -- the scenarios --------------------------------------------------------------------------------------

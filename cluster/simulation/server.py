@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.replication.manager import Replication
 from cluster.settings import Settings
-from cluster.simulation.data_set import Command, DataSet, Disk, SavedSnapshot, decode
+from cluster.simulation.data_set import Command, DataSet, Disk, SavedSnapshot
 from cluster.simulation.machine import Machine
 from cluster.simulation.network import Data, End, Socket
 from cluster.simulation.replication import MasterLink, ReplicaConnection, ReplicationAdapter
@@ -38,6 +38,11 @@ class SimulatedServer(Machine):
         self.settings = settings
         self.disk = Disk()
         self.backup: Disk | None = None
+        self.data_backup: SavedSnapshot | None = None
+        self.has_wrong_password = False
+        """True while every master refuses this server as a replica."""
+        self._exit_option: bool | None = False
+        """The option SAVE or NOSAVE with which the process ends, or None. A kill is like NOSAVE."""
         self.disk_failed_ms = 0
         """The last time at which the disk began to fail, in the world's time."""
         self.is_loading = False
@@ -68,7 +73,9 @@ class SimulatedServer(Machine):
     # -- process ------------------------------------------------------------------------------------
 
     def prepare_start(self) -> int:
-        self.paused_until_ms = 0
+        for name, value in self.world.own_settings.get(self.index, {}).items():
+            setattr(self.settings, name, value)
+        self.paused_until_ms, self._exit_option = 0, False
         self.data, self.has_complete_data = DataSet(), False
         self._unwritten, self._saves_log = [], True
         self.replication_adapter = ReplicationAdapter(self)
@@ -85,16 +92,15 @@ class SimulatedServer(Machine):
 
     def finish_start(self) -> None:
         disk = self.disk
+        self.data = self.saved_data()
         if disk.log or self.settings.appendonly:
-            for command in disk.log:
-                self.data.run(command)
             self.has_complete_data = disk.is_complete
         elif disk.snapshot is not None:
-            self.data, self.has_complete_data = decode(disk.snapshot.data), True
-            replid, offset = disk.snapshot.replid, disk.snapshot.offset
-            self.replication_adapter.perform(
-                self.replication.restore_history(replid, offset, 0, self.now_ms, as_replica=self.starts_as_replica())
-            )
+            self.has_complete_data = True
+            replid, offset, as_replica = disk.snapshot.replid, disk.snapshot.offset, self.starts_as_replica()
+            if replid:
+                effects = self.replication.restore_history(replid, offset, 0, self.now_ms, as_replica=as_replica)
+                self.replication_adapter.perform(effects)
         self.is_loading = False
         self.world.history.restarted(self)
         self.begin_to_work()
@@ -109,15 +115,40 @@ class SimulatedServer(Machine):
         """True for a cache: neither an append-only file nor snapshots are configured."""
         return not self.settings.appendonly and not self.settings.save
 
-    def shut_down(self) -> None:
-        """End the process in order: without an append-only file it saves a snapshot, unless it is a cache."""
-        if self.is_awake and not self.is_loading:
-            self.sleep()
+    def saves_at_exit(self, save: bool | None) -> bool:
+        """Return whether SHUTDOWN saves a snapshot. ``save``: its option SAVE or NOSAVE, or None."""
+        return bool(self.settings.save) if save is None else save
+
+    def saved_data(self) -> DataSet:
+        """Return the data set that a start would load."""
+        data = DataSet()
+        if self.disk.log or self.settings.appendonly:
+            for command in self.disk.log:
+                data.run(command)
+        elif self.disk.snapshot is not None:
+            data = self.disk.snapshot.data_set()
+        return data
+
+    def save(self) -> None:
+        """Save a snapshot, if the disk works."""
+        if not self.disk.is_failing:
             info = self.replication.full_sync.save_info()
-            if self.settings.save and not self.settings.appendonly and info is not None and not self.disk.is_failing:
-                self.disk.snapshot = SavedSnapshot(self.data.encode(), info.replid, info.offset)
-            self.disk.sync_log()
-            self.kill()
+            replid, offset = ("", 0) if info is None else (info.replid, info.offset)
+            self.disk.snapshot = SavedSnapshot(self.data.encode(), replid, offset)
+
+    def shut_down(self) -> None:
+        """End the process in order, without a word to other nodes. stopping.py has the whole planned stop."""
+        if self.is_awake and not self.is_loading:
+            self.save_and_exit(None)
+
+    def save_and_exit(self, save: bool | None) -> None:
+        """Do the last steps of a shutdown. A server that loads a data set saves no snapshot."""
+        self.sleep()
+        if self.saves_at_exit(save) and not self.is_loading:
+            self.save()
+        self.disk.sync_log()
+        self._exit_option = save
+        self.kill()
 
     def lose_unsynced_data(self) -> None:
         self.world.history.lost_power(self)
@@ -126,6 +157,7 @@ class SimulatedServer(Machine):
     def end(self) -> None:
         super().end()
         self._connections.clear()
+        self.world.history.ended(self, self._exit_option)
 
     def _cron(self) -> None:
         """Do the work of each second."""
