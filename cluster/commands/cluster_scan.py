@@ -21,6 +21,7 @@ from cluster.errors import CommandError
 from cluster.keyspace import values
 from cluster.keyspace.database import Database
 from cluster.keyspace.glob import compile_glob
+from cluster.native.scan_order import POSITIONS, position_of
 from cluster.resp.encode import array, bulk, bulk_array
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import Flag, command
@@ -81,7 +82,8 @@ def _scan_slot(db: Database, slot: int, position: int, count: int) -> tuple[int,
     """Return the next position in a slot, or 0 at its end, and some of its keys."""
     size = db.table.slot_size(slot)
     if size <= _WHOLE_SLOT_KEYS or size <= max(count, len(db) // _WHOLE_SLOT_SHARE):
-        return 0, db.table.slot_keys(slot, -1)
+        keys = db.table.slot_keys(slot, -1)
+        return 0, [key for key in keys if position_of(key) >= position] if position else keys
     position, keys = db.table.scan(position, count * len(db) // size)
     return position, [key for key in keys if key_slot(key) == slot]
 
@@ -97,7 +99,7 @@ def _parse_cursor(text: bytes, process: bytes) -> tuple[int, int]:
     """Return the slot and the position in it."""
     match text.split(b"-", 2):
         case [maker, tag, position] if position.isdigit() and len(position) <= 20 and int(position) < 1 << 64:
-            return key_slot(tag), int(position) if maker == process else 0
+            return key_slot(tag), int(position) if maker == process and int(position) < POSITIONS else 0
     raise CommandError(b"ERR Invalid cursor")
 
 

@@ -4,8 +4,9 @@
  *
  * Finding     Buckets of chained entries, about one per bucket. They are added and removed one at a time, with the entries
  *             (linear hashing). So no request has to wait while a table grows.
- * Order       `entries` has all entries without gaps: a removed one is replaced by the last. SCAN goes through it from the
- *             end, so it meets every entry that stays. Random entries come from it as well.
+ * Listing     `entries` has all entries without gaps: a removed one is replaced by the last. Random entries come from it.
+ * Scanning    A scan goes through the buckets in the order of the reversed hashes. scan_order.py describes it, and is the
+ *             reference.
  */
 
 #ifndef HASHSLOT_INDEX_H
@@ -15,6 +16,9 @@
 #include <string.h>
 
 #define AT_ONCE 32
+/* A rank is a reversed hash. Its highest 30 bits are the position that a cursor names. */
+#define RANKS ((uint64_t)1 << 32)
+#define RANKS_PER_POSITION 4
 
 typedef struct {
     void *items;
@@ -137,6 +141,67 @@ static inline void remove_from_index(Index *index, Item **at)
     fit(&index->entries, index->count, sizeof(Item *));
     for (int number = 0; number < 8 && index->bucket_count / 8 > index->count; number++)
         remove_bucket(index); /* Most of them are empty. */
+}
+
+static inline uint32_t reversed(uint32_t bits)
+{
+    bits = (bits & 0x55555555) << 1 | (bits >> 1 & 0x55555555);
+    bits = (bits & 0x33333333) << 2 | (bits >> 2 & 0x33333333);
+    bits = (bits & 0x0F0F0F0F) << 4 | (bits >> 4 & 0x0F0F0F0F);
+    return __builtin_bswap32(bits);
+}
+
+/* Return the lowest rank from `start` on that an entry has, or RANKS if there is none. */
+static inline uint64_t next_rank(const Index *index, uint64_t start)
+{
+    uint64_t lowest = RANKS;
+    uint32_t half = index->mask >> 1;
+    while (index->count && start < RANKS && lowest == RANKS) {
+        uint32_t hash = reversed((uint32_t)start);
+        for (const Item *entry = *bucket_of(index, hash); entry; entry = entry->next) {
+            uint32_t rank = reversed(entry->hash);
+            if (rank >= start && rank < lowest)
+                lowest = rank;
+        }
+        int is_split = (hash & half) + (index->mask - half) < index->bucket_count;
+        start = (start | reversed(~(is_split ? index->mask : half))) + 1; /* the first rank of the next bucket */
+    }
+    return lowest;
+}
+
+/* A function that returns a new object for an entry of a table. */
+typedef PyObject *EntryReader(const void *table, const Item *entry);
+
+/* Run the method scan(cursor, count) of a table. */
+static inline PyObject *scan_index(const Index *index, EntryReader *read, const void *table, PyObject *const *args, Py_ssize_t nargs)
+{
+    uint64_t cursor = nargs == 2 ? PyLong_AsUnsignedLongLong(args[0]) : 0; /* Clients send 64 bits on all machines. */
+    uint64_t count = nargs == 2 ? PyLong_AsUnsignedLongLong(args[1]) : 0;
+    if (nargs != 2 || PyErr_Occurred()) {
+        PyErr_SetString(PyExc_TypeError, "scan(cursor: int, count: int)");
+        return NULL;
+    }
+    PyObject *found = PyList_New(0);
+    if (!found)
+        return NULL;
+    uint64_t rank = next_rank(index, cursor < RANKS / RANKS_PER_POSITION ? cursor * RANKS_PER_POSITION : 0), last = RANKS;
+    for (; rank < RANKS; last = rank, rank = next_rank(index, rank + 1)) {
+        if ((uint64_t)PyList_GET_SIZE(found) >= count && rank / RANKS_PER_POSITION != last / RANKS_PER_POSITION)
+            break;
+        uint32_t hash = reversed((uint32_t)rank);
+        for (const Item *entry = *bucket_of(index, hash); entry; entry = entry->next) {
+            if (entry->hash != hash)
+                continue;
+            PyObject *object = read(table, entry);
+            int is_added = object && !PyList_Append(found, object);
+            Py_XDECREF(object);
+            if (!is_added) {
+                Py_DECREF(found);
+                return NULL;
+            }
+        }
+    }
+    return Py_BuildValue("(nN)", (Py_ssize_t)(rank % RANKS / RANKS_PER_POSITION), found);
 }
 
 static inline size_t index_bytes(const Index *index)

@@ -235,24 +235,14 @@ static PyObject *pop_at(Members *table, PyObject *place)
     return member;
 }
 
+static PyObject *scanned_item(const void *table, const Item *entry)
+{
+    return item_of(table, entry);
+}
+
 static PyObject *scan_members(Members *table, PyObject *const *args, Py_ssize_t nargs)
 {
-    uint64_t cursor = nargs == 2 ? PyLong_AsUnsignedLongLong(args[0]) : 0; /* Clients send 64 bits on all machines. */
-    uint64_t count = nargs == 2 ? PyLong_AsUnsignedLongLong(args[1]) : 0;
-    if (nargs != 2 || PyErr_Occurred()) {
-        PyErr_SetString(PyExc_TypeError, "scan(cursor: int, count: int)");
-        return NULL;
-    }
-    size_t place = cursor && cursor < table->index.count ? cursor : table->index.count, end = place > count ? place - count : 0;
-    PyObject *items = PyList_New((Py_ssize_t)(place - end));
-    for (Py_ssize_t index = 0; items && place > end; index++) {
-        PyObject *item = item_of(table, ENTRIES(&table->index)[--place]);
-        if (item)
-            PyList_SET_ITEM(items, index, item);
-        else
-            Py_CLEAR(items);
-    }
-    return items ? Py_BuildValue("(nN)", (Py_ssize_t)end, items) : NULL;
+    return scan_index(&table->index, scanned_item, table, args, nargs);
 }
 
 /* An iterator over all members, values or items. */

@@ -4,7 +4,7 @@ Role        :class:`MemberTable` finds, scans and draws members in constant time
             the order of their scores, and of their bytes where scores are equal.
             This module is the reference: the C returns the same for the same calls. It is short rather than fast:
             here, changes of a large ranked table take longer the more members it has.
-Order       As in table.py: SCAN goes through the members from the end, and the last one replaces a removed one.
+Order       Scans follow the hashes of the members; see scan_order.py.
 Freeing     Freeing a million members takes too long for one request. A large table that is no longer used leaves its
             contents in ``ABANDONED``, and keyspace/reclaim.py frees them in steps.
 """
@@ -17,6 +17,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final, Generic, Self, TypeVar
 
 from cluster.native import kernel
+from cluster.native.scan_order import NAME_BYTES, ScanOrder
 
 V = TypeVar("V")
 
@@ -26,6 +27,8 @@ ABANDONED: Final[list[Any]] = getattr(kernel, "ABANDONED", [])
 """Large containers that have no other user. Their method ``drain`` frees them in steps."""
 _PLACE_BYTES: Final = 50 if sys.maxsize > 1 << 32 else 25
 """The approximate memory of a place in a dict that grows."""
+_ORDERED_FROM: Final = 1024
+"""A table of this size starts its scan order, which would later delay the first step of a scan."""
 _WINDOW: Final = 256
 
 
@@ -39,12 +42,14 @@ class MemberTable(Generic[V]):
         self._members: list[bytes] | None = None
         """The members by their places. None until a method needs them."""
         self._places: dict[bytes, int] = {}
+        self._scan_order: ScanOrder | None = None
+        """None while the table is small and was not scanned."""
         self.memory_bytes = 0
         """The memory of the table with all members and values."""
 
     def __del__(self) -> None:
         if len(self._values) > LARGE:
-            ABANDONED.append(_Rest(self._values))
+            ABANDONED.append(_Rest(self._values, self._scan_order))
 
     def __len__(self) -> int:
         return len(self._values)
@@ -70,6 +75,11 @@ class MemberTable(Generic[V]):
             self._places[member] = len(self._members)
             self._members.append(member)
         self._values[member] = value
+        if self._scan_order is not None:
+            self._scan_order.add(member)
+            self.memory_bytes += NAME_BYTES
+        elif len(self._values) >= _ORDERED_FROM:
+            self._start_scan_order()
         return True
 
     def discard(self, member: bytes) -> bool:
@@ -77,6 +87,9 @@ class MemberTable(Generic[V]):
         if member not in self._values:
             return False
         self.memory_bytes -= _PLACE_BYTES + sys.getsizeof(member) + sys.getsizeof(self._values.pop(member))
+        if self._scan_order is not None:
+            self._scan_order.remove(member)
+            self.memory_bytes -= NAME_BYTES
         if self._members is not None:
             place, last = self._places.pop(member), self._members.pop()
             if last != member:
@@ -101,11 +114,14 @@ class MemberTable(Generic[V]):
         return member
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[tuple[bytes, V]]]:
-        """Return the next cursor, or 0 at the end, and up to ``count`` items. Begin with the cursor 0."""
-        members = self._all_members()
-        place = cursor if 0 < cursor < len(members) else len(members)
-        end = max(place - count, 0)
-        return end, [(member, self._values[member]) for member in members[end:place][::-1]]
+        """Return the next cursor and about ``count`` items, as :meth:`ScanOrder.scan` does."""
+        cursor, members = (self._scan_order or self._start_scan_order()).scan(cursor, count)
+        return cursor, [(member, self._values[member]) for member in members]
+
+    def _start_scan_order(self) -> ScanOrder:
+        self._scan_order = ScanOrder(self._values)
+        self.memory_bytes += NAME_BYTES * len(self._values)
+        return self._scan_order
 
     def __iter__(self) -> Iterator[bytes]:
         return iter(self._values if self._members is None else self._members)
@@ -122,6 +138,7 @@ class MemberTable(Generic[V]):
         """Return an independent copy."""
         other = type(self)(self._has_texts)
         other._values = self._values.copy()
+        other._scan_order = None if self._scan_order is None else self._scan_order.copy()
         other.memory_bytes = self.memory_bytes
         return other
 
@@ -196,8 +213,9 @@ class RankedTable(MemberTable[float]):
 class _Rest:
     """The contents of a table that is no longer used."""
 
-    def __init__(self, values: dict[bytes, Any]) -> None:
+    def __init__(self, values: dict[bytes, Any], scan_order: ScanOrder | None) -> None:
         self._values = values
+        self._scan_order = scan_order
 
     def __len__(self) -> int:
         return len(self._values)
@@ -206,6 +224,8 @@ class _Rest:
         """Free up to ``count`` members. Return whether some are left."""
         for _ in range(min(count, len(self._values))):
             self._values.popitem()
+        if self._scan_order is not None:
+            self._scan_order.drain(count)
         return bool(self._values)
 
 

@@ -3,7 +3,7 @@
  * Layout      An entry is one block of memory: the fields below, the key, and the value if that is a short text, an integer
  *             or a packed value. Other values are Python objects. Tables never refer to one another, so that the garbage collector
  *             need not see them.
- * Finding     index.h finds entries and lists them, for SCAN and random keys.
+ * Finding     index.h finds, lists and scans entries.
  * Expiry      `expiries` is a heap with the key that expires first at its top. Each parent has four children, because they
  *             share a line of the processor's cache.
  * Slots       In cluster mode, a `Link` before each entry connects the keys of a slot.
@@ -974,24 +974,14 @@ static PyObject *set_use(Table *table, PyObject *const *args, Py_ssize_t nargs)
 
 /* Methods: many keys ------------------------------------------------------------------------------------------------- */
 
+static PyObject *scanned_key(const void *Py_UNUSED(table), const Item *entry)
+{
+    return key_of(entry);
+}
+
 static PyObject *scan_keys(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
-    uint64_t cursor = nargs == 2 ? PyLong_AsUnsignedLongLong(args[0]) : 0; /* Clients send 64 bits on all machines. */
-    uint64_t count = nargs == 2 ? PyLong_AsUnsignedLongLong(args[1]) : 0;
-    if (nargs != 2 || PyErr_Occurred()) {
-        PyErr_SetString(PyExc_TypeError, "scan(cursor: int, count: int)");
-        return NULL;
-    }
-    size_t place = cursor && cursor < table->index.count ? cursor : table->index.count, end = place > count ? place - count : 0;
-    PyObject *keys = PyList_New((Py_ssize_t)(place - end));
-    for (Py_ssize_t index = 0; keys && place > end; index++) {
-        PyObject *key = key_of(ENTRIES(&table->index)[--place]);
-        if (key)
-            PyList_SET_ITEM(keys, index, key);
-        else
-            Py_CLEAR(keys);
-    }
-    return keys ? Py_BuildValue("(nN)", (Py_ssize_t)end, keys) : NULL;
+    return scan_index(&table->index, scanned_key, table, args, nargs);
 }
 
 static int put_item(PyObject *dict, PyObject *key, PyObject *value)

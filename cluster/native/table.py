@@ -7,8 +7,7 @@ Values      Strings are ``bytes`` or ``int``. In C, short ones are a part of the
             a new object. Any other object is stored as it is, and can change in place.
 Memory      A table counts its keys and values. It remembers the keys whose objects it has lent: stored, or returned by
             a method that takes a key. ``memory_bytes`` asks these for their size again, so read it between commands.
-Order       SCAN meets every key that stays. It goes through the list of keys from the end, and a removed key is
-            replaced by the last one, which it has met before.
+Order       SCAN follows the hashes of the keys; see scan_order.py.
 Units       Unix ms; bytes.
 """
 
@@ -20,6 +19,7 @@ from heapq import heapify, heappop, heappush
 from typing import Any, Final
 
 from cluster.native import kernel
+from cluster.native.scan_order import NAME_BYTES, ScanOrder
 
 EXPIRED: Final[Any] = getattr(kernel, "EXPIRED", object())
 """Returned in place of the value of a key that has expired but is still stored."""
@@ -30,7 +30,7 @@ SORTED_SET: Final = 5
 """The kinds of small collections that the table in C reads and changes itself."""
 FIRST_COUNT: Final = 5  # LFU_INIT_VAL
 MOST_COUNT: Final = 255
-_ENTRY_BYTES: Final = 240
+_ENTRY_BYTES: Final = 240 + NAME_BYTES
 _EXPIRY_BYTES: Final = 170
 """The memory of a key and of an expiry time in the dicts of this table, on average."""
 _SIZE_SAMPLES: Final = 128
@@ -82,6 +82,7 @@ class Table:
         self._keys: list[bytes] = []
         self._places: dict[bytes, int] = {}
         """The place of each key in ``_keys``. Both are empty until a method needs them, to save memory."""
+        self._scan_order = ScanOrder()
         self._uses: dict[bytes, tuple[int, int | None]] = {}
         """The time of each key's last use, and the counter that it had then, if it has one."""
         self._first_use = (clock.now_ms, None)
@@ -154,6 +155,7 @@ class Table:
             self._values[key] = value
             self._bytes += _ENTRY_BYTES + len(key)
             self._count(key, value)
+            self._scan_order.add(key)
             if self._keys:
                 self._places[key] = len(self._keys)
                 self._keys.append(key)
@@ -179,6 +181,7 @@ class Table:
             return False
         self._bytes -= _ENTRY_BYTES + len(key)
         self._discount(key, self._values.pop(key))
+        self._scan_order.remove(key)
         self._uses.pop(key, None)
         self._expiries.pop(key, None)
         if self._keys:
@@ -395,11 +398,8 @@ class Table:
     # Many keys ----------------------------------------------------------------------------------------------
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
-        """Return the next cursor, or 0 at the end, and up to ``count`` keys. Begin with the cursor 0."""
-        keys = self._all_keys()
-        place = cursor if 0 < cursor < len(keys) else len(keys)
-        end = max(place - count, 0)
-        return end, keys[end:place][::-1]
+        """Return the next cursor and about ``count`` keys, as :meth:`ScanOrder.scan` does."""
+        return self._scan_order.scan(cursor, count)
 
     def part(self, first: int, count: int) -> tuple[dict[bytes, Any], dict[bytes, int]]:
         """Return the values and the expiry times of ``count`` keys from a place on; fewer at the end."""

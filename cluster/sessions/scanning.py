@@ -17,6 +17,7 @@ from cluster.dialects import IN_NEWER, IN_REDIS_7, IN_VALKEY, changed_in_valkey
 from cluster.errors import CommandError
 from cluster.keyspace.glob import Matcher, compile_glob
 from cluster.keyspace.strings import INT64_MIN, parse_int64
+from cluster.native.scan_order import POSITIONS, position_of
 from cluster.resp.encode import EMPTY_ARRAY, EMPTY_BULK, array, bulk, bulk_array
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.session import Session
@@ -26,8 +27,10 @@ EMPTY_SCAN: Final = array([bulk(b"0"), EMPTY_ARRAY])
 
 MOST_REPEATED_DRAWS: Final = 10_000_000
 """Limit for members that may repeat. Redis accepts up to 2**63 and runs out of memory."""
-_BY_HASH: Final = 1 << 30
-"""Cursors from here on are hashes. A table has no such place, and begins again if it gets one."""
+_CHECKSUMS: Final = 1 << 22
+_CHECKSUM_STEP: Final = POSITIONS // _CHECKSUMS
+_MOST_PAGED: Final = 4096
+"""A compact collection with more members is returned at once, because each page costs as much as all members."""
 _RANGE: Final = b"ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807"
 _NAMES_ONLY: Final = changed_in_valkey({b"NOVALUES": b"HSCAN"}, {b"NOVALUES": b"HSCAN", b"NOSCORES": b"ZSCAN"})
 """The options that leave the values out, each with its command."""
@@ -83,18 +86,45 @@ def parse_scan_options(client: Session, name: bytes, words: list[bytes]) -> Scan
 def scan_step(value: Any, cursor: int, options: ScanOptions) -> tuple[int, list[tuple[bytes, Any]]]:
     """Return the next cursor and some items of a collection.
 
-    Redis returns a small collection at once, even with COUNT. Here it comes in pages then, because clients page with
-    COUNT. They follow the hashes of the members, an order that no change disturbs.
+    A table is scanned by positions (native/scan_order.py). Redis returns a small collection at once, even with COUNT.
+    Here it comes in pages then, because clients page with COUNT. These pages follow a checksum of the members, which
+    is the same on every node. A collection can change its form between two steps, so each step skips the members that
+    either order has passed.
     """
-    following, found = value.scan(cursor, options.count)
-    begins = not cursor and options.is_paged and len(found) > options.count
-    if following or not (begins or _BY_HASH <= cursor < 2 * _BY_HASH):
-        return following, found
-    ranks = [_BY_HASH + crc32(member) % _BY_HASH for member, _value in found]
-    ahead = sorted({rank for rank in ranks if rank >= cursor})
-    following = ahead[options.count] if len(ahead) > options.count else 0
-    end = following or 2 * _BY_HASH
-    return following, [item for rank, item in zip(ranks, found, strict=True) if cursor <= rank < end]
+    checksum, position = _split_cursor(cursor)
+    following, found = value.scan(position, options.count)
+    if checksum:
+        found = [item for item in found if _checksum_of(item[0]) >= checksum]
+    if following:
+        return _join_cursor(checksum, following), found
+    if position:
+        return 0, [item for item in found if position_of(item[0]) >= position]
+    is_paged = checksum or (options.is_paged and not cursor)
+    if not is_paged or not options.count < len(found) <= _MOST_PAGED:
+        return 0, found
+    checksums = [_checksum_of(member) for member, _value in found]
+    ahead = sorted(set(checksums))
+    if len(ahead) <= options.count:
+        return 0, found
+    end = ahead[options.count]
+    return _join_cursor(end, 0), [item for own, item in zip(checksums, found, strict=True) if own < end]
+
+
+def _checksum_of(member: bytes) -> int:
+    return crc32(member) // _CHECKSUM_STEP % _CHECKSUMS
+
+
+def _join_cursor(checksum: int, position: int) -> int:
+    """Return the cursor for a checksum and a position. It is below 2^53, and below 2^31 if either is 0."""
+    return checksum * 2 * POSITIONS + position if position else POSITIONS + checksum * _CHECKSUM_STEP
+
+
+def _split_cursor(cursor: int) -> tuple[int, int]:
+    """Return the checksum and the position in a cursor. Both are 0 if no step returns such a cursor."""
+    if POSITIONS <= cursor < 2 * POSITIONS:
+        return (cursor - POSITIONS) // _CHECKSUM_STEP, 0
+    checksum, position = divmod(cursor, 2 * POSITIONS)
+    return (checksum, position) if checksum < _CHECKSUMS and position < POSITIONS else (0, 0)
 
 
 def matching(found: list[tuple[bytes, Any]], options: ScanOptions) -> list[tuple[bytes, Any]]:

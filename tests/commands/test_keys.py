@@ -77,9 +77,9 @@ def test_cursors_are_read_as_strtoul_reads_them(client: BenchClient, cursor: str
     assert answer == (b"*2\r\n$1\r\n0\r\n*0\r\n" if is_valid else b"-ERR invalid cursor\r\n")
 
 
-def test_a_cursor_that_nobody_was_given_begins_at_the_end_of_the_table(client: BenchClient) -> None:
+def test_a_cursor_that_no_step_returns_begins_again(client: BenchClient) -> None:
     client.ask("SET", "k", "v")
-    assert client.ask("SCAN", 16384) == client.ask("SCAN", 0) == b"*2\r\n$1\r\n0\r\n*1\r\n$1\r\nk\r\n"
+    assert client.ask("SCAN", 2**40) == client.ask("SCAN", 0) == b"*2\r\n$1\r\n0\r\n*1\r\n$1\r\nk\r\n"
 
 
 # Expiry ---------------------------------------------------------------------------------------------------------

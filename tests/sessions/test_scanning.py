@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from cluster.native.scan_order import position_of
 from tests.support.examples import examples
 from tests.support.sessions import BenchClient, ServerHarness
 
@@ -38,6 +39,11 @@ def _step(client: BenchClient, scan: str, cursor: str, *options: str) -> tuple[s
     return lines[2], lines[5:-1:2][:: _ENTRY_WORDS[scan]]
 
 
+def _is_page(found: list[str], count: int) -> bool:
+    """Return whether a reply has `count` members. Further ones must share their position with the last of these."""
+    return len({position_of(member.encode()) for member in found[count - 1 :]}) == 1
+
+
 @pytest.mark.parametrize("scan", _ADDING)
 @pytest.mark.parametrize("members", [72, 3000])
 @pytest.mark.parametrize(
@@ -48,10 +54,10 @@ def test_count_tells_how_many_are_returned(client: BenchClient, scan: str, membe
     names = [name.format(number) for number in range(members)]
     _add(client, scan, names)
     cursor, found = _step(client, scan, "0", "COUNT", "50")
-    assert len(found) == 50 and cursor != "0"
+    assert _is_page(found, 50) and cursor != "0"
     while cursor != "0":
         cursor, more = _step(client, scan, cursor, "COUNT", "50")
-        assert len(more) == 50 or cursor == "0"
+        assert _is_page(more, 50) or cursor == "0"
         found += more
     assert sorted(found) == sorted(names)
 
@@ -63,6 +69,27 @@ def test_without_count_a_compact_value_is_returned_at_once(client: BenchClient, 
     names = [str(number) for number in range(100, 172)]
     _add(client, scan, names)
     assert _step(client, scan, "0") == ("0", names)
+
+
+def test_a_compact_value_of_thousands_is_returned_at_once() -> None:
+    with ServerHarness(set_max_intset_entries=10_000) as bench:
+        client = bench.connect()
+        names = [str(number) for number in range(5000)]
+        _add(client, "SSCAN", names)
+        assert _step(client, "SSCAN", "0", "COUNT", "10") == ("0", names)
+
+
+@pytest.mark.parametrize("scan", _ADDING)
+@pytest.mark.parametrize("members", [50, 600])
+def test_a_scan_ends_from_any_cursor(client: BenchClient, scan: str, members: int) -> None:
+    client.ask("DEL", "k")
+    _add(client, scan, [str(number) for number in range(members)])
+    for start in (2**bits + offset for bits in (1, 30, 31, 52, 53, 63) for offset in (-1, 0, 1)):
+        cursor, seen = str(start), list[str]()
+        while cursor != "0":
+            cursor, found = _step(client, scan, cursor, "COUNT", "200")
+            seen += found
+            assert len(seen) == len(set(seen)) and int(cursor) < 2**53
 
 
 @pytest.mark.parametrize("scan", _ADDING)
