@@ -13,6 +13,8 @@ from tests.support.wire import RawConnection, ReplyError
 
 DOWN_AFTER_MS = (5000, 30_000)
 """A usual setting, and the default."""
+CRASH_TIMEOUT_MS = 500
+"""Off by default. Without it, our Sentinels wait for down-after-milliseconds too."""
 KINDS: tuple[Kind, Kind] = ("ours", "real")
 RETRY_PAUSE = 0.01
 FAILOVER_SECONDS = 60.0
@@ -23,7 +25,7 @@ PING_SECONDS = 1.0
 def measure(repetitions: int, progress: Progress) -> Section:
     """Kill the master of a new group, `repetitions` times for each kind and setting, alternately."""
     return Section(
-        command="a client that writes all the time, default timeouts",
+        command=f"a client that writes all the time; `crash-timeout {CRASH_TIMEOUT_MS}`, which is off by default",
         unit="s",
         rows=[_row(down_after_ms, repetitions, progress) for down_after_ms in DOWN_AFTER_MS],
         remark=(
@@ -47,6 +49,8 @@ def _row(down_after_ms: int, repetitions: int, progress: Progress) -> Row:
 def outage(kind: Kind, down_after_ms: int) -> float:
     """Return the seconds between the last write acknowledged by the old master and the first by the new one."""
     lines = [f"down-after-milliseconds {NAME} {down_after_ms}"]
+    if kind == "ours":
+        lines.append(f"crash-timeout {NAME} {CRASH_TIMEOUT_MS}")
     with SentinelGroup(sentinels=[kind] * 3, nodes=[kind] * 3, sentinel_lines=lines) as group:
         client = _SentinelClient([sentinel.port for sentinel in group.sentinels])
         end = time.monotonic() + 1 + random.uniform(0, PING_SECONDS)

@@ -17,7 +17,7 @@ from cluster.sentinel import instances
 from cluster.sentinel.context import AddressError, Context
 from cluster.sentinel.instances import Duplicate
 from cluster.sentinel.numbers import leading_integer
-from cluster.sentinel.state import CRASH_TIMEOUT_MS, ID_LENGTH, Master, SentinelState, Timings
+from cluster.sentinel.state import ID_LENGTH, Master, SentinelState, Timings
 from cluster.settings import encode_text
 
 _NO_SUCH_MASTER: Final = "No such master with specified name."
@@ -252,7 +252,7 @@ def _master_lines(state: SentinelState, master: Master) -> Iterator[tuple[str, s
     yield "monitor", f"{_word(state.shown(current))} {current.port} {master.quorum}"
     if master.down_after_ms != defaults.default_down_after:
         yield "down-after-milliseconds", str(master.down_after_ms)
-    if master.crash_timeout_ms != CRASH_TIMEOUT_MS:
+    if master.crash_timeout_ms:
         yield "crash-timeout", str(master.crash_timeout_ms)  # Redis does not know it.
     if master.failover_timeout_ms != defaults.default_failover_timeout:
         yield "failover-timeout", str(master.failover_timeout_ms)

@@ -153,6 +153,8 @@ def select_replica(ctx: Context, master: Master, *, is_ordered: bool) -> Replica
     Replicas without data are left out as long as data may come back. ``is_ordered``: an operator requests the failover.
     """
     good = [replica for replica in master.replicas.values() if _is_good(ctx, master, replica)]
+    if not is_ordered:
+        good = [replica for replica in good if health.may_replace_now(ctx, replica)]
     if not (_is_data_lost(master) and _is_master_gone(ctx, master, is_ordered=is_ordered)):
         good = [replica for replica in good if not replica.is_without_data]
     return min(good, key=_preference, default=None)

@@ -5,8 +5,9 @@ Role        An instance is subjectively down if it has not answered for ``down-a
 Crashes     When the process of a master is gone, its machine refuses connections. The master is then down after
             ``crash-timeout``. A firewall refuses connections too. So the master must have closed the Pub/Sub connection
             before. It receives nothing there, so its kernel closes that connection in order, and not by a reset. And
-            the replicas must have lost the master as well. One of them must be able to replace it: after a failed
-            failover, the next one comes late.
+            the replicas must have lost the master as well. One of them must have been in step until then, and be able
+            to replace it: after a failed failover, the next one comes late. The rule is off by default, because a
+            restart looks like a crash, and a replaced master accepts writes when it returns.
 Stalls      While this process is stopped, it cannot receive answers. So that time does not count as time without an
             answer. After a long stall, or a jump of the clock, the Sentinel does not act for a while (TILT).
 Source      The part "SENTINEL availability checks" of sentinel.c; sentinelCheckTiltCondition().
@@ -19,7 +20,7 @@ from typing import Final
 from cluster.sentinel import links
 from cluster.sentinel.context import Context
 from cluster.sentinel.effects import Level, RequestKind
-from cluster.sentinel.state import FailoverState, Flag, Instance, Link, Master, OtherSentinel
+from cluster.sentinel.state import FailoverState, Flag, Instance, Link, Master, OtherSentinel, Replica
 from cluster.settings import decode_text
 
 TICK_MS: Final = 100
@@ -28,6 +29,8 @@ LATE_TICK_MS: Final = 300
 """The time between two ticks from which on the process counts as stalled."""
 LOST_SHARE: Final = 0.9
 """The part of ``down-after-milliseconds`` for which a connection must be lost before its instance is down."""
+SAME_LOSS_MS: Final = 200
+"""The time by which a replica may notice the crash of its master earlier than this Sentinel."""
 ANSWER_VALIDITY_PERIODS: Final = 5
 """The number of ask periods for which another Sentinel's report about the master counts."""
 
@@ -110,16 +113,11 @@ def _is_silent(ctx: Context, instance: Instance) -> bool:
     if link.lost_ms is not None and ctx.age_ms(link.lost_ms) > LOST_SHARE * instance.down_after_ms:
         if ctx.age_ms(link.last_available_ms) > instance.down_after_ms:
             return True
-    silent_ms = 0
-    if link.active_ping_ms is not None:
-        silent_ms = ctx.age_ms(link.active_ping_ms)
-    elif link.commands is None:
-        silent_ms = ctx.age_ms(link.last_available_ms)
-    return silent_ms > instance.down_after_ms
+    return link.active_ping_ms is not None and ctx.age_ms(link.active_ping_ms) > instance.down_after_ms
 
 
 def has_crashed(master: Master) -> bool:
-    """Return whether the process of a master is gone, and a replica can replace it."""
+    """Return whether the process of a master is gone, and a replica that was in step can replace it."""
     link = master.link
     refused_since_ms = link.refused_since_ms
     if refused_since_ms is None or not link.has_hung_up or link.lost_ms is None:
@@ -131,7 +129,21 @@ def has_crashed(master: Master) -> bool:
     witnesses = [each for each in master.replicas.values() if (each.info_refresh_ms or 0) > refused_since_ms]
     if any(replica.source_link_is_up for replica in witnesses):
         return False
-    return any(not replica.is_down and replica.priority for replica in witnesses)
+    return any(not replica.is_down and replica.priority and _was_in_step(replica) for replica in witnesses)
+
+
+def _was_in_step(replica: Replica) -> bool:
+    """Return whether a replica lost its master no earlier than this Sentinel, and has what the master last reported."""
+    master = replica.master
+    if replica.source_lost_ms is None or master.link.lost_ms is None:
+        return False
+    return replica.source_lost_ms >= master.link.lost_ms - SAME_LOSS_MS and replica.offset >= master.offset
+
+
+def may_replace_now(ctx: Context, replica: Replica) -> bool:
+    """Return whether a replica may replace its master now. Before ``down-after-milliseconds``, not every one may."""
+    master = replica.master
+    return _is_silent(ctx, master) or not has_crashed(master) or _was_in_step(replica)
 
 
 def _is_no_master(ctx: Context, master: Master) -> bool:

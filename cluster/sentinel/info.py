@@ -109,6 +109,15 @@ def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -
         instance.source_down_ms = max(down_s, 0) * 1000
         has_keys = any(name.startswith("db") and value.startswith("keys=") for name, value in fields.items())
         instance.is_without_data = down_s < 0 and not has_keys
+        if down_s < 0 or fields.get("master_link_status") != "down":
+            instance.source_lost_ms = None
+        else:
+            # INFO has whole seconds, so keep the earliest time that the answers about one loss show.
+            lost_ms, known_ms = ctx.now_ms - instance.source_down_ms, instance.source_lost_ms
+            if known_ms is None or not known_ms <= lost_ms < known_ms + 1000:
+                instance.source_lost_ms = lost_ms
+    else:
+        instance.offset = leading_integer(fields.get("master_repl_offset", "0"))
     if fields.get("role") != "slave":
         return
     host = fields.get("master_host", instance.source_host or "")

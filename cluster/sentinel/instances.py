@@ -139,6 +139,7 @@ def move_master(ctx: Context, master: Master, address: Address) -> None:
     for sentinel in master.sentinels.values():
         sentinel.flags &= ~Flag.MASTER_DOWN  # That report was about the old address.
     master.s_down_since_ms = master.o_down_since_ms = None
+    master.offset = 0
     master.info = None
     master.info_refresh_ms = None
     for each in replicas:

@@ -16,8 +16,6 @@ import attrs
 
 ID_LENGTH: Final = 40
 DEFAULT_PRIORITY: Final = 100
-CRASH_TIMEOUT_MS: Final = 500
-"""The default of ``crash-timeout``, as of ``cluster-crash-timeout``."""
 
 
 class Flag(enum.IntEnum):
@@ -174,6 +172,8 @@ class DataInstance(Instance):
     """An INFO is unanswered. No second one is sent, because the same corrections would be made twice."""
     reports_master: bool = True
     role_reported_ms: int = 0
+    offset: int = 0
+    """The server's position in the replication stream."""
     source_host: str | None = None
     """The master that the server reports in INFO."""
     source_port: int = 0
@@ -210,7 +210,7 @@ class Master(DataInstance):
     failover_state_ms: int = 0
     failover_start_ms: int | None = None
     failover_timeout_ms: int = 180_000
-    crash_timeout_ms: int = CRASH_TIMEOUT_MS
+    crash_timeout_ms: int = 0
     failover_delay_logged_ms: int | None = None
     next_election_ms: int | None = None
     """When this Sentinel asks for votes again, because the votes were split."""
@@ -236,9 +236,10 @@ class Replica(DataInstance):
     master: Master = attrs.field(kw_only=True)
     priority: int = DEFAULT_PRIORITY
     is_announced: bool = True
-    offset: int = 0
     source_down_ms: int = 0
     """The time for which the replica has had no link to its master."""
+    source_lost_ms: int | None = None
+    """The latest time at which the replica can have lost its link. None: the link is up, or never was."""
     is_without_data: bool = False
     """True if the replica has no keys, and has had no link to its master since its start."""
     reconf_sent_ms: int = 0

@@ -796,12 +796,15 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         cluster=Cluster(3, 2),
     ),
     "sentinels": Scenario(
-        "a master, two replicas and three Sentinels, with all kinds of faults", _random, has_sentinels=True
+        "a master, two replicas and three Sentinels, with all kinds of faults",
+        _random,
+        {"crash_timeout": 500},
+        has_sentinels=True,
     ),
     "sentinel-crashes": Scenario(
         "a master with Sentinels crashes and returns",
         _crashes_with_sentinels,
-        {"down_after_milliseconds": 30_000},
+        {"down_after_milliseconds": 30_000, "crash_timeout": 500},
         load_ms=(0,),
         has_sentinels=True,
     ),

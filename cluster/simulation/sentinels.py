@@ -436,6 +436,7 @@ class SentinelWorld(Simulation[WatchedServer]):
 
     def __init__(self, seed: int, servers: int = 3, sentinels: int = 3, **settings: int | bool | str) -> None:
         down_after_ms = settings.pop("down_after_milliseconds", DOWN_AFTER_MS)
+        crash_timeout_ms = settings.pop("crash_timeout", 0)
         super().__init__(seed, {"min_replicas_to_write": 1, "min_replicas_max_lag": LAG_S} | settings)
         self.leaders: dict[int, str] = {}
         """The elected Sentinel of each epoch."""
@@ -447,6 +448,7 @@ class SentinelWorld(Simulation[WatchedServer]):
         lines = [
             f"monitor {MASTER} {self.nodes[0].ip} {self.nodes[0].settings.port} {sentinels // 2 + 1}",
             f"down-after-milliseconds {MASTER} {down_after_ms}",
+            *([f"crash-timeout {MASTER} {crash_timeout_ms}"] if crash_timeout_ms else []),
             f"failover-timeout {MASTER} 5000",
         ]
         self.sentinels = [SimulatedSentinel(self, servers + number, number, lines) for number in range(sentinels)]

@@ -39,7 +39,7 @@ def started(
     assert world.history.write(world.nodes[0], 0)
     for sentinel in world.sentinels:
         _monitor, *timeouts = sentinel.disk
-        sentinel.disk = [f"monitor {MASTER} {HOST} {PORT} {quorum}", *timeouts, f"crash-timeout {MASTER} 0", *lines]
+        sentinel.disk = [f"monitor {MASTER} {HOST} {PORT} {quorum}", *timeouts, *lines]
         sentinel.start()
     return world
 

@@ -12,8 +12,8 @@ from cluster.simulation.sentinels import MASTER, SentinelWorld
 DOWN_AFTER_MS = 30_000
 
 
-def given_sentinels(seed: int = 1) -> SentinelWorld:
-    world = SentinelWorld(seed, down_after_milliseconds=DOWN_AFTER_MS)
+def given_sentinels(seed: int = 1, crash_timeout: int = 500) -> SentinelWorld:
+    world = SentinelWorld(seed, down_after_milliseconds=DOWN_AFTER_MS, crash_timeout=crash_timeout)
     world.create()
     world.run(3000)
     return world
@@ -88,6 +88,63 @@ def test_without_a_working_replica_the_master_has_the_usual_time_to_return() -> 
     assert "+sdown" not in events(world)
 
 
+def break_link(world: SentinelWorld, index: int) -> None:
+    """Disconnect a replica from the master, and keep it from connecting again."""
+    master, replica = world.nodes[0], world.nodes[index]
+    world.network.rejected[replica.ip, master.ip] = True
+    replica.replication_adapter.perform(replica.replication.link_lost(replica.now_ms))
+
+
+@pytest.mark.parametrize("down_ms", [700, 2500])
+def test_a_master_whose_replicas_were_not_in_step_has_the_usual_time_to_return(down_ms: int) -> None:
+    world = given_sentinels()
+    break_link(world, 1)
+    break_link(world, 2)
+    world.run(down_ms)
+    world.nodes[0].kill()
+
+    world.run(5000)
+
+    assert "+sdown" not in events(world)
+
+
+def test_a_replica_that_lacks_what_the_master_has_reported_was_not_in_step() -> None:
+    """Its link seems to be up, but delivers nothing."""
+    world = given_sentinels()
+    master = world.nodes[0]
+    world.network.cut |= {(master.ip, replica.ip) for replica in world.nodes[1:]}
+    world.run(11_000)  # Until the next INFO.
+    master.kill()
+    break_link(world, 1)
+    break_link(world, 2)
+
+    world.run(5000)
+
+    assert "+sdown" not in events(world)
+
+
+def test_after_a_crash_a_replica_that_was_in_step_wins_against_a_better_priority() -> None:
+    world = given_sentinels()
+    world.nodes[1].settings.replica_priority = 1
+    break_link(world, 1)
+    world.run(2000)
+    world.nodes[0].kill()
+
+    world.run_until(lambda: has_new_master(world), 1000)
+
+    assert world.nodes[1].replication.state.is_replica
+
+
+def test_by_default_a_master_that_restarts_stays_the_master() -> None:
+    world = given_sentinels(crash_timeout=0)  # The file has no such line.
+
+    KINDS["crash"](world, [world.nodes[0]], 5000)
+    world.run(8000)
+
+    assert "+sdown" not in events(world)
+    assert world.history.losses() == {}
+
+
 def test_0_turns_it_off() -> None:
     world = given_sentinels()
     for sentinel in world.sentinels:
@@ -101,7 +158,7 @@ def test_0_turns_it_off() -> None:
 
 def test_the_directive_is_saved_only_if_it_is_not_at_its_default() -> None:
     """Redis-sentinel does not start with a file that has it."""
-    world = given_sentinels()
+    world = given_sentinels(crash_timeout=0)
     engine = world.sentinels[0].engine
 
     assert not any(name == "crash-timeout" for name, _, _ in directives.lines(engine.state))

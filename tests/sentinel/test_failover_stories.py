@@ -8,7 +8,7 @@ import pytest
 
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
-from cluster.sentinel.state import CRASH_TIMEOUT_MS, FailoverState, Flag
+from cluster.sentinel.state import FailoverState, Flag
 from cluster.simulation.faults import inject
 from cluster.simulation.runs import HEAL_MS, plan_run
 from cluster.simulation.sentinels import MASTER, SentinelWorld, SimulatedSentinel
@@ -119,7 +119,7 @@ def test_split_votes_cost_a_second_election_and_no_more() -> None:
     """With slow messages, several Sentinels ask for votes at the same time, and none wins."""
     elections = []
     for seed in range(8):
-        world = ready(seed=seed, sentinels=5, quorum=3, lines=[f"crash-timeout {MASTER} {CRASH_TIMEOUT_MS}"])
+        world = ready(seed=seed, sentinels=5, quorum=3, lines=[f"crash-timeout {MASTER} 500"])
         began_ms = world.now_ms
         world.network.delay_ms = (50, 250)
         world.nodes[0].kill()
@@ -129,9 +129,8 @@ def test_split_votes_cost_a_second_election_and_no_more() -> None:
     assert max(elections) > 1, "no votes were split"
 
 
-@pytest.mark.xfail(raises=TimeoutError, strict=True, reason="the PING of a new attempt to connect ends S_DOWN")
 def test_a_dead_master_stays_down_while_the_sentinel_tries_to_connect() -> None:
-    """The master seems to be up for 50 ms just when the leader is elected. The leader ends its failover."""
+    """A leader that takes the master for up ends its failover, and the next one waits for twice failover-timeout."""
     world = ready(seed=4, sentinels=5, quorum=3)
     began_ms = world.now_ms
     world.network.delay_ms = (50, 250)
@@ -139,8 +138,8 @@ def test_a_dead_master_stays_down_while_the_sentinel_tries_to_connect() -> None:
 
     settle(world)
 
-    if world.now_ms - began_ms >= 7000:  # Any other failed check is no expected failure.
-        raise TimeoutError("the failover waited for twice failover-timeout")
+    assert world.now_ms - began_ms < 7000
+    assert not any("-sdown" in names(sentinel, began_ms) for sentinel in world.sentinels)
 
 
 def test_a_minority_of_sentinels_replaces_nobody() -> None:
