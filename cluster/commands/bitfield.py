@@ -150,7 +150,7 @@ def _bitfield_keys(argv: list[bytes]) -> Positions:
     return [(1, ["RO", "access"])]
 
 
-@command("bitfield", Flag.FAST_PATH, find_keys=_bitfield_keys)
+@command("bitfield", Flag.FAST_PATH | Flag.GROWS_MUCH, find_keys=_bitfield_keys)
 def bitfield(client: Session, argv: list[bytes]) -> bytes:
     operations = _parse_operations(client, argv)
     ends = [operation.offset + operation.width for operation in operations if operation.name != b"GET"]
@@ -158,18 +158,18 @@ def bitfield(client: Session, argv: list[bytes]) -> bytes:
         return _read_all(client, argv[1], operations)
     db, key, slot = client.db, argv[1], client.slot
     value = string_or_none(db.lookup_for_write(key, slot))
-    if isinstance(value, bytearray):
-        content = value
+    size = max(ends) + 7 >> 3
+    if value is None:
+        content, missing = bytearray(size), size
+        db.put(key, slot, content)
+        db.keyspace.dirty -= 1  # The change is counted below, if an operation changes the value.
     else:
-        content = bytearray(b"" if value is None else to_bytes(value))
-        if value is None:
-            db.put(key, slot, content)
-            db.keyspace.dirty -= 1  # The change is counted below, if an operation changes the value.
-        else:
+        content = value if isinstance(value, bytearray) else bytearray(to_bytes(value))
+        if content is not value:
             db.table.replace(key, content)
-    missing = (max(ends) + 7 >> 3) - len(content)
-    if missing > 0:
-        content.extend(bytes(missing))
+        missing = size - len(content)
+        if missing > 0:
+            content.extend(bytes(missing))
     replies = []
     changes = 0
     for operation in operations:

@@ -346,6 +346,7 @@ def _empty(client: Session, databases: list[Database], *, lazily: bool) -> None:
         db.keyspace.dirty += db.clear(lazily=counts_as_lazy)
         client.server.blocking.contents_replaced(db)
     if not lazily:
+        RECLAIMER.write_off()
         RECLAIMER.drain(_FLUSH_NOW_US)
 
 

@@ -527,7 +527,7 @@ def append(client: Session, argv: list[bytes]) -> bytes:
     return integer(size)
 
 
-@command("setrange", Flag.FAST_PATH)
+@command("setrange", Flag.FAST_PATH | Flag.GROWS_MUCH)
 def setrange(client: Session, argv: list[bytes]) -> bytes:
     db, key, patch = client.db, argv[1], argv[3]
     offset = parse_integer(argv[2])
@@ -538,7 +538,8 @@ def setrange(client: Session, argv: list[bytes]) -> bytes:
         return ZERO if value is None else integer(string_length(value))
     _check_length(client, offset + len(patch))
     if value is None:
-        content = bytearray(offset) + patch
+        content = bytearray(offset + len(patch))
+        memoryview(content)[offset:] = patch  # Without the view, Python would copy the patch first.
         db.put(key, client.slot, content)
     else:
         content = _mutable(client, key, value)

@@ -71,7 +71,7 @@ class PendingList:
 
     def __del__(self) -> None:
         if len(self.entries) > LARGE:
-            RECLAIMER.free_later(self.entries)
+            RECLAIMER.free_later(self.entries, size_bytes=_PENDING_BYTES * len(self.entries))
             RECLAIMER.free_later(self._order)
 
     def __len__(self) -> int:

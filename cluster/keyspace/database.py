@@ -24,7 +24,7 @@ from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.keyspace.packed import pack, unpack
 from cluster.keyspace.reclaim import LAZY_EFFORT, RECLAIMER
-from cluster.keyspace.values import effort, mix_value
+from cluster.keyspace.values import effort, memory_bytes, mix_value
 from cluster.native.kernel import IS_COMPILED
 from cluster.native.members import RankedTable, ranked
 from cluster.native.table import EXPIRED, KEY_CLOCK, TABLE, KeyClock, PackedValue, Table
@@ -36,6 +36,7 @@ small collections as instances of :class:`PackedValue`."""
 
 _RANDOM_KEY_ATTEMPTS: Final = 100
 _KEYS_AT_ONCE: Final = 1024
+_SIZE_SAMPLES: Final = 128
 ENTRY_BYTES: Final = 48
 """The memory of a key's entry in the table, without the key and the value."""
 EXPIRY_BYTES: Final = 16
@@ -62,6 +63,8 @@ class Keyspace:
         """Another keyspace can swap contents with this one if they share the clock."""
         self.counts_uses = False
         """The same as in the clock. Each command reads it, which is faster here."""
+        self.notes_uses = True
+        """False while a child process shares the memory; see :meth:`share_with_child`."""
         self.has_slots = has_slots
         """True in cluster mode: database 0 can tell the keys of a slot."""
         self.dirty = 0
@@ -105,6 +108,10 @@ class Keyspace:
     @now_ms.setter
     def now_ms(self, now_ms: int) -> None:
         self.clock.now_ms = now_ms
+
+    def share_with_child(self, is_shared: bool) -> None:
+        """Record no uses of keys while a child saves, because each would copy a page (lookupKey in db.c)."""
+        self.notes_uses = self.clock.notes_uses = not is_shared
 
     def observe(self, observer: Observer) -> None:
         """Call ``observer`` after each change of a key."""
@@ -374,7 +381,7 @@ class Database:
         """Remove a key like :meth:`remove`; free a large value later and count it as lazily freed (freeObjAsync)."""
         value = self.table.peek(key)
         if value is not None and effort(value) > LAZY_EFFORT:
-            RECLAIMER.free_later([value], objects=1)
+            RECLAIMER.free_later([value], objects=1, size_bytes=memory_bytes(value, _SIZE_SAMPLES))
         return self.remove(key, slot)
 
     def changed(self, key: bytes, count: int = 1) -> None:
@@ -421,7 +428,7 @@ class Database:
         """
         count = len(self.table)
         if count:
-            RECLAIMER.free_later(self.table, count if lazily else 0)
+            RECLAIMER.free_later(self.table, count if lazily else 0, self.memory_bytes())
             self.table = self._new_table()
         self.field_schedule = None
         self.keyspace.used.pop(self.index, None)

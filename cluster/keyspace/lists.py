@@ -115,7 +115,7 @@ class ListValue:
 
     def __del__(self) -> None:
         if self._nodes is not None and self._inner_count > LARGE:
-            RECLAIMER.free_later(self._nodes)
+            RECLAIMER.free_later(self._nodes, size_bytes=self.memory_bytes(0))
 
     @classmethod
     def of(cls, elements: Iterable[bytes]) -> ListValue:

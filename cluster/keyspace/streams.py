@@ -14,7 +14,7 @@ from __future__ import annotations
 import sys
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import islice, pairwise
+from itertools import pairwise
 from operator import attrgetter
 from typing import ClassVar, Final
 
@@ -56,6 +56,9 @@ class StreamValue:
     __slots__ = (
         "_counted",
         "_counted_bytes",
+        "_counted_groups",
+        "_group_samples",
+        "_groups_bytes",
         "_tree_nodes",
         "appended",
         "entries_added",
@@ -82,6 +85,11 @@ class StreamValue:
         self.appended = 0
         """Number of calls of :meth:`append`. It shows whether there are new entries, even if XSETID changed the ids."""
         self.groups: dict[bytes, Group] = {}
+        self._counted_groups = 0
+        self._groups_bytes = 0
+        """The memory of the groups at their last count."""
+        self._group_samples = 0
+        """The samples that callers of ``memory_bytes`` have allowed since that count."""
         self._counted = 0
         self._counted_bytes = 0
         """The memory of the first ``_counted`` nodes. The last node is not among them, because it grows."""
@@ -90,7 +98,7 @@ class StreamValue:
 
     def __del__(self) -> None:
         if len(self.nodes) > LARGE:
-            RECLAIMER.free_later(self.nodes)
+            RECLAIMER.free_later(self.nodes, size_bytes=self._nodes_bytes())
 
     def __len__(self) -> int:
         return self.length
@@ -339,15 +347,22 @@ class StreamValue:
         return digest
 
     def memory_bytes(self, samples: int) -> int:
-        """Return the memory of the stream. That of its groups is estimated from ``samples`` of them (0: all)."""
-        nodes, groups = self.nodes, self.groups
+        """Return the memory of the stream. Many groups are added up seldom: ``samples`` (0: all) for each use."""
+        groups = self.groups
+        if not groups:
+            return self._nodes_bytes()
+        self._group_samples += (samples or len(groups)) * max(abs(len(groups) - self._counted_groups), 1)
+        if self._group_samples >= len(groups):
+            self._group_samples, self._counted_groups = 0, len(groups)
+            self._groups_bytes = sum([len(name) + group.memory_bytes() for name, group in groups.items()])
+        return self._nodes_bytes() + self._groups_bytes
+
+    def _nodes_bytes(self) -> int:
+        nodes = self.nodes
         while self._counted < len(nodes) - 1:
             self._counted_bytes += sys.getsizeof(nodes[self._counted])
             self._counted += 1
         size = _EMPTY_BYTES + self._counted_bytes + _PLACE_BYTES * len(nodes)
-        if groups:
-            sizes = [len(name) + group.memory_bytes() for name, group in islice(groups.items(), samples or None)]
-            size += sum(sizes) * len(groups) // len(sizes)
         return size + (sys.getsizeof(nodes[-1]) if nodes else 0)
 
 

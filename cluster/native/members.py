@@ -49,7 +49,7 @@ class MemberTable(Generic[V]):
 
     def __del__(self) -> None:
         if len(self._values) > LARGE:
-            ABANDONED.append(_Rest(self._values, self._scan_order))
+            ABANDONED.append(_Rest(self._values, self._scan_order, self.memory_bytes))
 
     def __len__(self) -> int:
         return len(self._values)
@@ -213,9 +213,15 @@ class RankedTable(MemberTable[float]):
 class _Rest:
     """The contents of a table that is no longer used."""
 
-    def __init__(self, values: dict[bytes, Any], scan_order: ScanOrder | None) -> None:
+    def __init__(self, values: dict[bytes, Any], scan_order: ScanOrder | None, size_bytes: int) -> None:
         self._values = values
         self._scan_order = scan_order
+        self._member_bytes = size_bytes // len(values)
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory of the members that are left, from their average size."""
+        return self._member_bytes * len(self._values)
 
     def __len__(self) -> int:
         return len(self._values)

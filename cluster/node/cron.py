@@ -18,6 +18,7 @@ from cluster import clock
 from cluster.housekeeping import attempt, next_beat
 from cluster.keyspace.expiry import Left, expire_due, is_due_before
 from cluster.keyspace.reclaim import RECLAIMER
+from cluster.node.memory.trimming import Trimmer
 from cluster.persistence.child import collect_orphans
 
 if TYPE_CHECKING:
@@ -67,6 +68,7 @@ class Cron:
             (1000, server.aof.retry_write),
             (1000, lambda: server.replication.perform(server.replication.engine.cron(clock.monotonic_ms()))),
             (1000, self._note_memory),
+            (1000, self._trim),
             (1000, server.collector.tick),
             (1000, server.client_limit.note_all),
             (1000, lambda: server.migrate_connections.close_idle(clock.monotonic_ms())),
@@ -81,6 +83,7 @@ class Cron:
         """The part of EXPIRE_FREE_US that is left. While it is positive, large values are freed and their keys wait."""
         self._freed_us = 0
         """The time spent on freeing them. LATENCY adds it to the expire-cycle that then deletes their keys."""
+        self._trimmer = Trimmer()
         self._noted_traffic = -1
         self._noted_commands = 0
         self._wait: trio.CancelScope | None = None
@@ -228,6 +231,9 @@ class Cron:
         """Free the memory of deleted large values, a little in each pass of the loop."""
         if RECLAIMER.drain(_RECLAIM_US) and not (self._reclaiming and self._reclaiming.is_pending):
             self._reclaiming = self._server.timers.call_at(clock.monotonic_ms() + _RECLAIM_PAUSE_MS, self._reclaim)
+
+    def _trim(self) -> None:
+        self._trimmer.tick(self._server.keyspace.table_bytes() + RECLAIMER.pending_bytes())
 
     def child_ended(self) -> None:
         """Do the work that had to wait for the end of a snapshot."""

@@ -34,8 +34,8 @@ class FastPath:
         """True when the fast path may run commands that write."""
         self.refuses_data = False
         """True while a durable shard cannot serve: commands that use data must pass the checks (durable_mode.py)."""
-        self.needs_room = False
-        """True when the memory is near maxmemory: each write first calls ``MemoryLimit.make_room``."""
+        self.limits_memory = False
+        """True while maxmemory is set: writes need ``MemoryLimit.credit_bytes`` or ``MemoryLimit.make_room``."""
         self.slow_us = 0
         """The shortest duration of a command, in microseconds, that LATENCY or the slow log records."""
         self.large_bytes = -1
@@ -73,7 +73,7 @@ class FastPath:
             and not (settings.min_replicas_to_write and settings.min_replicas_max_lag)
             and not server.pauses.holds_slots
         )
-        self.needs_room = server.memory_limit.is_near
+        self.limits_memory = server.settings.maxmemory > 0
         slow_log_us, spike_ms = settings.slowlog_log_slower_than, settings.latency_monitor_threshold
         self.slow_us = min(slow_log_us if slow_log_us >= 0 else _NEVER_US, spike_ms * 1000 if spike_ms else _NEVER_US)
         sizes = (settings.commandlog_request_larger_than, settings.commandlog_reply_larger_than)

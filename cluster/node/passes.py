@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.keyspace.effects import FileOnly
+from cluster.keyspace.reclaim import RECLAIMER
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -40,7 +41,9 @@ class Passes:
         now_ms = clock.monotonic_ms()
         if now_ms != self.now_ms:
             self.now_ms = now_ms
-            self._keyspace.table_bytes()  # Counts changed values while they are few.
+            data_bytes = self._keyspace.table_bytes()  # Counts changed values while they are few.
+            if RECLAIMER:
+                RECLAIMER.keep_pace(data_bytes)
         if server.bus is not None and self.now_ms - self._kept_alive_ms >= KEEP_ALIVE_MS:
             self._kept_alive_ms = self.now_ms
             server.bus.keep_alive(self.now_ms)

@@ -172,6 +172,7 @@ class SnapshotScheduler:
     def adopt(self, child: ChildProcess) -> None:
         """Register ``child`` as the running one."""
         self.child = child
+        self.keyspace.share_with_child(True)
         self.last_fork_us = child.fork_us
         self.total_forks += 1
 
@@ -193,6 +194,7 @@ class SnapshotScheduler:
         if ended is None:
             return None
         self.child = None
+        self.keyspace.share_with_child(False)
         if child.kind is ChildKind.AOF:
             if ended.success:
                 self.last_aof_cow_bytes = child.cow_peak_bytes

@@ -13,7 +13,8 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 import attrs
-import hiredis
+
+from cluster.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
 
 Command = list[bytes]
 Key = tuple[int, bytes]
@@ -87,15 +88,15 @@ def find_lost(own: OwnStream, first_lost: int, *, is_exact: bool) -> LostStream:
 
 def parse_commands(data: bytes) -> list[Command]:
     """Return the commands of a part of the stream. An incomplete one at its end is left out. Raises ValueError."""
-    reader = hiredis.Reader()
+    reader = ReplyReader()
     reader.feed(data)
     commands: list[Command] = []
     try:
-        while (command := reader.gets()) is not False:
+        while (command := reader.gets()) is not INCOMPLETE:
             if not isinstance(command, list) or not command or not all(isinstance(word, bytes) for word in command):
                 raise ValueError("the replication stream has something that is no command")
             commands.append(command)
-    except hiredis.ProtocolError as error:
+    except InvalidReply as error:
         raise ValueError(str(error)) from None
     return commands
 

@@ -45,10 +45,12 @@ Subscribers = dict[Session, None]
 class Subscriptions:
     """The subscriptions of one client, in the order in which it subscribed."""
 
-    __slots__ = ("names",)
+    __slots__ = ("names", "text_bytes")
 
     def __init__(self) -> None:
         self.names: dict[Kind, dict[bytes, None]] = {kind: {} for kind in Kind}
+        self.text_bytes = 0
+        """The memory of the texts of all names."""
 
     def __bool__(self) -> bool:
         return any(self.names.values())
@@ -56,6 +58,11 @@ class Subscriptions:
     def count(self, kind: Kind) -> int:
         """Return the number of subscriptions of a kind."""
         return len(self.names[kind])
+
+
+def _text_bytes(kind: Kind, name: bytes) -> int:
+    """Return the memory of a name's text. The table keeps a part of each pattern a second time."""
+    return 2 * len(name) if kind is Kind.PATTERN else len(name)
 
 
 def shown_count(client: Session, kind: Kind) -> int:
@@ -108,7 +115,10 @@ class ChannelTable:
         if client.subscriptions is None:
             client.subscriptions = Subscriptions()
             client.refresh_fast_path()
+        if name in client.subscriptions.names[kind]:
+            return
         client.subscriptions.names[kind][name] = None
+        client.subscriptions.text_bytes += _text_bytes(kind, name)
         table = self.subscribers[kind]
         if name not in table:
             table[name] = {}
@@ -124,6 +134,7 @@ class ChannelTable:
         if held is None or name not in held.names[kind]:
             return
         del held.names[kind][name]
+        held.text_bytes -= _text_bytes(kind, name)
         subscribers = self.subscribers[kind][name]
         del subscribers[client]
         if not subscribers:

@@ -77,6 +77,8 @@ class Flag(enum.IntFlag):
     """
     REPORTS_MEMORY = enum.auto()
     """Reports the used memory. Therefore the buffers are counted for maxmemory before it."""
+    GROWS_MUCH = enum.auto()
+    """Takes the fast path, and a short request can add much data. Therefore maxmemory is checked after it."""
 
 
 _HANDLER_MODULES: Final = (
@@ -186,6 +188,7 @@ class Command:
         "failed_calls",
         "first_key",
         "flags",
+        "grows_much",
         "handler",
         "has_fast_path",
         "has_keys",
@@ -236,6 +239,7 @@ class Command:
         self.is_allowed_when_subscribed: bool = Flag.ALLOWED_WHEN_SUBSCRIBED in declared
         self.touches_arbitrary_keys: bool = Flag.TOUCHES_ARBITRARY_KEYS in declared
         self.reports_memory: bool = Flag.REPORTS_MEMORY in declared
+        self.grows_much: bool = Flag.GROWS_MUCH in declared
         self.uses_data: bool = _USES_DATA.get(
             self.name, self.is_write or "readonly" in flags or (self.has_keys and not self.is_shard_pubsub)
         )

@@ -156,6 +156,7 @@ class Session:
         "user",
         "uses_tls",
         "watch_broken",
+        "watched_bytes",
         "watching",
         "write_offset",
     )
@@ -193,6 +194,8 @@ class Session:
         """The transaction that EXEC is running. CLIENT LIST and ACL LOG show it as still open."""
         self.watching: dict[tuple[Database, bytes], bool] = {}
         """Watched keys: (database, key, whether the key was already expired at WATCH)."""
+        self.watched_bytes = 0
+        """The length of all watched keys together."""
         self.watch_broken = False
         """True after a watched key changed: EXEC replies null (CLIENT_DIRTY_CAS)."""
         self.propagated_commands: list[list[bytes]] | None = None

@@ -48,6 +48,8 @@ class Tracking:
     is_broken: bool = False
     """True if the client of ``redirect_id`` has disconnected."""
     prefixes: set[bytes] = attrs.field(factory=set)
+    prefix_bytes: int = 0
+    """The length of all prefixes together; set by :meth:`TrackingTable.enable`."""
 
     def remembers(self) -> bool:
         """Return whether the keys of the command that is running are remembered."""
@@ -98,6 +100,7 @@ class TrackingTable:
         if client.tracking is not None:
             wanted.prefixes |= client.tracking.prefixes
             wanted.is_caching = client.tracking.is_caching
+        wanted.prefix_bytes = sum(map(len, wanted.prefixes))
         client.tracking = wanted
         for prefix in wanted.prefixes:
             self.prefixes.setdefault(prefix, _Broadcast()).clients[client] = None

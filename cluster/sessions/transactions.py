@@ -31,6 +31,7 @@ class WatchTable:
         if (database, key) in client.watching:
             return
         client.watching[database, key] = database.is_expired(key)
+        client.watched_bytes += len(key)
         self._watchers.setdefault((database.index, key), []).append(client)
         self._keyspace.observe(self.key_changed)
 
@@ -42,6 +43,7 @@ class WatchTable:
             if not watchers:
                 del self._watchers[database.index, key]
         client.watching.clear()
+        client.watched_bytes = 0
         client.watch_broken = False
         if not self._watchers:
             self._keyspace.unobserve(self.key_changed)

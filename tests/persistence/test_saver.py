@@ -223,6 +223,19 @@ def test_bgsave_saves_the_moment_of_the_fork(tmp_path: Path) -> None:
     assert os.listdir(tmp_path) == ["dump.rdb"]
 
 
+def test_reads_write_nothing_while_a_child_shares_the_memory(tmp_path: Path) -> None:
+    keyspace = given_keyspace()
+    table = keyspace.databases[0].table
+    saver, _lines = given_saver(tmp_path, keyspace)
+    keyspace.now_ms += 5000
+    saver.adopt(fork_child(ChildKind.AOF, lambda _reporter: True, label="AOF rewrite", title="test"))
+    table.read(b"key:1")
+    assert table.idle_ms(b"key:1") == 5000
+    ended(saver)
+    table.read(b"key:1")
+    assert table.idle_ms(b"key:1") == 0
+
+
 def test_what_is_saved_while_a_child_is_at_work_is_subtracted_once(tmp_path: Path) -> None:
     keyspace = given_keyspace()
     saver, _lines = given_saver(tmp_path, keyspace)

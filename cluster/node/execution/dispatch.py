@@ -66,13 +66,17 @@ class Dispatcher:
 
     def receive(self, client: Client, data: bytes) -> None:
         """Run every request that ``data`` completes; replies are added to ``client.out``."""
-        client.last_active_ms = self._server.passes.now_ms
+        server = self._server
+        client.last_active_ms = server.passes.now_ms
         client.received_bytes += len(data)
         parser = client.parser
+        if server.fast_path.limits_memory:
+            earlier_bytes = parser.buffered_bytes + parser.argument_bytes if parser.pending else 0
+            server.memory_limit.charge(earlier_bytes + len(data))
         if client.blocked is not None:
             parser.receive(data)
         elif parser.pending and self._limits_whole_input and self._is_over_limit(client, len(data)):
-            drop_large_request(self._server, client)
+            drop_large_request(server, client)
             return
         elif client.authenticated:
             requests = parser.feed(data)
@@ -154,7 +158,8 @@ class Dispatcher:
         obeys = client.is_master_link
         fast_slots = _ALL_SLOTS if obeys else self.fast_slots()
         accepts_writes = obeys or server.fast_path.accepts_writes
-        needs_room = server.fast_path.needs_room and not obeys
+        limits_memory = server.fast_path.limits_memory and not obeys
+        needs_room = limits_memory and server.memory_limit.credit_bytes < 0
         ready = server.blocking.ready
         out = client.out
         defers_messages = self.replies_first and client.subscriptions is not None
@@ -203,6 +208,9 @@ class Dispatcher:
                     now_ns = clock_ns()
                     running.note_durations(now_ns - began_ns, index - running_since, tracks_latency)
                     began_ns = now_ns
+                if limits_memory and row.grows_much:
+                    server.memory_limit.end_credit()
+                    needs_room = True
                 running = row
                 running_since = index
             row.calls += 1
@@ -398,7 +406,7 @@ class Dispatcher:
             self._depth -= 1
             if imports:
                 server.fast_path.obey_master(False)
-            keyspace.clock.notes_uses = True
+            keyspace.clock.notes_uses = keyspace.notes_uses
         if client.tracking is not None:
             server.tracking.remember(client, row, argv)
         if keyspace.collects_effects and not client.has_failed and not client.prevent_propagation:

@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.dialects import IN_NEWER
 from cluster.errors import CommandError
+from cluster.keyspace.reclaim import RECLAIMER
+from cluster.native.members import ABANDONED
 from cluster.resp.encode import error
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command, Flag
@@ -29,6 +31,9 @@ INTERNAL_ERROR: Final = error(b"ERR internal error, see the server's log")
 """The reply after a handler raised anything but CommandError. Callers recognize this object by its identity."""
 _COUNTS_AFTER_WAIT: Final = IN_NEWER
 """Whether the statistics and the slow log get a blocked command only when its wait ends."""
+_WAITING: Final = RECLAIMER.queue
+_ABANDONED: Final = ABANDONED
+"""Each write looks at both, which is faster than asking RECLAIMER."""
 _FRAMING_BYTES_MAX: Final = 16
 """The most that RESP adds to one argument."""
 
@@ -75,6 +80,8 @@ class Handlers:
             reply = self.report_bug(session, argv)
         if server.keyspace.unpacked:
             server.keyspace.pack()
+        if row.is_write and (_WAITING or _ABANDONED):
+            RECLAIMER.keep_pace(server.keyspace.table_bytes())
         session.has_failed = has_failed  # Set after the handler: EXEC runs other commands, which set it too.
         if not is_counted:
             return reply

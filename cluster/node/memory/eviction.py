@@ -5,9 +5,11 @@ Role        The checks call :meth:`MemoryLimit.check` before each command. A tim
             of the running command.
 Measuring   The tables know the memory of the data at any time. Clients and buffers are added up from time to time
             (meter.py), which takes at most a fiftieth of the total.
-Fast path   Far below the limit, commands skip the check. ``is_near`` tells whether they need it. It is updated ten
-            times a second, so the limit can be exceeded by the data of 100 ms.
+Fast path   Far below the limit, writes skip the check on credit: a number of input bytes whose data fits into the free
+            memory. A command that can add much more than its input, such as SETRANGE or COPY, ends the credit. Without
+            credit, each write is checked. The next input renews the credit if enough memory is free.
 Not counted The buffers of replicas beyond the backlog's size, and of the AOF. Evictions would only make them larger.
+            Deleted values that wait to be freed cause no eviction and no refusal. Above the limit, commands free them.
 Spec        evict.c (performEvictions, getMaxmemoryState, evictionTimeLimitUs).
 """
 
@@ -33,11 +35,13 @@ _MEASURE_SHARE: Final = 50
 _CURRENT_MS_MAX: Final = 100
 _NEAR_BYTES: Final = 16 << 20
 _NEAR_SHARE: Final = 8
-"""Commands skip the check while more than this is free: 16 MB, and an eighth of the limit."""
+"""Writes get credit while more than this is free: 16 MB, and an eighth of the limit."""
+_GROWTH_MAX: Final = 1024
+"""The memory that one byte of input may add on credit. A short SADD can turn a compact set into a table."""
 _SLACK_SHARE: Final = 4096
 """Evictions free one part in 4096 of the limit more than they must, so that not every request causes them."""
 _LOOK_AFTER_KEYS: Final = 16
-_RECLAIM_US: Final = 1000
+_RECLAIM_US: Final = 10_000
 _TIMER_MS: Final = 1
 _TIMER_SLICE_US: Final = 2500
 """The time for which the timer evicts. Waking up takes as long as evicting a hundred keys."""
@@ -52,7 +56,9 @@ class MemoryLimit:
         self.is_out_of_memory = False
         """The limit was exceeded with nothing left to evict when the running command began."""
         self.is_near = False
-        """The limit is near, so commands have to call :meth:`check`."""
+        """The limit was near at the last tick, so writes get no credit."""
+        self.credit_bytes = -1
+        """The input that may still run without a check. Negative: each write needs :meth:`make_room`."""
         self.exceeded_since_us = 0
         """When the limit was first exceeded, on the monotonic clock. 0: it is not exceeded."""
         self.exceeded_us = 0
@@ -106,15 +112,15 @@ class MemoryLimit:
     def _note_distance(self) -> None:
         limit = self._limit_bytes = self._server.settings.maxmemory
         self.is_near = bool(limit) and limit - self._used() < max(_NEAR_BYTES, limit // _NEAR_SHARE)
+        self.end_credit()
 
     # Measuring ----------------------------------------------------------------------------------------------
 
     def not_counted_bytes(self) -> int:
-        """Return the size of the buffers that do not count towards the limit."""
+        """Return the size of the buffers and deleted values that do not count towards the limit."""
         server = self._server
-        return (
-            max(server.replication.feed.buffer_bytes - server.settings.repl_backlog_size, 0) + server.aof.buffer_bytes
-        )
+        for_replicas = max(server.replication.feed.buffer_bytes - server.settings.repl_backlog_size, 0)
+        return for_replicas + server.aof.buffer_bytes + RECLAIMER.counted_bytes()
 
     def _counted_bytes(self) -> int:
         """Return the memory that evictions can free."""
@@ -122,8 +128,6 @@ class MemoryLimit:
 
     def _measure(self) -> int:
         """Measure and return the memory that counts towards the limit."""
-        if RECLAIMER:
-            RECLAIMER.drain(_RECLAIM_US)  # It is not counted, so it must not pile up.
         began_us = clock.monotonic_us()
         used = self._server.memory.used_bytes() - self.not_counted_bytes()
         self._other_bytes = used - self._counted_bytes()
@@ -144,7 +148,11 @@ class MemoryLimit:
         """Evict keys if needed. Raises CommandError (OOM) if the command may add data and the limit is exceeded."""
         if row.reports_memory:
             self._is_current = False
+        if row.is_write or row.runs_script or row.ends_transaction:
+            self.end_credit()
         self.is_out_of_memory = not self._evict()
+        if RECLAIMER:
+            RECLAIMER.shrink_to(self._limit_bytes - self._used(), _RECLAIM_US)
         if not self.is_out_of_memory:
             return
         refused = bool((row.flags | queued_flags) & Flag.DENYOOM)
@@ -157,13 +165,21 @@ class MemoryLimit:
     def tick(self) -> None:
         """Update ``is_near``. Called ten times a second."""
         if self._server.settings.maxmemory:
-            was_near = self.is_near
             self._note_distance()
-            if self.is_near is not was_near:
-                self._server.fast_path.refresh()
             # Replies and partly received requests grow without a command that calls check().
             if self.is_near and self._used() > self._server.settings.maxmemory:
                 self._start_timer()
+
+    def charge(self, input_bytes: int) -> None:
+        """Take input that is about to run from the credit. Renew the credit if it is used up."""
+        self.credit_bytes -= input_bytes
+        if self.credit_bytes < 0:
+            free_bytes = 0 if self.is_near else self._limit_bytes - self._other_bytes - self._counted_bytes()
+            self.credit_bytes = free_bytes // _GROWTH_MAX - input_bytes - 1
+
+    def end_credit(self) -> None:
+        """Let each write be checked until more input arrives."""
+        self.credit_bytes = -1
 
     def has_room(self) -> bool:
         """Return whether the limit is kept, and was kept before."""

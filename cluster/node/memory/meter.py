@@ -1,9 +1,10 @@
 """The used memory of a server: what ``used_memory`` shows and ``maxmemory`` limits.
 
 Counted     Keys and values, by their tables (native/table.py); clients and their buffers; the buffers of replication,
-            the append-only file and the cluster bus; the sources of scripts; tracked keys. No allocator is asked.
+            the append-only file and the cluster bus; the sources of scripts; tracked keys; deleted values that wait
+            to be freed (keyspace/reclaim.py). No allocator is asked.
 Not counted The program itself, Lua and OpenSSL, as in Redis. Replies that leave at the end of the pass: messages about
-            evicted keys would evict more keys. Deleted values that are being freed in steps.
+            evicted keys would evict more keys.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster import system
+from cluster.keyspace.reclaim import RECLAIMER
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
@@ -21,7 +23,9 @@ SERVER_BYTES: Final = 128 << 10
 CLIENT_BYTES: Final = 2800
 """The memory of an idle client: session, parser, socket object and table entries (from the RSS of 3,000 clients)."""
 _NAME_BYTES: Final = 160
-"""The memory of a watched key or a subscription: its name, and the entries in the client's and the server's tables."""
+"""The memory of a watched key or a subscription besides its text: the entries in the tables of client and server."""
+_BLOCKED_KEY_BYTES: Final = 400
+"""The memory of a key that a client waits for, besides its text. Each such key has a queue of clients."""
 _QUEUED_BYTES: Final = 200
 """The memory of the objects of a command in a transaction."""
 
@@ -47,7 +51,7 @@ class MemoryMeter:
         server = self._server
         used = SERVER_BYTES + server.keyspace.table_bytes() + self.clients_bytes() + self.links_bytes()
         used += server.replication.feed.buffer_bytes + server.aof.buffer_bytes + server.tracking.memory_bytes
-        used += server.scripting.cached_bytes() + server.scripting.library_bytes()
+        used += server.scripting.cached_bytes() + server.scripting.library_bytes() + RECLAIMER.counted_bytes()
         self.peak_bytes = max(self.peak_bytes, used)
         return used
 
@@ -83,10 +87,13 @@ class MemoryMeter:
 
 
 def names_bytes(client: Client) -> int:
-    """Return the memory of a client's watched keys, subscriptions and tracked prefixes."""
-    names = len(client.watching)
+    """Return the memory of a client's own names, watched keys, subscriptions, tracked prefixes and awaited keys."""
+    size = len(client.name) + len(client.lib_name) + len(client.lib_version)
+    size += _NAME_BYTES * len(client.watching) + client.watched_bytes
     if client.subscriptions is not None:
-        names += sum(map(len, client.subscriptions.names.values()))
+        size += _NAME_BYTES * sum(map(len, client.subscriptions.names.values())) + client.subscriptions.text_bytes
     if client.tracking is not None:
-        names += len(client.tracking.prefixes)
-    return _NAME_BYTES * names
+        size += _NAME_BYTES * len(client.tracking.prefixes) + client.tracking.prefix_bytes
+    if client.blocked is not None:
+        size += _BLOCKED_KEY_BYTES * len(client.blocked.keys)  # Their texts count with the request.
+    return size

@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
 
-import hiredis
 import trio
 
 from cluster.gossip.sockets import open_connection
 from cluster.node.tls.context import encrypt_link
 from cluster.replication.unit_encoding import encode_command
+from cluster.resp.replies import INCOMPLETE, LINE_BYTES_MAX, REPLY_BYTES_MAX, InvalidReply, ReplyReader
 from cluster.settings import encode_text
 
 if TYPE_CHECKING:
@@ -20,16 +20,19 @@ if TYPE_CHECKING:
 
 RECEIVE_BYTES = 256 * 1024
 Reply = Any
-"""A reply in the types of hiredis. An error is a hiredis.ReplyError, as a value."""
+"""A reply as resp/replies.py returns it. An error is an exception, as a value."""
 
 
 class PeerConnection:
-    """A connection to another server. All methods raise OSError if it fails. Leaving the block closes it."""
+    """A connection to another server. All methods raise OSError if it fails, or if a reply exceeds a limit.
+
+    Leaving the block closes it.
+    """
 
     def __init__(self, server: Server, sock: socket.socket) -> None:
         self._server = server
         self._socket = sock
-        self._reader = hiredis.Reader()
+        self._reader = ReplyReader()
 
     @classmethod
     async def open(cls, server: Server, host: str, port: int, *, uses_tls: bool) -> Self:
@@ -48,6 +51,7 @@ class PeerConnection:
         """Send commands and return their replies. A refused login shows in the replies to later commands."""
         unsent = memoryview(b"".join([encode_command(tuple(command)) for command in commands]))
         replies: list[Reply] = []
+        received_bytes = 0
         while len(replies) < len(commands):
             if unsent:
                 try:
@@ -56,19 +60,27 @@ class PeerConnection:
                 except BlockingIOError:
                     pass  # The other side may wait until its replies are read.
             try:
-                while len(replies) < len(commands) and (reply := self._reader.gets()) is not False:
+                while len(replies) < len(commands) and (reply := self._reader.gets()) is not INCOMPLETE:
                     replies.append(reply)
-            except hiredis.ProtocolError as error:
+            except InvalidReply as error:
                 raise ConnectionAbortedError(str(error)) from None
             if len(replies) < len(commands):
-                self._reader.feed(await self.receive())
+                data = await self.receive()
+                received_bytes += len(data)
+                if received_bytes > REPLY_BYTES_MAX:
+                    raise ConnectionAbortedError("its replies are too long")
+                self._reader.feed(data)
         return replies
 
     async def follow(self, replid: str, offset: int, end_offset: int) -> bytes | None:
         """Return the part of the server's replication stream between two offsets. None: it does not have all of it."""
+        if end_offset - offset > REPLY_BYTES_MAX:
+            raise ConnectionAbortedError("its stream is too long")
         self._socket.send(encode_command((b"PSYNC", replid.encode(), b"%d" % offset)))
         data = b""
         while b"\r\n" not in data:
+            if len(data) > LINE_BYTES_MAX:
+                raise ConnectionAbortedError("a line of its reply is too long")
             data += await self.receive()
         reply, _, stream = data.partition(b"\r\n")
         if not reply.startswith(b"+CONTINUE"):

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import gc
+from collections.abc import Callable
+from typing import Any
 
 import pytest
 
@@ -219,12 +221,60 @@ def test_tenacity_as_time() -> None:
     assert time_limit_us(100) > 10**15
 
 
-def test_far_below_the_limit_the_hot_path_is_open() -> None:
+@pytest.mark.parametrize(("spare_bytes", "checks"), [(1 << 30, 0), (MEGABYTE, 20)])
+def test_far_below_the_limit_writes_are_not_checked(
+    spare_bytes: int, checks: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with ServerHarness() as bench:
-        limit_to(bench, "allkeys-lru", 1 << 30)
-        assert not bench.server.fast_path.needs_room
-        limit_to(bench, "allkeys-lru", MEGABYTE)
-        assert bench.server.fast_path.needs_room
+        client = bench.connect()
+        limit_to(bench, "allkeys-lru", spare_bytes)
+        client.pipeline(("SETBIT", "bits", 7, 1), ("COPY", "bits", "other"))
+        calls: list[None] = []
+        monkeypatch.setattr(bench.server.memory_limit, "has_room", lambda: calls.append(None) or True)
+        client.pipeline(*[("SET", "k", "v")] * 20)
+        assert len(calls) == checks
+
+
+LARGE_BYTES = 6 * MEGABYTE
+GROWING: dict[str, Callable[[int], list[tuple[Any, ...]]]] = {
+    "SETRANGE": lambda n: [("SETRANGE", n, LARGE_BYTES, "x")],
+    "SETBIT": lambda n: [("SETBIT", n, 8 * LARGE_BYTES, 1)],
+    "BITFIELD": lambda n: [("BITFIELD", n, "SET", "u8", 8 * LARGE_BYTES, 1)],
+    "COPY": lambda n: [("COPY", "source", n)],
+    "a script": lambda n: [("EVAL", "redis.call('copy', 'source', KEYS[1])", 1, n)],
+    "a transaction": lambda n: [("MULTI",), ("COPY", "source", n), ("EXEC",)],
+}
+
+
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-random"])
+@pytest.mark.parametrize("name", GROWING)
+def test_the_limit_holds_within_one_pipeline(name: str, policy: str, still_time: StillTime) -> None:
+    """The limit is far at first, and no tick comes. A short write follows each large one."""
+    with ServerHarness() as bench:
+        client = bench.connect()
+        client.ask("SETRANGE", "source", LARGE_BYTES, "x")
+        limit_to(bench, policy, 20 * MEGABYTE)
+        replies = client.pipeline(*(request for n in range(4) for request in GROWING[name](n)), ("SET", "k", "v"))
+        assert replies.endswith(OOM if policy == "noeviction" else b"+OK\r\n")
+        assert (bench.server.keyspace.evicted_keys > 0) is (policy != "noeviction")
+        client.pipeline(*(request for n in range(4, 8) for request in GROWING[name](n)))
+        assert used(bench) < bench.server.settings.maxmemory + LARGE_BYTES + MEGABYTE
+
+
+def test_the_limit_holds_for_large_requests_between_two_ticks(still_time: StillTime) -> None:
+    with ServerHarness() as bench:
+        limit_to(bench, "noeviction", 20 * MEGABYTE)
+        assert fill(bench.connect(), 24, MEGABYTE) in (4, 5)
+
+
+def test_the_limit_holds_for_requests_behind_a_blocked_one(still_time: StillTime) -> None:
+    with ServerHarness() as bench:
+        client, other = bench.connect(), bench.connect()
+        limit_to(bench, "noeviction", 20 * MEGABYTE)
+        client.ask("BLPOP", "list", 0)
+        client.pipeline(*[("SETRANGE", number, LARGE_BYTES, "x") for number in range(5)])
+        other.ask("RPUSH", "list", "x")
+        assert client.read().endswith(OOM)
 
 
 def test_object_idletime_and_freq_follow_the_policy(still_time: StillTime) -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from cluster.keyspace.lists import ListValue
 from tests.persistence.kernel import with_kernel
-from tests.support.costs import traced_memory
+from tests.support.costs import allocated_bytes, traced_memory
 from tests.support.sessions import BenchClient, ServerHarness
 
 Requests = Callable[[int], list[tuple[Any, ...]]]
@@ -89,12 +89,38 @@ def test_every_database_counts(bench: ServerHarness, client: BenchClient) -> Non
         [("BLPOP", bytes(100_000), 0)],
         [("SCRIPT", "LOAD", " " * 100_000)],
         [("CLIENT", "TRACKING", "ON"), ("GET", bytes(100_000))],
+        [("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", bytes(100_000))],
+        [("CLIENT", "SETNAME", "n" * 100_000)],
+        [("CLIENT", "SETINFO", "LIB-NAME", "n" * 50_000), ("CLIENT", "SETINFO", "LIB-VER", "n" * 50_000)],
+        [("WATCH", "n" * 9000), ("UNWATCH",), ("WATCH", bytes(100_000), bytes(100_000))],
+        [("SUBSCRIBE", "n" * 9000, "n" * 9000, bytes(100_000)), ("UNSUBSCRIBE", "n" * 9000)],
+        [("SSUBSCRIBE", bytes(100_000))],
+        [("PSUBSCRIBE", bytes(50_000))],
     ],
 )
 def test_what_requests_leave_counts(bench: ServerHarness, client: BenchClient, requests: list[tuple[Any, ...]]) -> None:
     before = bench.server.memory.used_bytes()
     client.pipeline(*requests)
-    assert 100_000 < bench.server.memory.used_bytes() - before < 102_000
+    assert 100_000 <= bench.server.memory.used_bytes() - before < 102_000
+
+
+def test_long_names_count_in_a_stream_with_many_groups(bench: ServerHarness, client: BenchClient) -> None:
+    client.ask("XGROUP", "CREATE", "s", "n" * 10_000, 0, "MKSTREAM")  # The stream is too large to be packed.
+    client.pipeline(*[("XGROUP", "CREATE", "s", number, 0) for number in range(130)])
+    before = bench.server.memory.used_bytes()
+    client.ask("XGROUP", "CREATE", "s", bytes(50_000), 0)
+    client.ask("XGROUP", "CREATECONSUMER", "s", 129, bytes(50_000))
+    bench.server.memory.used_bytes()
+    client.ask("XLEN", "s")
+    assert 100_000 < bench.server.memory.used_bytes() - before < 103_000
+
+
+@pytest.mark.parametrize(
+    "command",
+    [("SETRANGE", "k", 1_000_000, "x"), ("SETBIT", "k", 8_000_000, 1), ("BITFIELD", "k", "SET", "u8", 8_000_000, 1)],
+)
+def test_a_new_long_string_needs_its_size_once(client: BenchClient, command: tuple[Any, ...]) -> None:
+    assert 1_000_000 < allocated_bytes([lambda: client.ask(*command)]) < 1_400_000
 
 
 def test_a_value_that_fails_to_tell_its_size_is_reported(

@@ -1,0 +1,111 @@
+"""Tests that deleted values count until they are freed, do not pile up, and that their memory returns."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from cluster import system
+from cluster.keyspace import reclaim
+from cluster.keyspace.reclaim import LARGE, RECLAIMER
+from cluster.node.memory.trimming import Trimmer
+from tests.support.servers import OurNode
+from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.still_time import StillTime
+from tests.support.waiting import eventually
+
+MEGABYTE = 1 << 20
+MEMBERS = [b"member:%d" % number for number in range(LARGE + 1000)]
+
+
+@pytest.fixture
+def size(bench: ServerHarness, client: BenchClient, still_time: StillTime) -> Iterator[int]:
+    """Store the large set ``source``, and yield its memory."""
+    empty = bench.server.memory.used_bytes()
+    client.ask("SADD", "source", *MEMBERS)
+    yield bench.server.memory.used_bytes() - empty
+    for database in bench.server.keyspace.databases:
+        database.clear()
+    RECLAIMER.drain(60_000_000)
+
+
+@pytest.mark.parametrize("command", ["DEL k", "UNLINK k", "SET k v", "RENAME small k", "FLUSHALL ASYNC"])
+@pytest.mark.parametrize("adding", ["SADD", "RPUSH"])
+def test_a_deleted_value_counts_until_it_is_freed(
+    bench: ServerHarness, client: BenchClient, still_time: StillTime, adding: str, command: str
+) -> None:
+    used = bench.server.memory.used_bytes
+    empty = used()
+    client.pipeline((adding, "k", *MEMBERS), ("SET", "small", "v"))
+    full = used()
+    client.ask(*command.split())
+    assert abs(used() - full) < (full - empty) / 50
+    RECLAIMER.drain(60_000_000)
+    assert used() - empty < 1000
+
+
+@pytest.mark.parametrize(
+    "requests",
+    [
+        [("COPY", "source", "target", "REPLACE")] * 8,
+        [("COPY", "source", "new"), ("RENAME", "new", "target")] * 8,
+        [("COPY", "source", "new"), ("UNLINK", "new")] * 8,
+        [("COPY", "source", "new", "DB", 1), ("SELECT", 1), ("FLUSHDB", "ASYNC"), ("SELECT", 0)] * 8,
+        [("MULTI",), *[("COPY", "source", "target", "REPLACE")] * 8, ("EXEC",)],
+        [("EVAL", "for _ = 1, 8 do redis.call('copy', 'source', 'target', 'replace') end", 0)],
+    ],
+)
+def test_replaced_values_do_not_pile_up(
+    client: BenchClient, size: int, requests: list[tuple[Any, ...]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(reclaim, "_SPARE_BYTES", 0)
+    client.pipeline(*requests)
+    assert size / 2 < RECLAIMER.pending_bytes() < 2.5 * size
+
+
+def test_deleting_frees_nothing_while_the_client_waits(
+    client: BenchClient, size: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(reclaim, "_SPARE_BYTES", 10_000)
+    client.pipeline(*[("COPY", "source", number) for number in range(4)])
+    client.pipeline(("MULTI",), *[("DEL", number) for number in range(4)], ("EXEC",))
+    assert RECLAIMER.pending_bytes() > 3.9 * size
+
+
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
+def test_a_deleted_value_gives_way_at_the_limit(
+    bench: ServerHarness, client: BenchClient, size: int, policy: str
+) -> None:
+    client.pipeline(("SET", "k", "v"), ("DEL", "source"))
+    limit = bench.server.memory.used_bytes() - size // 2
+    client.ask("CONFIG", "SET", "maxmemory-policy", policy, "maxmemory", limit)
+    assert client.pipeline(("COPY", "k", "other"), ("DBSIZE",)) == b":1\r\n:2\r\n"
+    assert bench.server.memory.used_bytes() <= limit
+
+
+def test_the_allocator_is_trimmed_after_a_large_fall_and_at_its_end(
+    monkeypatch: pytest.MonkeyPatch, still_time: StillTime
+) -> None:
+    resident = 30
+    trims: list[int] = []
+    monkeypatch.setattr(system, "resident_bytes", lambda: (0, resident * MEGABYTE))
+    monkeypatch.setattr(system, "release_free_memory", lambda: trims.append(second))
+    trimmer = Trimmer()
+    resident = 130
+    for second, data in enumerate([100, 99, 100, 50, 2, 1, 0, 0, 0, 0]):  # noqa: B007 - The lambda reads it.
+        trimmer.tick(data * MEGABYTE)
+    assert trims == [3, 4, 7]
+
+
+@pytest.mark.linux
+@pytest.mark.slow
+def test_memory_returns_after_flushall() -> None:
+    with OurNode() as node:
+        empty = node.client().info("memory")["used_memory_rss"]
+        node.call("EVAL", "for n = 1, 40000 do redis.call('set', n, string.rep('x', 900) .. n) end", 0)
+        node.call("SCRIPT", "LOAD", "--" + "x" * 5000)  # A block behind the data keeps the heap from shrinking.
+        assert node.client().info("memory")["used_memory_rss"] > empty + 35 * MEGABYTE
+        node.call("FLUSHALL")
+        eventually(lambda: node.client().info("memory")["used_memory_rss"] < empty + 15 * MEGABYTE)
