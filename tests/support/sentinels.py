@@ -29,9 +29,7 @@ FAILOVER_TIMEOUT_MS = 10_000
 class _KeepsItsFile(Server):
     """A server that keeps its state in its configuration file. The file is written only before the first start."""
 
-    def write_conf(self) -> Path:
-        path = self.directory / "redis.conf"
-        return path if path.exists() else super().write_conf()
+    keeps_conf = True
 
     def masters(self) -> dict[str, dict[str, str]]:
         """Return SENTINEL MASTERS as dictionaries by master name."""

@@ -67,6 +67,8 @@ class Server:
     """A server process with its directory and port."""
 
     kind: ClassVar[Kind]
+    keeps_conf = False
+    """True if redis.conf is written only before the first start, so that the server's own changes stay."""
 
     def __init__(
         self,
@@ -291,12 +293,14 @@ class Server:
 
     def write_conf(self) -> Path:
         """Write redis.conf into the directory and return its path."""
+        conf = self.directory / "redis.conf"
+        if self.keeps_conf and conf.exists():
+            return conf
         lines = ["port 0", f"tls-port {self.port}"] if self.tls else [f"port {self.port}"]
         lines.append(f"dir {self.directory}")
         for name, value in self.directives.items():
             values = [value] if isinstance(value, (str, int)) else value
             lines.extend(f"{name} {one}" for one in values)
-        conf = self.directory / "redis.conf"
         conf.write_text("\n".join(lines) + "\n")
         return conf
 
