@@ -2,6 +2,8 @@
 
 Role        All output of the operations goes through this module. It alone decides what a terminal gets (colours, a
             progress bar, hints) and what a pipe gets (only redis-cli's plain lines).
+Invariants  No text controls the terminal: all of it passes printable.py, also on its way to a pipe, which may end at a
+            terminal. Only :meth:`Console.data` gives a pipe the bytes as they are.
 Source      Colours and levels: clusterManagerLog in redis-cli.c, which also colours the output to a pipe.
 """
 
@@ -17,6 +19,7 @@ from typing import TextIO
 import attrs
 
 from cluster.admin.errors import Aborted
+from cluster.admin.printable import printable, printable_name
 from cluster.clock import monotonic_ms
 
 PROGRAM = "redis-cluster-cli"
@@ -67,9 +70,14 @@ class Console:
         """Print a plain line on standard output."""
         self._print(text, "")
 
+    def data(self, text: str) -> None:
+        """Print a line with data that the user has asked for. A pipe gets it byte for byte."""
+        self._hide_bar()
+        self._write((printable(text) if self.is_terminal else text) + "\n", at_once=self.is_terminal)
+
     def part(self, text: str) -> None:
         """Print a part of a line on standard output, and flush it."""
-        self._write(text, at_once=True)
+        self._write(printable(text), at_once=True)
 
     def flush(self) -> None:
         """Flush standard output."""
@@ -93,7 +101,7 @@ class Console:
         self._hide_bar()
         self._write("", at_once=True)  # Both streams can be the same terminal, so keep the order.
         try:
-            self.err.write(text + "\n")
+            self.err.write(printable(text) + "\n")
             self.err.flush()
         except OSError:  # A full disk or a closed pipe must not stop the work.
             discard(self.err)
@@ -131,6 +139,7 @@ class Console:
 
     def _print(self, text: str, colour: str) -> None:
         self._hide_bar()
+        text = printable(text)
         if colour and self.has_colours:
             text = f"{colour}{text}{_RESET}"
         self._write(text + "\n", at_once=self.is_terminal)
@@ -174,7 +183,8 @@ class ProgressBar:
             return
         self._drawn_at_ms = now_ms
         columns = shutil.get_terminal_size().columns
-        self.stream.write(_CLEAR_LINE + bar_text(self.label, done, self.total, note, columns - 1))
+        text = bar_text(printable_name(self.label), done, self.total, printable_name(note), columns - 1)
+        self.stream.write(_CLEAR_LINE + text)
         self.stream.flush()
         self._is_visible = True
 

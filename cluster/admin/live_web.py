@@ -29,6 +29,7 @@ import cluster
 from cluster.admin.address import Address
 from cluster.admin.console import Console
 from cluster.admin.live_model import Report
+from cluster.admin.printable import printable_name
 
 _FOREIGN_STYLESHEET = re.compile(r'<link\s[^>]*href="https?://[^>]*>')
 _TEMPLATE = "app_index.html"
@@ -51,7 +52,7 @@ def serve(console: Console, contact: Address, reports: AsyncIterator[Report], ho
         filter(None, (str(Path(cluster.__file__).parents[1]), os.environ.get("PYTHONPATH")))
     )
     with tempfile.TemporaryDirectory(prefix="hashslot-watch-") as directory:
-        server = LiveServer(Feed(reports, f"{directory}/reports"), host, port, f"Hashslot: {contact}")
+        server = LiveServer(Feed(reports, f"{directory}/reports"), host, port, printable_name(f"Hashslot: {contact}"))
         page = (Path(server.templates_path) / _TEMPLATE).read_text()
         page = page.replace("</head>", _HEAD).replace("</body>", _SMALL_FONT)
         (Path(directory) / _TEMPLATE).write_text(_FOREIGN_STYLESHEET.sub("", page))

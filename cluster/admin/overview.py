@@ -15,6 +15,7 @@ from cluster.admin.connection import ErrorReply, Reply, call
 from cluster.admin.databases import sum_over_databases
 from cluster.admin.errors import NodeError, ReplyError, UsageError
 from cluster.admin.passwords import shown_command
+from cluster.admin.printable import printable_name
 from cluster.admin.view import ClusterNode, ClusterView
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -83,7 +84,7 @@ def call_everywhere(
             console.complain(str(error))
             all_well = False
         else:
-            console.line(f"{node.address}: {raw_text(reply)}")
+            console.data(f"{printable_name(str(node.address))}: {raw_text(reply)}")
             all_well = all_well and not isinstance(reply, ErrorReply)
     return all_well
 

@@ -39,6 +39,7 @@ from cluster.admin.connection import (
 from cluster.admin.databases import require_databases, selected, used_databases
 from cluster.admin.errors import AdminError, NodeError, Refused, ReplyError
 from cluster.admin.node_table import slot_ranges
+from cluster.admin.printable import printable_name
 from cluster.admin.view import ClusterNode, ClusterView, read_nodes
 from cluster.slots.hashing import key_slot
 
@@ -374,7 +375,7 @@ def refuse_different_values(source: ClusterNode, target: ClusterNode, keys: Sequ
         if one is not None and other is not None and one != other
     ]
     if differing:
-        listed = "\n".join(f"    - {key.decode('utf-8', 'backslashreplace')}" for key in differing)
+        listed = "\n".join(f"    - {printable_name(key)}" for key in differing)
         raise Refused(
             f"*** Found {len(differing)} key(s) in both source node and target node having different values.\n"
             f"    Source node: {source.address}\n"
