@@ -23,9 +23,10 @@ from cluster.admin.hand_over import hand_over
 from cluster.admin.live_model import LiveModel
 from cluster.admin.live_sentinels import SentinelModel
 from cluster.admin.lost_writes import list_lost_writes
-from cluster.admin.membership import add_node, delete_node, meet, replicate
+from cluster.admin.membership import add_node, meet, replicate
 from cluster.admin.overview import call_everywhere, set_node_timeout, show_keys
 from cluster.admin.rebalance import RebalanceOptions, parse_weights, rebalance
+from cluster.admin.removal import delete_node
 from cluster.admin.reshard import ReshardRequest, reshard
 from cluster.admin.slot_move import MoveOptions
 from cluster.admin.view import ClusterView, load_view, require_cluster_mode

@@ -1,8 +1,7 @@
-"""The commands that add, remove and change nodes: ``meet``, ``replicate``, ``add-node``, ``del-node``.
+"""The commands that add and change nodes: ``meet``, ``replicate``, ``add-node``.
 
-Invariants  ``del-node`` removes no node with slots. ``add-node`` adds no node that has data or knows other nodes.
-Source      clusterManagerCommandAddNode and clusterManagerCommandDeleteNode in redis-cli.c, which has no meet or
-            replicate of its own.
+Invariants  ``add-node`` adds no node that has data or knows other nodes.
+Source      clusterManagerCommandAddNode in redis-cli.c, which has no meet or replicate of its own.
 """
 
 from __future__ import annotations
@@ -143,27 +142,3 @@ def _bring_functions(context: Context, donor: ClusterNode, node: ClusterNode) ->
         )
     console.info(f">>> Send FUNCTION RESTORE to {node.address}")
     call(node.link, "FUNCTION", "RESTORE", functions)
-
-
-def delete_node(context: Context, contact: Address, name: str) -> bool:
-    """Make every other node forget a node without slots, and reset that node."""
-    console = context.console
-    console.info(f">>> Removing node {name} from cluster {contact}")
-    view = load_view(context, contact)
-    node = view.find(name)
-    if node is None:
-        raise Refused(f"[ERR] No such node ID {name}")
-    if node.slots:
-        raise Refused(f"[ERR] Node {node.address} is not empty! Reshard data away and try again.")
-    console.info(">>> Sending CLUSTER FORGET messages to the cluster...")
-    others = [other for other in view.nodes if other is not node]
-    for other in others:
-        if other.master_id == node.node_id:
-            master = min((m for m in view.masters if m is not node), key=lambda m: m.replica_count)
-            console.info(f">>> {other.address} as replica of {master.address}")
-            call(other.link, "CLUSTER", "REPLICATE", master.node_id)
-            master.replica_count += 1
-        call(other.link, "CLUSTER", "FORGET", node.node_id)
-    console.info(">>> Sending CLUSTER RESET SOFT to the deleted node.")
-    call(node.link, "CLUSTER", "RESET", "SOFT")
-    return True

@@ -74,6 +74,8 @@ class ClusterView:
 
     nodes: list[ClusterNode]
     unreachable_masters: int = 0
+    failed_nodes: list[ClusterNode] = attrs.field(factory=list)
+    """The nodes that answered although the cluster marks them as failed. They are not among ``nodes``."""
 
     @property
     def contact(self) -> ClusterNode:
@@ -144,6 +146,10 @@ def load_view(context: Context, contact: Address) -> ClusterView:
         if row.is_myself:
             continue
         node = _load_other(context, row)
+        if node is not None and "fail" in row.flags:
+            context.console.warn(f"*** WARNING: {node.address} answers, but is marked as failed in the cluster.")
+            view.failed_nodes.append(node)
+            node = None
         if node is None:
             view.unreachable_masters += not row.is_replica
         elif view.by_id(node.node_id) is None:
@@ -158,17 +164,13 @@ def _load_other(context: Context, row: NodeRow) -> ClusterNode | None:
         return None
     address = Address(row.host, row.port)
     try:
-        node = read_myself(context.connect(address))
+        return read_myself(context.connect(address))
     except (CannotConnect, ConnectionLost) as error:
         context.console.complain(str(error))
     except AdminError as error:
         if isinstance(error, ReplyError):
             context.console.error(str(error))
         context.console.error(f"[ERR] Unable to load info for node {address}")
-    else:
-        if "fail" not in row.flags:
-            return node
-        context.console.warn(f"*** WARNING: {address} answers, but is marked as failed in the cluster.")
     return None
 
 

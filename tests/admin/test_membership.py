@@ -5,9 +5,11 @@ from __future__ import annotations
 import pytest
 
 from cluster.admin.address import Address
+from cluster.admin.connection import Credentials, Link
 from cluster.admin.errors import Refused
-from cluster.admin.membership import add_node, delete_node, meet, replicate
-from tests.admin.cluster_model import ModelCluster
+from cluster.admin.membership import add_node, meet, replicate
+from cluster.admin.removal import delete_node
+from tests.admin.cluster_model import ModelCluster, ModelLink, ModelNode
 from tests.admin.people import person_at
 
 A, B, C, NEW = (Address(f"10.0.0.{last}", 7000) for last in (1, 2, 3, 9))
@@ -166,3 +168,71 @@ def test_a_node_with_slots_is_not_deleted() -> None:
     with pytest.raises(Refused, match="is not empty! Reshard data away and try again"):
         delete_node(person_at(cluster).context, A, str(B))
     assert len(cluster.nodes[0].known) == 3
+
+
+def with_extra_nodes() -> tuple[ModelCluster, ModelNode, ModelNode]:
+    """Return a cluster that also has a master without slots, that master, and its replica."""
+    cluster = three_masters()
+    master, replica = cluster.nodes[3], cluster.add("10.0.0.4", 7000)
+    meet(person_at(cluster).context, A, [NEW, replica.address])
+    replica.master_id = master.node_id
+    return cluster, master, replica
+
+
+@pytest.mark.parametrize("named_by", ["id", "address", "id without an address"])
+def test_a_dead_replica_is_deleted(named_by: str) -> None:
+    cluster, _, replica = with_extra_nodes()
+    replica.is_down = True
+    if named_by == "id without an address":
+        replica.address = Address("", 0)
+    person = person_at(cluster)
+
+    assert delete_node(person.context, A, str(replica.address) if named_by == "address" else replica.node_id)
+    assert all(replica.node_id not in node.known for node in cluster.nodes[:4])
+    assert "was not reset" in person.seen
+
+
+def test_the_replicas_of_a_dead_master_without_slots_get_another_one() -> None:
+    cluster, master, replica = with_extra_nodes()
+    master.is_down = True
+
+    assert delete_node(person_at(cluster).context, A, master.node_id)
+    assert replica.master_id == cluster.nodes[0].node_id and master.node_id not in replica.known
+
+
+def test_a_dead_master_with_slots_is_not_deleted() -> None:
+    cluster = three_masters()
+    cluster.nodes[1].is_down = True
+
+    with pytest.raises(Refused, match=r"It does not answer, and still has 546\d slots"):
+        delete_node(person_at(cluster).context, A, str(B))
+    assert len(cluster.nodes[0].known) == 3
+
+
+def test_a_second_run_tells_the_nodes_that_were_down() -> None:
+    cluster, master, replica = with_extra_nodes()
+    master.is_down = replica.is_down = True
+    person = person_at(cluster)
+    assert delete_node(person.context, A, replica.node_id)
+    assert f"({master.address}) does not answer, and still knows the removed node" in person.seen
+
+    master.is_down = False
+    assert delete_node(person.context, A, replica.node_id)
+    assert replica.node_id not in master.known
+
+
+def test_a_stranger_at_the_address_of_a_dead_node_is_not_reset() -> None:
+    cluster, _, replica = with_extra_nodes()
+    stranger = cluster.add("10.0.0.5", 7000)
+    stranger.owners[1] = "another cluster"
+    open_link = cluster.open_link
+    person = person_at(cluster)
+
+    def reach(address: Address, credentials: Credentials) -> Link:
+        if address == replica.address:
+            return ModelLink(cluster, stranger, credentials, address)
+        return open_link(address, credentials)
+
+    person.context.open_link = reach
+    assert delete_node(person.context, A, str(replica.address))
+    assert stranger.owners and replica.node_id not in cluster.nodes[0].known

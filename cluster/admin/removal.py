@@ -1,0 +1,93 @@
+"""``del-node``: remove a node from its cluster, whether it answers or not.
+
+Invariants  No node with slots is removed. About the slots of a silent node, all others are asked. A server that has
+            another id than the cluster expects at its address gets no order. A second run finishes a removal.
+Source      clusterManagerCommandDeleteNode in redis-cli.c, which knows only the nodes that answer.
+"""
+
+from __future__ import annotations
+
+from cluster.admin.address import Address
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import call
+from cluster.admin.console import PROGRAM
+from cluster.admin.errors import NodeError, Refused, ReplyError
+from cluster.admin.node_table import NodeRow
+from cluster.admin.view import SHORTEST_ID_PREFIX, ClusterNode, load_view, read_nodes
+
+
+def delete_node(context: Context, contact: Address, name: str) -> bool:
+    """Make every other node forget a node without slots, and reset that node if it answers."""
+    console = context.console
+    console.info(f">>> Removing node {name} from cluster {contact}")
+    view = load_view(context, contact)
+    listed = {row.node_id: row for row in read_nodes(view.contact.link) if not row.is_in_handshake}
+    members = {node.node_id: node for node in (*view.nodes, *view.failed_nodes) if node.node_id in listed}
+    rows = [row for member in members.values() for row in read_nodes(member.link) if not row.is_in_handshake]
+    node_id = _id_of(name, members, rows)
+    node = members.pop(node_id, None)
+    if node is not None and node.slots:
+        raise Refused(f"[ERR] Node {node.address} is not empty! Reshard data away and try again.")
+    if node is None:
+        _refuse_slots(node_id, rows, contact)
+    masters = [master for master in view.masters if master.node_id in members]
+    if not masters and any(other.master_id == node_id for other in members.values()):
+        raise Refused(f"[ERR] No other master answers, so the replicas of node {name} would have none.")
+    console.info(">>> Sending CLUSTER FORGET messages to the cluster...")
+    outcomes = [_forget(context, other, node_id, masters) for other in members.values()]
+    if node is None:
+        console.warn(f"*** Node {node_id} does not answer, and was not reset. Delete its nodes.conf before it returns.")
+    elif all(outcomes):
+        console.info(">>> Sending CLUSTER RESET SOFT to the deleted node.")
+        call(node.link, "CLUSTER", "RESET", "SOFT")
+    for row in listed.values():
+        if row.node_id != node_id and row.node_id not in members:
+            console.warn(
+                f"*** Node {row.node_id} ({Address(row.host, row.port)}) does not answer, and still knows the removed "
+                "node. Repeat this command when it is back."
+            )
+    return all(outcomes)
+
+
+def _id_of(name: str, members: dict[str, ClusterNode], rows: list[NodeRow]) -> str:
+    """Return the id of the node with this id, ``host:port``, or unique beginning of an id. Raises Refused."""
+    ids = {row.node_id for row in rows}
+    found = (
+        ids & {name.lower()}
+        or {node.node_id for node in members.values() if str(node.address) == name}
+        or {row.node_id for row in rows if row.host and str(Address(row.host, row.port)) == name}
+        or {node_id for node_id in ids if len(name) >= SHORTEST_ID_PREFIX and node_id.startswith(name.lower())}
+    )
+    if len(found) != 1:
+        hint = f"It fits several nodes. Name one by its id: {', '.join(sorted(found))}" if found else ""
+        raise Refused(f"[ERR] No such node ID {name}", hint)
+    return found.pop()
+
+
+def _refuse_slots(node_id: str, rows: list[NodeRow], contact: Address) -> None:
+    """Raise Refused if one of the rows assigns slots to a node that does not answer."""
+    slots = {slot for row in rows if row.node_id == node_id for slot in row.slots}
+    if slots:
+        raise Refused(
+            f"[ERR] Node {node_id} is not empty! It does not answer, and still has {len(slots)} slots.",
+            hint="Start it again, or let one of its replicas take over with CLUSTER FAILOVER FORCE or TAKEOVER.\n"
+            f"If its data is gone for good: {PROGRAM} fix {contact} --fix-with-unreachable-masters",
+        )
+
+
+def _forget(context: Context, other: ClusterNode, node_id: str, masters: list[ClusterNode]) -> bool:
+    """Make ``other`` forget a node. A replica of that node gets another master first. Return whether that succeeded."""
+    try:
+        if other.master_id == node_id:
+            master = min(masters, key=lambda master: master.replica_count)
+            context.console.info(f">>> {other.address} as replica of {master.address}")
+            call(other.link, "CLUSTER", "REPLICATE", master.node_id)
+            master.replica_count += 1
+        call(other.link, "CLUSTER", "FORGET", node_id)
+    except NodeError as error:
+        if isinstance(error, ReplyError) and error.text == f"ERR Unknown node {node_id}":
+            return True  # An earlier run or the cluster's gossip has told it.
+        context.console.error(str(error))
+        context.console.error(f"[ERR] {other.address} still knows the node. Repeat this command.")
+        return False
+    return True
