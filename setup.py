@@ -93,6 +93,7 @@ COMPILED_MODULES = {
         "cluster/replication/feed.py",
         "cluster/replication/manager.py",
         "cluster/replication/stream.py",
+        "cluster/replication/stream_notes.py",
         "cluster/replication/unit_encoding.py",
         "cluster/node/replication/master_stream.py",
         "cluster/persistence/aof.py",

@@ -1,28 +1,58 @@
 """The file with lost writes, which a returning master writes and ``redis-cluster-cli lost-writes`` reads.
 
-Format      Text: comments that begin with ``#``, then the writes in their order, as redis-cli reads them. Each key has
-            a comment of its own: ``# key <database> "<name>" <number of writes> <state>``. The state is ``changed``,
-            ``unknown``, or ``unchanged`` with a digest, and says what has happened to the key at the new master.
+Format      Text: comments that begin with ``#``, then the writes in their order, as redis-cli reads them.
+Keys        Each key has a comment: ``# key <database> "<name>" <number of writes> <state>``. The states ``changed``,
+            ``unknown``, and ``unchanged`` with a digest say what has happened to the key at the new master. With
+            ``dropped``, the key or one of its fields expired or was evicted at the former master.
+History     ``# history <former id> <offset> <new id> <config epoch>`` names the failover, if the new master knew it.
+End         ``# end <SHA-256 of all lines before it>``. Only comments may follow. Files of earlier releases have neither
+            this line nor the history.
 """
 
 from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 import attrs
 
 PREFIX: Final = "lost-writes-"
 """The beginning of the files' names."""
+INCOMPLETE: Final = "Not complete: "
+"""The beginning of a remark about writes or facts that the file lacks."""
 
 _ESCAPES: Final = {0x5C: b"\\\\", 0x22: b'\\"', 0x0A: b"\\n", 0x0D: b"\\r", 0x09: b"\\t", 0x07: b"\\a", 0x08: b"\\b"}
 _MEANINGS: Final = {escape[1:]: b"%c" % byte for byte, escape in _ESCAPES.items()}
 _SPECIAL: Final = re.compile(rb"[^ !#-\[\]-~]")
 _ESCAPED: Final = re.compile(rb"\\(x[0-9a-f]{2}|.)")
-_WORD: Final = re.compile(rb'"((?:[^"\\]|\\.)*)"|([^ "]+)')
-_KEY_LINE: Final = re.compile(rb'# key (\d+) ("(?:[^"\\]|\\.)*") (\d+) (\w+)(?: (\w+))?$')
+_WORD: Final = re.compile(rb'"((?:[^"\\]++|\\.)*+)"|([^ "]+)')
+_KEY_LINE: Final = re.compile(rb'# key (\d{1,19}) ("(?:[^"\\]|\\.)*") (\d{1,19}) (\w+)(?: (\w+))?$')
+_HISTORY_LINE: Final = re.compile(rb"# history (\w+) (\d{1,19}) (\w+) (\d{1,20})$")
+_END: Final = b"# end "
+
+
+@attrs.frozen
+class History:
+    """The failover that has lost the writes."""
+
+    former_replid: str
+    offset: int
+    """The first offset at which the two histories differ."""
+    replid: str
+    """The replication id of the new master. It changes with the next failover or restart."""
+    config_epoch: int = 0
+    """The config epoch of the new master, which grows when it gets slots. 0: no cluster, or not known."""
+
+    def line(self) -> bytes:
+        """Return the comment about the failover."""
+        return f"# history {self.former_replid} {self.offset} {self.replid} {self.config_epoch}".encode()
+
+    def is_in_backlog(self, info: Mapping[str, str]) -> bool:
+        """Return whether the new master has its whole stream. ``info`` is what it says in INFO replication."""
+        first = info.get("repl_backlog_first_byte_offset", "")
+        return info.get("repl_backlog_active") == "1" and first.isdecimal() and int(first) <= self.offset
 
 
 @attrs.frozen
@@ -49,6 +79,9 @@ class LostWritesFile:
     keys: list[LostKey]
     commands: list[tuple[int, list[bytes]]]
     """The commands with their databases, MULTI and EXEC among them."""
+    history: History | None = None
+    is_intact: bool = False
+    """True if the file has its end line, and is as the server wrote it."""
 
 
 def parse(content: bytes) -> LostWritesFile:
@@ -56,19 +89,33 @@ def parse(content: bytes) -> LostWritesFile:
     remarks: list[str] = []
     keys: list[LostKey] = []
     commands: list[tuple[int, list[bytes]]] = []
-    database = 0
+    database, history, is_intact = 0, None, False
+    checksum = hashlib.sha256()
     for line in content.split(b"\n"):
         if match := _KEY_LINE.match(line):
             number, name, writes, state, digest = match.groups(b"")
             keys.append(LostKey(int(number), _words(name)[0], int(writes), state.decode(), digest.decode()))
+            is_intact = False
+        elif match := _HISTORY_LINE.match(line):
+            history = History(match[1].decode(), int(match[2]), match[3].decode(), int(match[4]))
+            is_intact = False
+        elif line.startswith(_END):
+            is_intact = line == end_line(checksum.hexdigest())
         elif line.startswith(b"#"):
             remarks.append(line[1:].strip().decode("utf-8", "replace"))
         elif words := _words(line):
-            if words[0].upper() == b"SELECT" and len(words) == 2 and words[1].isdigit():
+            is_intact = False
+            if words[0].upper() == b"SELECT" and len(words) == 2 and words[1].isdigit() and len(words[1]) < 20:
                 database = int(words[1])
             else:
                 commands.append((database, words))
-    return LostWritesFile(remarks, keys, commands)
+        checksum.update(line + b"\n")
+    return LostWritesFile(remarks, keys, commands, history, is_intact)
+
+
+def end_line(checksum: str) -> bytes:
+    """Return the last line of a file, given the SHA-256 of the others."""
+    return _END + checksum.encode()
 
 
 def command_line(words: Sequence[bytes]) -> bytes:

@@ -221,6 +221,7 @@ class Settings:
     repl_backlog_size: int = 1 << 20  # bytes of the command stream kept for partial resynchronisation
     repl_backlog_ttl: int = 3600  # seconds a master without replicas keeps it; 0: for ever
     replica_priority: int = 100  # preference as a new master (lower is preferred); 0: never
+    save_lost_writes: bool = True  # a replaced master saves the writes that its successor lacks; see replication.md
     replica_announced: bool = True  # listed by Sentinel
     replica_announce_ip: str = ""  # address announced to the master
     replica_announce_port: int = 0  # port announced to the master; 0: the real port

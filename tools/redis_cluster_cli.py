@@ -137,7 +137,7 @@ def _add_node_options(parser: argparse.ArgumentParser) -> None:
 
 
 def _lost_writes_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--write-back", action="store_true", help="write back what has not changed since")
+    parser.add_argument("--write-back", action="store_true", help="write back what is provably safe")
 
 
 def _call_options(parser: argparse.ArgumentParser) -> None:

@@ -2,8 +2,8 @@
 
 Role        The servers save these writes in files (cluster/lost_writes_file.py). This command reads the files that are
             on this machine, or that the user names, and asks the present masters about the keys.
-Invariants  A key is written back only if it still has the value that it had when the histories parted. WATCH makes sure
-            of it. Keys that a command or a transaction joins are written back together or not at all.
+Invariants  In doubt, a write is listed with the reason, and not written. lost_write_groups.py finds the reasons in the
+            file, and successor.py those at the master.
 """
 
 from __future__ import annotations
@@ -12,22 +12,26 @@ import contextlib
 import glob
 import os
 import time
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Sequence
 
 import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import ErrorReply, Link, call, call_text, info_field
-from cluster.admin.errors import AdminError, Refused
+from cluster.admin.connection import Link, call, call_text, info_field
+from cluster.admin.console import Console
+from cluster.admin.errors import AdminError, Refused, ReplyError
+from cluster.admin.lost_write_groups import CHANGED, Group, doubt_about_file, group_writes
+from cluster.admin.printable import printable_name
+from cluster.admin.successor import Successor, Unproven, digests_of, names_of_keys, replica_fields
 from cluster.admin.view import load_view
-from cluster.lost_writes_file import PREFIX, LostKey, LostWritesFile, digest_of, parse, quote
+from cluster.lost_writes_file import PREFIX, LostKey, LostWritesFile, parse, quote
 from cluster.slots.hashing import key_slot
+from cluster.touched_keys import Key
 
-_BATCH = 500
 _LISTED_KEYS = 100
-
-Key = tuple[int, bytes]
+"""The most keys of a file that a terminal shows. A pipe gets all."""
 
 
 @attrs.define
@@ -46,17 +50,24 @@ class Servers:
 
 
 @attrs.define
-class Group:
-    """Keys that are written back together, and their writes in order."""
+class Review:
+    """The content of a file, compared with the present masters."""
 
-    keys: set[Key] = attrs.field(factory=set)
-    commands: list[list[bytes]] = attrs.field(factory=list)
+    content: LostWritesFile
+    states: dict[Key, str]
+    """What has happened to each key until now. The words are those of the file."""
+    groups: list[Group]
+    writable: dict[Group, Successor] = attrs.field(factory=dict)
+    """The groups without a doubt, and their masters."""
+    has_failed: bool = False
+    """True if a master has refused a command or was lost."""
 
 
 def list_lost_writes(context: Context, contact: Address, paths: Sequence[str], *, write_back: bool) -> bool:
     """List the lost writes in files; with ``write_back``, write back what can be. Return whether that succeeded."""
     console = context.console
     servers = _find_servers(context, contact)
+    are_named = bool(paths)
     paths = paths or _find_files(context, servers)
     if not paths:
         console.ok("No file with lost writes was found on this machine.")
@@ -66,15 +77,19 @@ def list_lost_writes(context: Context, contact: Address, paths: Sequence[str], *
             with open(path, "rb") as file:
                 content = parse(file.read())
         except OSError as error:
-            raise Refused(f"[ERR] Cannot read {path}: {error.strerror}") from None
-        states = _states(servers, content.keys)
-        _show(context, path, content, states)
-        if write_back:
-            written, is_whole = _write_back(context, servers, content, states)
-            is_complete = is_complete and is_whole
-            if written:
-                _note(path, f"{written} writes were written back at {time.strftime('%Y-%m-%d %H:%M:%S')}.")
-        elif "unchanged" in states.values():
+            if are_named:
+                raise Refused(f"[ERR] Cannot read {path}: {error.strerror}") from None
+            console.error(f"[ERR] Cannot read {path}: {error.strerror}")
+            is_complete = False
+            continue
+        with contextlib.ExitStack() as streams:
+            review = _review(context, servers, content, streams)
+            _show(console, path, review)
+            if write_back:
+                _write_back(console, path, review)
+                is_complete = is_complete and not review.has_failed
+        _show_doubts(console, review)
+        if review.writable and not write_back:
             console.hint("\nTo write back what has not changed, add --write-back.")
     return is_complete
 
@@ -94,9 +109,7 @@ def _find_servers(context: Context, contact: Address) -> Servers:
     links = [master]
     info = call_text(master, "INFO", "replication")
     for number in range(int(info_field(info, "connected_slaves") or 0)):
-        fields = dict(
-            pair.split("=", 1) for pair in (info_field(info, f"slave{number}") or "").split(",") if "=" in pair
-        )
+        fields = replica_fields(info_field(info, f"slave{number}") or "")
         try:
             links.append(context.connect(Address(fields["ip"], int(fields["port"]))))
         except (AdminError, KeyError):
@@ -120,11 +133,44 @@ def _find_files(context: Context, servers: Servers) -> list[str]:
     return sorted(paths, key=os.path.basename)
 
 
-# --- keys -------------------------------------------------------------------------------------------------------------
+# --- comparing --------------------------------------------------------------------------------------------------------
+
+
+def _review(context: Context, servers: Servers, content: LostWritesFile, streams: contextlib.ExitStack) -> Review:
+    """Find the state of each key and the doubt about each group. ``streams`` closes the masters' streams."""
+    review = Review(content, _states(servers, content.keys), [])
+    if doubt := doubt_about_file(content):
+        writes = [command for _, command in content.commands if command[0].upper() not in (b"MULTI", b"EXEC")]
+        review.groups = [Group(commands=writes, doubt=doubt)]
+        return review
+    assert content.history is not None
+    names = names_of_keys(servers.links[0], [command for _, command in content.commands])
+    review.groups = group_writes(content, names, has_slots=bool(servers.masters))
+    by_master: dict[int, tuple[Link, list[Group]]] = {}
+    for group in review.groups:
+        if not group.doubt:
+            link = servers.master_of(next(iter(group.keys))[1])
+            if link is None:
+                group.doubt = "no master that answers serves the slot"
+            else:
+                by_master.setdefault(id(link), (link, []))[1].append(group)
+    for link, groups in by_master.values():
+        successor = Successor(context, link, content.history, [key for group in groups for key in group.keys])
+        streams.callback(successor.close)
+        try:
+            _compare(review, groups, successor)
+        except AdminError as error:
+            review.has_failed = review.has_failed or not isinstance(error, Unproven)
+            for group in groups:
+                group.doubt = _reason(error)
+                review.states.update({key: "unknown" for key in group.keys if review.states[key] == "unchanged"})
+        else:
+            review.writable.update({group: successor for group in groups if not group.doubt})
+    return review
 
 
 def _states(servers: Servers, keys: Sequence[LostKey]) -> dict[Key, str]:
-    """Return what has happened to each key until now: ``unchanged``, ``changed`` or ``unknown``."""
+    """Return the states of the file, corrected for keys that have another value now."""
     states = {(key.database, key.name): key.state for key in keys}
     by_link: dict[int, tuple[Link, list[LostKey]]] = {}
     for key in keys:
@@ -134,160 +180,83 @@ def _states(servers: Servers, keys: Sequence[LostKey]) -> dict[Key, str]:
         elif key.state == "unchanged":
             by_link.setdefault(id(link), (link, []))[1].append(key)
     for link, its_keys in by_link.values():
-        for start in range(0, len(its_keys), _BATCH):
-            batch = its_keys[start : start + _BATCH]
-            for key, digest in zip(batch, _digests(link, [(key.database, key.name) for key in batch]), strict=True):
-                if digest != key.digest:
-                    states[key.database, key.name] = "changed"
+        digests = digests_of(link, [(key.database, key.name) for key in its_keys])
+        for key, digest in zip(its_keys, digests, strict=True):
+            if digest != key.digest:
+                states[key.database, key.name] = "changed" if digest else "unknown"
     return states
 
 
-def _digests(link: Link, keys: Sequence[Key]) -> list[str]:
-    """Return the present digests of keys. An error, such as a redirection, gives one that no key has."""
-    databases = {database for database, _ in keys} != {0}
-    for database, name in keys:
-        if databases:
-            link.send("SELECT", database)
-        link.send("DUMP", name)
-        link.send("PEXPIRETIME", name)
-    digests = []
-    for _ in keys:
-        if databases:
-            link.receive()
-        value, expires_ms = link.receive(), link.receive()
-        digests.append(
-            "" if isinstance(value, ErrorReply) or not isinstance(expires_ms, int) else digest_of(value, expires_ms)
-        )
-    if databases:
-        call(link, "SELECT", 0)
-    return digests
+def _compare(review: Review, groups: list[Group], successor: Successor) -> None:
+    """Note which keys of the groups have changed at their master."""
+    successor.catch_up()
+    for group in groups:
+        review.states.update({key: "changed" for key in group.keys if successor.has_changed(key)})
+        states = {review.states[key] for key in group.keys}
+        if "changed" in states:
+            group.doubt = CHANGED
+        elif "unknown" in states:
+            group.doubt = "the master does not show a key: its slot is moving, or DUMP is refused"
+        else:
+            group.doubt = successor.doubt_about_expiry(group)
 
 
-def _show(context: Context, path: str, content: LostWritesFile, states: dict[Key, str]) -> None:
-    console = context.console
-    console.info(path)
-    for remark in content.remarks:
+def _reason(error: AdminError) -> str:
+    return str(error).replace("\n", " ")
+
+
+# --- listing ----------------------------------------------------------------------------------------------------------
+
+
+def _show(console: Console, path: str, review: Review) -> None:
+    console.info(printable_name(path))
+    for remark in review.content.remarks:
         if not remark.startswith("For each key"):
             console.line(remark)
-    for key in content.keys[:_LISTED_KEYS]:
-        plural = "" if key.writes == 1 else "s"
-        console.line(f"  {quote(key.name).decode()}: {key.writes} write{plural}, {states[key.database, key.name]}")
-    if len(content.keys) > _LISTED_KEYS:
-        console.line(f"  and {len(content.keys) - _LISTED_KEYS} more keys")
+    doubts = {key: group.doubt for group in review.groups for key in group.keys}
+    keys = review.content.keys
+    listed = keys[:_LISTED_KEYS] if console.is_terminal else keys
+    for key in listed:
+        state, doubt = review.states[key.database, key.name], doubts.get((key.database, key.name))
+        place = f" in database {key.database}" if key.database else ""
+        remark = f"; left out: {doubt}" if doubt and state == "unchanged" else ""
+        console.line(f"  {quote(key.name).decode()}: {_counted(key.writes)}{place}, {state}{remark}")
+    if len(keys) > len(listed):
+        console.line(f"  and {len(keys) - len(listed)} more keys")
+
+
+def _show_doubts(console: Console, review: Review) -> None:
+    counts = Counter[str]()
+    for group in review.groups:
+        if group.doubt:
+            counts[group.doubt] += len(group.commands)
+    for doubt, count in counts.items():
+        console.warn(f"{_counted(count)} cannot be written back: {doubt}.")
+
+
+def _counted(writes: int) -> str:
+    return f"{writes} write{'' if writes == 1 else 's'}"
 
 
 # --- writing back -----------------------------------------------------------------------------------------------------
 
 
-def _note(path: str, text: str) -> None:
-    """Add a remark to a file, for the next reader."""
-    with contextlib.suppress(OSError), open(path, "a") as file:
-        file.write(f"# {text}\n")
-
-
-def _write_back(
-    context: Context, servers: Servers, content: LostWritesFile, states: dict[Key, str]
-) -> tuple[int, bool]:
-    """Write back the groups of keys that have not changed. Return the number of writes, and whether none failed."""
-    digests = {(key.database, key.name): key.digest for key in content.keys}
-    written = skipped = failed = 0
-    for group in _groups(servers, content):
-        if not _stays_in_its_keys(group) or any(states.get(key) != "unchanged" for key in group.keys):
-            skipped += len(group.commands)
-            continue
-        problem = _write_group(servers, group, digests)
-        if problem is None:
-            written += len(group.commands)
-        else:
-            failed += len(group.commands)
-            context.console.error(f"[ERR] {problem}")
-    context.console.ok(f"{written} writes written back, {skipped} left out because their keys may have changed.")
-    return written, not failed
-
-
-def _stays_in_its_keys(group: Group) -> bool:
-    """Return whether the writes of a group change only its keys, and whether these are in one database."""
-    return len({database for database, _ in group.keys}) == 1 and not any(
-        name.upper() in (b"FLUSHALL", b"FLUSHDB", b"SWAPDB", b"MOVE")
-        or (name.upper() == b"COPY" and b"DB" in map(bytes.upper, arguments[2:]))
-        for name, *arguments in group.commands
-    )
-
-
-def _groups(servers: Servers, content: LostWritesFile) -> list[Group]:
-    """Join keys that appear in the same command or transaction, and collect their writes."""
-    units: list[list[tuple[int, list[bytes]]]] = []
-    in_transaction = False
-    for database, command in content.commands:
-        if not in_transaction:
-            units.append([])
-        if command[0].upper() in (b"MULTI", b"EXEC"):
-            in_transaction = command[0].upper() == b"MULTI"
-        else:
-            units[-1].append((database, command))
-    names = _keys_of(servers, [command for unit in units for _, command in unit])
-    groups: dict[Key, Group] = {}
-    keyless = Group()
-    for unit in units:
-        keys = {(database, name) for database, _ in unit for name in next(names)}
-        joined = _join([groups[key] for key in keys if key in groups], groups) if keys else keyless
-        joined.keys |= keys
-        joined.commands += [command for _, command in unit]
-        groups.update(dict.fromkeys(keys, joined))
-    return [*{id(group): group for group in groups.values()}.values(), *([keyless] if keyless.commands else [])]
-
-
-def _join(parts: list[Group], groups: dict[Key, Group]) -> Group:
-    """Join groups into the largest of them. They had no key in common, so the order of their writes is free."""
-    joined = max(parts, key=lambda group: len(group.commands), default=None) or Group()
-    for group in parts:
-        if group is not joined and group.keys:
-            joined.keys |= group.keys
-            joined.commands += group.commands
-            groups.update(dict.fromkeys(group.keys, joined))
-            group.keys = set()
-    return joined
-
-
-def _keys_of(servers: Servers, commands: list[list[bytes]]) -> Iterator[list[bytes]]:
-    """Yield the keys of each command. A server knows them."""
-    link = servers.links[0]
-    for start in range(0, len(commands), _BATCH):
-        batch = commands[start : start + _BATCH]
-        for command in batch:
-            link.send("COMMAND", "GETKEYS", *command)
-        for reply in [link.receive() for _ in batch]:
-            yield [] if isinstance(reply, ErrorReply) else reply
-
-
-def _write_group(servers: Servers, group: Group, digests: dict[Key, str]) -> str | None:
-    """Write a group back if its keys are still unchanged. Return the reason if that fails."""
-    database, name = next(iter(group.keys))
-    link = servers.master_of(name)
-    if link is None:
-        return "no node serves the slot of a key"
-    try:
-        if database:
-            call(link, "SELECT", database)
-        call(link, "WATCH", *(name for _, name in group.keys))
-        keys = list(group.keys)
-        if _digests(link, keys) != [digests[key] for key in keys]:
-            call(link, "UNWATCH")
-            return "a key has just changed"
-        if database:
-            call(link, "SELECT", database)
-        for command in ([b"MULTI"], *group.commands, [b"EXEC"]):
-            link.send(*command)
-        replies = [link.receive() for _ in range(len(group.commands) + 2)]
-        if database:
-            call(link, "SELECT", 0)
-    except AdminError as error:
-        return str(error)
-    if replies[-1] is None:
-        return "a key has just changed"
-    problems = [reply for reply in [*replies, *_list(replies[-1])] if isinstance(reply, ErrorReply)]
-    return str(problems[0]) if problems else None
-
-
-def _list(reply: object) -> list[object]:
-    return reply if isinstance(reply, list) else []
+def _write_back(console: Console, path: str, review: Review) -> None:
+    """Write back the groups without a doubt. A group that is left out after all gets one."""
+    digests = {(key.database, key.name): key.digest for key in review.content.keys}
+    ended: dict[Successor, str] = {}
+    for group, successor in review.writable.items():
+        try:
+            group.doubt = ended.get(successor) or successor.write(group, digests)
+        except AdminError as error:
+            console.error(f"[ERR] {_reason(error)}")
+            group.doubt, review.has_failed = _reason(error), True
+            if not isinstance(error, ReplyError):
+                ended[successor] = group.doubt
+    written = sum(len(group.commands) for group in review.groups if not group.doubt)
+    left_out = sum(len(group.commands) for group in review.groups) - written
+    console.ok(f"{written} writes written back, {left_out} left out.")
+    if written:
+        # The remark is for the next reader. The master's stream prevents a repetition, so the file may be read-only.
+        with contextlib.suppress(OSError), open(path, "a") as file:
+            file.write(f"# {written} writes were written back at {time.strftime('%Y-%m-%d %H:%M:%S')}.\n")

@@ -21,6 +21,7 @@ from cluster.commands.large_values import steps as steps_of
 from cluster.errors import CommandError
 from cluster.families import OWN_FAMILY
 from cluster.keyspace.database import Database
+from cluster.keyspace.effects import Housekeeping
 from cluster.keyspace.expiring_hashes import has_times
 from cluster.persistence.dump_payload import dump as dump_value
 from cluster.resp.encode import OK, bulk_array, error, simple
@@ -253,7 +254,8 @@ def _delete_accepted(client: Session, migration: Migration, database: Database, 
             database.notify("g", b"del", key)
             deleted.append(key)
     if deleted:
-        database.keyspace.propagate(database.index, [b"DEL", *deleted])
+        deletion = [b"DEL", *deleted]
+        database.keyspace.propagate(database.index, Housekeeping(deletion) if database.keyspace.has_slots else deletion)
 
 
 def _preamble(migration: Migration, selected_database: int | None) -> list[list[bytes]]:

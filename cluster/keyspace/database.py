@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from cluster.housekeeping import ReportException, reraise
 from cluster.keyspace.digest import EMPTY_DIGEST, mix, xor
-from cluster.keyspace.effects import FileOnly
+from cluster.keyspace.effects import FileOnly, Housekeeping
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.keyspace.packed import pack, unpack
@@ -322,7 +322,7 @@ class Database:
         keyspace = self.keyspace
         keyspace.expired_keys += 1
         if keyspace.collects_effects:
-            keyspace.propagate(self.index, [keyspace.deletion_word, key])
+            keyspace.propagate(self.index, Housekeeping((keyspace.deletion_word, key)))
         if keyspace.notifier is not None:
             self.notify("x", b"expired", key)
 

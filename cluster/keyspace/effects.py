@@ -1,6 +1,6 @@
-"""Effects for only one of the two receivers, replicas and append-only file.
+"""Effects that are no plain write: they go only to replicas or to the append-only file, or no client caused them.
 
-Most effects are plain commands (``list[bytes]``) and go to both. These rare exceptions are subclasses, so that other
+Most effects are plain commands (``list[bytes]``) and go to both. The exceptions are subclasses, so that other
 code needs no check for them.
 """
 
@@ -13,3 +13,7 @@ class ReplicasOnly(list[bytes]):
 
 class FileOnly(list[bytes]):
     """An effect that is not sent to replicas (redis.set_repl). Add it with ``Keyspace.propagate`` only."""
+
+
+class Housekeeping(list[bytes]):
+    """A deletion of expired, evicted or migrated data. It is no lost write if a failover loses it."""

@@ -11,6 +11,7 @@ from typing import Final
 
 from cluster.clock import monotonic_us
 from cluster.keyspace.database import Database, Keyspace
+from cluster.keyspace.effects import Housekeeping
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.keyspace.field_schedule import key_of
@@ -67,7 +68,7 @@ def delete_expired(db: Database, key: bytes, value: ExpiringHash, fields: list[b
         db.remove(key, key_slot(key))
     keyspace.expired_fields += len(expired)
     for field in expired:
-        keyspace.propagate(db.index, [b"HDEL", key, field])
+        keyspace.propagate(db.index, Housekeeping((b"HDEL", key, field)))
     keyspace.is_housekeeping = True
     try:
         db.members_removed(key, 0, "h", b"hexpired")

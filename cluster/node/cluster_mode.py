@@ -23,6 +23,7 @@ from cluster.gossip.effects import LogLevel
 from cluster.gossip.nodes_conf import NodesConfFile
 from cluster.gossip.sockets import listen_everywhere
 from cluster.gossip.state import BUS_PORT_INCREMENT, new_state
+from cluster.keyspace.effects import Housekeeping
 from cluster.node.durable_mode import DurableMode
 from cluster.node.process.system_checks import warn_of_open_bus
 from cluster.node.tls.context import encrypt_link
@@ -90,7 +91,7 @@ class ClusterAdapter(ReplicationFacts):
         server = self._server
         for database, slot in product(server.keyspace.databases, slots):
             for key in database.table.slot_keys(slot, -1):
-                server.keyspace.propagate(database.index, [b"DEL", key])
+                server.keyspace.propagate(database.index, Housekeeping((b"DEL", key)))
                 database.delete(key, slot)
                 database.notify("g", b"del", key)
         if server.keyspace.effects:

@@ -35,6 +35,7 @@ from cluster.replication.effects import (
 from cluster.replication.replica import Announcement, Replica, ReplicaState
 from cluster.replication.server_facts import ServerFacts
 from cluster.replication.state import ReplicationState
+from cluster.replication.stream_notes import StreamNotes
 from cluster.replication.unit_encoding import NO_DATABASE, SELECTS_AFTER_MULTI, encode_requests, encode_unit
 from cluster.settings import Settings
 
@@ -95,6 +96,7 @@ class ReplicationFeed:
         self.good_replicas = 0
         self.no_replicas_since_ms = 0
         self.selected_database = NO_DATABASE
+        self.notes = StreamNotes(1)
         self._selects_after_multi = SELECTS_AFTER_MULTI.of(settings)
         self.confirmed_offset = 0
         """The last offset of the stream that a replica surely has; 0: none has been a replica of this master."""
@@ -123,6 +125,7 @@ class ReplicationFeed:
             return
         data = encode_unit(commands, self.selected_database, self._selects_after_multi)
         self.selected_database = commands[-1][0]
+        self.notes.note_unit(self.state.master_repl_offset + 1, commands, data)
         self._unsettled.append(data)
         self.state.master_repl_offset += len(data)
 
@@ -130,8 +133,15 @@ class ReplicationFeed:
         """Replicate requests that are units of their own. ``encoded``: see :func:`encode_requests`."""
         if not self.active:
             return
+        database = requests[0][0]
+        if encoded is None and len(requests) > 1 and any(other != database for other, _ in requests):
+            for request in requests:
+                self.feed([request])
+            return
         data = encode_requests(requests, self.selected_database, encoded)
-        self.selected_database = requests[-1][0]
+        if database != self.selected_database:
+            self.selected_database = database
+            self.notes.note_database(self.state.master_repl_offset + 1, database)
         self._unsettled.append(data)
         self.state.master_repl_offset += len(data)
 
@@ -160,6 +170,8 @@ class ReplicationFeed:
         unsettled.clear()
         if self.backlog is not None:
             self.backlog.append(data)
+            if self.notes.is_crowded:
+                self.notes.drop_before(self.backlog.first_byte_offset)
 
     def keep_from(self, offset: int, until_ms: int = 0) -> None:
         """Let the backlog keep the stream from ``offset`` on, up to KEPT_BYTES_MAX and until a replica has it.
@@ -425,6 +437,9 @@ class ReplicationFeed:
         active = self.backlog is not None and not self.state.is_replica
         if active != self.active:
             self.active = active
+            if active:
+                self.notes = StreamNotes(self.state.master_repl_offset + 1)
+                self.selected_database = NO_DATABASE
             self._effects.append(CollectEffects(active))
 
     # --- acknowledgements --------------------------------------------------------------------------------------------

@@ -5,25 +5,23 @@ Role        Finds the point at which two histories part, and the commands beyond
 Parting     A new master knows the history of its former one as ``replid2``, up to ``second_repl_offset``. If it has
             replaced another master since, only the replicas' last acknowledgement is known. The writes after it may
             have reached the new master.
+Writes      Messages do not count, and neither do the deletions of expired and evicted data (stream_notes.py).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final
 
 import attrs
 
 from cluster.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
 
-Command = list[bytes]
-Key = tuple[int, bytes]
-"""A database and the name of a key in it."""
+from cluster.replication.stream_notes import StreamNotes
+from cluster.replication.unit_encoding import encode_command
+from cluster.touched_keys import MESSAGES, Command, Key, ReplacedDatabases, touched_keys
 
-_MESSAGES: Final = frozenset({b"PING", b"REPLCONF", b"PUBLISH", b"SPUBLISH"})
-"""Commands in the stream that change no data. Sentinels publish on their master every two seconds."""
 _NO_WRITES: Final = frozenset({b"MULTI", b"EXEC"})
-_ALL_KEYS: Final = frozenset({b"FLUSHALL", b"FLUSHDB", b"SWAPDB"})
 _COMMAND_STARTS: Final = b"\r\n*"
 _SAMPLE_BYTES: Final = 64 * 1024
 
@@ -37,8 +35,7 @@ class OwnStream:
     """The offset of the first byte of ``data``."""
     confirmed_offset: int
     """The last offset that a replica has acknowledged; 0: none has."""
-    database: int
-    """The database that is selected at the end."""
+    notes: StreamNotes = attrs.field(repr=False)
     data: bytes = attrs.field(repr=False)
 
     @property
@@ -57,6 +54,10 @@ class LostStream:
     """The size of earlier writes that the backlog no longer has."""
     is_exact: bool = True
     """False if the first of the writes may be in the new history."""
+    housekeeping: list[tuple[int, Command]] = attrs.field(factory=list)
+    """The deletions of expired and evicted data. They are no writes."""
+    inherited_bytes: int = 0
+    """The size of the first commands, which an earlier master has produced. They have no notes."""
 
     @property
     def writes(self) -> int:
@@ -77,13 +78,22 @@ def parting_offset(own: OwnStream, master: Mapping[str, str]) -> int | None:
 def find_lost(own: OwnStream, first_lost: int, *, is_exact: bool) -> LostStream:
     """Return the writes from the offset ``first_lost`` on."""
     start = first_lost - own.first_offset
-    before, lost = own.data[: max(start, 0)], own.data[max(start, 0) :]
-    if start < 0:
-        lost = _from_next_command(lost)
-    commands = parse_commands(lost)
-    return LostStream(
-        list(_with_databases(commands, _selected(before, commands, own.database))), -min(start, 0), is_exact
-    )
+    data = own.data[start:] if start >= 0 else _from_next_command(own.data)
+    lost = LostStream([], -min(start, 0), is_exact, inherited_bytes=max(own.notes.first_offset - first_lost, 0))
+    offset = own.end_offset - len(data)
+    database = own.notes.database_at(offset)
+    for command in parse_commands(data):
+        offset += len(encode_command(tuple(command)))
+        name = command[0].upper()
+        if name == b"SELECT":
+            database = int(command[-1])
+        elif own.notes.is_housekeeping(offset):
+            lost.housekeeping.append((database, command))
+        elif name == b"EXEC" and lost.commands and lost.commands[-1][1][0].upper() == b"MULTI":
+            lost.commands.pop()
+        elif name not in MESSAGES:
+            lost.commands.append((database, command))
+    return lost
 
 
 def parse_commands(data: bytes) -> list[Command]:
@@ -106,37 +116,22 @@ def keys_by_count(commands: Iterable[tuple[int, Command]], keys_of: Callable[[Co
     counts: dict[Key, int] = {}
     for database, command in commands:
         if command[0].upper() not in _NO_WRITES:
-            for name in keys_of(command):
-                key = database, name
+            for key in dict.fromkeys(touched_keys(database, command, keys_of(command))):
                 counts[key] = counts.get(key, 0) + 1
     return counts
 
 
-def changes_everything(commands: Iterable[tuple[int, Command]]) -> bool:
-    """Return whether one of the commands can change all keys."""
-    return any(command[0].upper() in _ALL_KEYS for _, command in commands)
-
-
-def with_databases(data: bytes) -> list[tuple[int, Command]]:
-    """Return the commands of a stream that begins in database 0."""
-    return list(_with_databases(parse_commands(data), 0))
-
-
-def _with_databases(commands: Iterable[Command], database: int) -> Iterable[tuple[int, Command]]:
-    for command in commands:
+def changed_keys(keys: Collection[Key], stream: bytes, keys_of: Callable[[Command], list[bytes]]) -> set[Key]:
+    """Return those of ``keys`` that the stream of a new master touches. Raises ValueError."""
+    replaced, touched = ReplacedDatabases(), set[Key]()
+    database = 0
+    for command in parse_commands(stream):
         if command[0].upper() == b"SELECT":
             database = int(command[-1])
-        elif command[0].upper() not in _MESSAGES:
-            yield database, command
-
-
-def _selected(before: bytes, commands: list[Command], at_end: int) -> int:
-    """Return the database that is selected where the lost writes begin."""
-    selects = [command for command in parse_commands(_from_next_command(before)) if command[0].upper() == b"SELECT"]
-    if selects:
-        return int(selects[-1][-1])
-    # Without a SELECT, the database has not changed.
-    return 0 if any(command[0].upper() == b"SELECT" for command in commands) else max(at_end, 0)
+        elif command[0].upper() not in MESSAGES:
+            replaced.note(database, command)
+            touched.update(touched_keys(database, command, keys_of(command)))
+    return {key for key in keys if key in touched or key[0] in replaced}
 
 
 def _from_next_command(data: bytes) -> bytes:

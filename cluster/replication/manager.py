@@ -122,7 +122,7 @@ class Replication:
         state.has_own_writes = False
         first = feed.backlog.first_byte_offset
         data = feed.backlog.read(first, feed.backlog.histlen)
-        return OwnStream(state.replid, first, feed.confirmed_offset, feed.selected_database, data)
+        return OwnStream(state.replid, first, feed.confirmed_offset, feed.notes, data)
 
     def received(self, size_bytes: int, now_ms: int) -> None:
         """Note that bytes of the master's stream have arrived."""

@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
+import socket
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from cluster.admin.address import Address
+from cluster.admin.connection import Argument, Connection
+from cluster.admin.lost_writes import list_lost_writes
 from cluster.lost_writes_file import PREFIX, parse
 from cluster.node.replication import lost_writes
 from cluster.replication.lost_writes import LostStream
 from hashslot import Cluster
+from tests.admin.cluster_model import ModelCluster
+from tests.admin.people import person_at
 from tests.support.sentinels import SentinelGroup
 from tests.support.servers import KINDS, Kind, OurNode, Server, hashslot_cli
 from tests.support.waiting import eventually
@@ -37,6 +44,12 @@ def replace(master: OurNode, replica: Server) -> Path:
     eventually(lambda: "The lost writes are in" in master.log_text())
     (path,) = master.directory.glob(f"{PREFIX}*.txt")
     return path
+
+
+def write_back(server: Server, *paths: Path) -> str:
+    done = hashslot_cli("lost-writes", server.address, *map(str, paths), "--write-back")
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
 
 
 def test_lost_writes_are_saved_and_can_be_written_back(pair: tuple[OurNode, Server]) -> None:
@@ -74,12 +87,99 @@ def test_writes_go_back_into_their_own_database_and_change_no_other_key(pair: tu
     master.call("EVAL", "redis.call('SELECT', 1) redis.call('SET', 'kept', 'in 1')", 0)
     master.call("INCR", "kept")
     master.call("EVAL", "redis.call('INCR', 'first') redis.call('SELECT', 1) redis.call('SET', 'first', 'in 1')", 0)
-    master.call("EVAL", "redis.call('FLUSHDB') redis.call('SET', 'alone', 1)", 0)
+    master.call("EVAL", "redis.call('SELECT', 2) redis.call('FLUSHDB') redis.call('SET', 'alone', 1)", 0)
     replace(master, replica)
 
     assert "2 writes written back, 4 left out" in hashslot_cli("lost-writes", replica.address, "--write-back").stdout
     assert replica.call("MGET", "kept", "first", "second") == [b"1", b"0", b"0"]
     assert replica.call("EVAL", "redis.call('SELECT', 1) return redis.call('GET', 'kept')", 0) == b"in 1"
+
+
+def test_nothing_is_written_twice_elsewhere_or_over_a_later_change(
+    pair: tuple[OurNode, Server], tmp_path: Path
+) -> None:
+    master, replica = pair
+    replica.call("REPLICAOF", "NO", "ONE")
+    master.call("RPUSH", "jobs", "pay")
+    for name in "session", "moved", "kept", "late":
+        master.call("SET", name, "lost")
+    master.call("PEXPIRE", "late", 900)
+    master.call("APPEND", "late", "!")
+    copy = tmp_path / "copy.txt"
+    copy.write_bytes(replace(master, replica).read_bytes())
+    replica.call("SET", "session", "new")
+    replica.call("DEL", "session")
+    replica.call("EVAL", "redis.call('SELECT', 1) redis.call('SET', 'moved', 1) redis.call('MOVE', 'moved', 0)", 0)
+    replica.call("EVAL", "redis.call('MOVE', 'moved', 1) redis.call('SADD', 'names', 'kept')", 0)
+
+    assert "2 writes written back, 5 left out" in write_back(replica)
+    assert replica.call("MGET", "session", "moved", "kept", "late") == [None, None, b"lost", None]
+    assert replica.call("LPOP", "jobs") == b"pay"
+    assert "0 writes written back" in write_back(replica, copy)
+    master.call("REPLICAOF", "NO", "ONE")
+    assert "another set, or a failover" in write_back(master, copy)
+    assert replica.call("EXISTS", "jobs") == 0 and replica.info("stats")["sync_full"] == "1"
+
+
+def test_a_change_just_before_the_transaction_prevents_it(pair: tuple[OurNode, Server]) -> None:
+    """The changes leave no trace in the values. A concurrent write-back whose job is done looks the same."""
+    master, replica = pair
+    replica.call("REPLICAOF", "NO", "ONE")
+    master.call("RPUSH", "before-watch", "pay")
+    master.call("RPUSH", "after-watch", "pay")
+    replace(master, replica)
+    moments = [("WATCH", "before-watch"), ("MULTI", "after-watch")]
+
+    class Overtaken(Connection):
+        def send(self, *command: Argument) -> None:
+            if moments and command[0] == moments[0][0]:
+                name = moments.pop(0)[1]
+                replica.call("RPUSH", name, "pay")
+                replica.call("LPOP", name)
+            super().send(*command)
+
+    person = person_at(ModelCluster())
+    person.context.open_link = lambda address, _: Overtaken(
+        address, socket.create_connection((address.host, address.port))
+    )
+    with contextlib.closing(person.context):
+        assert list_lost_writes(person.context, Address("127.0.0.1", replica.port), [], write_back=True)
+
+    assert not moments and replica.call("EXISTS", "before-watch", "after-watch") == 0
+
+
+def test_expired_and_evicted_data_does_not_count() -> None:
+    with OurNode() as master, OurNode(replicaof=f"127.0.0.1 {master.port}") as replica:
+        eventually(lambda: replica.info("replication")["master_link_status"] == "up")
+        master.call("SET", "expired", 1, "EX", 100)
+        master.call("SET", "evicted", 1, "EX", 10_000)
+        master.call("HSET", "hash", "field", 1, "other", 1)
+        master.call("HEXPIRE", "hash", 100, "FIELDS", 1, "field")
+        assert master.call("WAIT", 1, 0) == 1
+        replica.call("REPLICAOF", "NO", "ONE")
+        master.call("DEBUG", "FAULT", "CLOCK", 200_000)
+        assert master.call("GET", "expired") is None and master.call("HGETALL", "hash") == [b"other", b"1"]
+        master.call("CONFIG", "SET", "maxmemory-policy", "volatile-random", "maxmemory", 1)
+        eventually(lambda: not master.call("EXISTS", "evicted"))
+        master.call("CONFIG", "SET", "maxmemory", 0)
+        master.call("INCR", "evicted")
+
+        content = parse(replace(master, replica).read_bytes())
+
+        assert master.info("replication")["lost_writes"] == "1"
+        assert [(key.name, key.state) for key in content.keys] == [(b"evicted", "dropped")]
+
+
+def test_the_files_can_be_turned_off(pair: tuple[OurNode, Server]) -> None:
+    master, replica = pair
+    master.call("CONFIG", "SET", "save-lost-writes", "no")
+    replica.call("REPLICAOF", "NO", "ONE")
+    master.call("INCR", "kept")
+    master.call("REPLICAOF", "127.0.0.1", replica.port)
+    eventually(lambda: master.info("replication")["master_link_status"] == "up")  # The link waits for the account.
+
+    assert eventually(lambda: master.info("replication").get("lost_writes")) == "1"
+    assert not list(master.directory.glob(f"{PREFIX}*"))
 
 
 def test_the_enquiry_names_the_address_of_the_replication_link(pair: tuple[OurNode, Server]) -> None:
@@ -130,6 +230,10 @@ def test_a_master_that_was_cut_off_counts_all_that_it_has_accepted() -> None:
         eventually(lambda: path.read_bytes().count(b"value") == len(names))
         assert {key.name.decode() for key in parse(path.read_bytes()).keys} == set(names)
 
+        eventually(lambda: parse(path.read_bytes()).is_intact)
+        done = hashslot_cli("lost-writes", cluster.master_of(tag).address, "--write-back")
+        assert "500 writes written back, 0 left out" in done.stdout
+
 
 def test_a_full_disk_leaves_no_part_of_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(_descriptor: int) -> None:
@@ -141,7 +245,9 @@ def test_a_full_disk_leaves_no_part_of_a_file(tmp_path: Path, monkeypatch: pytes
     assert not list(tmp_path.iterdir())
 
 
-def test_only_the_newest_files_stay(tmp_path: Path) -> None:
-    for number in range(10, 30):
-        lost_writes._write(str(tmp_path / f"{PREFIX}{number}.txt"), [], LostStream([]))
-    assert sorted(path.name for path in tmp_path.iterdir()) == [f"{PREFIX}{number}.txt" for number in range(20, 30)]
+def test_only_the_newest_files_of_a_server_stay(tmp_path: Path) -> None:
+    others = [f"{PREFIX}20200101-000000.000-7001.txt", f"{PREFIX}0-notes.txt"]
+    own = [f"{PREFIX}20240101-0000{second}.000-7000.txt" for second in range(10, 30)]
+    for name in others + own:
+        lost_writes._write(str(tmp_path / name), [], LostStream([]))
+    assert {path.name for path in tmp_path.iterdir()} == {*others, *own[10:]}

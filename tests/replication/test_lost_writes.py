@@ -4,10 +4,19 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.keyspace.effects import Housekeeping
 from cluster.replication.feed import KEPT_BYTES_MAX
-from cluster.replication.lost_writes import OwnStream, find_lost, keys_by_count, parting_offset
+from cluster.replication.lost_writes import (
+    LostStream,
+    OwnStream,
+    changed_keys,
+    find_lost,
+    keys_by_count,
+    parting_offset,
+)
 from cluster.replication.replica import Replica
 from cluster.replication.requests import synchronise
+from cluster.replication.stream_notes import StreamNotes
 from tests.replication.fakes import World, command
 
 SET = (b"SET", b"k", b"v")
@@ -148,8 +157,8 @@ def test_there_is_nothing_to_take_after_a_partial_synchronisation() -> None:
 # --- the point where the histories part -------------------------------------------------------------------------------
 
 
-def own_stream(data: bytes, first_offset: int = 101, database: int = 0) -> OwnStream:
-    return OwnStream("a" * 40, first_offset, 0, database, data)
+def own_stream(data: bytes, first_offset: int = 101) -> OwnStream:
+    return OwnStream("a" * 40, first_offset, 0, StreamNotes(1), data)
 
 
 def test_the_new_master_knows_where_its_history_begins() -> None:
@@ -175,19 +184,70 @@ def test_only_writes_count() -> None:
     assert keys_by_count(lost.commands, lambda words: words[1:2]) == {(0, b"a"): 2}
 
 
+def lost_since(world: World, offset: int) -> LostStream:
+    world.input(world.replication.set_master, *NEW_MASTER)
+    own = world.replication.take_own_stream()
+    assert own is not None
+    return find_lost(own, offset + 1, is_exact=True)
+
+
+@pytest.mark.parametrize("is_pipeline", [False, True])
+def test_each_write_has_its_database_although_the_select_has_left_the_backlog(is_pipeline: bool) -> None:
+    world = World()
+    replica, feed = world.online_replica(), world.replication.feed
+    for number in range(3000):  # So many that the oldest notes are dropped.
+        feed.feed([(number % 2, list(SET))])
+    writes = [(5, [b"SET", b"k", bytes(1 << 19)]) for _ in range(6)]
+    for write in writes:
+        feed.feed_requests([write]) if is_pipeline else feed.feed([write])
+        world.sleep()
+    acknowledge(world, replica)
+    shared = world.replication.state.master_repl_offset
+    world.disconnect(replica)
+    lost = [(5, [b"DEL", b"k"]), (0, list(SET)), (5, list(SET))]
+    feed.feed_requests(lost)
+    world.replication.feed.selected_database = -1  # As a full synchronisation does.
+
+    assert lost_since(world, shared).commands == lost
+
+
+def test_the_database_is_known_in_the_middle_of_a_pipeline() -> None:
+    world, shared = given_cut_off_master()
+    world.replication.feed.feed_requests([(0, list(SET)), (3, list(SET)), (3, [b"DEL", b"k"]), (0, list(SET))])
+    shared += len(command(*SET) * 2 + command(b"SELECT", b"3"))
+    assert lost_since(world, shared).commands == [(3, [b"DEL", b"k"]), (0, list(SET))]
+
+
+def test_expired_and_evicted_keys_are_no_writes() -> None:
+    world, shared = given_cut_off_master()
+    feed, deletion = world.replication.feed, [b"DEL", b"k"]
+    for _ in range(1500):  # So many that the notes are searched for old ones.
+        feed.feed([(0, Housekeeping(deletion))])
+    world.sleep()
+    feed.feed([(0, Housekeeping(deletion)), (1, Housekeeping(deletion))])
+    feed.feed([(2, deletion), (3, Housekeeping(deletion))])
+
+    lost = lost_since(world, shared)
+
+    assert [write for write in lost.commands if len(write[1]) > 1] == [(2, deletion)] and len(lost.commands) == 3
+    assert len(lost.housekeeping) == 1503 and lost.housekeeping[-1] == (3, deletion)
+
+
 @pytest.mark.parametrize(
-    ("before", "after", "expected"),
+    ("words", "expected"),
     [
-        ([command(b"SELECT", b"3")], [], 3),  # The last one before the lost writes counts,
-        ([], [], 5),  # without any the database at the end,
-        ([], [command(b"SELECT", b"5")], 0),  # and if it was selected later, nothing is known.
+        ("SET a b", {(1, b"a")}),
+        ("MOVE a 2", {(1, b"a"), (2, b"a")}),
+        ("COPY x b DB 2 REPLACE", {(2, b"b")}),
+        ("FLUSHDB", {(1, b"a"), (1, b"b")}),
+        ("SWAPDB 2 3", {(2, b"a"), (2, b"b")}),
+        ("FLUSHALL", {(1, b"a"), (1, b"b"), (2, b"a"), (2, b"b")}),
     ],
 )
-def test_each_write_has_its_database(before: list[bytes], after: list[bytes], expected: int) -> None:
-    shared = b"".join([*before, command(*SET)])
-    stream = shared + b"".join([command(*SET), *after])
-    lost = find_lost(own_stream(stream, database=5), 101 + len(shared), is_exact=True)
-    assert lost.commands == [(expected, list(SET))]
+def test_changes_at_the_new_master(words: str, expected: set[tuple[int, bytes]]) -> None:
+    keys = [(database, name) for database in (1, 2) for name in (b"a", b"b")]
+    stream = command(b"SELECT", b"1") + command(*words.encode().split())
+    assert changed_keys(keys, stream, lambda words: words[1:2]) == expected
 
 
 def test_a_backlog_that_begins_too_late_says_how_much_is_missing() -> None:

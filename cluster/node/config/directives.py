@@ -331,6 +331,7 @@ TABLE: Final[tuple[Directive, ...]] = (
     # Redis applies the minimum of 16 kB in CONFIG SET only. With less in a file, its backlog can hold nothing.
     _row("repl-backlog-size", Number(1, LONG_MAX, Notation.MEMORY, clamp=(16 << 10, LONG_MAX))),
     _row("repl-backlog-ttl", _LONG),
+    _row("save-lost-writes", _SWITCH, HIDDEN | Flag.OWN),
     _row("replica-priority", _COUNT, alias="slave-priority"),
     _row("replica-announced", _SWITCH),
     _row("replica-announce-ip", _OPTIONAL_TEXT, alias="slave-announce-ip"),

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock, errors
 from cluster.errors import CommandError
 from cluster.keyspace.database import Database
+from cluster.keyspace.effects import Housekeeping
 from cluster.keyspace.eviction import Evictor, Policy
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.sessions.registry import Command, Flag
@@ -252,7 +253,7 @@ class MemoryLimit:
             database.remove(key, slot)
         keyspace.evicted_keys += 1
         if keyspace.collects_effects:
-            keyspace.propagate(database.index, [b"UNLINK" if lazily else b"DEL", key])
+            keyspace.propagate(database.index, Housekeeping((b"UNLINK" if lazily else b"DEL", key)))
         if keyspace.observed:
             keyspace.is_housekeeping = True
             try:

@@ -20,6 +20,7 @@ import trio
 from cluster import clock
 from cluster.errors import RdbError, UnknownRdbFormat
 from cluster.families import Family
+from cluster.keyspace.effects import Housekeeping
 from cluster.node.process.cpu_affinity import confine
 from cluster.persistence.child import ChildKind, ChildProcess
 from cluster.persistence.rdb_reader import LoadCounts, LoadPolicy, RdbParser
@@ -511,7 +512,7 @@ class Snapshots:
             self._restore_history(parser)
             # Replicas that continue from this offset still have these keys, and need the deletions.
             for database, key in expired:
-                server.replication.feed.feed([(database, [server.keyspace.deletion_word, key])])
+                server.replication.feed.feed([(database, Housekeeping((server.keyspace.deletion_word, key)))])
         return True
 
     def _report_damage(self, text: str, offset: int) -> None:

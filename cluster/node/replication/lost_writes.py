@@ -3,15 +3,19 @@
 Steps       Ask the new master where the histories part, and which keys have changed there since. Then write the file
             (cluster/lost_writes_file.py) and log a summary. All this runs beside the synchronisation, which waits for
             it at most DELAY_MS.
-Limits      A file has at most FILE_BYTES_MAX, and there are at most FILES_MAX of them. A full disk costs the file, and
-            is logged.
+Limits      A file has at most FILE_BYTES_MAX, and a server keeps at most FILES_MAX of them. Servers can share a folder,
+            so the names have the port. A full disk costs the file, and is logged.
+Off         With ``save-lost-writes no``, the writes are only counted and logged.
 """
 
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import os
+import re
 import time
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 import attrs
@@ -19,22 +23,20 @@ import trio
 
 from cluster import clock
 from cluster.errors import reason_of
-from cluster.lost_writes_file import PREFIX, LostKey, command_line, digest_of, quote
+from cluster.lost_writes_file import INCOMPLETE, PREFIX, History, LostKey, command_line, digest_of, end_line, quote
 from cluster.node.execution.threads import in_thread
 from cluster.node.replication.peer_commands import PeerConnection
 from cluster.replication.link import HandshakeOptions
 from cluster.replication.lost_writes import (
-    Command,
-    Key,
     LostStream,
     OwnStream,
-    changes_everything,
+    changed_keys,
     find_lost,
     keys_by_count,
     parting_offset,
-    with_databases,
 )
 from cluster.sessions.key_positions import keys_of
+from cluster.touched_keys import Command, Key
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -49,6 +51,7 @@ KEYS_ASKED_MAX: Final = 100_000
 """The most keys about which the new master is asked."""
 _BATCH: Final = 500
 _LOGGED_KEYS: Final = 10
+_FILE_NAME: Final = re.compile(rf"{PREFIX}\d{{8}}-\d{{6}}\.\d{{3}}-(\d+)\.txt")
 
 
 @attrs.define
@@ -57,6 +60,7 @@ class NewMaster:
 
     first_lost: int | None = None
     """The first offset of the old history that it does not have. None: not known."""
+    history: History | None = None
     digests: dict[Key, str] = attrs.field(factory=dict)
     """The digests of keys that have not changed since."""
     changed: set[Key] | None = None
@@ -95,16 +99,21 @@ class LostWrites:
             try:
                 uses_tls = self._server.settings.tls_replication
                 with await PeerConnection.open(self._server, self._host, self._port, uses_tls=uses_tls) as link:
-                    master.first_lost = parting_offset(own, await _replication_of(link))
+                    info = await _fields_of(link, b"INFO", b"replication")
+                    master.first_lost = parting_offset(own, info)
                     lost, counts = await in_thread(lambda: self._examine(master.first_lost))
-                    if counts and master.first_lost is not None:
+                    if counts and master.first_lost is not None and self._server.settings.save_lost_writes:
+                        epoch = int((await _fields_of(link, b"CLUSTER", b"INFO")).get("cluster_my_epoch", "0"))
+                        master.history = History(own.replid, master.first_lost, info.get("master_replid", ""), epoch)
                         await self._ask_about_keys(link, master, list(counts)[:KEYS_ASKED_MAX])
             except (OSError, ValueError) as failure:
                 self._server.log.notice(f"Cannot ask the new master about lost writes: {reason_of(failure)}")
         if lost is None:
             lost, counts = await in_thread(lambda: self._examine(master.first_lost))
         if lost is not None and lost.writes:
-            await self._save(lost, counts, master)
+            self._report(lost, counts)
+            if self._server.settings.save_lost_writes:
+                await self._save(lost, counts, master)
 
     def _examine(self, first_lost: int | None) -> tuple[LostStream | None, dict[Key, int]]:
         """Return the lost writes and their keys. Runs in a thread."""
@@ -125,7 +134,7 @@ class LostWrites:
 
     async def _ask_about_keys(self, link: PeerConnection, master: NewMaster, keys: list[Key]) -> None:
         """Find out which keys have changed at the new master, and the digests of the others."""
-        assert master.first_lost is not None
+        assert master.history is not None
         digests: dict[Key, str] = {}
         for start in range(0, len(keys), _BATCH):
             batch = keys[start : start + _BATCH]
@@ -133,25 +142,26 @@ class LostWrites:
             for database, name in batch:
                 commands += [[b"SELECT", b"%d" % database], [b"DUMP", name], [b"PEXPIRETIME", name]]
             replies = await link.ask(*commands)
-            for key, value, expires_ms in zip(batch, replies[1::3], replies[2::3], strict=True):
-                if isinstance(value, bytes | None) and isinstance(expires_ms, int):
+            for key, selected, value, expires_ms in zip(batch, replies[::3], replies[1::3], replies[2::3], strict=True):
+                if selected == b"OK" and isinstance(value, bytes | None) and isinstance(expires_ms, int):
                     digests[key] = digest_of(value, expires_ms)
-        end_offset = int((await _replication_of(link)).get("master_repl_offset", "0")) + 1
+        info = await _fields_of(link, b"INFO", b"replication")
+        if not master.history.is_in_backlog(info):
+            return  # PSYNC would make the master save a snapshot.
+        end_offset = int(info.get("master_repl_offset", "0")) + 1
         # The master lists this connection as a replica. Under another address, Sentinels would monitor it for ever.
         await link.ask(*self._handshake.address_commands(), (b"REPLCONF", b"capa", b"any-family"))
-        stream = await link.follow(self._own.replid, master.first_lost, end_offset)
+        stream = await link.follow(self._own.replid, master.history.offset, end_offset)
         if stream is None:
             return
-        commands_since = await in_thread(lambda: with_databases(stream))
-        changed = set(keys_by_count(commands_since, self._keys_of))
-        if changes_everything(commands_since):
-            changed.update(keys)
+        changed = await in_thread(lambda: changed_keys(keys, stream, self._keys_of))
         master.changed = changed
         master.digests = {key: text for key, text in digests.items() if key not in changed}
 
     # The file -----------------------------------------------------------------------------------------------
 
-    async def _save(self, lost: LostStream, counts: dict[Key, int], master: NewMaster) -> None:
+    def _report(self, lost: LostStream, counts: dict[Key, int]) -> None:
+        """Count and log the lost writes."""
         server = self._server
         server.replication.state.lost_writes += lost.writes
         names = [f"{quote(name).decode()} ({count})" for (_, name), count in list(counts.items())[:_LOGGED_KEYS]]
@@ -165,10 +175,15 @@ class LostWrites:
             server.log.warning(
                 f"There are more: {lost.missing_bytes} bytes of earlier writes are no longer in the backlog."
             )
+
+    async def _save(self, lost: LostStream, counts: dict[Key, int], master: NewMaster) -> None:
+        server = self._server
         seconds, milliseconds = divmod(clock.unix_ms(), 1000)
         moment = time.strftime("%Y%m%d-%H%M%S", time.gmtime(seconds))
-        path = os.path.join(os.path.abspath(server.settings.dir), f"{PREFIX}{moment}.{milliseconds:03}.txt")
-        header = _header(f"{self._host}:{self._port}", lost, counts, master)
+        name = f"{PREFIX}{moment}.{milliseconds:03}-{server.settings.port or server.settings.tls_port}.txt"
+        path = os.path.join(os.path.abspath(server.settings.dir), name)
+        dropped = await in_thread(lambda: set(keys_by_count(lost.housekeeping, self._keys_of)))
+        header = _header(f"{self._host}:{self._port}", lost, counts, master, dropped)
         try:
             await in_thread(lambda: _write(path, header, lost))
         except OSError as failure:
@@ -177,55 +192,79 @@ class LostWrites:
             server.log.warning(f"The lost writes are in {path}. redis-cluster-cli lost-writes can write them back.")
 
 
-async def _replication_of(link: PeerConnection) -> dict[str, str]:
-    """Return INFO replication of the new master; empty if it refuses that."""
-    (reply,) = await link.ask((b"INFO", b"replication"))
+async def _fields_of(link: PeerConnection, *command: bytes) -> dict[str, str]:
+    """Return the fields of the new master's reply to INFO or CLUSTER INFO; none if it refuses the command."""
+    (reply,) = await link.ask(command)
     text: Any = reply.decode() if isinstance(reply, bytes) else ""
     return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
 
 
-def _header(new_master: str, lost: LostStream, counts: dict[Key, int], master: NewMaster) -> list[bytes]:
+def _header(
+    new_master: str, lost: LostStream, counts: dict[Key, int], master: NewMaster, dropped: set[Key]
+) -> list[bytes]:
     """Return the comments at the beginning of the file."""
     lines = [
         f"# Writes that this server accepted as a master, and that its new master {new_master} does not have.",
         f"# {lost.writes} writes to {len(counts)} keys.",
     ]
     if lost.missing_bytes:
-        lines.append(f"# Not complete: {lost.missing_bytes} bytes of earlier writes were no longer in the backlog.")
+        lines.append(f"# {INCOMPLETE}{lost.missing_bytes} bytes of earlier writes were no longer in the backlog.")
+    if lost.inherited_bytes:
+        lines.append(f"# {INCOMPLETE}the first writes come from an earlier master, and their database is not known.")
     if not lost.is_exact:
         lines.append("# The new master may have the first of them: it does not know where the histories part.")
     lines.append("# For each key: database, name, number of writes, and whether the new master has changed it since.")
-    return [line.encode() for line in lines] + [_describe(key, count, master).line() for key, count in counts.items()]
+    header = [line.encode() for line in lines] + ([master.history.line()] if master.history is not None else [])
+    return header + [_describe(key, count, master, dropped).line() for key, count in counts.items()]
 
 
-def _describe(key: Key, count: int, master: NewMaster) -> LostKey:
+def _describe(key: Key, count: int, master: NewMaster, dropped: set[Key]) -> LostKey:
+    if key in dropped:
+        return LostKey(*key, count, "dropped")
     if key in master.digests:
         return LostKey(*key, count, "unchanged", master.digests[key])
     return LostKey(*key, count, "changed" if master.changed is not None and key in master.changed else "unknown")
 
 
 def _write(path: str, header: list[bytes], lost: LostStream) -> None:
-    """Write the file, and delete the oldest ones. Raises OSError, and leaves no part of the file then."""
-    folder = os.path.dirname(path)
-    for name in sorted(name for name in os.listdir(folder) if name.startswith(PREFIX))[: 1 - FILES_MAX]:
+    """Write the file, and delete this server's oldest ones. Raises OSError, and leaves no part of the file then."""
+    folder, own_name = os.path.split(path)
+    port = _port_in(own_name)
+    for name in sorted(name for name in os.listdir(folder) if port and _port_in(name) == port)[: 1 - FILES_MAX]:
         os.unlink(os.path.join(folder, name))
-    database, size = 0, 0
+    checksum = hashlib.sha256()
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
-        with open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
-            file.write(b"\n".join(header) + b"\n")
-            for index, (selected, command) in enumerate(lost.commands):
-                line = command_line(command) + b"\n"
-                if selected != database:
-                    database = selected
-                    line = b"SELECT %d\n" % selected + line
-                size += len(line)
-                if size > FILE_BYTES_MAX:
-                    file.write(b"# Not complete: %d commands did not fit.\n" % (len(lost.commands) - index))
-                    break
+        with open(descriptor, "wb") as file:
+            for line in _lines(header, lost):
+                checksum.update(line)
                 file.write(line)
+            file.write(end_line(checksum.hexdigest()) + b"\n")
             file.flush()
             os.fsync(file.fileno())
     except OSError:
         with contextlib.suppress(OSError):
             os.unlink(path)
         raise
+
+
+def _port_in(name: str) -> str | None:
+    """Return the port in the name of a file with lost writes, or None for any other name."""
+    match = _FILE_NAME.fullmatch(name)
+    return match[1] if match else None
+
+
+def _lines(header: list[bytes], lost: LostStream) -> Iterator[bytes]:
+    """Yield the lines of a file, but for the last."""
+    yield b"\n".join(header) + b"\n"
+    database, size = 0, 0
+    for index, (selected, command) in enumerate(lost.commands):
+        line = command_line(command) + b"\n"
+        if selected != database:
+            database = selected
+            line = b"SELECT %d\n" % selected + line
+        size += len(line)
+        if size > FILE_BYTES_MAX:
+            yield f"# {INCOMPLETE}{len(lost.commands) - index} commands did not fit.\n".encode()
+            return
+        yield line

@@ -1,0 +1,119 @@
+"""The writes of a file in groups that are written back as a whole, and the reasons against that in the file itself.
+
+Keys that appear in the same command, transaction or script form one group, with all their writes in order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import attrs
+
+from cluster.lost_writes_file import INCOMPLETE, LostWritesFile
+from cluster.slots.hashing import key_slot
+from cluster.touched_keys import Command, Key, ReplacedDatabases, touched_keys
+
+CHANGED: Final = "a key has changed since"
+_UNKNOWN: Final = "the new master could not say whether a key has changed"
+_DOUBTS_BY_STATE: Final = {
+    "unchanged": "",
+    "changed": CHANGED,
+    "dropped": "a key or field has expired or was evicted at the former master",
+}
+_DEADLINE_PLACES: Final = {
+    b"PEXPIREAT": 2,
+    b"HPEXPIREAT": 2,
+    b"RESTORE": 2,
+    b"RESTORE-ASKING": 2,
+    b"SET": 4,
+    b"HSETEX": 3,
+}
+"""The commands of the stream that can set an expiry, and the place of its time in Unix milliseconds."""
+
+
+@attrs.define(eq=False)
+class Group:
+    """Keys that are written back together, and their writes in order."""
+
+    keys: set[Key] = attrs.field(factory=set)
+    commands: list[Command] = attrs.field(factory=list)
+    doubt: str = ""
+    """The reason for which the group is left out; empty if none is known."""
+
+    def first_deadline_ms(self) -> int | None:
+        """Return the earliest expiry time that one of the writes sets, or None."""
+        times = [
+            int(command[place])
+            for command in self.commands
+            if 0 < (place := _DEADLINE_PLACES.get(command[0].upper(), 0)) < len(command)
+            and command[place].isdigit()
+            and (place == 2 or command[place - 1].upper() == b"PXAT")
+        ]
+        return min(filter(None, times), default=None)  # RESTORE has 0 for no expiry.
+
+
+def doubt_about_file(content: LostWritesFile) -> str:
+    """Return the reason for which no write of a file may be written back; empty without one."""
+    if any(remark.startswith(INCOMPLETE) for remark in content.remarks):
+        return "the file is not complete"
+    if not content.is_intact:
+        return "the file is damaged, edited, or from an earlier release"
+    if content.history is None:
+        return "the new master could not say where the histories part"
+    return ""
+
+
+def group_writes(content: LostWritesFile, names: Sequence[list[bytes]], *, has_slots: bool) -> list[Group]:
+    """Return the groups of a file. ``names`` has the keys of each command, according to the command table."""
+    states = {(key.database, key.name): key.state for key in content.keys}
+    replaced = ReplacedDatabases()
+    by_key: dict[Key, Group] = {}
+    keyless: list[Group] = []
+    unit, is_transaction = Group(), False
+    for (database, command), its_names in zip(content.commands, names, strict=True):
+        if command[0].upper() in (b"MULTI", b"EXEC"):
+            is_transaction = command[0].upper() == b"MULTI"
+        else:
+            replaced.note(database, command)
+            possible_names = its_names or [word for word in command[1:] if (database, word) in states]
+            unit.keys.update(touched_keys(database, command, possible_names))
+            unit.commands.append(command)
+            if not its_names or _reads_by_pattern(command):
+                unit.doubt = "the master cannot name all keys that a command touches"
+        if not is_transaction and unit.commands:
+            if unit.keys:
+                _join(unit, by_key)
+            else:
+                keyless.append(unit)
+            unit = Group()
+    groups = list(dict.fromkeys(by_key.values()))
+    for group in groups:
+        group.doubt = group.doubt or _doubt_about_keys(group.keys, states, replaced, has_slots)
+    return groups + keyless
+
+
+def _reads_by_pattern(command: Command) -> bool:
+    return command[0].upper() == b"SORT" and any(b"*" in word for word in command[2:])
+
+
+def _join(unit: Group, by_key: dict[Key, Group]) -> None:
+    """Join a unit and the groups of its keys. These have no key in common, so the order among them is free."""
+    parts = list(dict.fromkeys(by_key[key] for key in unit.keys if key in by_key))
+    joined = max(parts, key=lambda group: len(group.commands) + len(group.keys), default=None) or Group()
+    for part in (*parts, unit):
+        if part is not joined:
+            joined.keys |= part.keys
+            joined.commands += part.commands
+            joined.doubt = joined.doubt or part.doubt
+            by_key.update(dict.fromkeys(part.keys, joined))
+
+
+def _doubt_about_keys(keys: set[Key], states: dict[Key, str], replaced: ReplacedDatabases, has_slots: bool) -> str:
+    if any(database in replaced for database, _ in keys):
+        return "the former master has flushed or swapped the database"
+    if len({database for database, _ in keys}) > 1:
+        return "the writes reach into several databases"
+    if has_slots and len({key_slot(name) for _, name in keys}) > 1:
+        return "the writes reach into several slots"
+    return max(_DOUBTS_BY_STATE.get(states.get(key, ""), _UNKNOWN) for key in keys)

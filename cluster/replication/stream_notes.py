@@ -1,0 +1,85 @@
+"""Facts about a master's own stream that its bytes do not tell. The account of lost writes needs them.
+
+Databases   The last SELECT can have left the backlog, so each change of the database is noted with its offset.
+Deletions   The DEL for an expired or evicted key looks like a client's, so the offset of each such deletion is noted.
+Memory      Notes about bytes that have left the backlog are dropped whenever the number of notes has doubled.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Sequence
+from typing import Final
+
+from cluster.keyspace.effects import Housekeeping
+from cluster.replication.unit_encoding import NO_DATABASE, encode_command
+
+_FEW_NOTES: Final = 1024
+
+
+class StreamNotes:
+    """The notes about a stream from ``first_offset`` on."""
+
+    def __init__(self, first_offset: int) -> None:
+        self.first_offset = first_offset
+        self.database = NO_DATABASE
+        """The database of the last write."""
+        self.is_crowded = False
+        """True when it is time for :meth:`drop_before`."""
+        self._change_offsets = array("q")
+        self._change_databases = array("q")
+        self._housekeeping_offsets = array("q")
+        self._room = _FEW_NOTES
+
+    def note_database(self, offset: int, database: int) -> None:
+        """Note that the writes from ``offset`` on go to this database."""
+        if database != self.database:
+            self.database = database
+            self._change_offsets.append(offset)
+            self._change_databases.append(database)
+            self._count_note()
+
+    def note_unit(self, offset: int, commands: Sequence[tuple[int, list[bytes]]], data: bytes) -> None:
+        """Note the commands of a unit. ``data`` is their encoding, which begins at ``offset``."""
+        self.note_database(offset, commands[0][0])
+        if len(commands) == 1:
+            if type(commands[0][1]) is Housekeeping:
+                self._note_housekeeping(offset + len(data))
+            return
+        self.note_database(offset + len(data), commands[-1][0])
+        if any(type(argv) is Housekeeping for _, argv in commands):
+            end = 0
+            for _, argv in commands:
+                encoded = encode_command(tuple(argv))
+                end = data.index(encoded, end) + len(encoded)  # Only MULTI and SELECT stand between the commands.
+                if type(argv) is Housekeeping:
+                    self._note_housekeeping(offset + end)
+
+    def _note_housekeeping(self, end_offset: int) -> None:
+        self._housekeeping_offsets.append(end_offset)
+        self._count_note()
+
+    def _count_note(self) -> None:
+        self._room -= 1
+        self.is_crowded = self._room <= 0
+
+    def drop_before(self, offset: int) -> None:
+        """Drop the notes that only the stream before ``offset`` needs."""
+        old_changes = max(bisect_right(self._change_offsets, offset) - 1, 0)
+        del self._change_offsets[:old_changes]
+        del self._change_databases[:old_changes]
+        del self._housekeeping_offsets[: bisect_left(self._housekeeping_offsets, offset)]
+        self._room = max(len(self._change_offsets) + len(self._housekeeping_offsets), _FEW_NOTES)
+        self.is_crowded = False
+
+    def database_at(self, offset: int) -> int:
+        """Return the database of the unit at ``offset``. Before the first write it is 0."""
+        count = bisect_right(self._change_offsets, offset)
+        return self._change_databases[count - 1] if count else 0
+
+    def is_housekeeping(self, end_offset: int) -> bool:
+        """Return whether the command that ends before this offset is a deletion that no client has asked for."""
+        offsets = self._housekeeping_offsets
+        index = bisect_left(offsets, end_offset)
+        return index < len(offsets) and offsets[index] == end_offset
