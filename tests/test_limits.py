@@ -456,6 +456,16 @@ def _include_lines() -> None:
         loaded(f"include {folder}/0.conf")
 
 
+@raises("`databases`", ConfigError)
+def _databases() -> None:
+    loaded("databases 1000001")
+
+
+@raises("`cluster-announce-ip`", ConfigError)
+def _announced_address() -> None:
+    loaded("cluster-announce-ip " + "a" * 46)
+
+
 @raises("addresses of `bind`", ConfigError)
 def _addresses_of_bind() -> None:
     loaded("bind" + " 127.0.0.1" * 17)

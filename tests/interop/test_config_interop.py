@@ -167,6 +167,8 @@ OWN = {row.name for row in TABLE if row.flags & Flag.OWN or not row.known["redis
 # These directives are not set on the shared server. They would change its address, or fail without certificates.
 NOT_SET = {"port", "bind", "dir", "tls-port", "maxclients", "oom-score-adj", "oom-score-adj-values", "requirepass"}
 NOT_SET |= {row.name for row in TABLE if row.name.startswith("tls-")} | {"watchdog-period", "crash-log-enabled"}
+# Redis 7.0 accepts values of these that cannot work. tests/node/config/test_checks.py has the refusals.
+STRICTER = {"dbfilename", "cluster-config-file", "cluster-announce-ip", "replica-announce-ip"}
 
 
 @pytest.mark.parametrize("row", [row for row in TABLE if row.name not in NOT_SET | OWN], ids=lambda row: row.name)
@@ -174,7 +176,7 @@ def test_values_are_accepted_and_refused_alike(reference: RawConnection, row: Di
     """For each value of each directive, CONFIG SET has the same reply, and CONFIG GET the same result afterwards."""
     name = row.name
     config = quiet_config(enable_protected_configs="yes", save=[])
-    for value in VALUES:
+    for value in ("10.0.0.1", "a-b.c") if name in STRICTER else VALUES:
         theirs = reference.ask("CONFIG", "SET", name, value)
         theirs_then = reference.call("CONFIG", "GET", name)[1]
         try:
@@ -331,7 +333,9 @@ def test_refused_files_are_reported_alike(in_directory: Path, text: str) -> None
 def test_random_lines_are_reported_alike(in_directory: Path) -> None:
     """Both servers accept or refuse the same random lines of names, values and quotes."""
     generator = random.Random(2)
-    known = [name.decode() for name, row in BY_NAME.items() if row.name not in OWN and name not in LATER_NAMES]
+    known = [
+        name.decode() for name, row in BY_NAME.items() if row.name not in OWN | STRICTER and name not in LATER_NAMES
+    ]
     names = [*known, "Bind", "no-such", "a.b", "sentinel", '"hz"', "#port"]
     harmless = [name for name in names if name not in ("dir", "logfile", "aclfile")]
     values = [value for value in VALUES if len(value) < 200 and "\n" not in value]

@@ -8,7 +8,6 @@ Source      ``static_configs`` in config.c of Redis 7.0.15; bounds, flags and er
 from __future__ import annotations
 
 import enum
-import locale
 import socket
 from typing import Final
 
@@ -26,8 +25,7 @@ from cluster.dialects import (
     changed_after_7_0,
     changed_in_valkey,
 )
-from cluster.errors import ConfigError
-from cluster.gossip.profiles import is_word
+from cluster.node.config import checks
 from cluster.node.config.compound_value_types import (
     Addresses,
     Directory,
@@ -54,8 +52,6 @@ from cluster.node.config.value_types import (
     Switch,
     Text,
 )
-from cluster.node.process.proc_title import expand_title
-from cluster.settings import Settings
 
 
 class Flag(enum.IntFlag):
@@ -101,75 +97,6 @@ PROTECTED, DENY_LOADING, VOLATILE = Flag.PROTECTED, Flag.DENY_LOADING, Flag.VOLA
 WORKS, REMEMBERED, REFUSED = Effect.WORKS, Effect.REMEMBERED, Effect.REFUSED
 
 
-# --- Checks of single directives, in addition to those of the type ----------------------------------------------------
-
-
-def _file_name(value: str, settings: Settings) -> None:
-    if "/" in value or "\\" in value:
-        raise ConfigError("dbfilename can't be a path, just a filename")
-
-
-def _append_file_name(value: str, settings: Settings) -> None:
-    if not value:
-        raise ConfigError("appendfilename can't be empty")
-    if "/" in value or "\\" in value:
-        raise ConfigError("appendfilename can't be a path, just a filename")
-
-
-def _append_directory_name(value: str, settings: Settings) -> None:
-    if not value:
-        raise ConfigError("appenddirname can't be empty")
-    if "/" in value or "\\" in value:
-        raise ConfigError("appenddirname can't be a path, just a dirname")
-
-
-_HOSTNAME_LENGTH_MAX = 256
-_HOSTNAME_CHARACTERS = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-.")
-
-
-def _hostname(value: str, settings: Settings) -> None:
-    if len(value) >= _HOSTNAME_LENGTH_MAX:
-        raise ConfigError(f"Hostnames must be less than {_HOSTNAME_LENGTH_MAX} characters")
-    if not _HOSTNAME_CHARACTERS.issuperset(value):
-        raise ConfigError("Hostnames may only contain alphanumeric characters, hyphens or dots")
-
-
-def _nodename(value: str, settings: Settings) -> None:
-    if not is_word(value):
-        raise ConfigError("Announced human node name contained invalid character")
-
-
-def _ip_address(family: int, name: str) -> Text:
-    def check(value: str, settings: Settings) -> None:
-        try:
-            if value:
-                socket.inet_pton(family, value)
-        except (OSError, ValueError):
-            raise ConfigError(f"Invalid {name} address") from None
-
-    return Text(unset_when_empty=True, check=check)
-
-
-def _title_template(value: str, settings: Settings) -> None:
-    # Checked with an empty title: a template that shows nothing else is refused.
-    if not expand_title(value, settings, title=""):
-        raise ConfigError("template format is invalid or contains unknown variables")
-
-
-def _locale(value: str, settings: Settings) -> None:
-    current = locale.setlocale(locale.LC_COLLATE)
-    try:
-        locale.setlocale(locale.LC_COLLATE, value or current)
-    except (locale.Error, ValueError):
-        raise ConfigError("Invalid locale name") from None
-    locale.setlocale(locale.LC_COLLATE, current)
-
-
-def _shutdown_words(words: tuple[str, ...]) -> None:
-    if "save" in words and "nosave" in words:
-        raise ConfigError("shutdown options SAVE and NOSAVE can't be used simultaneously")
-
-
 _NO_DEFRAG = (
     "Active defragmentation cannot be enabled: it requires a Redis server compiled with a modified Jemalloc "
     "like the one shipped by default with the Redis source distribution"
@@ -209,8 +136,8 @@ _REDIS_SHUTDOWN = ("default", "save", "nosave", "now", "force")
 _VALKEY_SHUTDOWN = (*_REDIS_SHUTDOWN, "safe", "failover")
 _SHUTDOWN = ChoicesPerDialect(
     changed_in_valkey(
-        Choices((*_REDIS_SHUTDOWN, "failover"), _shutdown_words, _REDIS_SHUTDOWN),
-        Choices(_VALKEY_SHUTDOWN, _shutdown_words, _VALKEY_SHUTDOWN),
+        Choices((*_REDIS_SHUTDOWN, "failover"), checks.shutdown_words, _REDIS_SHUTDOWN),
+        Choices(_VALKEY_SHUTDOWN, checks.shutdown_words, _VALKEY_SHUTDOWN),
     )
 )
 _MIB = 1 << 20
@@ -284,11 +211,11 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("crash-memcheck-enabled", _SWITCH, NONE, REMEMBERED),
     _row("use-exit-on-panic", _SWITCH, HIDDEN),
     _row("databases", _POSITIVE, IMMUTABLE),
-    _row("locale-collate", Text(check=_locale), known=IN_NEWER),
+    _row("locale-collate", Text(check=checks.locale_name), known=IN_NEWER),
     _row("hash-seed", _OPTIONAL_TEXT, IMMUTABLE, REMEMBERED, known=IN_VALKEY),
     _row("always-show-logo", _SWITCH, IMMUTABLE),
     _row("set-proc-title", _SWITCH, IMMUTABLE),
-    _row("proc-title-template", Text(check=_title_template)),
+    _row("proc-title-template", Text(check=checks.title_template)),
     _row("disable-thp", _SWITCH, IMMUTABLE),
     _row("ignore-warnings", _TEXT, NONE, REMEMBERED),
     _row("enable-protected-configs", _PERMISSION, IMMUTABLE),
@@ -305,7 +232,7 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("rdbchecksum", _SWITCH, IMMUTABLE),
     _row("rdb-version-check", Choice(("strict", "relaxed")), NONE, REMEMBERED, known=IN_VALKEY),
     _row("sanitize-dump-payload", Choice(("no", "yes", "clients")), known=IN_REDIS),
-    _row("dbfilename", Text(check=_file_name), PROTECTED),
+    _row("dbfilename", Text(check=checks.file_name), PROTECTED),
     _row("rdb-del-sync-files", _SWITCH),
     _row("rdb-save-incremental-fsync", _SWITCH),
     _row("rdb-key-save-delay", _ANY_INT, HIDDEN),
@@ -334,7 +261,7 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("save-lost-writes", _SWITCH, HIDDEN | Flag.OWN),
     _row("replica-priority", _COUNT, alias="slave-priority"),
     _row("replica-announced", _SWITCH),
-    _row("replica-announce-ip", _OPTIONAL_TEXT, alias="slave-announce-ip"),
+    _row("replica-announce-ip", Text(unset_when_empty=True, check=checks.replica_address), alias="slave-announce-ip"),
     _row("replica-announce-port", _PORT, alias="slave-announce-port"),
     _row("replica-lazy-flush", _SWITCH, NONE, REMEMBERED, alias="slave-lazy-flush"),
     _row("min-replicas-to-write", _COUNT, alias="min-slaves-to-write"),
@@ -391,8 +318,8 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("jemalloc-bg-thread", _SWITCH, NONE, REMEMBERED),
     # Append-only file
     _row("appendonly", _SWITCH, DENY_LOADING),
-    _row("appendfilename", Text(check=_append_file_name), IMMUTABLE),
-    _row("appenddirname", Text(check=_append_directory_name), IMMUTABLE),
+    _row("appendfilename", Text(check=checks.append_file_name), IMMUTABLE),
+    _row("appenddirname", Text(check=checks.append_directory_name), IMMUTABLE),
     _row("appendfsync", Choice(("everysec", "always", "no"))),
     _row("no-appendfsync-on-rewrite", _SWITCH),
     _row("auto-aof-rewrite-percentage", _COUNT),
@@ -404,7 +331,7 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("aof-disable-auto-gc", _SWITCH),
     # Cluster
     _row("cluster-enabled", _SWITCH, IMMUTABLE),
-    _row("cluster-config-file", _TEXT, IMMUTABLE),
+    _row("cluster-config-file", Text(check=checks.cluster_file_name), IMMUTABLE),
     _row("cluster-port", _PORT, IMMUTABLE),
     _row("cluster-node-timeout", _LONG),
     _row("cluster-crash-timeout", _COUNT, HIDDEN | Flag.OWN),
@@ -417,15 +344,15 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("cluster-allow-reads-when-down", _SWITCH),
     _row("cluster-allow-pubsubshard-when-down", _SWITCH),
     _row("cluster-link-sendbuf-limit", _UNLIMITED_BYTES),
-    _row("cluster-announce-ip", _OPTIONAL_TEXT),
-    _row("cluster-announce-hostname", Text(unset_when_empty=True, check=_hostname)),
+    _row("cluster-announce-ip", Text(unset_when_empty=True, check=checks.cluster_address)),
+    _row("cluster-announce-hostname", Text(unset_when_empty=True, check=checks.hostname)),
     _row("cluster-announce-port", _PORT),
     _row("cluster-announce-tls-port", _PORT),
     _row("cluster-announce-bus-port", _PORT),
     _row("cluster-preferred-endpoint-type", Choice(("ip", "hostname", "unknown-endpoint"))),
-    _row("cluster-announce-human-nodename", Text(unset_when_empty=True, check=_nodename), known=IN_NEWER),
-    _row("cluster-announce-client-ipv4", _ip_address(socket.AF_INET, "IPv4"), known=IN_VALKEY),
-    _row("cluster-announce-client-ipv6", _ip_address(socket.AF_INET6, "IPv6"), known=IN_VALKEY),
+    _row("cluster-announce-human-nodename", Text(unset_when_empty=True, check=checks.nodename), known=IN_NEWER),
+    _row("cluster-announce-client-ipv4", checks.ip_address(socket.AF_INET, "IPv4"), known=IN_VALKEY),
+    _row("cluster-announce-client-ipv6", checks.ip_address(socket.AF_INET6, "IPv6"), known=IN_VALKEY),
     _row("cluster-announce-client-port", _PORT, known=IN_VALKEY),
     _row("cluster-announce-client-tls-port", _PORT, known=IN_VALKEY),
     _row("availability-zone", _TEXT, known=IN_VALKEY),

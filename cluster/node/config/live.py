@@ -18,6 +18,7 @@ from cluster.dialects import IN_VALKEY
 from cluster.errors import LOADING, CommandError, ConfigError, reason_of
 from cluster.keyspace.glob import compile_glob, is_pattern
 from cluster.node.config import file as config_file
+from cluster.node.config.checks import check_whole
 from cluster.node.config.command_line import LaunchOptions, absolute_path
 from cluster.node.config.directives import (
     ALSO_HIDDEN,
@@ -240,10 +241,10 @@ class Config:
                 )
             except OSError as error:
                 raise config_file.fatal(f"Can't open the log file: {reason_of(error)}") from None
-        if settings.cluster_enabled and settings.replicaof:
-            raise config_file.fatal("replicaof directive not allowed in cluster mode")
-        if settings.durable_writes != "no" and not settings.cluster_enabled:
-            raise config_file.fatal("durable-writes needs cluster-enabled yes")
+        try:
+            check_whole(settings)
+        except ConfigError as refusal:
+            raise config_file.fatal(str(refusal)) from None
 
     # --- One value ----------------------------------------------------------------------------------------------------
 

@@ -1,0 +1,151 @@
+"""The checks of directives beyond their types. Each check raises ConfigError with the reason."""
+
+from __future__ import annotations
+
+import ipaddress
+import locale
+import os
+import re
+import socket
+from typing import Final
+
+from cluster.errors import ConfigError
+from cluster.gossip.profiles import is_word
+from cluster.node.config.value_types import Text
+from cluster.node.process.proc_title import expand_title
+from cluster.settings import Settings
+
+DATABASES_MAX: Final = 1_000_000
+"""Each database takes memory from the start on, also while it is empty."""
+_BUS_ADDRESS_LENGTH_MAX: Final = 45
+"""The field of the bus's header has 46 bytes, with the zero at its end."""
+_HOST: Final = re.compile(r"[\w.-]*")
+
+# --- Single directives ------------------------------------------------------------------------------------------------
+
+
+def file_name(value: str, settings: Settings) -> None:
+    if not value:
+        raise ConfigError("dbfilename can't be empty")
+    if "/" in value or "\\" in value or value in (".", ".."):
+        raise ConfigError("dbfilename can't be a path, just a filename")
+
+
+def append_file_name(value: str, settings: Settings) -> None:
+    if not value:
+        raise ConfigError("appendfilename can't be empty")
+    if "/" in value or "\\" in value:
+        raise ConfigError("appendfilename can't be a path, just a filename")
+
+
+def append_directory_name(value: str, settings: Settings) -> None:
+    if not value:
+        raise ConfigError("appenddirname can't be empty")
+    if "/" in value or "\\" in value:
+        raise ConfigError("appenddirname can't be a path, just a dirname")
+
+
+_HOSTNAME_LENGTH_MAX = 256
+_HOSTNAME_CHARACTERS = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-.")
+
+
+def hostname(value: str, settings: Settings) -> None:
+    if len(value) >= _HOSTNAME_LENGTH_MAX:
+        raise ConfigError(f"Hostnames must be less than {_HOSTNAME_LENGTH_MAX} characters")
+    if not _HOSTNAME_CHARACTERS.issuperset(value):
+        raise ConfigError("Hostnames may only contain alphanumeric characters, hyphens or dots")
+
+
+def nodename(value: str, settings: Settings) -> None:
+    if not is_word(value):
+        raise ConfigError("Announced human node name contained invalid character")
+
+
+def ip_address(family: int, name: str) -> Text:
+    def check(value: str, settings: Settings) -> None:
+        try:
+            if value:
+                socket.inet_pton(family, value)
+        except (OSError, ValueError):
+            raise ConfigError(f"Invalid {name} address") from None
+
+    return Text(unset_when_empty=True, check=check)
+
+
+def title_template(value: str, settings: Settings) -> None:
+    # Checked with an empty title: a template that shows nothing else is refused.
+    if not expand_title(value, settings, title=""):
+        raise ConfigError("template format is invalid or contains unknown variables")
+
+
+def locale_name(value: str, settings: Settings) -> None:
+    current = locale.setlocale(locale.LC_COLLATE)
+    try:
+        locale.setlocale(locale.LC_COLLATE, value or current)
+    except (locale.Error, ValueError):
+        raise ConfigError("Invalid locale name") from None
+    locale.setlocale(locale.LC_COLLATE, current)
+
+
+def shutdown_words(words: tuple[str, ...]) -> None:
+    if "save" in words and "nosave" in words:
+        raise ConfigError("shutdown options SAVE and NOSAVE can't be used simultaneously")
+
+
+def cluster_file_name(value: str, settings: Settings) -> None:
+    if not value:
+        raise ConfigError("cluster-config-file can't be empty")
+
+
+def check_announced_host(name: str, value: str, length_max: int = _HOSTNAME_LENGTH_MAX - 1) -> None:
+    """Refuse a value of the directive ``name`` to which no peer or client could connect."""
+    if len(value.encode(errors="replace")) > length_max:
+        raise ConfigError(f"{name} can't be longer than {length_max} characters")
+    if _HOST.fullmatch(value):
+        return
+    try:
+        ipaddress.IPv6Address(value)
+    except ValueError:
+        raise ConfigError(f"{name} must be one IP address or host name, without a port") from None
+
+
+def cluster_address(value: str, settings: Settings) -> None:
+    check_announced_host("cluster-announce-ip", value, _BUS_ADDRESS_LENGTH_MAX)
+
+
+def replica_address(value: str, settings: Settings) -> None:
+    check_announced_host("replica-announce-ip", value)
+
+
+# --- The whole configuration, at the start ----------------------------------------------------------------------------
+
+
+def check_whole(settings: Settings) -> None:
+    """Refuse directives that cannot work together."""
+    if settings.cluster_enabled and settings.replicaof:
+        raise ConfigError("replicaof directive not allowed in cluster mode")
+    if settings.durable_writes != "no" and not settings.cluster_enabled:
+        raise ConfigError("durable-writes needs cluster-enabled yes")
+    if max(settings.databases, settings.cluster_databases) > DATABASES_MAX:
+        raise ConfigError(f"more than {DATABASES_MAX} databases")
+    _check_files_differ(settings)
+
+
+def _check_files_differ(settings: Settings) -> None:
+    """Refuse one path for two files if one of them has data. The node would write the other file over it."""
+    with_data = {
+        "dbfilename": settings.dbfilename,
+        "appenddirname": settings.appenddirname if settings.appendonly else "",
+        "cluster-config-file": settings.cluster_config_file if settings.cluster_enabled else "",
+        "aclfile": settings.aclfile,
+    }
+    others = {"logfile": settings.logfile, "pidfile": settings.pidfile, "unixsocket": settings.unixsocket}
+    owners: dict[str, str] = {}
+    for name, value in (with_data | others).items():
+        path = os.path.normpath(os.path.join(settings.dir, value))
+        if not value or path == os.devnull:
+            continue
+        if path in owners:
+            raise ConfigError(f"{owners[path]} and {name} can't be the same file")
+        if name in with_data:
+            owners[path] = name
