@@ -7,10 +7,8 @@ for snapshots, because the push that caused it already counts.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
 
 from cluster.commands.lists import PopRequest, after_removal, checked_list, move_element, parse_side
-from cluster.dialects import changed_after_7_0
 from cluster.keyspace.lists import ListValue
 from cluster.native.table import LIST
 from cluster.resp.encode import bulk, bulk_array
@@ -19,12 +17,8 @@ from cluster.sessions.registry import command
 from cluster.sessions.session import Session
 from cluster.slots.hashing import key_slot
 
-_CHANGES_WHEN_SERVED: Final = changed_after_7_0(0, 1)
-_Take = Callable[[bytes, ListValue, int], tuple[bytes, list[bytes]]]
-"""Function ``take(key, value, changes)`` that takes the elements and returns the reply and the command to replicate.
-
-``changes`` is the number of changes to count for snapshots.
-"""
+_Take = Callable[[bytes, ListValue], tuple[bytes, list[bytes]]]
+"""Function ``take(key, value)`` that takes the elements and returns the reply and the command to replicate."""
 
 
 def _run(client: Session, keys: list[bytes], deadline_ms: int | None, take: _Take, if_nothing: bytes) -> bytes | None:
@@ -33,14 +27,14 @@ def _run(client: Session, keys: list[bytes], deadline_ms: int | None, take: _Tak
     for key in keys:
         value = checked_list(db.lookup_for_write(key, key_slot(key)))
         if value is not None:
-            reply, effect = take(key, value, 1)
+            reply, effect = take(key, value)
             client.propagated_commands = [effect]
             return reply
     if not may_block(client):
         return if_nothing
 
     def serve(key: bytes, value: ListValue) -> bytes:
-        reply, effect = take(key, value, _CHANGES_WHEN_SERVED.of(client.server.settings))
+        reply, effect = take(key, value)
         db.keyspace.propagate(db.index, effect)
         return reply
 
@@ -53,9 +47,9 @@ def _run(client: Session, keys: list[bytes], deadline_ms: int | None, take: _Tak
 def _pop(client: Session, argv: list[bytes], *, left: bool) -> bytes | None:
     db = client.db
 
-    def take(key: bytes, value: ListValue, changes: int) -> tuple[bytes, list[bytes]]:
+    def take(key: bytes, value: ListValue) -> tuple[bytes, list[bytes]]:
         element = value.pop_left() if left else value.pop_right()
-        after_removal(client, key, key_slot(key), value, changes, b"lpop" if left else b"rpop")
+        after_removal(client, key, key_slot(key), value, 1, b"lpop" if left else b"rpop")
         return bulk_array((key, element)), [b"LPOP" if left else b"RPOP", key]
 
     deadline_ms, place = parse_deadline(client, argv[-1]), 0 if left else -1
@@ -84,7 +78,7 @@ def brpop(client: Session, argv: list[bytes]) -> bytes | None:
 def blmpop(client: Session, argv: list[bytes]) -> bytes | None:
     request = PopRequest(argv[2:])
 
-    def take(key: bytes, value: ListValue, _changes: int) -> tuple[bytes, list[bytes]]:
+    def take(key: bytes, value: ListValue) -> tuple[bytes, list[bytes]]:
         return request.take(client, key, value)
 
     return _run(client, request.keys, parse_deadline(client, argv[1]), take, client.encoder.null_array)
@@ -96,11 +90,9 @@ def _move(
     """Run the blocking form of ``words``, the non-blocking command that is replicated."""
     target_key = argv[2]
 
-    def take(key: bytes, value: ListValue, changes: int) -> tuple[bytes, list[bytes]]:
-        element = move_element(client, key, target_key, value, from_left=from_left, to_left=to_left, changes=changes)
-        # Redis replicates its own spelling only for a client that was blocked.
-        effect = words if changes or len(words) == 3 else [*words[:3], _side(from_left), _side(to_left)]
-        return bulk(element), effect
+    def take(key: bytes, value: ListValue) -> tuple[bytes, list[bytes]]:
+        element = move_element(client, key, target_key, value, from_left=from_left, to_left=to_left)
+        return bulk(element), words
 
     return _run(client, [argv[1]], parse_deadline(client, timeout), take, client.encoder.null)
 
@@ -114,7 +106,3 @@ def blmove(client: Session, argv: list[bytes]) -> bytes | None:
 @command("brpoplpush")
 def brpoplpush(client: Session, argv: list[bytes]) -> bytes | None:
     return _move(client, argv, [b"RPOPLPUSH", *argv[1:3]], from_left=False, to_left=True, timeout=argv[3])
-
-
-def _side(left: bool) -> bytes:
-    return b"left" if left else b"right"

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from cluster.dialects import IN_NEWER, IN_VALKEY, REDIS_7_0
+from cluster.dialects import IN_VALKEY, REDIS_7_0
 from cluster.gossip.messages import MESSAGE_NAMES, MessageType
 from cluster.gossip.state import ClusterHealth
 from cluster.resp.encode import Encoder, array, bulk, integer
@@ -25,8 +25,6 @@ from cluster.slots.routing import EndpointType, client_port, preferred_endpoint
 if TYPE_CHECKING:
     from cluster.gossip.state import ClusterState, Link, Node
 
-_GROUPS_BY_SHARD_ID: Final = IN_NEWER
-"""True if CLUSTER SHARDS lists a failed master in the shard of its successor."""
 _SORTS_REPLICAS: Final = IN_VALKEY
 _SHOWS_SHARD_ID: Final = IN_VALKEY
 _SHOWS_ZONE: Final = IN_VALKEY
@@ -121,11 +119,10 @@ class Reporter:
         """Return the reply of CLUSTER SHARDS: each master with its slots, its details and those of its replicas."""
         masters = [node for node in self.state.nodes.values() if node.is_master]
         shards = {master: [master] for master in masters}
-        if _GROUPS_BY_SHARD_ID[self.dialect]:
-            serving = {master.shard_id: master for master in masters if master.slot_count}
-            for master in masters:
-                if not master.slot_count and master.shard_id in serving:
-                    shards[serving[master.shard_id]] += shards.pop(master)
+        serving = {master.shard_id: master for master in masters if master.slot_count}
+        for master in masters:
+            if not master.slot_count and master.shard_id in serving:  # A failed master, in the shard of its successor.
+                shards[serving[master.shard_id]] += shards.pop(master)
         return array([self._shard(shard) for shard in shards.values()])
 
     def _shard(self, masters: list[Node]) -> bytes:

@@ -6,14 +6,14 @@ connection.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 from cluster import clock, errors
 from cluster.acl.access import DEFAULT_NAME
 from cluster.acl.checks import Reason
 from cluster.commands.cluster_shared import forbids_other_databases
-from cluster.dialects import IN_NEWER, IN_REDIS_7, IN_VALKEY, ByDialect
+from cluster.dialects import IN_VALKEY, ByDialect
 from cluster.errors import CommandError
 from cluster.keyspace.strings import INT64_MAX
 from cluster.resp.encode import (
@@ -39,8 +39,6 @@ from cluster.wording import name_and_version
 
 _INT32_MIN, _INT32_MAX = -(2**31), 2**31 - 1
 _UNBLOCKED = b"UNBLOCKED client unblocked via CLIENT UNBLOCK"
-_COUNTS_TIMEOUT_AS_FAILURE: Final = IN_REDIS_7
-_RESETS_NO_EVICT: Final = IN_NEWER
 _HELP_OF_7_4: Final = [
     b"KILL MAXAGE <seconds>",
     b"    Kill connections that are at least so old.",
@@ -60,7 +58,6 @@ _HELP_OF_VALKEY: Final = [
 ]
 _LATER_HELP: Final = ByDialect(redis_7_0=[], redis_8_0=_HELP_OF_7_4, valkey_9_1=_HELP_OF_7_4 + _HELP_OF_VALKEY)
 _TELLS_ZONE: Final = IN_VALKEY
-_HELLO_CHECKS_FIRST: Final = IN_NEWER
 
 
 @command("select")
@@ -103,8 +100,7 @@ def reset(client: Session, argv: list[bytes]) -> bytes:
     unwatch_all(client)
     client.name = b""
     client.asking = client.readonly = client.no_touch = client.is_import_source = False
-    if _RESETS_NO_EVICT.of(server.settings):
-        client.no_evict = False
+    client.no_evict = False
     client.set_durable(False)
     if client.reply_mode != b"skipping":
         client.reply_mode = b"on"
@@ -172,24 +168,17 @@ def _hello_options(client: Session, argv: list[bytes]) -> Iterator[tuple[bytes, 
 
 
 def _hello(client: Session, argv: list[bytes]) -> bytes:
-    """Switch the protocol and apply AUTH and SETNAME.
-
-    In Redis 7.0, options take effect one by one: options before an invalid one stay applied.
-    """
+    """Switch the protocol and apply AUTH and SETNAME. A request with an invalid option changes nothing."""
     proto = client.encoder
     if len(argv) > 1:
         version = parse_integer(argv[1], b"ERR Protocol version is not an integer or out of range")
         if version not in (2, 3):
             raise CommandError(b"NOPROTO unsupported protocol version")
         proto = ENCODERS.of(client.server.settings)[version]
-    checks_first = _HELLO_CHECKS_FIRST.of(client.server.settings)
-    options: Iterable[tuple[bytes, list[bytes]]] = _hello_options(client, argv)
-    if checks_first:
-        options = sorted(dict(options).items())  # The last AUTH, then the last SETNAME.
-    for option, words in options:
+    for option, words in sorted(dict(_hello_options(client, argv)).items()):  # The last AUTH, then the last SETNAME.
         if option == b"AUTH":
             _authenticate(client, argv, words[0], words[1])
-        elif client.authenticated or not checks_first:
+        elif client.authenticated:
             client.name = words[0]
     if not client.authenticated:
         raise CommandError(
@@ -311,7 +300,7 @@ def client_unblock(client: Session, argv: list[bytes]) -> bytes:
         return ZERO
     blocked.on_cancel()
     row = server.commands.resolve(target.request) if target.request else None
-    if row is not None and (reason == b"error" or _COUNTS_TIMEOUT_AS_FAILURE.of(server.settings)):
+    if row is not None and reason == b"error":
         row.failed_calls += 1
     if reason == b"error":
         server.statistics.count_error(_UNBLOCKED)

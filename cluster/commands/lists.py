@@ -283,7 +283,6 @@ def move_element(
     *,
     from_left: bool,
     to_left: bool,
-    changes: int = 1,
 ) -> bytes:
     """Move an element to another list or within the same one, and return it. Raises CommandError (WRONGTYPE)."""
     db, source_slot, target_slot = client.db, key_slot(source_key), key_slot(target_key)
@@ -303,7 +302,7 @@ def move_element(
     else:
         db.changed(target_key, 0)
     db.notify("l", b"lpush" if to_left else b"rpush", target_key)
-    after_removal(client, source_key, source_slot, source, changes, b"lpop" if from_left else b"rpop")
+    after_removal(client, source_key, source_slot, source, 1, b"lpop" if from_left else b"rpop")
     return element
 
 

@@ -11,7 +11,7 @@ from cluster.commands.stream_groups import no_such_group, syntax_error
 from cluster.dialects import IN_NEWER
 from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, NEVER_ACTIVE, Consumer, Group, PendingList
-from cluster.keyspace.group_progress import PROGRESS
+from cluster.keyspace.group_progress import LAG
 from cluster.keyspace.stream_ids import MAX_ID, as_int64
 from cluster.keyspace.streams import StreamValue
 from cluster.resp.encode import array, bulk, integer
@@ -138,7 +138,7 @@ def _entries_read(client: Session, group: Group) -> bytes:
 
 
 def _lag(client: Session, stream: StreamValue, group: Group) -> bytes:
-    lag = PROGRESS.of(client.server.settings).lag(stream, group)
+    lag = LAG.of(client.server.settings)(stream, group)
     return client.encoder.null if lag is None else integer(lag)
 
 

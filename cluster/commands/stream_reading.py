@@ -24,7 +24,7 @@ from cluster.dialects import IN_NEWER, IN_REDIS, ByDialect, changed_after_7_0
 from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import Consumer, Group, Pending
 from cluster.keyspace.database import Database
-from cluster.keyspace.group_progress import PROGRESS
+from cluster.keyspace.group_progress import read_with
 from cluster.keyspace.stream_ids import MAX_ID, StreamId, as_int64
 from cluster.keyspace.streams import StreamValue
 from cluster.native.kernel import id_text
@@ -38,8 +38,6 @@ from cluster.slots.hashing import key_slot
 NOTES_EVERY_ATTEMPT: Final = IN_NEWER
 """Whether a read or a claim that finds nothing creates the consumer, and counts as seeing it."""
 _TAKES_BLOCK_IN_SCRIPTS: Final = IN_NEWER
-_PROPAGATES_EVERY_POSITION: Final = IN_NEWER
-"""Whether replicas get the group's counter of read entries also without NOACK."""
 _COUNTS_HISTORY_AS_CHANGE: Final = ByDialect(redis_7_0=True, redis_8_0=False, valkey_9_1=True)
 _RETRIES_BLOCKED_READ: Final = IN_NEWER
 """Whether a woken client repeats its request. Otherwise it reads only the stream that woke it."""
@@ -286,7 +284,6 @@ def _deliver(
     """Deliver entries that no consumer of the group has read yet to this consumer, and encode them."""
     now_ms = client.db.keyspace.now_ms
     is_propagated = propagate is not _do_not_propagate
-    read_with = PROGRESS.of(client.server.settings).read_with
     encoded: list[bytes] = []
     for node, positions in stream.spans(group.last_id + 1, MAX_ID, most):
         for entry_id in map(node.id_at, positions):
@@ -300,7 +297,7 @@ def _deliver(
     group.entries_read = as_int64(group.entries_read)
     if encoded and not request.no_ack:
         consumer.active_ms = now_ms
-    if encoded and (request.no_ack or _PROPAGATES_EVERY_POSITION.of(client.server.settings)):
+    if encoded:  # XCLAIM does not carry the group's counter of read entries.
         propagate(position_effect(key, request.group, group))
     return encoded
 

@@ -22,7 +22,7 @@ from cluster.commands.stream_arguments import (
     parse_start,
     parse_trim_options,
 )
-from cluster.dialects import IN_NEWER
+from cluster.dialects import IN_REDIS_7
 from cluster.errors import CommandError
 from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId
 from cluster.keyspace.streams import StreamValue
@@ -36,7 +36,9 @@ _BY_THE_CLOCK: Final = TrimOptions(id_place=2)
 """The options of ``XADD key *``. This object is shared and must not be changed."""
 _EXHAUSTED: Final = b"ERR The stream has exhausted the last possible ID, unable to add more items"
 _ID_TOO_SMALL: Final = b"ERR The ID specified in XADD is equal or smaller than the target stream top item"
-_KEEPS_LAST_ID_ABOVE_DELETED: Final = IN_NEWER
+
+_NAMES_TOP_ITEM_FIRST = IN_REDIS_7
+"""Whether XSETID names the top item for an id that is also below a deleted entry."""
 
 
 # Adding ---------------------------------------------------------------------------------------------------------
@@ -131,14 +133,14 @@ def xsetid(client: Session, argv: list[bytes]) -> bytes:
     stream = checked_stream(db.lookup_for_write(key, client.slot))
     if stream is None:
         raise CommandError(errors.NO_SUCH_KEY)
-    if last_id < stream.max_deleted_id and not client.is_master_link:
-        if _KEEPS_LAST_ID_ABOVE_DELETED.of(client.server.settings):
-            raise CommandError(b"ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
-    if stream.length:
-        if last_id < stream.greatest_id():
-            raise CommandError(b"ERR The ID specified in XSETID is smaller than the target stream top item")
-        if entries_added is not None and stream.length > entries_added:
-            raise CommandError(b"ERR The entries_added specified in XSETID is smaller than the target stream length")
+    is_below_top = stream.length > 0 and last_id < stream.greatest_id()
+    names_top = is_below_top and _NAMES_TOP_ITEM_FIRST.of(client.server.settings)
+    if last_id < stream.max_deleted_id and not client.is_master_link and not names_top:
+        raise CommandError(b"ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
+    if is_below_top:
+        raise CommandError(b"ERR The ID specified in XSETID is smaller than the target stream top item")
+    if entries_added is not None and stream.length > entries_added:
+        raise CommandError(b"ERR The entries_added specified in XSETID is smaller than the target stream length")
     stream.last_id = last_id
     if entries_added is not None:
         stream.entries_added = entries_added

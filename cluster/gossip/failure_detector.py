@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.dialects import IN_NEWER, IN_VALKEY
+from cluster.dialects import IN_VALKEY
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
 from cluster.gossip.outgoing import broadcast_fail
@@ -29,8 +29,6 @@ FAIL_REPEAT_MS: Final = 2000
 """A master that is back and serves stays FAIL for this long. A replica that begins an election repeats the FAIL message
 within this time. It would otherwise count as a new failure."""
 _REPORTER_NEEDS_SLOTS: Final = IN_VALKEY
-_ONLY_MASTER_DECIDES: Final = IN_NEWER
-"""True if the only master of a cluster declares FAIL by itself. No other node would ever send it a report."""
 
 
 def may_report(ctx: Context, node: Node) -> bool:
@@ -144,7 +142,7 @@ def suspect_if_silent(ctx: Context, node: Node) -> bool:
     ctx.state.pfail_nodes += not node.is_pfail
     node.flags |= NodeFlags.PFAIL
     node.was_suspected_early = False
-    if node.fail_reports or (ctx.state.size == 1 and _ONLY_MASTER_DECIDES.of(ctx.settings)):
+    if node.fail_reports or ctx.state.size == 1:  # The only master of a cluster never gets a report.
         # Redis waits for the next report to count them; they are all here already.
         mark_failing_if_quorum(ctx, node)
     return True

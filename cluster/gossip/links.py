@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.dialects import IN_VALKEY
 from cluster.gossip.crashes import note_sign_of_life
 from cluster.gossip.effects import CloseLink, LogLevel, OpenLink
 from cluster.gossip.engine_context import Context
@@ -20,9 +19,6 @@ from cluster.gossip.state import ClusterHealth, Link, Node, NodeFlags
 
 RECONNECT_MS: Final = 100
 """A link that is lost sooner after the last attempt to connect is opened by the next tick, and not at once."""
-_REPEATS_MEET: Final = IN_VALKEY
-"""True if each new link begins with MEET until the peer answers. Otherwise a peer that misses the first MEET answers
-the next PING, and never adds this node."""
 
 
 def new_link(ctx: Context, node: Node | None) -> Link:
@@ -109,11 +105,10 @@ def connected(ctx: Context, link: Link) -> None:
         return
     note_sign_of_life(ctx, node)
     pending_ms = node.ping_sent_ms
+    # Each new link begins with MEET until the peer answers. A peer that gets only a PING never adds this node.
     send_ping(ctx, link, MessageType.MEET if NodeFlags.MEET in node.flags else MessageType.PING)
     if pending_ms:
         node.ping_sent_ms = pending_ms  # The peer has been silent since the first ping, not since this one.
-    if not _REPEATS_MEET.of(ctx.settings):
-        node.flags &= ~NodeFlags.MEET
 
 
 def connect_failed(ctx: Context, link: Link, reason: str) -> None:

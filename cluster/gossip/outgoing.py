@@ -56,10 +56,15 @@ _NOT_GOSSIPED: Final = int(NodeFlags.MYSELF | NodeFlags.PFAIL | NodeFlags.HANDSH
 _NOT_BROADCAST: Final = int(NodeFlags.MYSELF | NodeFlags.HANDSHAKE)
 
 
+def _announced_tls_port(settings: Settings) -> int:
+    """Return the port for clients with TLS, or 0. In Redis 7.0, ``cluster-announce-port`` alone is for all clients."""
+    return settings.cluster_announce_tls_port or (0 if settings.cluster_announce_port else settings.tls_port)
+
+
 def announced_ports(settings: Settings) -> tuple[int, int, int]:
     """Return the ports to announce: for clients, the second one (Node.plain_port), and for the bus."""
     port = settings.tls_port if settings.tls_cluster else settings.port
-    plain_port = settings.port if settings.tls_cluster else 0
+    plain_port = settings.port if settings.tls_cluster else _announced_tls_port(settings)
     bus_port = settings.cluster_port or port + BUS_PORT_INCREMENT
     if _ANNOUNCES_BOTH_PORTS.of(settings):
         both = settings.cluster_announce_port or settings.port, settings.cluster_announce_tls_port or settings.tls_port

@@ -32,8 +32,6 @@ from cluster.gossip.state import Node, Todo
 from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_slots
 
 _LOGS_EMPTY_MASTER: Final = IN_VALKEY
-_FOLLOWS_GRANDMASTER_AT_ONCE: Final = IN_VALKEY
-"""False if a replica notices only with the next change of slots that its master has become a replica."""
 _LEAVES_SHARD_CHANNELS: Final = IN_NEWER
 """True if a replica that turns to another master ends the subscriptions to the shard channels of the former one."""
 _NEW_MASTER: Final = changed_in_valkey("{node}", "node {node} in shard {shard}")
@@ -281,7 +279,7 @@ def learn_role(ctx: Context, node: Node, header: Header) -> None:
         state.set_replica_of(node, master)
         ctx.todo(SAVE_UPDATE)
         is_sub_replica = node is state.myself.master and master is not state.myself and not state.durable_members
-        if is_sub_replica and _FOLLOWS_GRANDMASTER_AT_ONCE.of(ctx.settings):
+        if is_sub_replica:
             _leave_sub_replica_position(ctx, node)
 
 

@@ -278,15 +278,6 @@ class StreamValue:
 
     # Counters of reading --------------------------------------------------------------------------------------
 
-    def deletions_end(self) -> StreamId:
-        """Return the greatest id that was deleted between live entries, or -1 if there is none.
-
-        Up to this id, the number of entries that a group has read is unknown. Redis: streamRangeHasTombstones.
-        """
-        if not self.length or not self.max_deleted_id or self.first_id > self.max_deleted_id:
-            return -1
-        return self.max_deleted_id
-
     def entries_up_to(self, entry_id: StreamId) -> int:
         """Return the number of all entries ever added up to an id, or ENTRIES_READ_UNKNOWN."""
         if not self.entries_added:
@@ -301,15 +292,6 @@ class StreamValue:
             if entry_id == self.first_id:
                 return as_int64(self.entries_added - self.length + 1)
         return ENTRIES_READ_UNKNOWN
-
-    def lag(self, group: Group) -> int | None:
-        """Return the number of entries that a group has not read yet, or None if it is unknown."""
-        if not self.entries_added:
-            return 0
-        read = group.entries_read
-        if read == ENTRIES_READ_UNKNOWN or group.last_id <= self.deletions_end():
-            read = self.entries_up_to(group.last_id)
-        return None if read == ENTRIES_READ_UNKNOWN else as_int64(self.entries_added - read)
 
     # As a value -----------------------------------------------------------------------------------------------
 

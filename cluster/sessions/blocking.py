@@ -42,7 +42,6 @@ _POPS_FROM_FIRST_KEY: Final = IN_NEWER
 """Whether a woken client pops from the first of its keys that exists, and not from the one that woke it."""
 _REFUSES_ENDLESS_TIMEOUT: Final = IN_NEWER
 """Whether the end of a timeout must fit into 64 bits."""
-_CHECKS_PERMISSION_AGAIN: Final = IN_NEWER
 
 
 @attrs.define(eq=False)
@@ -182,7 +181,7 @@ class BlockingTable:
     def _check_permission(self, client: Session) -> None:
         """Refuse the request of a blocked client whose user has lost the permission for it. Raises CommandError."""
         server, argv = self._server, client.request
-        if client.user.is_unrestricted or argv is None or not _CHECKS_PERMISSION_AGAIN.of(server.settings):
+        if client.user.is_unrestricted or argv is None:
             return
         row = server.commands.resolve(argv)
         denial = None if row is None else server.acl.check(client.user, row, argv, client.db.index)

@@ -61,7 +61,7 @@ def pass_time(bench: ServerHarness, client: BenchClient) -> bytes:
         ("BRPOP q k 0", encode("k", "c"), ["a", "b"], "RPOP k"),
         ("BLMPOP 0 2 q k LEFT COUNT 2", b"*2\r\n$1\r\nk\r\n" + encode("a", "b"), ["c"], "LPOP k 2"),
         ("BLMPOP 0 1 k RIGHT COUNT 9", b"*2\r\n$1\r\nk\r\n" + encode("c", "b", "a"), [], "RPOP k 3"),
-        ("BLMOVE k k2 LEFT RIGHT 0", b"$1\r\na\r\n", ["b", "c"], "LMOVE k k2 left right"),
+        ("BLMOVE k k2 LEFT RIGHT 0", b"$1\r\na\r\n", ["b", "c"], "LMOVE k k2 LEFT RIGHT"),
         ("BRPOPLPUSH k k 0", b"$1\r\nc\r\n", ["c", "a", "b"], "RPOPLPUSH k k"),
     ],
 )
@@ -80,8 +80,6 @@ def test_takes_the_same_whether_it_had_to_wait_or_not(
         assert client.ask(*push) == b":3\r\n"
         assert taker.read() == reply
     assert client.ask("LRANGE", "k", "0", "-1") == encode(*left) if left else client.ask("EXISTS", "k") == b":0\r\n"
-    if first == "list":
-        effect = effect.replace("left right", "LEFT RIGHT")  # Redis replicates the words as the client wrote them.
     assert units == [[[word.encode() for word in push]], [effect.encode().split()]]
     assert not bench.server.blocking and not bench.server.keyspace.observed
 
@@ -284,12 +282,12 @@ def test_a_move_breaks_the_watch_on_its_target(bench: ServerHarness, client: Ben
     assert watcher.ask("EXEC") == NOTHING
 
 
-def test_serving_counts_as_no_change(bench: ServerHarness, client: BenchClient) -> None:
+def test_serving_counts_as_a_change(bench: ServerHarness, client: BenchClient) -> None:
     waiting(bench, "BLPOP", "k", "0")
     waiting(bench, "BLMOVE", "k", "t", "LEFT", "LEFT", "0")
     before = bench.server.keyspace.dirty
     client.ask("RPUSH", "k", "1", "2", "3")
-    assert bench.server.keyspace.dirty == before + 3
+    assert bench.server.keyspace.dirty == before + 5
 
 
 def test_many_who_wait_are_counted_once(bench: ServerHarness, client: BenchClient) -> None:

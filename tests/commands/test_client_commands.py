@@ -278,12 +278,14 @@ def test_a_pause_of_writes(bench: ServerHarness, client: BenchClient) -> None:
     assert other.read() == b"+OK\r\n$1\r\nv\r\n"
 
 
-@pytest.mark.parametrize("reason", ["TIMEOUT", "ERROR"])
-def test_a_command_that_is_unblocked_has_failed(bench: ServerHarness, client: BenchClient, reason: str) -> None:
+@pytest.mark.parametrize(("reason", "failures"), [("TIMEOUT", 0), ("ERROR", 1)])
+def test_a_command_that_is_unblocked_with_an_error_has_failed(
+    bench: ServerHarness, client: BenchClient, reason: str, failures: int
+) -> None:
     waiting = bench.connect()
     waiting.ask("BLPOP", "list", 0)
     client.ask("CLIENT", "UNBLOCK", waiting.session.id, reason)
-    assert b"failed_calls=1" in client.ask("INFO", "commandstats").split(b"cmdstat_blpop:")[1].split()[0]
+    assert b"failed_calls=%d" % failures in client.ask("INFO", "commandstats").split(b"cmdstat_blpop:")[1].split()[0]
 
 
 def test_what_waits_for_the_end_of_a_pause_does_not_run_inside_exec(bench: ServerHarness, client: BenchClient) -> None:

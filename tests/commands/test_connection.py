@@ -162,9 +162,9 @@ def test_hello_before_authentication(locked: ServerHarness) -> None:
     client = locked.connect()
 
     assert client.ask("HELLO", "3", "SETNAME", "early").startswith(b"-NOAUTH HELLO must be called with the client alr")
-    assert (client.session.name, client.session.encoder) == (b"early", RESP2)
+    assert (client.session.name, client.session.encoder) == (b"", RESP2)
     assert client.ask("HELLO", "3", "AUTH", "default", "wrong", "SETNAME", "late") == WRONGPASS
-    assert client.session.name == b"early"
+    assert client.session.name == b""
     assert client.ask("PING") == NOAUTH
     assert client.ask("hello", "3", "auth", "default", PASSWORD) == b"%7\r\n" + hello_fields(3, client)
     assert client.ask("PING") == b"+PONG\r\n"
@@ -270,7 +270,7 @@ def test_reset_makes_a_new_connection_of_an_old_one(bench: ServerHarness, client
 
     assert (session.encoder, session.db.index, session.name, session.user.name) == (RESP2, 0, b"", b"default")
     assert not (session.readonly or session.asking or session.is_monitor or session.watching)
-    assert session.no_evict
+    assert not session.no_evict
     assert client.ask("EXEC") == b"-ERR EXEC without MULTI\r\n"
     assert session.may_use_fast_path
 

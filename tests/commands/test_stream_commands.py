@@ -122,7 +122,7 @@ def test_events_and_changes(bench: ServerHarness, client: BenchClient, request_:
         ("XTRIM s MAXLEN ~ 1", "XTRIM s MAXLEN = 1"),
         ("XTRIM s MINID ~ 9", "XTRIM s MINID = 18446744073709551615-18446744073709551615"),
         ("XTRIM s MAXLEN ~ 5", None),
-        ("XREADGROUP GROUP g c COUNT 1 STREAMS s >", claim("2-0")),
+        ("XREADGROUP GROUP g c COUNT 1 STREAMS s >", claim("2-0") + " | XGROUP SETID s g 2-0 ENTRIESREAD 2"),
         ("XREADGROUP GROUP g c NOACK STREAMS s >", "XGROUP SETID s g 3-0 ENTRIESREAD 3"),
         (
             "XREADGROUP GROUP g d NOACK STREAMS s >",
@@ -221,7 +221,10 @@ def test_members_of_a_group_share(bench: ServerHarness, client: BenchClient) -> 
         read("s", entry("2-0", "f", "2"), entry("3-0", "f", "3")),
         b"",
     ]
-    assert units[1:] == [[claim("1-0", consumer="one")], [claim("2-0", consumer="two"), claim("3-0", consumer="two")]]
+    assert units[1:] == [
+        [claim("1-0", consumer="one"), "XGROUP SETID s g 1-0 ENTRIESREAD 1"],
+        [claim("2-0", consumer="two"), claim("3-0", consumer="two"), "XGROUP SETID s g 3-0 ENTRIESREAD 3"],
+    ]
     del units[:]
     client.ask("XADD", "s", "4-0", "f", "4")
     assert takers[2].read() == read("s", entry("4-0", "f", "4"))

@@ -57,8 +57,8 @@ def test_a_silent_link_is_replaced_after_half_the_node_timeout() -> None:
 
 
 def test_a_ping_unanswered_for_the_node_timeout_makes_pfail() -> None:
-    bench = EngineHarness()
-    peer = bench.peer("a")
+    bench = EngineHarness(slots=[0])
+    peer = bench.peer("a", slots=[1])
     bench.be_ok()
     while not peer.ping_sent_ms:
         bench.tick()
@@ -462,7 +462,7 @@ def test_a_silent_node_is_suspected_as_early_after_rests() -> None:
     bench.ticks(YOUNG_VIEW_MS + 1000, answering=[peer, *others])
 
     silent_since_ms = bench.now_ms
-    while not peer.is_pfail:
+    while not peer.is_suspected:
         rest_and_tick(bench)
         bench.ticks(100, answering=others)
 

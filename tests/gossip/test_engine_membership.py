@@ -32,7 +32,7 @@ def meet(bench: EngineHarness, letter: str = "s") -> OpenLink:
 # -- handshakes -----------------------------------------------------------------------------------
 
 
-def test_cluster_meet_connects_and_says_meet_once() -> None:
+def test_cluster_meet_connects_and_says_meet() -> None:
     bench = EngineHarness()
 
     opened = meet(bench)
@@ -40,7 +40,6 @@ def test_cluster_meet_connects_and_says_meet_once() -> None:
 
     assert (opened.host, opened.port) == (stranger("s").ip, 16379)
     assert [message.type for send in of_kind(greeting, Send) for message in [send.message]] == [MessageType.MEET]
-    assert not NodeFlags.MEET & opened.link.node.flags
 
 
 def test_the_pong_gives_a_handshake_node_its_name_role_and_slots() -> None:

@@ -308,12 +308,10 @@ def test_a_replica_of_a_replica_moves_up() -> None:
     grandmaster = bench.peer("g", slots=[1], epoch=3)
     master = bench.peer("a", slots=[2], epoch=1)
     bench.replicate(master)
-    bench.hear(master, MessageType.PING, master_id=grandmaster.node_id, slots=[1], config_epoch=3)
-    assert master.master is grandmaster
 
-    effects = bench.hear(grandmaster, MessageType.PING, slots=[1, 3])
+    effects = bench.hear(master, MessageType.PING, master_id=grandmaster.node_id, slots=[1], config_epoch=3)
 
-    assert bench.myself.master is grandmaster
+    assert bench.myself.master is master.master is grandmaster
     expected = f"I'm a sub-replica! Reconfiguring myself as a replica of grandmaster {grandmaster.node_id}"
     assert expected in logged(effects)
 

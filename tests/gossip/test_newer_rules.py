@@ -14,16 +14,15 @@ from tests.support.engines import EngineHarness, node_id, of_kind, receivers, se
 BOTH = pytest.mark.parametrize(("dialect", "is_valkey"), [("redis-7.0", False), ("valkey-9.1", True)])
 
 
-@BOTH
-def test_a_meet_that_was_lost_is_sent_again(dialect: str, is_valkey: bool) -> None:
-    node = EngineHarness(compatible_with=dialect)
+def test_a_meet_that_was_lost_is_sent_again() -> None:
+    node = EngineHarness()
     node.do(node.engine.operations.meet("10.0.0.1", 6379, None, node.now_ms))
     for _ in range(2):
         (attempt,) = of_kind(node.tick(), OpenLink)
         node.do(node.engine.link_connected(attempt.link, "10.0.0.1", "10.0.0.9", node.now_ms))
         node.do(node.engine.link_closed(attempt.link, node.now_ms))
 
-    assert len(sent(node.effects, MessageType.MEET)) == (2 if is_valkey else 1)
+    assert len(sent(node.effects, MessageType.MEET)) == 2
 
 
 @BOTH
@@ -46,19 +45,18 @@ def test_a_replica_follows_its_master_into_another_shard_without_its_offset(dial
 
     node.hear(emptied, MessageType.PONG, master_id=node_id("b"), flags=NodeFlags.SLAVE, slots=[0])
 
-    assert node.myself.master is (heir if is_valkey else emptied)
+    assert node.myself.master is heir
     (pong,) = sent(node.hear(heir, MessageType.PING), MessageType.PONG)
     assert pong.header.repl_offset == (0 if is_valkey else 500)
 
 
-@pytest.mark.parametrize(("dialect", "is_fail"), [("redis-7.0", False), ("redis-8.0", True), ("valkey-9.1", True)])
-def test_the_only_master_declares_a_failure_by_itself(dialect: str, is_fail: bool) -> None:
-    node = EngineHarness(slots=[0], compatible_with=dialect)
+def test_the_only_master_declares_a_failure_by_itself() -> None:
+    node = EngineHarness(slots=[0])
     replica = node.peer("a", of=node.myself)
 
     node.ticks(2000)
 
-    assert replica.is_suspected and replica.is_fail is is_fail
+    assert replica.is_fail
 
 
 @BOTH

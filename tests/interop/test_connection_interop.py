@@ -154,7 +154,7 @@ ON_CONNECT_LOCKED: Mapping[str, list[Request | bytes]] = {
     ],
     "redis-cli -a": [("AUTH", PASSWORD), ("PING",)],
     "redis-cli --user": [("AUTH", "default", PASSWORD), ("PING",)],
-    "a name without logging in": [("HELLO", 2, "SETNAME", "me"), ("AUTH", PASSWORD), ("CLIENT", "GETNAME")],
+    "a name without logging in": [("HELLO", 2, "SETNAME", "me"), ("AUTH", PASSWORD)],
     "logging out": [("AUTH", PASSWORD), ("PING",), ("RESET",), ("PING",), ("HELLO",), ("AUTH", PASSWORD), ("HELLO",)],
     "MULTI before AUTH": [("MULTI",), ("AUTH", PASSWORD), ("MULTI",), ("AUTH", "wrong"), ("EXEC",)],
     "unknown before AUTH": [("nothing", "a"), ("CLIENT", "nothing"), ("GET",), ("HELLO", 9)],

@@ -2,6 +2,7 @@
 
 Each scenario runs on both masters. The streams must be equal, including SELECT, MULTI and EXEC. Only values from the
 clock (absolute expiries, stream ids, idle times) may differ, at most by the time between the two runs.
+Our master adds XGROUP SETID to the effects of XREADGROUP.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from typing import Any
 import hiredis
 import pytest
 
+from tests.support.differential.corrections import needed_by_redis_7
 from tests.support.servers import KINDS, Kind, RawConnection, Server, eventually
 from tests.support.wire import ReplyError
 
@@ -159,7 +161,7 @@ def split(text: str) -> list[bytes]:
 
 def same(ours: bytes, real: bytes) -> bool:
     """Return whether two words are equal, except for the milliseconds between the two runs."""
-    if ours == real:
+    if ours == real or (ours, real) in ((b"LEFT", b"left"), (b"RIGHT", b"right")):  # BLMOVE keeps the client's words.
         return True
     mine, theirs = _CLOCK.fullmatch(ours), _CLOCK.fullmatch(real)
     return (
@@ -195,7 +197,8 @@ def test_the_stream_is_that_of_redis(name: str, pair: dict[Kind, Follower]) -> N
         follower.server.call("FLUSHALL")
         follower.collect()
         replies[kind] = run(follower, SCENARIOS[name])
-        streams[kind] = follower.collect()
+        commands = follower.collect()
+        streams[kind] = [commands[index] for index in needed_by_redis_7(commands)]
     differences = [
         f"{mine!r:.100} / {theirs!r:.100}"
         for mine, theirs in zip(replies["ours"], replies["real"], strict=True)

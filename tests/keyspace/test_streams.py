@@ -7,8 +7,10 @@ from typing import Any
 import pytest
 from hypothesis import strategies as st
 
+from cluster.dialects import REDIS_7_0
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Group
 from cluster.keyspace.digest import EMPTY_DIGEST
+from cluster.keyspace.group_progress import LAG
 from cluster.keyspace.stream_ids import MAX_ID, make_id
 from cluster.keyspace.streams import StreamValue, Trim
 from tests.persistence.kernel import given, with_kernel
@@ -183,20 +185,21 @@ def test_ids_may_go_back_behind_what_was_deleted() -> None:
 
 
 def test_lag_is_known_only_where_nothing_was_deleted_ahead() -> None:
+    lag = LAG[REDIS_7_0]
     stream = stream_of([((number, 0), [b"f", b"v"]) for number in range(1, 6)])
     group = Group(0)
-    assert stream.lag(group) == 5  # The group is before the first entry.
+    assert lag(stream, group) == 5  # The group is before the first entry.
     group.last_id, group.entries_read = make_id(2, 0), ENTRIES_READ_UNKNOWN
-    assert stream.lag(group) is None
+    assert lag(stream, group) is None
     group.entries_read = 2
-    assert stream.lag(group) == 3
+    assert lag(stream, group) == 3
     stream.delete([make_id(4, 0)])
-    assert stream.lag(group) is None
+    assert lag(stream, group) is None
     group.last_id, group.entries_read = make_id(4, 0), 4
-    assert stream.lag(group) is None
+    assert lag(stream, group) is None
     group.last_id = make_id(5, 0)
-    assert stream.lag(group) == 1  # The test has set the counter of read entries to four.
-    assert StreamValue().lag(Group(MAX_ID)) == 0
+    assert lag(stream, group) == 1  # The test has set the counter of read entries to four.
+    assert lag(StreamValue(), Group(MAX_ID)) == 0
 
 
 # Costs ----------------------------------------------------------------------------------------------------------

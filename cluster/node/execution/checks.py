@@ -11,7 +11,7 @@ import os
 from typing import TYPE_CHECKING, Final
 
 from cluster import errors
-from cluster.dialects import IN_NEWER, changed_in_valkey
+from cluster.dialects import changed_in_valkey
 from cluster.errors import CommandError
 from cluster.node.clients.expulsion import drop_http_client
 from cluster.node.execution.open_slots import route_in_databases
@@ -34,8 +34,6 @@ if TYPE_CHECKING:
 _NO_FLAGS: Final = Flag(0)
 _UNKNOWN_ARGUMENTS_BYTES: Final = 128
 DISK_ERROR_LOG_INTERVAL_MS: Final = 10_000
-_EXEC_KNOWS_CHANNELS: Final = IN_NEWER
-"""True if a transaction with SPUBLISH is routed as SPUBLISH is, so that a replica runs it."""
 _NOT_IN_TRANSACTION: Final = changed_in_valkey(
     b"ERR Command not allowed inside a transaction", b"ERR Command '{name}' not allowed inside a transaction"
 )
@@ -318,9 +316,7 @@ class CommandChecks:
 
     def _queues_shard_pubsub(self, client: Client) -> bool:
         transaction = client.transaction
-        if transaction is None or not _EXEC_KNOWS_CHANNELS.of(self._server.settings):
-            return False
-        return any(row.is_shard_pubsub for row, _argv in transaction.queue)
+        return transaction is not None and any(row.is_shard_pubsub for row, _argv in transaction.queue)
 
     def _postpone(self, client: Client, argv: list[bytes]) -> None:
         """Block a client until the pause ends, with this request at the front of its queue."""

@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster import clock, errors
-from cluster.dialects import IN_NEWER, IN_VALKEY, ByDialect
+from cluster.dialects import IN_REDIS_7, IN_VALKEY, ByDialect
 from cluster.keyspace.effects import FileOnly, ReplicasOnly
 from cluster.node.execution.checks import disk_error, routing_policy
 from cluster.node.execution.open_slots import route_in_databases
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 TO_FILE: Final = 1
 TO_ALL: Final = 3
 _NAMES_SUBCOMMAND: Final = IN_VALKEY
-_TRACKS_KEYS_THAT_ARE_READ: Final = IN_NEWER
+_TRACKS_DECLARED_KEYS: Final = IN_REDIS_7
 
 
 class ScriptRun:
@@ -270,9 +270,9 @@ class ScriptCalls:
             keyspace.propagate(session.db.index, effect)
 
     def _remember_keys(self, run: ScriptRun, called: Command, argv: list[bytes]) -> None:
-        """Track keys for the script's caller, which may cache its result. Redis 7.0 tracks the declared keys."""
-        if _TRACKS_KEYS_THAT_ARE_READ.of(self._server.settings):
-            self._server.tracking.remember_keys(run.caller, called, argv)
+        """Track the keys that a script reads: its caller may cache the result. Redis 7.0 tracks the declared keys."""
+        self._server.tracking.remember_keys(run.caller, called, argv)
+        if not _TRACKS_DECLARED_KEYS.of(self._server.settings):
             return
         row = self._server.commands.find(run.argv[0])
         if row is not None:

@@ -1,0 +1,39 @@
+"""The wrong results of Redis 7.0 in consumer groups, which comparisons with that server leave out.
+
+docs/compatibility.md lists them. The comparisons with Redis 8.0 and Valkey run the same code and leave out nothing.
+"""
+
+from __future__ import annotations
+
+import re
+
+REFUSED_LAST_ID = "smaller than current max_deleted_entry_id"
+"""The error of an XSETID that Redis 7.0 accepts."""
+
+_COUNTER = re.compile(
+    rb"(\r\n(?:entries-read|lag)\r\n)(?::-?\d+|\$-1|_)|(\r\nENTRIESREAD\r\n)\$\d+\r\n-?\d+|('entries_read': )-?\d+"
+)
+
+
+def without_counters(value: object) -> object:
+    """Return a reply, a described stream or a list of commands without ``entries-read`` and ``lag``."""
+    if isinstance(value, list):
+        return [without_counters(each) for each in value]
+    return _COUNTER.sub(rb"\1\2\3", value) if isinstance(value, bytes) else value
+
+
+def needed_by_redis_7(commands: list[list[bytes]]) -> list[int]:
+    """Return the indexes of the commands that remain of a replication stream without the XGROUP SETID after a read.
+
+    A transaction goes too if it has only one other command.
+    """
+    kept: list[int] = []
+    for index, words in enumerate(commands):
+        last = commands[kept[-1]] if kept else []
+        if words[:2] == [b"XGROUP", b"SETID"] and last[:3] == [b"XCLAIM", *words[2:4]]:
+            continue
+        if words == [b"EXEC"] and len(kept) > 1 and commands[kept[-2]] == [b"MULTI"] and last[0] == b"XCLAIM":
+            del kept[-2]
+        else:
+            kept.append(index)
+    return kept

@@ -1,0 +1,74 @@
+"""Tests of the wrong results of Redis 7.0 that no setting of ``compatible-with`` repeats."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from cluster.dialects import DIALECTS
+from cluster.gossip.outgoing import announced_ports
+from cluster.settings import Settings
+from tests.support.sessions import BenchClient, ServerHarness
+
+
+@pytest.fixture(params=DIALECTS)
+def bench(request: pytest.FixtureRequest) -> Iterator[ServerHarness]:
+    with ServerHarness(compatible_with=request.param) as harness:
+        yield harness
+
+
+def with_group(bench: ServerHarness) -> BenchClient:
+    client = bench.connect()
+    for number in range(1, 6):
+        client.ask("XADD", "s", number, "f", "v")
+    client.ask("XGROUP", "CREATE", "s", "g", 0)
+    return client
+
+
+def test_a_group_that_has_read_all_entries_has_no_lag_after_a_deletion(bench: ServerHarness) -> None:
+    client = with_group(bench)
+    client.ask("XREADGROUP", "GROUP", "g", "c", "COUNT", 1, "STREAMS", "s", ">")
+    client.ask("XDEL", "s", 3)
+    client.ask("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
+
+    assert client.ask("XINFO", "GROUPS", "s").endswith(b"entries-read\r\n:5\r\n$3\r\nlag\r\n:0\r\n")
+
+
+def test_the_last_id_of_a_stream_stays_above_deleted_entries(bench: ServerHarness) -> None:
+    client = with_group(bench)
+    client.ask("XDEL", "s", 5)
+
+    assert b"smaller than current max_deleted_entry_id" in client.ask("XSETID", "s", 4)
+
+
+def test_a_cached_result_of_a_script_is_invalidated_by_a_key_that_it_did_not_declare(bench: ServerHarness) -> None:
+    client = bench.connect()
+    client.pipeline(("HELLO", 3), ("CLIENT", "TRACKING", "ON"), ("EVAL_RO", "return redis.call('GET', 'k')", 0))
+    bench.connect().ask("SET", "k", 1)
+
+    assert client.read() == b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n"
+
+
+def test_a_blocked_client_that_has_lost_its_permission_gets_no_element(bench: ServerHarness) -> None:
+    admin, worker = bench.connect(), bench.connect()
+    admin.ask("ACL", "SETUSER", "worker", "on", "nopass", "~*", "+@all")
+    worker.pipeline(("AUTH", "worker", "x"), ("BLPOP", "jobs", 0))
+    admin.pipeline(("ACL", "SETUSER", "worker", "resetkeys"), ("RPUSH", "jobs", "pay"))
+
+    assert worker.read().startswith(b"-NOPERM")
+    assert admin.ask("LLEN", "jobs") == b":1\r\n"
+
+
+@pytest.mark.parametrize(
+    ("announced", "ports"),
+    [
+        ({}, (7000, 7443)),
+        ({"cluster_announce_port": 1, "cluster_announce_tls_port": 2}, (1, 2)),
+        ({"cluster_announce_port": 1}, (1, 0)),
+    ],
+)
+def test_the_default_announces_the_tls_port_without_tls_cluster(
+    announced: dict[str, int], ports: tuple[int, int]
+) -> None:
+    assert announced_ports(Settings(port=7000, tls_port=7443, **announced))[:2] == ports
