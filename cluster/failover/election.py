@@ -15,6 +15,7 @@ Delay       Redis waits for 500 to 999 ms, for three reasons. Here a replica wai
               much, the smallest node id decides. The others wait as in Redis.
             * If several masters fail at once, each voter has one vote in an epoch, and their replicas must not compete
               for it. So they take turns, in the order of their masters' node ids.
+            A replica that was not in step until its master crashed waits for the node timeout (crashes.py).
 Spec        Redis Cluster specification, "Replica election and promotion"; Redis 7.0.15, clusterHandleSlaveFailover(),
             clusterGetSlaveRank(), clusterLogCantFailover(), clusterFailoverReplaceYourMaster().
 Units       All delays in milliseconds. DELAY = 0 for the first replica of a shard, 500 + random 0…499 + rank * 1000 for
@@ -28,11 +29,11 @@ from typing import Final
 from cluster.dialects import IN_VALKEY
 from cluster.failover import manual
 from cluster.gossip import health, outgoing
-from cluster.gossip.effects import LogLevel, StopReplication
+from cluster.gossip.effects import LogLevel, StartReplication, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detector import ANSWER_MS, is_answering, is_down
 from cluster.gossip.messages import EMPTY, NO_MESSAGE_FLAGS, Message, MessageFlags, MessageType
-from cluster.gossip.state import CantFailover, ElectionState, Link, Node, Todo
+from cluster.gossip.state import Backup, CantFailover, Condition, ElectionState, Link, Node, Todo
 from cluster.slots.ranges import bitmap_to_slots
 
 FIXED_DELAY_MS: Final = 500
@@ -123,6 +124,9 @@ def replace_my_master(ctx: Context) -> None:
     if myself.is_master or old_master is None:
         return
     state.turn_into_master(myself)
+    if state.backup is not Backup.NONE:
+        # The end of replication begins a new history. Without it, replicas could continue that of the backup.
+        ctx.emit(StartReplication(old_master.ip, old_master.port))
     ctx.emit(StopReplication())
     if not ctx.hand_over_slots(old_master, myself):
         for slot in bitmap_to_slots(old_master.slots):
@@ -138,6 +142,8 @@ def replace_my_master(ctx: Context) -> None:
 
 def has_data_of_shard(ctx: Context) -> bool:
     """Return whether this replica has the complete data set of its master's shard."""
+    if ctx.state.backup is Backup.SURE:
+        return True
     if ctx.state.has_foreign_data and ctx.facts.has_synchronised():
         ctx.state.has_foreign_data = False
     return not ctx.state.has_foreign_data and ctx.facts.has_complete_data(ctx.now_ms)
@@ -276,6 +282,8 @@ def _delay_ms(ctx: Context) -> int:
         delay_ms += ctx.node_timeout_ms  # The mark FAIL is from nodes.conf. If the master is up, its answer clears it.
     if is_answering(ctx, master) and master.data_received_ms <= master.fail_since_ms:
         delay_ms += ANSWER_MS  # If this process was stopped, the FAIL message is old. Ask the master.
+    if master.crashed_ms and ctx.state.in_step_ms != master.crashed_ms:
+        delay_ms += max(master.crashed_ms + ctx.node_timeout_ms - election.scheduled_ms, 0)
     if not _is_first_replica(ctx, master):
         delay_ms += FIXED_DELAY_MS + election.random_delay_ms + election.rank * RANK_DELAY_MS
     # A master does not notice that it was blocked for less than STALL_MS_MIN, so it must not be replaced sooner.
@@ -284,7 +292,10 @@ def _delay_ms(ctx: Context) -> int:
 
 def _siblings(ctx: Context, master: Node) -> list[Node]:
     """Return the other replicas of ``master`` that may be elected."""
-    return [node for node in master.replicas if not node.is_myself and not node.is_nofailover]
+    siblings = [node for node in master.replicas if not node.is_myself and not node.is_nofailover]
+    if ctx.has_just_crashed(master) and ctx.state.in_step_ms == master.crashed_ms:
+        return [node for node in siblings if Condition.WAS_IN_STEP in node.condition]
+    return siblings
 
 
 def _is_first_replica(ctx: Context, master: Node) -> bool:

@@ -19,7 +19,9 @@ from collections.abc import Iterable
 
 from cluster.errors import CommandError
 from cluster.failover import election, epochs, manual, planned_stop, replica_migration, voting
+from cluster.failover.empty_master import EmptyMaster
 from cluster.failover.operations import ClusterOperations
+from cluster.failover.restore import NO_FILES, Files, Restore
 from cluster.gossip import failure_detector, health, links, outgoing
 from cluster.gossip.checkpoint import Checkpoint, Scope
 from cluster.gossip.effects import Effect, LocalEffect, LogLevel
@@ -27,7 +29,7 @@ from cluster.gossip.engine import GossipEngine
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.facts import NodeFacts
 from cluster.gossip.messages import Message
-from cluster.gossip.state import ClusterHealth, ClusterState, Link, Todo
+from cluster.gossip.state import ClusterHealth, ClusterState, Link, Node, Todo
 from cluster.housekeeping import ReportException, reraise
 from cluster.settings import Settings
 
@@ -56,6 +58,10 @@ class ClusterEngine:
         manual.register(self._ctx)
         planned_stop.register(self._ctx)
         election.register(self._ctx)
+        self.loaded_files = NO_FILES
+        """The files that the start has loaded. The adapter sets this before ``verify_config_with_data``."""
+        self._restore = Restore(self._ctx)
+        self._empty_master = EmptyMaster(self._ctx)
         hooks = self._ctx.hooks
         hooks.on_config.append(lambda sender, header: epochs.resolve_collision(self._ctx, sender, header))
         hooks.on_tick.append(self._advance_failover)
@@ -151,6 +157,7 @@ class ClusterEngine:
     def trust_configuration(self, now_ms: int) -> list[LocalEffect]:
         """Serve at once, without the usual delays. The caller knows that no other node has taken this node's slots."""
         self._ctx.now_ms = now_ms
+        self._empty_master.trust()
         health.trust_configuration(self._ctx)
         return self._ctx.take_local()
 
@@ -214,15 +221,30 @@ class ClusterEngine:
         if inbound:
             links.close_link(self._ctx, node.inbound_link)
 
+    def replica_answered(self, replica: Node, has_keys: bool | None, now_ms: int) -> list[LocalEffect]:
+        """Note the outcome of an OrderByCommand. ``has_keys`` is None if the replica refuses the commands."""
+        self._ctx.now_ms = now_ms
+        self._empty_master.note_answer(replica, has_keys=has_keys)
+        return self._ctx.take_local()
+
+    def note_exit(self, files: Iterable[Files], now_ms: int) -> None:
+        """Record the data files at the end of a shutdown. Call ``before_sleep`` after this, to save the record."""
+        self._ctx.now_ms = now_ms
+        self._restore.note_stop(files, was_master=self.planned_stop.was_master)
+
     def verify_config_with_data(self, now_ms: int) -> list[LocalEffect]:
         """Compare the slot table with the loaded keys (verifyClusterConfigWithData), before clients are served.
 
         A master takes over slots without an owner for which it has keys. It marks slots of other nodes for which it has
         keys as importing. A replica finds out whether its keys belong to its present shard, and starts to replicate.
+        A backup (restore.py) and lost data (empty_master.py) show here too.
         Call ``before_sleep`` after this, to save the result.
         """
         ctx, state = self._ctx, self.state
         ctx.now_ms = now_ms
+        if not state.durable_members and ctx.settings.durable_writes == "no":
+            lender = self._restore.note_start(self.loaded_files)
+            self._empty_master.begin(has_loaded_writes=self.loaded_files.has_writes, lender=lender)
         if state.myself.is_replica:
             self._recognise_foreign_data()
             self._gossip.start_replication()

@@ -16,7 +16,7 @@ from cluster.gossip import outgoing
 from cluster.gossip.effects import LogLevel, PauseClients, UnpauseClients
 from cluster.gossip.engine_context import Context
 from cluster.gossip.messages import EMPTY, Header, Message, MessageFlags, MessageType
-from cluster.gossip.state import Link, ManualFailoverState, Node, Todo
+from cluster.gossip.state import Condition, Link, ManualFailoverState, Node, Todo
 
 PAUSE_FACTOR: Final = 2
 """The master pauses for this many timeouts, so that it does not resume before the replica has given up."""
@@ -72,6 +72,7 @@ def on_header(ctx: Context, sender: Node, header: Header) -> None:
         return
     if MessageFlags.PAUSED in header.mflags:
         manual.master_offset = header.repl_offset
+        manual.can_start |= Condition.LACKS_DATA in header.condition  # Such a master has no stream to wait for.
         ctx.todo(Todo.HANDLE_MANUAL_FAILOVER)
         ctx.log(
             LogLevel.WARNING,

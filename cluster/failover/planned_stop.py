@@ -2,8 +2,10 @@
 
 Role        On the master: say who could take over, and order a replica to do it. On the replica: begin a manual
             failover (manual.py) on that order. successor_search.py decides when, and which replica.
+Successor   The role passes only to a replica that keeps data at least as well as the master (gossip/risks.py). It is
+            lent, so that the master can take it back with a backup (restore.py).
 Messages    A node that shuts down sets the flag STOPPING in its messages. The order is MFSTART from a master to its
-            replica. Redis ignores both, so a replica of Redis gets the command ``CLUSTER FAILOVER`` instead.
+            replica. Replicas of Redis and of earlier releases get the command ``CLUSTER FAILOVER`` instead.
 Invariants  The master pauses writes only when the replica asks for it. A replica may get the order late, when the
             master goes on after all, and must not take over without the writes since then.
 Turns       Each voter has one vote in an epoch. So masters that stop together take turns, in the order of their ids.
@@ -14,11 +16,11 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.failover import election, manual
-from cluster.gossip import outgoing
+from cluster.gossip import outgoing, risks
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.messages import EMPTY, Gossip, Message, MessageType
-from cluster.gossip.state import Link, Node
+from cluster.gossip.state import Condition, Link, Node
 
 TURN_MS: Final = 2000
 """The longest wait for each master whose turn is before."""
@@ -29,16 +31,20 @@ class PlannedStop:
 
     def __init__(self, ctx: Context) -> None:
         self._ctx = ctx
+        self.was_master = False
+        """True if this node was a master when it announced its stop."""
 
-    def announce(self, now_ms: int, *, is_stopping: bool) -> None:
-        """Tell all nodes that this one is shutting down, or that it is not any more."""
+    def announce(self, now_ms: int, *, is_stopping: bool, saves: bool = False) -> None:
+        """Tell all nodes that this one is shutting down, or that it is not any more. ``saves``: it is SHUTDOWN SAVE."""
         ctx = self._ctx
         ctx.now_ms = now_ms
         ctx.state.myself.is_stopping = is_stopping
+        ctx.state.myself.risk = min(risks.my_risk(ctx.settings), risks.SAVES_AT_STOP if saves else risks.SAVES_NOTHING)
+        self.was_master = is_stopping and ctx.state.myself.is_master
         outgoing.broadcast(ctx, outgoing.build_header(ctx, MessageType.PONG), Gossip(()))
 
     def successors(self) -> list[Node]:
-        """Return the replicas of this master that could be elected now."""
+        """Return the replicas of this master that could be elected now. The caller must check an unknown risk."""
         state = self._ctx.state
         myself = state.myself
         if not myself.is_master or not myself.slot_count:
@@ -46,9 +52,10 @@ class PlannedStop:
         voters = [node for node in state.nodes.values() if node.is_master and node.slot_count]
         if sum(node is myself or _is_reachable(node) for node in voters) < state.quorum and not state.durable_members:
             return []
-        return [
-            node for node in myself.replicas if _is_reachable(node) and not node.is_nofailover and not node.is_stopping
+        safe = [
+            node for node in myself.replicas if state.durable_members or risks.keeps_as_well(node.risk, myself.risk)
         ]
+        return [node for node in safe if _is_reachable(node) and not node.is_nofailover and not node.is_stopping]
 
     def wait_for_turn_ms(self) -> int:
         """Return how long this master should wait at most for other masters that are shutting down too."""
@@ -67,10 +74,13 @@ class PlannedStop:
 
 
 def on_order(ctx: Context, master: Node) -> None:
-    """Take over from the master, which is shutting down. The order may be older than this replica's flags."""
-    if ctx.state.myself.is_stopping or ctx.state.myself.is_nofailover:
+    """Take over from the master, which stops or lacks data. The order may be older than this replica's settings."""
+    lacks_data = Condition.LACKS_DATA in master.condition
+    is_safe = ctx.state.durable_members or risks.keeps_as_well(risks.my_risk(ctx.settings), master.risk)
+    if ctx.state.myself.is_stopping or not (lacks_data or (is_safe and not ctx.state.myself.is_nofailover)):
         return
-    ctx.log(LogLevel.WARNING, f"Master {master.node_id} is shutting down and wants me to replace it.")
+    reason = "has started without its data" if lacks_data else "is shutting down"
+    ctx.log(LogLevel.WARNING, f"Master {master.node_id} {reason} and wants me to replace it.")
     manual.start(ctx)
     election.abandon(ctx)
     manual.ask_master_to_pause(ctx, master)

@@ -47,6 +47,11 @@ class SuccessorSearch:
         self._attempt_until_ms = now_ms + ATTEMPT_MS
         return chosen
 
+    def rule_out(self, node: Node) -> None:
+        """Give ``node`` no further order, and stop waiting for it."""
+        self.tried += [node] * ATTEMPTS_MAX
+        self._attempt_until_ms = 0
+
     def _choose(self, nodes: list[Node], replicas: Iterable[Replica]) -> Node | None:
         """Return the node with the fewest orders that has acknowledged most of the stream, or None."""
         offsets = {

@@ -18,8 +18,10 @@ from cluster.gossip.effects import (
     LocalEffect,
     Log,
     LogLevel,
+    OrderByCommand,
     PauseClients,
     PublishLocal,
+    RefuseReplicas,
     StartReplication,
     StopReplication,
     UnpauseClients,
@@ -51,6 +53,10 @@ class NodeActions(Protocol):
 
     def finish_pass(self) -> None: ...
 
+    def refuse_replicas(self, everyone: bool, addresses: frozenset[tuple[str, int]]) -> None: ...
+
+    def order_by_command(self, node_id: str) -> None: ...
+
     def publish_local(self, channel: bytes, payload: bytes, *, is_sharded: bool) -> None: ...
 
 
@@ -78,5 +84,9 @@ def perform_local(actions: NodeActions, effects: Iterable[LocalEffect]) -> None:
                 actions.publish_local(channel, payload, is_sharded=is_sharded)
             case FinishPass():
                 actions.finish_pass()
+            case RefuseReplicas(everyone, addresses):
+                actions.refuse_replicas(everyone, addresses)
+            case OrderByCommand(node_id):
+                actions.order_by_command(node_id)
             case _:
                 assert_never(effect)

@@ -178,6 +178,11 @@ class ClusterBus:
         self.before_sleep()
         self._loaded.set()
 
+    @property
+    def has_started(self) -> bool:
+        """True after ``data_loaded``."""
+        return self._loaded.is_set()
+
     def keep_alive(self, now_ms: int) -> None:
         """Let the engine notice a stall of the process. Call this before clients are served."""
         effects = self._engine.keep_alive(now_ms)

@@ -10,8 +10,13 @@ Evidence    A node counts as gone if it closed its connection to this node, if i
             A suspended or busy process gives no sign, because its kernel accepts connections for it. So load is no
             evidence. A node that this process has never been connected to gives none either. So no node is suspected
             because it starts later than the others.
-Limits      Only masters that a replica can replace are judged. For others a quick FAIL would have no use. It would stop
-            the cluster, and nodes of Redis would not take it back for two node timeouts.
+Successor   A master that restarts within the node timeout loses nothing in Redis. So the short timeout holds only if a
+            replica reports that it was in step until the crash, and only such a replica is elected early. Its link
+            must have ended with the crash, it must have what the master had reported, and it must keep data as well as
+            the master (risks.py). A master that has announced its stop has not crashed.
+            Replicas of Redis and of earlier releases report nothing, so their master reports for them while it runs.
+            Their persistence is unknown. A master with an append-only file, which loses nothing, therefore does not.
+Limits      Other nodes of Redis and of earlier releases get no early FAIL message (outgoing.broadcast_fail).
             If a master has received data that it has not read, its kernel resets the connection. Its crash then shows
             after the node timeout. This hardly ever happens on connections from the master, which carry only PONGs.
 Safety      A proxy between two nodes can close connections in order too. A master that a majority refuses therefore
@@ -20,16 +25,31 @@ Safety      A proxy between two nodes can close connections in order too. A mast
 
 from __future__ import annotations
 
+from typing import Final
+
+from cluster.gossip import risks
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
 from cluster.gossip.failure_detector import mark_failing_if_quorum
-from cluster.gossip.state import Node, NodeFlags
+from cluster.gossip.state import Condition, Node, NodeFlags, Todo
+
+IN_STEP_MS: Final = 250
+"""A replica may be behind by this time and count as in step. Its link to the master and the links of the bus end at
+slightly different times, and the stream can arrive after a message that names its offset."""
+ACKNOWLEDGED_MS: Final = 1500
+"""A replica acknowledges the stream once a second. After this time without that, it is not in step."""
 
 
 def note_refusal(ctx: Context, node: Node) -> bool:
     """Note that the bus port of ``node`` refuses connections. Return True if the node has become PFAIL by that."""
     timeout_ms = ctx.settings.cluster_crash_timeout
-    node.refused_since_ms = node.refused_since_ms or ctx.now_ms
+    if not node.refused_since_ms:
+        node.refused_since_ms = ctx.now_ms
+        node.crashed_ms = node.ping_sent_ms
+    if node is ctx.state.myself.master and ctx.state.in_step_ms != node.crashed_ms and _was_in_step(ctx, node):
+        ctx.state.in_step_ms = node.crashed_ms
+        ctx.state.myself.condition = Condition.WAS_IN_STEP
+        ctx.todo(Todo.ANNOUNCE)
     # The answer can have waited for this process. The attempt was made before the refusal for sure.
     refused_ms = node.connecting_ms - node.refused_since_ms
     if not timeout_ms or node.is_suspected or refused_ms < timeout_ms:
@@ -47,15 +67,55 @@ def note_refusal(ctx: Context, node: Node) -> bool:
 
 def note_sign_of_life(ctx: Context, node: Node) -> None:
     """Forget the refusals of ``node``, because it accepts a connection or has sent a message."""
+    if node.refused_since_ms:
+        for replica in node.replicas:
+            replica.condition &= ~Condition.WAS_IN_STEP
     node.refused_since_ms = 0
     if node.is_early_suspect:
         node.flags &= ~NodeFlags.PFAIL
         ctx.todo(SAVE_UPDATE)
 
 
+def note_offset(ctx: Context, master: Node, offset: int) -> None:
+    """Keep the last offset of this node's master if it is old enough, before ``offset`` replaces it."""
+    is_old = ctx.age_ms(master.repl_offset_ms) >= IN_STEP_MS
+    master.former_offset = min(master.repl_offset if is_old else master.former_offset, offset)
+
+
+def report_for_replicas(ctx: Context) -> None:
+    """Tell all nodes when replicas that cannot report it are in step, and when that ends. Called by each tick."""
+    state, replicas = ctx.state, ctx.state.myself.replicas
+    feeds_all = (
+        any(node.risk == risks.UNKNOWN for node in replicas)
+        and not ctx.settings.appendonly
+        and ctx.facts.replicas_heard_since(ctx.now_ms - ACKNOWLEDGED_MS) >= len(replicas)
+    )
+    if feeds_all != state.feeds_all:
+        state.feeds_all = feeds_all
+        ctx.todo(Todo.ANNOUNCE)
+
+
 def can_be_replaced(master: Node) -> bool:
-    """Return whether ``master`` has slots, and a working replica that may be elected."""
+    """Return whether ``master`` has slots, and a working replica that may be elected early."""
+    in_step = [replica for replica in master.replicas if Condition.WAS_IN_STEP in replica.condition]
+    if Condition.FEEDS_ALL in master.condition:
+        in_step += [replica for replica in master.replicas if replica.risk == risks.UNKNOWN]
     return master.slot_count > 0 and any(
-        not replica.is_suspected and not replica.refused_since_ms and not replica.is_nofailover
-        for replica in master.replicas
+        not replica.is_suspected and not replica.refused_since_ms and not replica.is_nofailover for replica in in_step
+    )
+
+
+def _was_in_step(ctx: Context, master: Node) -> bool:
+    """Return whether this replica may replace ``master``, which refuses connections, before the node timeout."""
+    facts = ctx.facts
+    if master.is_stopping:
+        return False
+    if not risks.keeps_as_well(ctx.state.myself.risk, master.risk) and not ctx.state.durable_members:
+        return False
+    is_old = master.crashed_ms - master.repl_offset_ms >= IN_STEP_MS
+    return (
+        facts.has_synchronised()
+        and facts.has_complete_data(ctx.now_ms)
+        and facts.master_link_lost_ms() >= max(master.crashed_ms - IN_STEP_MS, 1)
+        and facts.replication_offset() >= (master.repl_offset if is_old else master.former_offset)
     )

@@ -111,6 +111,21 @@ class FinishPass:
     """Order to run the end of a pass soon, because a durable shard may have marks or replies to send."""
 
 
+@attrs.frozen
+class RefuseReplicas:
+    """Order to refuse PSYNC of all replicas, or of those at these addresses. It replaces the last such order."""
+
+    everyone: bool
+    addresses: frozenset[tuple[str, int]] = frozenset()
+
+
+@attrs.frozen
+class OrderByCommand:
+    """Order to send CLUSTER FAILOVER FORCE to this replica if it has keys, and then to call ``replica_answered``."""
+
+    node_id: str
+
+
 LocalEffect: TypeAlias = (
     Log
     | StartReplication
@@ -122,6 +137,8 @@ LocalEffect: TypeAlias = (
     | EmptyDatabase
     | PublishLocal
     | FinishPass
+    | RefuseReplicas
+    | OrderByCommand
 )
 
 # -- durability ------------------------------------------------------------------------------------

@@ -31,6 +31,7 @@ from cluster.gossip import (
     membership,
     open_slots,
     outgoing,
+    risks,
     slot_config,
 )
 from cluster.gossip.effects import Effect, LogLevel, PublishLocal, SaveConfig, StartReplication
@@ -47,7 +48,7 @@ from cluster.gossip.messages import (
     Update,
 )
 from cluster.gossip.pong_table import FUTURE_TOLERANCE_MS
-from cluster.gossip.state import FOREVER_MS, NOTHING_TO_DO, ClusterHealth, Link, Node, NodeFlags, Todo
+from cluster.gossip.state import FOREVER_MS, NOTHING_TO_DO, Backup, ClusterHealth, Link, Node, NodeFlags, Todo
 from cluster.housekeeping import attempt
 from cluster.slots.ranges import is_node_id
 
@@ -115,7 +116,7 @@ class GossipEngine:
         for node in ctx.state.nodes.values():
             ctx.state.watch(node)
         clock = ctx.state.health_clock
-        clock.last_tick_ms = clock.last_alive_ms = ctx.now_ms
+        clock.started_ms = clock.last_tick_ms = clock.last_alive_ms = ctx.now_ms
         if len(ctx.state.nodes) > 1:
             health.doubt_saved_state(ctx)
         self.refresh_myself()
@@ -172,6 +173,9 @@ class GossipEngine:
         sender.health = header.state
         sender.has_no_data = MessageFlags.NO_DATA in header.mflags
         sender.is_stopping = MessageFlags.STOPPING in header.mflags
+        sender.risk, sender.condition, sender.lender = header.risk, header.condition, header.lender
+        if sender is state.myself.master:
+            crashes.note_offset(ctx, sender, header.repl_offset)
         sender.repl_offset = header.repl_offset
         sender.repl_offset_ms = ctx.now_ms
         for hook in ctx.hooks.on_header:
@@ -373,6 +377,7 @@ class GossipEngine:
             if node.is_settled:
                 state.watched.pop(node, None)
         self._report_suspicions(is_new=has_new_suspect)
+        crashes.report_for_replicas(ctx)
         for step in (self.start_replication, *ctx.hooks.on_tick):
             attempt(ctx.report_exception, step)
         if has_new_suspect or state.health is ClusterHealth.FAIL:
@@ -390,6 +395,7 @@ class GossipEngine:
             or state.has_unsaved_news
             or state.manual.end_ms
             or state.durable_members
+            or any(node.risk == risks.UNKNOWN for node in state.myself.replicas)
             or ctx.settings.cluster_link_sendbuf_limit
             or self._has_young_view()
             or (state.myself.is_replica and not ctx.facts.is_replicating())
@@ -590,7 +596,7 @@ class GossipEngine:
     def start_replication(self) -> None:
         """Start replication on a replica where it is off: it has just started, or has just got to know its master."""
         ctx, myself = self.ctx, self.ctx.state.myself
-        master = myself.master
+        master = myself.master if ctx.state.backup is Backup.NONE else None
         if myself.is_replica and master is not None and master.has_address and not ctx.facts.is_replicating():
             ctx.emit(StartReplication(master.ip, master.port))
 
@@ -625,6 +631,11 @@ class GossipEngine:
         if myself.is_nofailover != settings.cluster_replica_no_failover:
             myself.set_flag(NodeFlags.NOFAILOVER, settings.cluster_replica_no_failover)
             ctx.todo(SAVE_UPDATE | Todo.ANNOUNCE)  # A master chooses its successor by this flag.
+        risk = risks.my_risk(settings)
+        if myself.risk != risk and not myself.is_stopping:
+            if myself.risk:
+                ctx.todo(Todo.ANNOUNCE)
+            myself.risk = risk
         myself.profile = extensions.my_profile(settings)
         ports = outgoing.announced_ports(settings)
         ip = myself.ip

@@ -77,6 +77,10 @@ class Context:
         """Return the time since ``since_ms``; FOREVER_MS if that is 0 ("never")."""
         return self.now_ms - since_ms if since_ms else FOREVER_MS
 
+    def has_just_crashed(self, node: Node) -> bool:
+        """Return whether ``node`` has refused connections, and Redis would not suspect it yet."""
+        return self.age_ms(node.crashed_ms) < self.node_timeout_ms
+
     def emit(self, effect: LocalEffect) -> None:
         self.local_effects.append(effect)
 

@@ -27,6 +27,14 @@ class NodeFacts(Protocol):
         """
         ...
 
+    def master_link_lost_ms(self) -> int:
+        """Return the time at which the link to the master went down; 0 while it is up, and if there never was one."""
+        ...
+
+    def replicas_heard_since(self, since_ms: int) -> int:
+        """Return the number of replicas that receive the stream and have acknowledged it since this time."""
+        ...
+
     def is_in_sync(self) -> bool:
         """Return whether the link to the present master is up and its first synchronisation is done.
 
@@ -52,6 +60,10 @@ class NodeFacts(Protocol):
 
     def is_database_empty(self) -> bool:
         """Return whether database 0 holds no key."""
+        ...
+
+    def was_flushed(self) -> bool:
+        """Return whether FLUSHALL or FLUSHDB has run since the data was loaded."""
         ...
 
     def populated_slots(self) -> list[int]:

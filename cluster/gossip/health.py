@@ -13,6 +13,7 @@ Refusals    Masters suspect a node that refuses their connections after ``cluste
             master that a majority refuses stops serving after the same time, measured from the first refusal and before
             every pass over the clients. Then it is in the same position as after a stall. A master without replicas
             goes on, because no node can replace it.
+Data        A node does not serve while it waits for a replica with its lost data, or for the votes to restore a backup.
 Source      Redis 7.0.15, clusterUpdateState(). Point (3) is a deliberate difference: Redis trusts old flags, from
             nodes.conf or in a stopped process. So it can accept writes although it was replaced long ago.
 """
@@ -26,7 +27,7 @@ from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detector import forgive_own_lateness, is_down
 from cluster.gossip.links import close_link
 from cluster.gossip.outgoing import broadcast_pong
-from cluster.gossip.state import FOREVER_MS, ClusterHealth, Node, Todo
+from cluster.gossip.state import FOREVER_MS, Backup, ClusterHealth, Node, Todo
 from cluster.slots.hashing import SLOT_COUNT
 
 REJOIN_DELAY_MS_MAX: Final = 5000
@@ -60,7 +61,8 @@ def update_health(ctx: Context) -> None:
     in_majority = sum(_is_reachable(ctx, node) for node in voters) >= state.quorum
     if not in_majority and (voters or not clock.is_newborn):
         clock.among_minority_ms = ctx.now_ms
-    health = ClusterHealth.OK if in_majority and _is_covered(ctx) else ClusterHealth.FAIL
+    has_right_data = not state.lacks_data and state.backup is not Backup.SURE
+    health = ClusterHealth.OK if in_majority and has_right_data and _is_covered(ctx) else ClusterHealth.FAIL
     if health is state.health:
         return
     if health is ClusterHealth.OK:
@@ -143,6 +145,13 @@ def doubt_saved_state(ctx: Context) -> None:
     # If no node has the latest epoch, its election may go on, and may be about this node.
     if state.current_epoch == max(node.config_epoch for node in state.nodes.values()):
         state.health_clock.saved_epoch = state.current_epoch
+
+
+def has_heard_majority(ctx: Context) -> bool:
+    """Return whether a majority of masters has answered since the start, and is not suspected."""
+    voters = _voters(ctx)
+    heard = [node for node in voters if node.is_myself or (node.answered_link_created_ms and not node.is_pfail)]
+    return len(heard) > len(voters) // 2
 
 
 def _doubt_everything(ctx: Context, stalled_ms: int) -> None:

@@ -15,7 +15,7 @@ import attrs
 
 from cluster.gossip.pong_table import PongTimes
 from cluster.gossip.profiles import NO_PROFILE, Profile
-from cluster.gossip.state import MESSAGE_TYPE_COUNT, NodeFlags
+from cluster.gossip.state import MESSAGE_TYPE_COUNT, NO_CONDITION, Condition, NodeFlags
 
 PROTOCOL_VERSION: Final = 1
 
@@ -98,6 +98,11 @@ class Header:
     version: int = PROTOCOL_VERSION
     members: int = 0
     """The digest of the ids of all nodes that the sender knows (see pong_table.py). Redis leaves these bytes 0."""
+    risk: int = 0
+    """The number for what the sender's persistence can lose (risks.py). Redis leaves this and the next two fields 0."""
+    condition: Condition = NO_CONDITION
+    lender: int = 0
+    """The short id of the node that has lent the role of the master in the sender's shard."""
 
 
 class GossipEntry(NamedTuple):

@@ -30,6 +30,7 @@ import errno
 import fcntl
 import functools
 import os
+import re
 import weakref
 from collections.abc import Callable, Iterable
 from typing import Any, Final
@@ -82,6 +83,7 @@ _SAVED_OF_PROFILE: Final = ByDialect[tuple[str, ...] | None](
 BLOCK_BYTES: Final = 4096
 """The size that a disk writes in one step. Content within one block is never half old and half new."""
 _FIELDS_BEFORE_SLOTS: Final = 8
+_STOP_RECORD: Final = re.compile(r"[0-9]{1,19}(,[0-9a-f]+)+")
 _UINT64_MAX: Final = 2**64 - 1
 
 
@@ -160,6 +162,9 @@ def format_nodes_conf(state: ClusterState, settings: Settings | None = None) -> 
     epochs = f"vars currentEpoch {state.current_epoch} lastVoteEpoch {state.last_vote_epoch}\n"
     if state.durable_record:
         epochs = f"vars durableShard {state.durable_record}\n{epochs}"
+    if state.lender_id:
+        stop = f" lastStop {state.stop_record}" if state.stop_record else ""
+        epochs = f"vars lender {state.lender_id}{stop}\n{epochs}"
     return "".join(lines) + _shard_variable(state, settings) + epochs
 
 
@@ -206,7 +211,8 @@ def persistent_fields(state: ClusterState, settings: Settings | None = None) -> 
     moving_slots = tuple(
         tuple((slot, peer.node_id) for slot, peer in table.items()) for table in (state.migrating, state.importing)
     )
-    return nodes, moving_slots, state.myself.shard_id, state.current_epoch, state.last_vote_epoch, state.durable_record
+    records = (state.durable_record, state.lender_id, state.stop_record)
+    return nodes, moving_slots, state.myself.shard_id, state.current_epoch, state.last_vote_epoch, *records
 
 
 @functools.lru_cache(maxsize=4096)  # Each save needs the addresses of all nodes.
@@ -263,6 +269,8 @@ class _Reader:
     last_vote_epoch: int = 0
     shard_id: str = ""
     durable_record: str = ""
+    lender_id: str = ""
+    stop_record: str = ""
     warnings: list[str] = attrs.field(factory=list)
     free_slots: int = (1 << SLOT_COUNT) - 1
     """A bit for each slot that no line has claimed yet."""
@@ -288,6 +296,10 @@ class _Reader:
                 self.shard_id = value
             elif name.lower() == "durableshard":
                 self.durable_record = value
+            elif name.lower() == "lender" and is_node_id(value):
+                self.lender_id = value
+            elif name.lower() == "laststop" and _STOP_RECORD.fullmatch(value):
+                self.stop_record = value
             else:
                 self.warnings.append(f"Skipping unknown cluster config variable '{name}'")
 
@@ -392,6 +404,7 @@ class _Reader:
             (self.myself.master or self.myself).own_shard_id = self.shard_id
         state.last_vote_epoch = self.last_vote_epoch
         state.durable_record = self.durable_record
+        state.lender_id, state.stop_record = self.lender_id, self.stop_record
         state.current_epoch = self.current_epoch
         state.current_epoch = state.max_epoch()  # A file that was edited by hand can name a smaller one.
         return LoadedConfig(state, tuple(self.warnings))

@@ -8,10 +8,12 @@ Source      Redis 7.0.15, clusterBuildMessageHdr(), clusterSendPing(), clusterBr
 from __future__ import annotations
 
 import itertools
+import zlib
 from collections.abc import Iterable
 from typing import Any, Final
 
 from cluster.dialects import IN_NEWER, IN_VALKEY
+from cluster.gossip import risks
 from cluster.gossip.effects import Send
 from cluster.gossip.engine_context import Context
 from cluster.gossip.messages import (
@@ -28,7 +30,17 @@ from cluster.gossip.messages import (
     Update,
 )
 from cluster.gossip.profiles import Profile
-from cluster.gossip.state import BUS_PORT_INCREMENT, ClusterState, Extensions, Link, Node, NodeFlags
+from cluster.gossip.state import (
+    BUS_PORT_INCREMENT,
+    NO_CONDITION,
+    Backup,
+    ClusterState,
+    Condition,
+    Extensions,
+    Link,
+    Node,
+    NodeFlags,
+)
 from cluster.settings import Settings
 from cluster.slots.ranges import BITMAP_BYTES
 
@@ -83,6 +95,25 @@ def my_offset(ctx: Context) -> int:
     return 0 if is_foreign and _HIDES_FOREIGN_OFFSET.of(ctx.settings) else ctx.facts.replication_offset()
 
 
+def short_id(node_id: str) -> int:
+    """Return a node id as a number for the header; 0 for no id."""
+    return zlib.crc32(node_id.encode())
+
+
+def _my_condition(ctx: Context) -> Condition:
+    state, master = ctx.state, ctx.state.myself.master
+    condition = NO_CONDITION if state.backup is Backup.NONE else Condition.HOLDS_BACKUP
+    if master is None:
+        if state.feeds_all and not state.myself.is_stopping:
+            condition |= Condition.FEEDS_ALL
+        return condition | Condition.LACKS_DATA if state.lacks_data else condition
+    if master.refused_since_ms and state.in_step_ms == master.crashed_ms:
+        condition |= Condition.WAS_IN_STEP
+    if ctx.facts.is_database_empty() or (state.has_foreign_data and not ctx.facts.has_synchronised()):
+        return condition
+    return condition | Condition.HAS_KEYS if condition else Condition.HAS_KEYS
+
+
 def build_header(ctx: Context, kind: MessageType, mflags: MessageFlags = NO_MESSAGE_FLAGS) -> Header:
     """Return the header of a message that is sent now."""
     state, myself = ctx.state, ctx.state.myself
@@ -110,6 +141,9 @@ def build_header(ctx: Context, kind: MessageType, mflags: MessageFlags = NO_MESS
         my_ip=ctx.settings.cluster_announce_ip,
         mflags=mflags,
         members=state.pongs.members.digest,
+        risk=myself.risk,
+        condition=_my_condition(ctx),
+        lender=short_id(state.lender_id),
     )
 
 
@@ -220,8 +254,17 @@ def report_suspicions(ctx: Context, group: int) -> bool:
 
 
 def broadcast_fail(ctx: Context, failing: Node) -> None:
-    """Tell all reachable nodes to mark ``failing`` as FAIL."""
-    broadcast(ctx, build_header(ctx, MessageType.FAIL), Fail(failing.node_id))
+    """Tell all reachable nodes to mark ``failing`` as FAIL.
+
+    Before the node timeout, Redis and earlier releases are not told. They would elect a replica that was not in step,
+    and would stay down for two node timeouts if the master returns. The exception is replicas that their master has
+    reported as in step.
+    """
+    is_early = ctx.has_just_crashed(failing)
+    in_step = failing.replicas if Condition.FEEDS_ALL in failing.condition else []
+    told = [node for node in ctx.state.nodes.values() if not is_early or node.risk != risks.UNKNOWN or node in in_step]
+    links = [node.link for node in told if not _is_left_out(node)]
+    send(ctx, links, build_header(ctx, MessageType.FAIL), Fail(failing.node_id))
 
 
 def send_update(ctx: Context, target: Node, owner: Node) -> None:

@@ -28,7 +28,7 @@ from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.messages import Header
 from cluster.gossip.outgoing import broadcast_pong, send_update
-from cluster.gossip.state import Node, Todo
+from cluster.gossip.state import Backup, Node, Todo
 from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_slots
 
 _LOGS_EMPTY_MASTER: Final = IN_VALKEY
@@ -245,7 +245,8 @@ def set_my_master(ctx: Context, master: Node, *, is_successor: bool = False) -> 
     if myself.master is not None and myself.master is not master and _LEAVES_SHARD_CHANNELS.of(ctx.settings):
         ctx.freed_slots.extend(bitmap_to_slots(myself.master.slots))
     state.set_replica_of(myself, master)
-    ctx.emit(StartReplication(master.ip, master.port))
+    if state.backup is Backup.NONE:
+        ctx.emit(StartReplication(master.ip, master.port))
     for hook in ctx.hooks.on_new_master:
         hook()
 

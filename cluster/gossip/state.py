@@ -53,7 +53,26 @@ class Extensions(enum.Enum):
     VALKEY = enum.auto()
 
 
+class Condition(enum.IntFlag):
+    """The facts about its data that a node names in every message. Redis and earlier releases name none."""
+
+    HAS_KEYS = 1  # A replica that has keys of its shard.
+    WAS_IN_STEP = 2  # A replica that may replace its crashed master before the node timeout (crashes.py).
+    LACKS_DATA = 4  # A master that has started without its data (failover/empty_master.py).
+    HOLDS_BACKUP = 8  # A node that may have started with a backup (failover/restore.py).
+    FEEDS_ALL = 16  # A master whose replicas are in step, although some cannot report that (crashes.py).
+
+
+class Backup(enum.Enum):
+    """This node's knowledge of whether it has started with a backup (failover/restore.py)."""
+
+    NONE = enum.auto()
+    POSSIBLE = enum.auto()
+    SURE = enum.auto()
+
+
 NO_FLAGS: Final = NodeFlags(0)
+NO_CONDITION: Final = Condition(0)
 
 # Every message asks for flags hundreds of times in a large cluster. An operation of NodeFlags calls Python code.
 _MASTER: Final = int(NodeFlags.MASTER)
@@ -175,12 +194,19 @@ class Node:
     """True for a replica that says so. Replicas of Redis never do."""
     is_stopping: bool = False
     """True while it is shutting down, according to its last message."""
+    risk: int = 0
+    """The number for what its persistence can lose (risks.py); 0 for Redis and for earlier releases."""
+    condition: Condition = NO_CONDITION
+    lender: int = 0
+    """The short id of the node that has lent the role of its shard's master; 0: none."""
     health: int = ClusterHealth.FAIL
     """Its own ``cluster_state``, according to its last message."""
     voted_ms: int = 0
     """The time when this node last voted for a replica of this master."""
     repl_offset: int = 0
     repl_offset_ms: int = 0
+    former_offset: int = 0
+    """For this node's master: an offset that it reported well before ``repl_offset`` (crashes.py)."""
     orphaned_since_ms: int = 0
     fail_reports: dict[Node, int] = attrs.field(factory=dict, repr=False)
     """The masters that report this node as PFAIL or FAIL, with the time of each one's last report."""
@@ -192,6 +218,8 @@ class Node:
     """The time of the last attempt to connect."""
     refused_since_ms: int = 0
     """The time since which its port has refused connections, without a sign of life; 0: it has not."""
+    crashed_ms: int = 0
+    """The time at which it fell silent before its latest refusals. A sign of life leaves this unchanged."""
     has_dropped_link: bool = False
     """True if the last connection to it was ended by its side, and not by this node."""
     has_hung_up: bool = False
@@ -314,6 +342,7 @@ class ManualFailoverState:
 class HealthClock:
     """The times on which ``cluster_state`` depends. Written only by gossip/health.py."""
 
+    started_ms: int = 0
     first_evaluated_ms: int = 0
     is_newborn: bool = False
     """True if the first evaluation knew no owner of any slot. Then this node has no slots that it could have lost."""
@@ -369,6 +398,18 @@ class ClusterState:
     manual: ManualFailoverState = attrs.field(factory=ManualFailoverState)
     has_foreign_data: bool = False
     """True while this replica still has the data of the shard it came from. It cannot replace its new master yet."""
+    in_step_ms: int = 0
+    """``crashed_ms`` of this node's master, if this replica was in step until that crash."""
+    feeds_all: bool = False
+    """True while this master reports Condition.FEEDS_ALL."""
+    lacks_data: bool = False
+    """True while this master waits for a replica that may have the data that it has lost."""
+    backup: Backup = Backup.NONE
+    """Unless NONE, this node does not replicate, because that would drop the backup."""
+    lender_id: str = ""
+    """The former master of this shard that has passed its role on at a stop, and may take it back."""
+    stop_record: str = ""
+    """The time of this node's stop and digests of its data files, as one word for nodes.conf."""
     durable_members: tuple[str, ...] = ()
     """The members of this node's durable shard, which elect its master. Emptying this makes the node leave it."""
     durable_record: str = ""

@@ -46,14 +46,14 @@ from cluster.gossip.messages import (
 )
 from cluster.gossip.pong_table import PongTimes
 from cluster.gossip.profiles import NO_PROFILE, TEXT_LENGTH_MAX, Profile
-from cluster.gossip.state import MESSAGE_TYPE_COUNT, NodeFlags
+from cluster.gossip.state import MESSAGE_TYPE_COUNT, Condition, NodeFlags
 from cluster.slots.ranges import NODE_ID_LENGTH
 
 SIGNATURE: Final = b"RCmb"
 
 # An address has 46 bytes (NET_IP_STR_LEN). The last one is always zero, because receivers read a C string.
-# Redis reserves the 30 bytes before the plain port. The first 8 of them are Header.members.
-HEADER: Final = Struct(">4sIHHHHQQq40s2048s40s45sxHQ22xHHHBB2x")
+# Redis reserves the 30 bytes before the plain port. They begin with Header.members, risk, condition and lender.
+HEADER: Final = Struct(">4sIHHHHQQq40s2048s40s45sxHQHHI14xHHHBB2x")
 GOSSIP_ENTRY: Final = Struct(">40sII45sxHHHH2x")
 EXTENSION_HEADER: Final = Struct(">IH2x")
 PONG_TIMES_HEAD: Final = Struct(">QI4x")
@@ -93,6 +93,8 @@ _KNOWN_MESSAGE_FLAGS: Final = 0xC7
 _EXT_DATA: Final = int(MessageFlags.EXT_DATA)
 _NO_NODE_ID: Final = bytes(NODE_ID_LENGTH)
 _MESSAGE_TYPES: Final = tuple(MessageType)
+_CONDITIONS: Final = tuple(map(Condition, range(1 << len(Condition))))
+"""All sets of known conditions, by value. To look them up is faster than to create them."""
 
 
 @attrs.frozen
@@ -156,6 +158,9 @@ def encode(message: Message) -> bytes:
         _text(header.my_ip),
         extensions,
         header.members,
+        header.risk,
+        header.condition,
+        header.lender,
         header.plain_port,
         header.bus_port,
         header.flags,
@@ -233,6 +238,9 @@ def decode(packet: bytes) -> Message | Discarded:
         my_ip,
         extensions,
         members,
+        risk,
+        condition,
+        lender,
         plain_port,
         bus_port,
         flags,
@@ -267,6 +275,9 @@ def decode(packet: bytes) -> Message | Discarded:
         my_ip=_c_string(my_ip),
         mflags=MessageFlags(mflags & _KNOWN_MESSAGE_FLAGS) if mflags else NO_MESSAGE_FLAGS,
         members=members,
+        risk=risk,
+        condition=_CONDITIONS[condition % len(_CONDITIONS)],
+        lender=lender,
     )
     return Message(header, body)
 

@@ -67,6 +67,8 @@ class Keyspace:
         """False while a child process shares the memory; see :meth:`share_with_child`."""
         self.has_slots = has_slots
         """True in cluster mode: database 0 can tell the keys of a slot."""
+        self.was_flushed = False
+        """True after FLUSHALL or FLUSHDB, even if there was no key."""
         self.dirty = 0
         """Changes since the last successful save (rdb_changes_since_last_save)."""
         self.expiry_policy = ExpiryPolicy.DELETE

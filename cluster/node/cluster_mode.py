@@ -25,7 +25,9 @@ from cluster.gossip.sockets import listen_everywhere
 from cluster.gossip.state import BUS_PORT_INCREMENT, new_state
 from cluster.keyspace.effects import Housekeeping
 from cluster.node.durable_mode import DurableMode
+from cluster.node.persistence.file_digests import left_files, loaded_files
 from cluster.node.process.system_checks import warn_of_open_bus
+from cluster.node.replication.replica_orders import order_if_it_has_keys
 from cluster.node.tls.context import encrypt_link
 from cluster.replication.facts import ReplicationFacts
 from cluster.slots.hashing import SLOT_COUNT
@@ -58,6 +60,9 @@ class ClusterAdapter(ReplicationFacts):
 
     def is_database_empty(self) -> bool:
         return not any(map(len, self._server.keyspace.databases))
+
+    def was_flushed(self) -> bool:
+        return self._server.keyspace.was_flushed
 
     def populated_slots(self) -> list[int]:
         tables = [database.table for database in self._server.keyspace.databases if len(database)]
@@ -109,6 +114,13 @@ class ClusterAdapter(ReplicationFacts):
         assert self._server.durable_mode is not None
         self._server.durable_mode.wake()
 
+    def refuse_replicas(self, everyone: bool, addresses: frozenset[tuple[str, int]]) -> None:
+        self._server.replication.engine.refuse_replicas(everyone, addresses)
+
+    def order_by_command(self, node_id: str) -> None:
+        assert self._server.cluster is not None
+        self._server.nursery.start_soon(order_if_it_has_keys, self._server, self._server.cluster.nodes[node_id])
+
     def publish_local(self, channel: bytes, payload: bytes, *, is_sharded: bool) -> None:
         channels = self._server.channels
         deliver = channels.publish_to_shard if is_sharded else channels.publish
@@ -143,7 +155,26 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
             server.bus.save_config(fsync=True)
         except OSError as failure:
             raise ConfigError(f"Fatal: can't update cluster config file: {failure.strerror}") from None
+    host.refuse_replicas(True, frozenset())  # Clients can be served between the end of the load and join_cluster.
     await nursery.start(server.bus.run)
+
+
+def join_cluster(server: Server) -> None:
+    """Show the loaded data to the engine, and start the bus. Without cluster mode this does nothing."""
+    if server.engine is not None and server.bus is not None:
+        server.keyspace.was_flushed = False
+        server.replication.engine.refuse_replicas(False, frozenset())
+        server.engine.loaded_files = loaded_files(server)
+        server.bus.data_loaded()
+
+
+def leave_cluster(server: Server) -> None:
+    """Record the data files in nodes.conf, and close the bus. Called when no task can change the files."""
+    if server.engine is not None and server.bus is not None:
+        if server.bus.has_started:
+            server.engine.note_exit(left_files(server, has_saved=server.stopping.has_saved), clock.monotonic_ms())
+            server.bus.before_sleep()
+        server.bus.close()
 
 
 def bus_port(settings: Settings) -> int:

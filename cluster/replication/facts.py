@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from cluster.gossip.state import FOREVER_MS
 from cluster.replication.manager import Replication
+from cluster.replication.replica import ReplicaState
 
 
 class ReplicationFacts:
@@ -32,6 +33,13 @@ class ReplicationFacts:
         former = state.cached_master
         last_data_ms = state.down_since_ms if former is None else former.last_interaction_ms
         return now_ms - min(state.down_since_ms, last_data_ms)
+
+    def master_link_lost_ms(self) -> int:
+        return self._replication.state.down_since_ms or 0
+
+    def replicas_heard_since(self, since_ms: int) -> int:
+        online = [replica for replica in self._replication.feed.replicas if replica.state is ReplicaState.ONLINE]
+        return sum(replica.ack_ms >= since_ms and not replica.leaving for replica in online)
 
     def is_in_sync(self) -> bool:
         return self._replication.state.link_up

@@ -13,7 +13,7 @@ from cluster.replication.effects import AttachReplica, Effect, Log, SendToReplic
 from cluster.replication.foreign_commands import can_run_stream
 from cluster.replication.manager import Replication
 from cluster.replication.psync import FullResync, decide_psync
-from cluster.replication.replica import Capability, RdbRequirement, Replica, ReplicaState, replica_name
+from cluster.replication.replica import Capability, RdbRequirement, Replica, ReplicaState, peer_ip, replica_name
 from cluster.replication.server_facts import ReplicaSession
 from cluster.replication.state import FailoverState
 
@@ -48,6 +48,9 @@ def admit(replication: Replication, session: ReplicaSession) -> str:
         raise CommandError(b"NOMASTERLINK Can't SYNC while not connected with my master")
     if state.awaits_election:
         raise CommandError(b"NOMASTERLINK Can't SYNC before the durable shard has elected its master")
+    address = (announced.ip or peer_ip(session.address), announced.listening_port)
+    if state.refuses_replicas or address in state.refused_replicas:
+        raise CommandError(b"NOMASTERLINK Can't SYNC while a replica may have data that this master has lost")
     if session.output_bytes():
         raise CommandError(b"ERR SYNC and PSYNC are invalid with pending output")
     if announced.requirement is not RdbRequirement.NONE and Capability.EOF not in announced.capabilities:

@@ -133,6 +133,10 @@ class ReplicationState:
     """In a durable shard: the history of the elected master, the only one to accept. Empty while none is known."""
     awaits_election: bool = False
     """True for a master of a durable shard that is not elected, and therefore serves no replica."""
+    refuses_replicas: bool = False
+    """True for a master in a cluster that has started without its data, while it waits for its replicas."""
+    refused_replicas: frozenset[tuple[str, int]] = frozenset()
+    """The addresses of the replicas that may still have that data."""
     lost_writes: int = 0
     """The number of writes that this server accepted as a master and that were lost since its start."""
 

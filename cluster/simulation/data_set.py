@@ -94,6 +94,8 @@ class Disk:
     """True if the append-only file has had a complete data set once."""
     snapshot: SavedSnapshot | None = None
     """The last snapshot. A server without an append-only file starts from it."""
+    copied_ms: int = 0
+    """The time at which an operator last put data files in place."""
     is_failing: bool = False
     """True while every write fails, because the disk is full or read-only."""
 

@@ -7,12 +7,14 @@ Invariants  As in a real node, local effects are performed before the next input
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, assert_never
 
 from cluster.errors import CommandError
 from cluster.failover.engine import ClusterEngine
 from cluster.failover.operations import FailoverMode
+from cluster.failover.restore import Files
 from cluster.gossip.effects import (
     NEEDS_DISK,
     CloseLink,
@@ -24,8 +26,10 @@ from cluster.gossip.effects import (
     Log,
     LogLevel,
     OpenLink,
+    OrderByCommand,
     PauseClients,
     PublishLocal,
+    RefuseReplicas,
     SaveConfig,
     Send,
     StartReplication,
@@ -66,6 +70,9 @@ class SimulatedFacts(ReplicationFacts):
 
     def is_database_empty(self) -> bool:
         return not self._node.data.writes
+
+    def was_flushed(self) -> bool:
+        return self._node.was_flushed
 
     def populated_slots(self) -> list[int]:
         return sorted(self._node.data.writes)
@@ -129,10 +136,24 @@ class SimulatedNode(SimulatedServer):
         return self.state.myself.is_replica
 
     def begin_to_work(self) -> None:
+        has_log = self.disk.log or self.settings.appendonly
+        self.engine.loaded_files = self._log_files() if has_log else self._snapshot_files()
         self.perform(self.engine.verify_config_with_data(self.now_ms))
         self.sleep()
         self._sync_config()
         self._tick()
+
+    def note_exit(self, *, has_saved: bool) -> None:
+        self.engine.note_exit([self._snapshot_files(is_current=has_saved), self._log_files()], self.now_ms)
+        self.save_cluster_state()
+
+    def _snapshot_files(self, *, is_current: bool = False) -> Files:
+        content = repr(self.disk.snapshot)
+        return Files(_digest(content), _digest(f"{content} {self.disk.copied_ms}"), is_current)
+
+    def _log_files(self) -> Files:
+        content = _digest(repr(self.disk.log))
+        return Files(content, content, is_current=True, has_writes=bool(self.disk.log))
 
     def _new_engine(self, state: ClusterState) -> ClusterEngine:
         now_ms = self.now_ms
@@ -331,7 +352,15 @@ class SimulatedNode(SimulatedServer):
                 self.paused_until_ms = until_ms
             case UnpauseClients():
                 self.paused_until_ms = 0
+            case RefuseReplicas(everyone, addresses):
+                self.replication.refuse_replicas(everyone, addresses)
+            case OrderByCommand():
+                pass  # No node of Redis is simulated.
             case DropShardChannels() | PublishLocal() | SaveConfig() | FinishPass():
                 pass
             case _:
                 assert_never(effect)
+
+
+def _digest(text: str) -> str:
+    return f"{zlib.crc32(text.encode()):x}"

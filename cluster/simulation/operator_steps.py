@@ -73,6 +73,7 @@ def _put_data_back(world: AnySimulation, machines: list[Machine], _value: int) -
     for server in machines:
         if isinstance(server, SimulatedServer) and not server.is_running and server.data_backup is not None:
             server.disk.snapshot, server.disk.log = server.data_backup, []
+            server.disk.copied_ms = world.now_ms
             if server.settings.appendonly:
                 server.disk.rewrite_log(server.data_backup.data_set())
             world.history.restored(server)

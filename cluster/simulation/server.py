@@ -39,6 +39,7 @@ class SimulatedServer(Machine):
         self.disk = Disk()
         self.backup: Disk | None = None
         self.data_backup: SavedSnapshot | None = None
+        self.was_flushed = False
         self.has_wrong_password = False
         """True while every master refuses this server as a replica."""
         self._exit_option: bool | None = False
@@ -75,7 +76,7 @@ class SimulatedServer(Machine):
     def prepare_start(self) -> int:
         for name, value in self.world.own_settings.get(self.index, {}).items():
             setattr(self.settings, name, value)
-        self.paused_until_ms, self._exit_option = 0, False
+        self.paused_until_ms, self._exit_option, self.was_flushed = 0, False, False
         self.data, self.has_complete_data = DataSet(), False
         self._unwritten, self._saves_log = [], True
         self.replication_adapter = ReplicationAdapter(self)
@@ -147,8 +148,12 @@ class SimulatedServer(Machine):
         if self.saves_at_exit(save) and not self.is_loading:
             self.save()
         self.disk.sync_log()
+        self.note_exit(has_saved=self.saves_at_exit(save) and not self.is_loading)
         self._exit_option = save
         self.kill()
+
+    def note_exit(self, *, has_saved: bool) -> None:
+        """Record the data files for the next start."""
 
     def lose_unsynced_data(self) -> None:
         self.world.history.lost_power(self)
@@ -239,6 +244,7 @@ class SimulatedServer(Machine):
 
     def _run(self, command: Command) -> None:
         self.data.run(command)
+        self.was_flushed |= command[0] == b"FLUSHALL"
         self._unwritten.append(command)
         if command[0] in (b"ADD", b"PUT"):
             self.world.history.applied(self, map(int, command[2].split(b",")))

@@ -35,7 +35,7 @@ class Shutdown:
             server.kill()
             return
         if isinstance(server, SimulatedNode):
-            server.engine.planned_stop.announce(server.now_ms, is_stopping=True)
+            server.engine.planned_stop.announce(server.now_ms, is_stopping=True, saves=bool(self._save))
             server.sleep()
             self._search = SuccessorSearch(server.engine.planned_stop, server.now_ms)
         self._step()

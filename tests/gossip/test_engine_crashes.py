@@ -8,7 +8,7 @@ import pytest
 
 from cluster.gossip.effects import Effect, OpenLink
 from cluster.gossip.messages import Fail, Gossip, MessageType
-from cluster.gossip.state import ClusterHealth, Node, NodeFlags
+from cluster.gossip.state import ClusterHealth, Condition, Node, NodeFlags
 from tests.support.engines import EngineHarness, logged, of_kind, receivers, sent, third
 
 NODE_TIMEOUT_MS = 15_000
@@ -37,12 +37,16 @@ class Cluster:
     def others(self) -> list[Node]:
         return [self.a, self.b, *self.replicas]
 
-    def crash(self, *nodes: Node, hangs_up: bool = True, drops_link: bool = True) -> list[Effect]:
+    def crash(
+        self, *nodes: Node, hangs_up: bool = True, drops_link: bool = True, is_in_step: bool = True
+    ) -> list[Effect]:
         """End processes. Their kernels close the connections, and refuse new ones from now on."""
         effects: list[Effect] = []
         self.dead += nodes
         for node in nodes:
             assert node.link is not None and node.inbound_link is not None
+            for replica in node.replicas if is_in_step else ():
+                self.bench.hear(replica, MessageType.PONG, condition=Condition.WAS_IN_STEP)
             if hangs_up:
                 effects += self.bench.do(
                     self.bench.engine.link_closed(node.inbound_link, self.bench.now_ms, in_order=True)

@@ -39,6 +39,9 @@ class FakeFacts:
     slots_with_keys: set[int] = attrs.field(factory=set)
     master_address: tuple[str, int] | None = None
     master_seen_ms: int = 0
+    link_lost_ms: int = 0
+    acknowledgements_ms: tuple[int, ...] = ()
+    is_flushed: bool = False
     is_link_up: bool = False
     is_complete: bool = True
     is_synchronised: bool = False
@@ -51,6 +54,15 @@ class FakeFacts:
 
     def master_link_age_ms(self, now_ms: int) -> int:
         return now_ms - self.master_seen_ms if self.master_seen_ms else FOREVER_MS
+
+    def master_link_lost_ms(self) -> int:
+        return self.link_lost_ms
+
+    def replicas_heard_since(self, since_ms: int) -> int:
+        return sum(at_ms >= since_ms for at_ms in self.acknowledgements_ms)
+
+    def was_flushed(self) -> bool:
+        return self.is_flushed
 
     def is_in_sync(self) -> bool:
         return self.is_link_up
@@ -113,6 +125,7 @@ class EngineHarness:
         node = Node(node_id(letter), NodeFlags.MASTER if of is None else NodeFlags.SLAVE, created_ms=self.now_ms)
         node.ip, node.port, node.bus_port = f"10.0.0.{ord(letter)}", 6379, 16379
         node.config_epoch = epoch
+        node.risk = self.myself.risk
         node.pong_received_ms = node.data_received_ms = self.now_ms
         self.state.add_node(node)
         if of is not None:
@@ -198,6 +211,9 @@ class EngineHarness:
             "state": 0,
             "port": sender.port,
             "bus_port": sender.bus_port,
+            "risk": sender.risk,
+            "condition": sender.condition,
+            "lender": sender.lender,
         }
         return Header(**(fields | changes))
 

@@ -60,6 +60,8 @@ class Stopping:
         """True while writes are paused so that the replicas catch up."""
         self._waiting: list[Session] = []
         """Clients whose SHUTDOWN waits for replicas."""
+        self.has_saved = False
+        """True if the shutdown has written a snapshot."""
 
     @property
     def in_progress(self) -> bool:
@@ -91,7 +93,7 @@ class Stopping:
         server.supervisor.tell("STOPPING=1\n")
         wait_ms = 0 if options.now else server.settings.shutdown_timeout * 1000
         if server.engine is not None and server.bus is not None:
-            server.engine.planned_stop.announce(clock.monotonic_ms(), is_stopping=True)
+            server.engine.planned_stop.announce(clock.monotonic_ms(), is_stopping=True, saves=bool(options.save))
             server.bus.before_sleep()
             if options.failover:
                 wait_ms = wait_ms or self._server.settings.cluster_manual_failover_timeout
@@ -249,7 +251,8 @@ class Stopping:
         if save or (save is None and server.settings.save):
             server.log.notice("Saving the final RDB snapshot before exiting.")
             server.supervisor.tell("STATUS=Saving the final RDB snapshot\n")
-            if not server.saving.save():
+            self.has_saved = server.saving.save()
+            if not self.has_saved:
                 if not self._options.force:
                     server.log.warning("Error trying to save the DB, can't exit.")
                     server.supervisor.tell("STATUS=Error trying to save the DB, can't exit.\n")

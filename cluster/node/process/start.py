@@ -20,7 +20,7 @@ from cluster import __version__
 from cluster.errors import ConfigError, reason_of
 from cluster.node.clients.listening import raise_descriptor_limit, remove_unix_socket, start_listening
 from cluster.node.clients.migrate_connections import MigrateConnections
-from cluster.node.cluster_mode import start_cluster
+from cluster.node.cluster_mode import join_cluster, leave_cluster, start_cluster
 from cluster.node.config.apply_changes import SettingsListeners
 from cluster.node.config.command_line import HELP, Action, LaunchOptions, parse_command_line, version_line
 from cluster.node.config.live import Config
@@ -165,8 +165,7 @@ async def _serve(server: Server, in_background: bool) -> int:
         if not server.exit_requested.is_set():
             if server.durable_mode is not None:
                 server.durable_mode.data_loaded()
-            if server.bus is not None:
-                server.bus.data_loaded()
+            join_cluster(server)
             serve()
             nursery.start_soon(cron.run)
             _log_ready(server.settings, server.log)
@@ -175,8 +174,7 @@ async def _serve(server: Server, in_background: bool) -> int:
         await server.exit_requested.wait()
         server.reactor.flush()
         nursery.cancel_scope.cancel()
-    if server.bus is not None:
-        server.bus.close()
+    leave_cluster(server)
     server.reactor.flush()
     server.replication.feed.replicas.clear()  # No replica is lost, so none is logged as lost.
     server.reactor.close()

@@ -9,12 +9,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-import trio
-
 from cluster import clock
-from cluster.errors import reason_of
-from cluster.failover.successor_search import ATTEMPT_MS, SuccessorSearch
-from cluster.node.replication.peer_commands import PeerConnection
+from cluster.failover.successor_search import SuccessorSearch
+from cluster.gossip import risks
+from cluster.node.replication.replica_orders import order_at_stop
 
 if TYPE_CHECKING:
     from cluster.gossip.state import Node
@@ -54,7 +52,7 @@ class Succession:
         if chosen is None:
             return self._search.has_candidate
         server.log.notice(f"Perform auto failover to replica {chosen.node_id} on shutdown.")
-        if chosen.members:
+        if chosen.risk != risks.UNKNOWN or server.cluster.durable_members:
             assert server.bus is not None
             server.engine.planned_stop.order(chosen, now_ms)
             server.bus.before_sleep()
@@ -97,15 +95,6 @@ class Succession:
         )
 
     async def _order_by_command(self, replica: Node) -> None:
-        """Send CLUSTER FAILOVER to a replica that runs Redis, with the password for replication."""
-        failure: object = None
-        with trio.move_on_after(ATTEMPT_MS / 1000):
-            try:
-                uses_tls = self._server.settings.tls_cluster
-                with await PeerConnection.open(self._server, replica.ip, replica.port, uses_tls=uses_tls) as link:
-                    (reply,) = await link.ask((b"CLUSTER", b"FAILOVER"))
-                    failure = reply if isinstance(reply, Exception) else None
-            except OSError as error:
-                failure = reason_of(error)
-            if failure is not None:
-                self._server.log.warning(f"Replica {replica.node_id} did not accept CLUSTER FAILOVER: {failure}")
+        assert self._server.cluster is not None
+        if not await order_at_stop(self._server, replica, self._server.cluster.myself.risk):
+            self._search.rule_out(replica)

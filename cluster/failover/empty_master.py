@@ -1,0 +1,145 @@
+"""A master that starts without its data: a replica that has the data takes over.
+
+Role        Redis lets such a master serve, and its replicas copy the empty data set. Here the master first hears its
+            replicas. Meanwhile it answers CLUSTERDOWN and refuses PSYNC. It orders a replica with keys to take over,
+            whatever the age of these keys, and votes for it. So this works in a cluster of one shard too.
+Lacking     A master lacks data if it has loaded no key, unless its append-only file shows that clients deleted them.
+            It may also lack data if it holds a lent role (restore.py), and has loaded a snapshot that it did not write
+            at its stop. The snapshot of the lender can be newer then.
+Limits      The master waits a node timeout for a replica that does not answer. Then it serves. A replica that returns
+            before the first write still takes over. FLUSHALL and FLUSHDB end the wait.
+Orders      The order is that of planned_stop.py. Replicas of Redis and of earlier releases get commands instead.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.gossip import health, outgoing, risks
+from cluster.gossip.effects import LogLevel, OrderByCommand, RefuseReplicas
+from cluster.gossip.engine_context import Context
+from cluster.gossip.messages import EMPTY, MessageType
+from cluster.gossip.state import Condition, Node
+
+HEARING_MS: Final = 500
+"""The time for all replicas to report their offsets, before the best one that has done so gets the order."""
+RETRY_MS: Final = 1000
+"""The least time between two orders. A random time up to as much is added, because masters can start together."""
+
+
+class EmptyMaster:
+    """The wait of a master for replicas that have more data."""
+
+    def __init__(self, ctx: Context) -> None:
+        self._ctx = ctx
+        self._began_ms = 0
+        """The time of the start; 0: this node does not lack data."""
+        self._loaded_offset = 0
+        self._lender: Node | None = None
+        """The only replica that can have more data; None if this master has no keys."""
+        self._is_trusted = False
+        self._keyless: set[Node] = set()
+        """The replicas that have answered a command with "no keys"."""
+        self._tried: list[Node] = []
+        self._next_order_ms = 0
+        self._refusal = RefuseReplicas(everyone=False)
+        ctx.hooks.on_tick.append(self.advance)
+        ctx.hooks.on_config.append(lambda _sender, _header: self.advance())
+
+    def begin(self, *, has_loaded_writes: bool, lender: Node | None) -> None:
+        """Start to wait if this master lacks data. ``lender`` may have a newer snapshot."""
+        ctx, myself = self._ctx, self._ctx.state.myself
+        is_empty = ctx.facts.is_database_empty()
+        self._loaded_offset = ctx.facts.replication_offset()
+        if has_loaded_writes or not myself.slot_count or not (is_empty or (lender and self._loaded_offset)):
+            return
+        self._began_ms = ctx.now_ms
+        self._lender = None if is_empty else lender
+        self.advance()
+
+    def trust(self) -> None:
+        """Stop waiting for replicas that have not answered."""
+        self._is_trusted = True
+        self.advance()
+
+    def note_answer(self, replica: Node, *, has_keys: bool | None) -> None:
+        """Note the outcome of an OrderByCommand. ``has_keys`` is None if the replica refuses the commands."""
+        ctx = self._ctx
+        if has_keys is False or (has_keys is None and not replica.repl_offset):
+            self._keyless.add(replica)
+            self._next_order_ms = 0
+            self.advance()
+        elif has_keys is None and ctx.state.lacks_data:
+            outgoing.broadcast_fail(ctx, ctx.state.myself)  # The replica then starts an election by itself.
+
+    def advance(self) -> None:
+        """Wait, give an order, or begin to serve."""
+        if not self._began_ms:
+            return
+        ctx, myself = self._ctx, self._ctx.state.myself
+        awaited = [node for node in myself.replicas if self._may_have_more(node)]
+        if not myself.slot_count or self._is_written():
+            awaited = []
+        present = [node for node in awaited if not self._is_gone(node)]
+        if ctx.state.lacks_data and awaited and not present:
+            ctx.log(
+                LogLevel.WARNING,
+                f"This master has started without data that replica {awaited[0].node_id} may have. The replica does "
+                "not answer, so this master begins to serve. After the first write, the replica will lose its data.",
+            )
+        self._refuse(RefuseReplicas(bool(present), frozenset((node.ip, node.port) for node in awaited)))
+        if ctx.state.lacks_data != bool(present):
+            ctx.state.lacks_data = bool(present)
+            health.update_health(ctx)
+        if not awaited:
+            self._began_ms = 0
+        heard = [node for node in present if node.repl_offset_ms and node.link is not None]
+        if heard and (len(heard) == len(present) or ctx.age_ms(self._began_ms) >= HEARING_MS):
+            self._order(heard)
+
+    def _may_have_more(self, replica: Node) -> bool:
+        """Return False if ``replica`` surely has nothing that this master lacks."""
+        if self._lender is not None and replica is not self._lender:
+            return False
+        if not replica.repl_offset_ms:
+            return True
+        if replica.repl_offset <= self._loaded_offset and (replica.repl_offset or self._lender is not None):
+            return False  # An append-only file has no offset, so 0 says nothing against an empty master.
+        if replica.risk == risks.UNKNOWN:
+            return replica not in self._keyless and not replica.has_no_data
+        return Condition.HAS_KEYS in replica.condition
+
+    def _is_gone(self, replica: Node) -> bool:
+        since_ms = replica.data_received_ms or (0 if self._is_trusted else self._began_ms)
+        return self._ctx.age_ms(since_ms) > self._ctx.node_timeout_ms
+
+    def _is_written(self) -> bool:
+        """Return whether clients have changed the data since the start."""
+        facts = self._ctx.facts
+        if self._lender is None:
+            return facts.was_flushed() or not facts.is_database_empty()
+        return facts.was_flushed() or facts.replication_offset() > self._loaded_offset
+
+    def _refuse(self, refusal: RefuseReplicas) -> None:
+        if refusal != self._refusal:
+            self._refusal = refusal
+            self._ctx.emit(refusal)
+
+    def _order(self, replicas: list[Node]) -> None:
+        """Order the replica with most data to take over. After two orders in vain, the next one has its turn."""
+        ctx = self._ctx
+        if ctx.now_ms < self._next_order_ms:
+            return
+        chosen = max(
+            replicas, key=lambda node: (-(self._tried.count(node) // 2), not node.is_nofailover, node.repl_offset)
+        )
+        if health.has_heard_majority(ctx):
+            if chosen not in self._tried:
+                text = f"This master has started without its data. Replica {chosen.node_id} takes over if it has keys."
+                ctx.log(LogLevel.WARNING, text)
+            self._tried.append(chosen)
+            self._next_order_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(RETRY_MS)
+            if chosen.risk == risks.UNKNOWN:
+                ctx.emit(OrderByCommand(chosen.node_id))
+            else:
+                outgoing.send(ctx, (chosen.link,), outgoing.build_header(ctx, MessageType.MFSTART), EMPTY)

@@ -1,0 +1,178 @@
+"""Restores: a master that was stopped and starts with a backup gets its role back.
+
+Role        Redis does not replace a master that returns within the node timeout. So an operator can stop it, replace
+            its files and start it, and the replicas copy the backup. Here a replica takes over at the stop
+            (planned_stop.py). For the same outcome, the role is only lent until Redis would have replaced the master.
+Loan        The nodes of the shard note the lender in nodes.conf and name it in their messages. The loan ends when the
+            lender is marked as FAIL, or returns without a backup. A successor that runs Redis or an earlier release
+            names no lender. The time since the stop decides then.
+Backup      The last save of nodes.conf has digests of the data files. Other files at the next start are a backup. So
+            are any files beside a nodes.conf in which the lender is still a master, because it was restored too.
+Invariants  A node with a backup does not replicate. It becomes master only by the votes of a majority. A data set
+            without keys is never a backup. A backup that comes too late is dropped with a warning.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+import attrs
+
+from cluster.failover import election, manual
+from cluster.gossip import health, risks
+from cluster.gossip.effects import LogLevel, StartReplication
+from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE_FSYNC, Context
+from cluster.gossip.messages import Header
+from cluster.gossip.outgoing import short_id
+from cluster.gossip.state import Backup, ClusterHealth, Condition, Node, Todo
+
+RETRY_MS: Final = 500
+"""The least time between two elections. A random time up to twice as much is added, because masters can be restored
+together."""
+
+
+@attrs.frozen
+class Files:
+    """The snapshot or the append-only file of a node."""
+
+    content: str = ""
+    """A digest of the content."""
+    stamp: str = ""
+    """A digest of the content and of the time at which it was written."""
+    is_current: bool = False
+    """At a stop: the files have the present data."""
+    has_writes: bool = False
+    """At a start: an append-only file with commands."""
+
+
+NO_FILES: Final = Files()
+
+
+class Restore:
+    """The loan of a master's role, on the lender and on the other nodes of its shard."""
+
+    def __init__(self, ctx: Context) -> None:
+        self._ctx = ctx
+        self._leaving: Node | None = None
+        """The master of this shard, since it has announced its stop."""
+        self._began_ms = 0
+        self._was_down_briefly = False
+        self._next_election_ms = 0
+        ctx.hooks.on_header.append(self._on_header)
+        ctx.hooks.on_config.append(lambda _sender, _header: self._advance())
+        ctx.hooks.on_tick.append(self._advance)
+
+    def note_stop(self, files: Iterable[Files], *, was_master: bool) -> None:
+        """Record the files that this node leaves, if the role of its shard's master is lent."""
+        ctx, state = self._ctx, self._ctx.state
+        if was_master and state.myself.is_replica and not state.durable_members:
+            state.lender_id = state.lender_id or state.myself.node_id
+        if state.lender_id and state.backup is not Backup.SURE and not state.lacks_data:
+            # An operator can put an outdated file back in place to restore it. Only its time shows that.
+            digests = [file.content if file.is_current else file.stamp for file in files]
+            state.stop_record = ",".join([str(state.to_unix_ms(ctx.now_ms)), *digests])
+            ctx.todo(SAVE_FSYNC)
+
+    def note_start(self, loaded: Files) -> Node | None:
+        """Find out whether ``loaded`` is a backup. Return the lender if its snapshot may be newer."""
+        ctx, state, myself = self._ctx, self._ctx.state, self._ctx.state.myself
+        stopped, *digests = state.stop_record.split(",")
+        is_replaced = bool(digests) and loaded.content not in digests and loaded.stamp not in digests
+        self._began_ms = ctx.now_ms
+        if ctx.facts.is_database_empty():
+            pass
+        elif myself.is_replica and is_replaced and state.lender_id == myself.node_id:
+            state.backup = Backup.SURE
+            down_ms = state.to_unix_ms(state.health_clock.started_ms) - int(stopped)
+            self._was_down_briefly = down_ms <= ctx.node_timeout_ms
+            return None
+        elif myself.is_master and myself.slot_count and myself.replicas:
+            state.backup = Backup.POSSIBLE
+        self._forget_stop()
+        return None if is_replaced or loaded.content in digests else state.find(state.lender_id)
+
+    def _forget_stop(self) -> None:
+        state = self._ctx.state
+        if state.lender_id == state.myself.node_id:
+            self._set_lender("")
+        if state.stop_record:
+            state.stop_record = ""
+            self._ctx.todo(SAVE_FSYNC)
+
+    def _set_lender(self, node_id: str) -> None:
+        self._ctx.state.lender_id = node_id
+        self._ctx.todo(SAVE_FSYNC)
+
+    def _on_header(self, sender: Node, header: Header) -> None:
+        """Begin the loan when the stopping master has saved its new role. End it when the lender is back."""
+        state = self._ctx.state
+        if sender.is_stopping and header.master_id is None and sender is state.myself.master:
+            self._leaving = sender
+        elif sender is self._leaving:
+            if sender.is_stopping and header.master_id is not None and not (state.lender_id or state.durable_members):
+                self._set_lender(sender.node_id)
+            if not sender.is_stopping:
+                self._leaving = None
+        if sender.node_id == state.lender_id and not sender.is_stopping and not state.lacks_data:
+            if Condition.HOLDS_BACKUP not in sender.condition:
+                self._set_lender("")
+
+    def _advance(self) -> None:
+        ctx, state, myself = self._ctx, self._ctx.state, self._ctx.state.myself
+        if state.lender_id and ((lender := state.find(state.lender_id)) is None or lender.is_fail):
+            self._set_lender("")
+        if state.backup is Backup.NONE:
+            return
+        master = myself.master
+        if master is None:
+            if state.backup is Backup.SURE or state.health is ClusterHealth.OK:
+                self._end()
+        elif not master.repl_offset_ms:
+            if state.backup is Backup.POSSIBLE and ctx.age_ms(self._began_ms) > ctx.node_timeout_ms:
+                self._replicate(master)
+        elif state.has_foreign_data or not self._is_lent_to(master):
+            self._replicate(master)
+        else:
+            state.backup = Backup.SURE
+            self._take_role_back(master)
+
+    def _is_lent_to(self, master: Node) -> bool:
+        if master.risk == risks.UNKNOWN:
+            return self._was_down_briefly
+        return master.lender == short_id(self._ctx.state.myself.node_id)
+
+    def _take_role_back(self, master: Node) -> None:
+        """Start an election, as CLUSTER FAILOVER FORCE does."""
+        ctx = self._ctx
+        if ctx.now_ms < self._next_election_ms or not health.has_heard_majority(ctx):
+            return
+        if not self._next_election_ms:
+            ctx.log(
+                LogLevel.WARNING,
+                f"My data files were replaced since I passed my role to {master.node_id}. Taking the role back: "
+                "the other nodes of this shard will replace their data with mine.",
+            )
+        self._next_election_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(2 * RETRY_MS)
+        manual.start(ctx)
+        election.abandon(ctx)
+        ctx.state.manual.can_start = True
+        ctx.todo(Todo.HANDLE_FAILOVER | Todo.UPDATE_STATE)
+
+    def _replicate(self, master: Node) -> None:
+        ctx = self._ctx
+        if ctx.state.backup is Backup.SURE:
+            ctx.log(
+                LogLevel.WARNING,
+                f"My data files were replaced, but {master.node_id} has taken my role for good, or they are of another "
+                "shard. Its data will replace them. To restore a backup, put it in place on the present master.",
+            )
+            manual.reset(ctx)
+        self._end()
+        ctx.emit(StartReplication(master.ip, master.port))
+
+    def _end(self) -> None:
+        if self._ctx.state.backup is Backup.SURE:
+            self._forget_stop()
+            self._ctx.todo(SAVE_UPDATE_FSYNC | Todo.ANNOUNCE)
+        self._ctx.state.backup = Backup.NONE

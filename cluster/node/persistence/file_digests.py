@@ -1,0 +1,66 @@
+"""Digests of the snapshot and of the append-only file, by which a start notices that an operator has replaced them.
+
+A digest covers the size and both ends of each file, so its cost does not depend on the data. A snapshot has its time at
+the beginning and its checksum at the end.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
+
+from cluster.failover.restore import Files
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+END_BYTES: Final = 4096
+DIGEST_BYTES: Final = 8
+
+
+def left_files(server: Server, *, has_saved: bool) -> list[Files]:
+    """Return the files that a shutdown leaves. ``has_saved``: it has written a snapshot."""
+    return [
+        Files(*_digests(_snapshot_paths(server)), is_current=has_saved),
+        Files(*_digests(_aof_paths(server)), is_current=server.settings.appendonly),
+    ]
+
+
+def loaded_files(server: Server) -> Files:
+    """Return the files that the start has loaded."""
+    if not server.settings.appendonly:
+        return Files(*_digests(_snapshot_paths(server)))
+    folder = server.aof.folder
+    has_writes = any(folder.size(file.name) for file in folder.manifest.incrs)
+    return Files(*_digests(_aof_paths(server)), has_writes=has_writes)
+
+
+def _snapshot_paths(server: Server) -> list[str]:
+    return [os.path.join(server.settings.dir, server.settings.dbfilename)]
+
+
+def _aof_paths(server: Server) -> list[str]:
+    folder = server.aof.folder
+    return [folder.path(file.name) for file in folder.manifest.files]
+
+
+def _digests(paths: Iterable[str]) -> tuple[str, str]:
+    """Return a digest of the content, and one that includes the times of change. Empty files add nothing."""
+    content, times = hashlib.blake2b(digest_size=DIGEST_BYTES), []
+    for path in paths:
+        try:
+            with open(path, "rb") as file:
+                status = os.fstat(file.fileno())
+                head = file.read(END_BYTES)
+                file.seek(max(status.st_size - END_BYTES, 0))
+                tail = file.read(END_BYTES)
+        except OSError:
+            continue
+        if head:
+            content.update(b"%d:%b%b" % (status.st_size, head, tail))
+            times.append(status.st_mtime_ns)
+    stamp = content.copy()
+    stamp.update(repr(times).encode())
+    return content.hexdigest(), stamp.hexdigest()

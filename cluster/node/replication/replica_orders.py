@@ -1,0 +1,71 @@
+"""Orders to take over, for replicas that run Redis or an earlier release. They are commands, sent with masterauth."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from cluster import clock
+from cluster.errors import reason_of
+from cluster.gossip import risks
+from cluster.node.replication.peer_commands import PeerConnection, Reply
+
+if TYPE_CHECKING:
+    from cluster.gossip.state import Node
+    from cluster.node.server import Server
+
+ANSWER_S: Final = 2.0
+_DIRECTIVES: Final = (b"appendonly", b"appendfsync", b"save")
+
+
+async def order_at_stop(server: Server, replica: Node, my_risk: int) -> bool:
+    """Send CLUSTER FAILOVER. Return False without doing so if the replica may keep data less well than this master."""
+    if my_risk != risks.SAVES_NOTHING:
+        replies = [await _ask(server, replica, b"CONFIG", b"GET", name) for name in _DIRECTIVES]
+        if not risks.keeps_as_well(_risk_in(replies), my_risk):
+            server.log.notice(f"Replica {replica.node_id} may keep the data less well than this master.")
+            return False
+    await _ask(server, replica, b"CLUSTER", b"FAILOVER")
+    return True
+
+
+async def order_if_it_has_keys(server: Server, replica: Node) -> None:
+    """Send CLUSTER FAILOVER FORCE if the replica has keys and this master still lacks them. Tell the engine."""
+    assert server.engine is not None and server.bus is not None
+    reply = await _ask(server, replica, b"DBSIZE")
+    has_keys = bool(reply)
+    if reply and isinstance(reply, int) and server.engine.state.lacks_data:
+        reply = await _ask(server, replica, b"CLUSTER", b"FAILOVER", b"FORCE")
+    is_refused = reply is None or isinstance(reply, Exception)
+    if not str(reply).startswith(("LOADING", "BUSY")):  # Otherwise the next order asks again.
+        server.bus.perform(
+            server.engine.replica_answered(replica, None if is_refused else has_keys, clock.monotonic_ms())
+        )
+        server.bus.before_sleep()
+
+
+def _risk_in(replies: list[Reply]) -> int:
+    """Return the risk that the replies to CONFIG GET show; the greatest one if a reply is not as expected."""
+    match replies:
+        case [[_, bytes(appendonly)], [_, bytes(appendfsync)], [_, bytes(save)]]:
+            seconds = [int(word) for word in save.split()[::2] if word.isdigit() and len(word) < 20]
+            return risks.risk_of(appendonly == b"yes", appendfsync.decode("latin-1"), seconds)
+    return risks.SAVES_NOTHING
+
+
+async def _ask(server: Server, replica: Node, *command: bytes) -> Reply:
+    """Return the reply to a command; None if there is none. Log errors."""
+    reply: Reply = None
+    failure: object = "no answer"
+    with trio.move_on_after(ANSWER_S):
+        try:
+            uses_tls = server.settings.tls_cluster
+            with await PeerConnection.open(server, replica.ip, replica.port, uses_tls=uses_tls) as link:
+                (reply,) = await link.ask(command)
+                failure = reply if isinstance(reply, Exception) else None
+        except OSError as error:
+            failure = reason_of(error)
+    if failure is not None:
+        server.log.warning(f"Replica {replica.node_id} did not accept {b' '.join(command).decode()}: {failure}")
+    return reply
