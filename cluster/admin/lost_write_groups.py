@@ -6,6 +6,7 @@ Keys that appear in the same command, transaction or script form one group, with
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import Final
 
 import attrs
@@ -21,15 +22,10 @@ _DOUBTS_BY_STATE: Final = {
     "changed": CHANGED,
     "dropped": "a key or field has expired or was evicted at the former master",
 }
-_DEADLINE_PLACES: Final = {
-    b"PEXPIREAT": 2,
-    b"HPEXPIREAT": 2,
-    b"RESTORE": 2,
-    b"RESTORE-ASKING": 2,
-    b"SET": 4,
-    b"HSETEX": 3,
-}
-"""The commands of the stream that can set an expiry, and the place of its time in Unix milliseconds."""
+_WITH_TIME: Final = frozenset({b"PEXPIREAT", b"HPEXPIREAT", b"RESTORE", b"RESTORE-ASKING"})
+"""The commands of the stream that have an expiry time in Unix milliseconds right after the key."""
+_OPTIONS: Final = {b"SET": slice(3, None), b"HSETEX": slice(2, 4)}
+"""The commands of the stream that can have the option PXAT, and the words that are options."""
 
 
 @attrs.define(eq=False)
@@ -43,14 +39,18 @@ class Group:
 
     def first_deadline_ms(self) -> int | None:
         """Return the earliest expiry time that one of the writes sets, or None."""
-        times = [
-            int(command[place])
-            for command in self.commands
-            if 0 < (place := _DEADLINE_PLACES.get(command[0].upper(), 0)) < len(command)
-            and command[place].isdigit()
-            and (place == 2 or command[place - 1].upper() == b"PXAT")
-        ]
-        return min(filter(None, times), default=None)  # RESTORE has 0 for no expiry.
+        return min(filter(None, map(_deadline_ms, self.commands)), default=None)
+
+
+def _deadline_ms(command: Command) -> int:
+    """Return the expiry time that a command sets, or 0."""
+    name = command[0].upper()
+    if name in _WITH_TIME:
+        times = command[2:3]
+    else:
+        options = command[_OPTIONS.get(name, slice(0))]
+        times = [value for option, value in pairwise(options) if option.upper() == b"PXAT"]
+    return min((int(time) for time in times if time.isdigit()), default=0)
 
 
 def doubt_about_file(content: LostWritesFile) -> str:

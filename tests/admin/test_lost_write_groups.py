@@ -78,6 +78,7 @@ def test_a_transaction_in_several_slots_is_left_out() -> None:
     [
         ("SET a 5; RESTORE a 0 x; HSETEX a FIELDS 1 f 3", None),
         ("SET a 1 PXAT 70; PEXPIREAT a 90", 70),
+        ("SET a 1 NX pxat 40", 40),
         ("PEXPIREAT a 90", 90),
         ("RESTORE a 80 x ABSTTL", 80),
         ("HPEXPIREAT a 60 FIELDS 1 f", 60),
