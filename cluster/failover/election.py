@@ -1,7 +1,7 @@
 """Elections: a replica replaces its failed master.
 
 Role        Decides whether this replica may be elected, when it requests votes, and what it does after it has won.
-Invariants  Votes are requested once per election, in a new epoch that is on disk before the request leaves. Only votes
+Invariants  Each request for votes has a new epoch, which is on disk before the request leaves (refusals.py). Only votes
             of masters with slots count, given in exactly that epoch and for this election. Only a majority wins.
             A replica without the complete data set of its shard neither requests votes nor wins. Otherwise nodes that
             return to the shard would copy its incomplete data. Redis nearly achieves this by not running clusterCron()
@@ -27,7 +27,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.dialects import IN_VALKEY
-from cluster.failover import manual
+from cluster.failover import manual, refusals
 from cluster.gossip import health, outgoing
 from cluster.gossip.effects import LogLevel, StartReplication, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
@@ -95,7 +95,11 @@ def advance(ctx: Context) -> None:
         _request_votes(ctx)
     elif len(election.voters) >= ctx.state.quorum:
         _win(ctx)
+    elif refusals.is_overdue(ctx) and refusals.is_outdated(ctx):
+        _request_votes(ctx)
     else:
+        if refusals.is_overdue(ctx):
+            refusals.ask_for_update(ctx)
         _log_cant_failover(ctx, CantFailover.WAITING_VOTES)
 
 
@@ -144,9 +148,7 @@ def has_data_of_shard(ctx: Context) -> bool:
     """Return whether this replica has the complete data set of its master's shard."""
     if ctx.state.backup is Backup.SURE:
         return True
-    if ctx.state.has_foreign_data and ctx.facts.has_synchronised():
-        ctx.state.has_foreign_data = False
-    return not ctx.state.has_foreign_data and ctx.facts.has_complete_data(ctx.now_ms)
+    return not ctx.has_foreign_data() and ctx.facts.has_complete_data(ctx.now_ms)
 
 
 def warn_of_loss(ctx: Context) -> None:
@@ -346,6 +348,7 @@ def _request_votes(ctx: Context) -> None:
     mflags = MessageFlags.FORCEACK if state.manual.end_ms else NO_MESSAGE_FLAGS
     header = outgoing.build_header(ctx, MessageType.FAILOVER_AUTH_REQUEST, mflags)
     outgoing.broadcast(ctx, header, EMPTY)
+    refusals.note_request(ctx, header)
     election.is_requested = True
     election.voters = set()
     ctx.todo(SAVE_UPDATE_FSYNC)

@@ -22,7 +22,7 @@ from cluster.failover import election, epochs, manual, planned_stop, replica_mig
 from cluster.failover.empty_master import EmptyMaster
 from cluster.failover.operations import ClusterOperations
 from cluster.failover.restore import NO_FILES, Files, Restore
-from cluster.gossip import failure_detector, health, links, outgoing
+from cluster.gossip import failure_detector, health, links, membership, outgoing
 from cluster.gossip.checkpoint import Checkpoint, Scope
 from cluster.gossip.effects import Effect, LocalEffect, LogLevel
 from cluster.gossip.engine import GossipEngine
@@ -208,6 +208,10 @@ class ClusterEngine:
         send = outgoing.publish_to_shard if is_sharded else outgoing.publish
         send(self._ctx, channel, payload)
 
+    def is_master_unconfirmed(self) -> bool:
+        """Return whether this replica must keep its data, because a snapshot may come from another node."""
+        return membership.is_master_unconfirmed(self._ctx)
+
     def kill_links(self, node_id: str, outbound: bool, inbound: bool) -> None:
         """Close links for DEBUG CLUSTERLINK KILL TO (outbound), FROM (inbound) or ALL.
 
@@ -269,12 +273,12 @@ class ClusterEngine:
     def _recognise_foreign_data(self) -> None:
         """Find out whether this replica still has the keys of another shard.
 
-        That is so if it changed its shard and restarted before the first synchronisation. A key in one slot of its
-        master proves the opposite. Not all keys need to be in such slots, because slots can have moved.
+        nodes.conf says so until the first synchronisation. But the files can be older than that synchronisation. They
+        are another shard's if no key is in a slot of the master. Some keys may be elsewhere, because slots can move.
         """
         master, slots = self.state.myself.master, self._ctx.facts.populated_slots()
-        if slots and master is not None and master.slot_count:
-            self.state.has_foreign_data = not any(master.owns(slot) for slot in slots)
+        if slots and master is not None and master.slot_count and not any(master.owns(slot) for slot in slots):
+            self.state.has_foreign_data = True
 
     # -- failover's part in gossip's steps ------------------------------------------------------------
 

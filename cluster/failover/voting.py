@@ -1,7 +1,7 @@
 """Votes: a master's part in the election of another master's successor.
 
-Invariants  A master gives at most one vote per epoch, and at most one in two node timeouts for replicas of the same
-            failed master. The epoch of the vote is on disk before the vote leaves.
+Invariants  A master gives at most one vote per epoch, and at most one in two node timeouts for different replicas
+            of the same failed master. The epoch of the vote is on disk before the vote leaves.
 Spec        Redis Cluster specification, "Masters reply to replica vote request"; Redis 7.0.15,
             clusterSendFailoverAuthIfNeeded().
 """
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.failover import refusals
 from cluster.gossip import outgoing
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
@@ -21,7 +22,7 @@ from cluster.gossip.state import Link, Node
 VOTE_INTERVAL_FACTOR: Final = 2
 """The node timeouts between two votes for replicas of one failed master. Earlier votes for another replica could split
 them. The time begins anew for a master that was a replica since. A planned failover need not wait: only one replica was
-ordered to take over."""
+ordered to take over. The replica that got the last vote need not wait either."""
 
 
 def on_vote_request(ctx: Context, candidate: Node | None, message: Message) -> None:
@@ -32,10 +33,12 @@ def on_vote_request(ctx: Context, candidate: Node | None, message: Message) -> N
     refusal = _refusal(ctx, candidate, header)
     if refusal is not None:
         ctx.log(LogLevel.WARNING, f"Failover auth denied to {ctx.named(candidate)}: {refusal}")
+        refusals.inform_candidate(ctx, candidate, header)
         return
     assert candidate.master is not None
     state.last_vote_epoch = state.current_epoch
     candidate.master.voted_ms = ctx.now_ms
+    candidate.master.voted_for = candidate.node_id
     ctx.todo(SAVE_FSYNC)
     outgoing.send(ctx, (candidate.link,), outgoing.build_header(ctx, MessageType.FAILOVER_AUTH_ACK), EMPTY)
     ctx.log(LogLevel.WARNING, f"Failover auth granted to {ctx.named(candidate)} for epoch {state.current_epoch}")
@@ -56,7 +59,8 @@ def _refusal(ctx: Context, candidate: Node, header: Header) -> str | None:
         return "its master is up"
     interval_ms = VOTE_INTERVAL_FACTOR * ctx.node_timeout_ms
     since_vote_ms = ctx.age_ms(master.voted_ms)
-    if since_vote_ms < interval_ms and MessageFlags.FORCEACK not in header.mflags:
+    is_rival = master.voted_for != candidate.node_id
+    if since_vote_ms < interval_ms and is_rival and MessageFlags.FORCEACK not in header.mflags:
         return f"can't vote about this master before {interval_ms - since_vote_ms} milliseconds"
     newer = newer_owner(ctx, header.config_epoch, header.slots)
     if newer is not None:
@@ -66,9 +70,10 @@ def _refusal(ctx: Context, candidate: Node, header: Header) -> str | None:
 
 
 def register(ctx: Context) -> None:
-    """Add the handler for vote requests to the context."""
+    """Add this module's part of gossip's steps to the context."""
 
     def handle(_link: Link, sender: Node | None, message: Message) -> None:
         on_vote_request(ctx, sender, message)
 
     ctx.handlers[MessageType.FAILOVER_AUTH_REQUEST] = handle
+    ctx.hooks.on_config.append(lambda sender, header: refusals.inform_replica(ctx, sender, header))

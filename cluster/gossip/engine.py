@@ -80,8 +80,7 @@ _URGENT: Final = int(NodeFlags.HANDSHAKE | NodeFlags.PFAIL)
 _NOT_SAVED: Final = ~(SAVE_UPDATE | SAVE_FSYNC)
 # Plain numbers, because an operation of NodeFlags calls Python code.
 _NOFAILOVER: Final = int(NodeFlags.NOFAILOVER)
-_MYSELF_OR_LOST: Final = int(NodeFlags.MYSELF | NodeFlags.NOADDR)
-_NOT_JUDGED: Final = int(NodeFlags.MYSELF | NodeFlags.NOADDR | NodeFlags.HANDSHAKE)
+_NOT_JUDGED: Final = int(NodeFlags.MYSELF | NodeFlags.HANDSHAKE)
 
 
 class GossipEngine:
@@ -195,7 +194,7 @@ class GossipEngine:
                 )
                 ctx.todo(SAVE)
             membership.process_gossip(ctx, None, message.body)
-        outgoing.send_ping(ctx, link, MessageType.PONG)
+        outgoing.send_ping(ctx, link, MessageType.PONG, about=membership.reached_elsewhere(ctx, message.body))
         self._on_gossip(link, sender, message)
         if sender is not None and sender.link is None and sender.connecting_ms and sender.ip:
             links.open_link(ctx, sender)  # It has returned, and the next attempt can be a second away.
@@ -419,10 +418,12 @@ class GossipEngine:
         timeout_ms = self.ctx.node_timeout_ms
         if int.__and__(node.flags, _URGENT) or (node.is_fail and not failure_detector.is_down(self.ctx, node)):
             return self.ctx.now_ms
-        if int.__and__(node.flags, _MYSELF_OR_LOST):
+        if node.is_myself:
             return FOREVER_MS
         silent_since_ms = max(node.ping_sent_ms, node.data_received_ms)
-        if node.link is None:
+        if not node.has_address and node.ping_sent_ms:
+            next_ms = FOREVER_MS
+        elif node.link is None:
             next_ms = self._next_attempt_ms(node)
         elif node.ping_sent_ms:
             next_ms = max(silent_since_ms + timeout_ms // 2, node.link.created_ms + timeout_ms)
@@ -476,7 +477,7 @@ class GossipEngine:
         self._newest_node_ms = max(self._newest_node_ms, node.created_ms)
         self._close_if_over_limit(node.link)
         self._close_if_over_limit(node.inbound_link)
-        if int.__and__(node.flags, _MYSELF_OR_LOST):
+        if node.is_myself:
             return
         ctx.state.pfail_nodes += node.is_pfail
         failure_detector.clear_if_serving(ctx, node)
@@ -484,11 +485,10 @@ class GossipEngine:
             failure_detector.count_failure_reports(ctx, node)  # This removes those that are too old.
         if node.in_handshake and ctx.now_ms - node.created_ms > max(ctx.node_timeout_ms, HANDSHAKE_TIMEOUT_MS_MIN):
             membership.delete_node(ctx, node)
-        elif node.link is None and node.ip:
-            if ctx.now_ms >= self._next_attempt_ms(node):
-                links.open_link(ctx, node)
-        elif not node.ip and not node.ping_sent_ms:
-            node.ping_sent_ms = ctx.now_ms  # nodes.conf names it without an address, so it cannot be reached.
+        elif not node.ip or not node.has_address:
+            node.ping_sent_ms = node.ping_sent_ms or ctx.now_ms  # It cannot be reached, so it is judged as silent.
+        elif node.link is None and ctx.now_ms >= self._next_attempt_ms(node):
+            links.open_link(ctx, node)
 
     def _close_if_over_limit(self, link: Link | None) -> None:
         limit_bytes = self.ctx.settings.cluster_link_sendbuf_limit
@@ -603,6 +603,8 @@ class GossipEngine:
     def before_sleep(self) -> list[Effect]:
         """Do the work that inputs left in ``todo``, then return all effects: local ones, the save, bus effects."""
         ctx, state = self.ctx, self.ctx.state
+        if state.has_foreign_data:
+            ctx.has_foreign_data()  # The end of a synchronisation is saved at once.
         if not state.todo and not ctx.bus_effects and not ctx.local_effects:
             return []
         todo, state.todo = state.todo, NOTHING_TO_DO

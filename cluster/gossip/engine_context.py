@@ -16,7 +16,7 @@ from typing import Final, TypeAlias
 import attrs
 
 from cluster.dialects import IN_NEWER
-from cluster.gossip.effects import BusEffect, DropShardChannels, LocalEffect, Log, LogLevel
+from cluster.gossip.effects import BusEffect, DropShardChannels, LocalEffect, Log, LogLevel, StartReplication
 from cluster.gossip.facts import NodeFacts
 from cluster.gossip.messages import Header, Message, MessageType
 from cluster.gossip.profiles import is_word
@@ -132,6 +132,18 @@ class Context:
         if master is not None and owner.shard_master is master:
             self.freed_slots.extend(bitmap_to_slots(slots))
         return True
+
+    def has_foreign_data(self) -> bool:
+        """Return whether this replica has the data of another shard. Clear the mark if it has synchronised since."""
+        state = self.state
+        if state.has_foreign_data and (not state.myself.is_replica or self._has_synchronised()):
+            state.has_foreign_data = False
+            self.todo(SAVE_FSYNC)
+        return state.has_foreign_data
+
+    def _has_synchronised(self) -> bool:
+        """Return the fact of this name. Until StartReplication is performed, the fact is about the former master."""
+        return self.facts.has_synchronised() and not any(type(each) is StartReplication for each in self.local_effects)
 
     def take_next_epoch(self) -> None:
         """Give this node a config epoch that is greater than every epoch known here."""

@@ -3,6 +3,9 @@
 Invariants  A node enters the table by CLUSTER MEET, by a MEET message, or by gossip of a node that is in the table. It
             never enters by gossip of an unknown sender, nor while CLUSTER FORGET blocks its id. Text from the bus
             enters the table only if it can be an address or hostname, because nodes.conf is written from the table.
+Addresses   A node loses its address if another node id answers there. It counts as silent from then on, so it becomes
+            PFAIL and FAIL. Redis 7.0.15 never judges it again. Its own PING gives it a new address, and so does gossip
+            of a peer that reaches it. A replica follows each change of its master's address.
 Spec        Redis Cluster specification, "Node handshake"; Redis 7.0.15, clusterStartHandshake(),
             clusterProcessGossipSection(), nodeUpdateAddressIfNeeded(), clusterBlacklist*(), clusterDelNode().
 """
@@ -12,7 +15,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.gossip.effects import LogLevel, StartReplication
-from cluster.gossip.engine_context import Context
+from cluster.gossip.engine_context import SAVE, Context
 from cluster.gossip.failure_detector import (
     add_failure_report,
     count_failure_reports,
@@ -23,7 +26,7 @@ from cluster.gossip.failure_detector import (
 from cluster.gossip.links import close_link
 from cluster.gossip.messages import Gossip, GossipEntry, Header
 from cluster.gossip.pong_table import FUTURE_TOLERANCE_MS
-from cluster.gossip.state import Link, Node, NodeFlags, new_node_id
+from cluster.gossip.state import Backup, Link, Node, NodeFlags, new_node_id
 from cluster.slots.ranges import bitmap_to_slots, is_node_id
 
 HOST_LENGTH_MAX: Final = 45
@@ -31,6 +34,7 @@ HOSTNAME_LENGTH_MAX: Final = 255
 
 _HOST_EXTRAS: Final = frozenset(".:-_%")
 _SUSPECTED: Final = int(NodeFlags.PFAIL | NodeFlags.FAIL)
+_UNREACHED: Final = int(NodeFlags.PFAIL | NodeFlags.FAIL | NodeFlags.NOADDR)
 _TRUSTED_FROM_GOSSIP: Final = NodeFlags.PFAIL | NodeFlags.FAIL | NodeFlags.MIGRATE_TO | NodeFlags.NOFAILOVER
 """The flags taken from gossip besides the role (:func:`role_of`: a hostile entry may claim two roles)."""
 
@@ -91,7 +95,7 @@ def process_gossip(ctx: Context, sender: Node | None, gossip: Gossip) -> None:
                 _add_from_gossip(ctx, entry)
             continue
         is_failing = int.__and__(entry.flags, _SUSPECTED) != 0
-        if not is_failing and not node.fail_reports and not int.__and__(node.flags, _SUSPECTED):
+        if not is_failing and not node.fail_reports and not int.__and__(node.flags, _UNREACHED):
             # Nearly always. In a large cluster, a message has a hundred entries.
             if not node.ping_sent_ms:
                 # As _note_pong_seen_by_others, without its calls.
@@ -132,12 +136,30 @@ def _note_pong_seen_by_others(ctx: Context, node: Node, entry: GossipEntry) -> N
 
 def _follow_address_of_unreachable(ctx: Context, node: Node, entry: GossipEntry) -> None:
     """Use the address that the sender knows, if this node cannot reach ``node`` at another one."""
-    if not node.is_suspected or NodeFlags.NOADDR in entry.flags or not is_host(entry.ip):
+    if not int.__and__(node.flags, _UNREACHED) or NodeFlags.NOADDR in entry.flags or not is_host(entry.ip):
         return
-    if (node.ip.lower(), node.port, node.bus_port) == (entry.ip.lower(), entry.port, entry.bus_port):
+    if node.has_address and _has_address_of(node, entry):
         return
     close_link(ctx, node.link)
     _set_address(ctx, node, entry.ip, entry.port, entry.plain_port, entry.bus_port)
+    ctx.todo(SAVE)
+
+
+def reached_elsewhere(ctx: Context, gossip: Gossip) -> list[Node]:
+    """Return the nodes that a peer reports as failing, and that this node reaches at another address.
+
+    The answer to the peer names them, because the gossip of a large cluster has no entries about healthy nodes.
+    """
+    found = []
+    for entry in gossip.entries:
+        node = ctx.state.find(entry.node_id) if int.__and__(entry.flags, _SUSPECTED) else None
+        if node is not None and node.link is not None and not node.is_suspected and not _has_address_of(node, entry):
+            found.append(node)
+    return found
+
+
+def _has_address_of(node: Node, entry: GossipEntry) -> bool:
+    return (node.ip.lower(), node.port, node.bus_port) == (entry.ip.lower(), entry.port, entry.bus_port)
 
 
 def _add_from_gossip(ctx: Context, entry: GossipEntry) -> None:
@@ -172,24 +194,39 @@ def update_address(ctx: Context, node: Node, link: Link, header: Header) -> bool
     _set_address(ctx, node, ip, header.port, header.plain_port, header.bus_port)
     close_link(ctx, node.link)
     ctx.log(LogLevel.WARNING, f"Address updated for node {ctx.named(node)}, now {node.ip}:{node.port}")
-    myself = ctx.state.myself
-    if myself.is_replica and myself.master is node:
-        ctx.emit(StartReplication(node.ip, node.port))
     return True
 
 
 def lose_address(ctx: Context, node: Node) -> None:
-    """Remove the address of ``node``, because another node answered there."""
+    """Remove the address of ``node``, because another node answered there.
+
+    A replica of ``node`` leaves that address too. Otherwise it would replace its data with that of the other node.
+    """
+    _set_address(ctx, node, "", 0, 0, 0)
     node.flags |= NodeFlags.NOADDR
     ctx.state.watch(node)
-    node.ip, node.port, node.plain_port, node.bus_port = "", 0, 0, 0
-    ctx.state.routing_version += 1
+
+
+def is_master_unconfirmed(ctx: Context) -> bool:
+    """Return whether this replica has data of its shard, and another node may answer at its master's address.
+
+    Replication knows no node ids, and can connect to such a node before the bus does.
+    """
+    master = ctx.state.myself.master
+    if master is None or ctx.state.durable_members or ctx.has_foreign_data() or ctx.facts.is_database_empty():
+        return False
+    has_answered = master.link is not None and master.answered_link_created_ms == master.link.created_ms
+    has_called = master.inbound_link is not None and master.data_received_ms >= master.ping_sent_ms
+    return not has_answered and not has_called
 
 
 def _set_address(ctx: Context, node: Node, ip: str, port: int, plain_port: int, bus_port: int) -> None:
     node.ip, node.port, node.plain_port, node.bus_port = ip, port, plain_port, bus_port
     node.flags &= ~NodeFlags.NOADDR
     ctx.state.routing_version += 1
+    myself = ctx.state.myself
+    if myself.is_replica and myself.master is node and ctx.state.backup is Backup.NONE:
+        ctx.emit(StartReplication(ip, port))
 
 
 # -- leaving --------------------------------------------------------------------------------------

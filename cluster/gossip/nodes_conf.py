@@ -165,6 +165,8 @@ def format_nodes_conf(state: ClusterState, settings: Settings | None = None) -> 
     if state.lender_id:
         stop = f" lastStop {state.stop_record}" if state.stop_record else ""
         epochs = f"vars lender {state.lender_id}{stop}\n{epochs}"
+    if state.has_foreign_data:
+        epochs = f"vars foreignData 1\n{epochs}"
     return "".join(lines) + _shard_variable(state, settings) + epochs
 
 
@@ -211,7 +213,7 @@ def persistent_fields(state: ClusterState, settings: Settings | None = None) -> 
     moving_slots = tuple(
         tuple((slot, peer.node_id) for slot, peer in table.items()) for table in (state.migrating, state.importing)
     )
-    records = (state.durable_record, state.lender_id, state.stop_record)
+    records = (state.durable_record, state.lender_id, state.stop_record, state.has_foreign_data)
     return nodes, moving_slots, state.myself.shard_id, state.current_epoch, state.last_vote_epoch, *records
 
 
@@ -271,6 +273,7 @@ class _Reader:
     durable_record: str = ""
     lender_id: str = ""
     stop_record: str = ""
+    has_foreign_data: bool = False
     warnings: list[str] = attrs.field(factory=list)
     free_slots: int = (1 << SLOT_COUNT) - 1
     """A bit for each slot that no line has claimed yet."""
@@ -300,6 +303,8 @@ class _Reader:
                 self.lender_id = value
             elif name.lower() == "laststop" and _STOP_RECORD.fullmatch(value):
                 self.stop_record = value
+            elif name.lower() == "foreigndata":
+                self.has_foreign_data = value == "1"
             else:
                 self.warnings.append(f"Skipping unknown cluster config variable '{name}'")
 
@@ -405,6 +410,7 @@ class _Reader:
         state.last_vote_epoch = self.last_vote_epoch
         state.durable_record = self.durable_record
         state.lender_id, state.stop_record = self.lender_id, self.stop_record
+        state.has_foreign_data = self.has_foreign_data
         state.current_epoch = self.current_epoch
         state.current_epoch = state.max_epoch()  # A file that was edited by hand can name a smaller one.
         return LoadedConfig(state, tuple(self.warnings))

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import itertools
 import zlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from cluster.dialects import IN_NEWER, IN_VALKEY
+from cluster.dialects import IN_NEWER
 from cluster.gossip import risks
 from cluster.gossip.effects import Send
 from cluster.gossip.engine_context import Context
@@ -63,8 +63,7 @@ FORGOTTEN_MAX: Final = 1000
 
 _SPREADS_FORGET: Final = IN_NEWER
 _ANNOUNCES_BOTH_PORTS: Final = IN_NEWER
-_HIDES_FOREIGN_OFFSET: Final = IN_VALKEY
-_NOT_GOSSIPED: Final = int(NodeFlags.MYSELF | NodeFlags.PFAIL | NodeFlags.HANDSHAKE | NodeFlags.NOADDR)
+_NOT_GOSSIPED: Final = int(NodeFlags.MYSELF | NodeFlags.PFAIL | NodeFlags.HANDSHAKE)
 _NOT_BROADCAST: Final = int(NodeFlags.MYSELF | NodeFlags.HANDSHAKE)
 
 
@@ -90,9 +89,11 @@ def announced_ports(settings: Settings) -> tuple[int, int, int]:
 
 
 def my_offset(ctx: Context) -> int:
-    """Return the replication offset that this node reports. That of another shard would delay the other replicas."""
-    is_foreign = ctx.state.has_foreign_data and ctx.state.myself.is_replica and not ctx.facts.has_synchronised()
-    return 0 if is_foreign and _HIDES_FOREIGN_OFFSET.of(ctx.settings) else ctx.facts.replication_offset()
+    """Return the replication offset that this node reports: 0 while it has the data of another shard.
+
+    Peers would otherwise offer this replica to clients, and the other replicas would delay their elections.
+    """
+    return 0 if ctx.has_foreign_data() else ctx.facts.replication_offset()
 
 
 def short_id(node_id: str) -> int:
@@ -109,19 +110,21 @@ def _my_condition(ctx: Context) -> Condition:
         return condition | Condition.LACKS_DATA if state.lacks_data else condition
     if master.refused_since_ms and state.in_step_ms == master.crashed_ms:
         condition |= Condition.WAS_IN_STEP
-    if ctx.facts.is_database_empty() or (state.has_foreign_data and not ctx.facts.has_synchronised()):
+    if ctx.facts.is_database_empty() or ctx.has_foreign_data():
         return condition
     return condition | Condition.HAS_KEYS if condition else Condition.HAS_KEYS
 
 
-def build_header(ctx: Context, kind: MessageType, mflags: MessageFlags = NO_MESSAGE_FLAGS) -> Header:
+def build_header(
+    ctx: Context, kind: MessageType, mflags: MessageFlags = NO_MESSAGE_FLAGS, slots: bytes | None = None
+) -> Header:
     """Return the header of a message that is sent now."""
     state, myself = ctx.state, ctx.state.myself
     slots_owner = myself.master if myself.is_replica and myself.master is not None else myself
     port, plain_port, bus_port = announced_ports(ctx.settings)
     if myself.is_master and state.manual.end_ms:
         mflags |= MessageFlags.PAUSED
-    elif myself.is_replica and not ctx.facts.is_in_sync() and ctx.facts.is_database_empty():
+    elif ctx.has_foreign_data() or (myself.is_replica and not ctx.facts.is_in_sync() and ctx.facts.is_database_empty()):
         mflags |= MessageFlags.NO_DATA
     if myself.is_stopping:
         mflags |= MessageFlags.STOPPING
@@ -131,7 +134,7 @@ def build_header(ctx: Context, kind: MessageType, mflags: MessageFlags = NO_MESS
         current_epoch=state.current_epoch,
         config_epoch=slots_owner.config_epoch,
         repl_offset=my_offset(ctx),
-        slots=bytes(slots_owner.slots),
+        slots=bytes(slots_owner.slots) if slots is None else slots,
         master_id=myself.master.node_id if myself.master is not None else None,
         flags=myself.flags | NodeFlags.EXTENSIONS_SUPPORTED,
         state=state.health,
@@ -172,11 +175,14 @@ def has_pong_table(state: ClusterState) -> bool:
     return len(state.nodes) >= PONG_TABLE_NODES_MIN
 
 
-def send_ping(ctx: Context, link: Link, kind: MessageType) -> None:
+def send_ping(
+    ctx: Context, link: Link, kind: MessageType, *, about: Sequence[Node] = (), slots: bytes | None = None
+) -> None:
     """Queue a PING, PONG or MEET, with gossip about some random nodes and about all nodes that are PFAIL.
 
     If the receiver knows the same nodes and can read the table of PONG times, it gets this table and no random entries,
-    because there is no node to introduce.
+    because there is no node to introduce. The nodes in ``about`` get an entry in any case. ``slots`` replaces the slots
+    in the header.
     """
     state, peer = ctx.state, link.node
     if kind is MessageType.PING and not link.inbound and peer is not None:
@@ -186,9 +192,12 @@ def send_ping(ctx: Context, link: Link, kind: MessageType) -> None:
         entries, pong_times = _suspected(ctx), state.pongs.as_sent(state.to_unix_ms(ctx.now_ms))
     else:
         entries, pong_times = _gossip_entries(ctx), None
+    if about:
+        named = {entry.node_id for entry in entries}
+        entries += [_gossip_entry(ctx, node) for node in dict.fromkeys(about) if node.node_id not in named]
     hostname = state.myself.hostname or None
     body = Gossip(tuple(entries), hostname, pong_times=pong_times, **_newer_extensions(ctx, peer))
-    send(ctx, (link,), build_header(ctx, kind, MessageFlags.EXT_DATA), body)
+    send(ctx, (link,), build_header(ctx, kind, MessageFlags.EXT_DATA, slots), body)
 
 
 def ping_unless_pending(ctx: Context, node: Node) -> None:
@@ -292,13 +301,14 @@ def publish_to_shard(ctx: Context, channel: bytes, payload: bytes) -> None:
 def _suspected(ctx: Context) -> list[GossipEntry]:
     """Return entries about all nodes that are PFAIL, so that a majority is found as fast as possible.
 
-    Nodes that became FAIL lately are among them, for receivers that the FAIL message did not reach.
+    Nodes that became FAIL lately are among them, for receivers that the FAIL message did not reach. So are failed
+    nodes without an address, because the receiver may know one.
     """
     oldest_ms = ctx.now_ms - FAIL_NEWS_FACTOR * ctx.node_timeout_ms
     return [
         _gossip_entry(ctx, node)
         for node in ctx.state.watched
-        if node.is_suspected and node.has_address and (node.is_pfail or node.fail_since_ms > oldest_ms)
+        if node.is_suspected and (node.is_pfail or node.fail_since_ms > oldest_ms or not node.has_address)
     ]
 
 
@@ -315,13 +325,14 @@ def _gossip_entries(ctx: Context) -> list[GossipEntry]:
         for node in itertools.chain(itertools.islice(nodes, first, None), itertools.islice(nodes, first)):
             if int.__and__(node.flags, _NOT_GOSSIPED) or (node.link is None and node.slot_count == 0):
                 continue
+            if not node.has_address and not node.is_fail:
+                continue  # The entry would say that the node is healthy.
             entries.append(_gossip_entry(ctx, node))
             if len(entries) == wanted:
                 break
     if ctx.state.pfail_nodes:
         # Every message names all nodes that are PFAIL, so that a majority is found as fast as possible.
-        hidden = NodeFlags.HANDSHAKE | NodeFlags.NOADDR
-        entries.extend(_gossip_entry(ctx, node) for node in nodes if node.is_pfail and not node.flags & hidden)
+        entries.extend(_gossip_entry(ctx, node) for node in nodes if node.is_pfail and not node.in_handshake)
     return entries
 
 

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.dialects import IN_NEWER, IN_VALKEY, changed_in_valkey
+from cluster.dialects import IN_VALKEY, changed_in_valkey
 from cluster.gossip import open_slots
 from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
@@ -32,8 +32,6 @@ from cluster.gossip.state import Backup, Node, Todo
 from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_slots
 
 _LOGS_EMPTY_MASTER: Final = IN_VALKEY
-_LEAVES_SHARD_CHANNELS: Final = IN_NEWER
-"""True if a replica that turns to another master ends the subscriptions to the shard channels of the former one."""
 _NEW_MASTER: Final = changed_in_valkey("{node}", "node {node} in shard {shard}")
 
 
@@ -102,7 +100,8 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
     # which the slots were moved, and cluster-allow-replica-migration decides whether to follow it.
     is_successor = claimed.bit_count() == taken_from_my_master
     if lost_all and (is_successor or ctx.settings.cluster_allow_replica_migration):
-        reconfigure_as_replica_of(ctx, claimant, is_successor=is_successor)
+        # An empty master that was given all slots at once looks like a successor, but its data is another shard's.
+        reconfigure_as_replica_of(ctx, claimant, is_successor=is_successor and claimant.shard_id == myself.shard_id)
     elif myself.master is not None and myself.master.master not in {None, myself}:
         _leave_sub_replica_position(ctx, myself.master)
     elif slots_with_my_keys:
@@ -231,7 +230,7 @@ def set_my_master(ctx: Context, master: Node, *, is_successor: bool = False) -> 
     if master.node_id not in state.durable_members:
         state.durable_members = ()
     # Redis lets a replica that has just changed its shard be elected with the keys of the old shard.
-    state.has_foreign_data = not is_successor and (state.has_foreign_data or myself.master is not master)
+    state.has_foreign_data = ctx.has_foreign_data() or (not is_successor and myself.master is not master)
     # This node has slots here only if CLUSTER ADDSLOTS was sent to a replica. Redis fails an assertion then.
     for slot in bitmap_to_slots(myself.slots):
         ctx.unassign_slot(slot)
@@ -242,7 +241,7 @@ def set_my_master(ctx: Context, master: Node, *, is_successor: bool = False) -> 
             state.close_slots()
     elif not is_successor and myself.master is not master:
         state.close_slots()  # Those that the former master had open.
-    if myself.master is not None and myself.master is not master and _LEAVES_SHARD_CHANNELS.of(ctx.settings):
+    if myself.master is not None and myself.master is not master:
         ctx.freed_slots.extend(bitmap_to_slots(myself.master.slots))
     state.set_replica_of(myself, master)
     if state.backup is Backup.NONE:

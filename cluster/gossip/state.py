@@ -82,6 +82,7 @@ _FAIL: Final = int(NodeFlags.FAIL)
 _SUSPECTED: Final = _PFAIL | _FAIL
 _HANDSHAKE: Final = int(NodeFlags.HANDSHAKE)
 _MYSELF: Final = int(NodeFlags.MYSELF)
+_NOADDR: Final = int(NodeFlags.NOADDR)
 _NOFAILOVER: Final = int(NodeFlags.NOFAILOVER)
 _NOT_SETTLED: Final = int(NodeFlags.NOADDR | NodeFlags.HANDSHAKE | NodeFlags.PFAIL | NodeFlags.FAIL)
 
@@ -203,6 +204,8 @@ class Node:
     """Its own ``cluster_state``, according to its last message."""
     voted_ms: int = 0
     """The time when this node last voted for a replica of this master."""
+    voted_for: str = ""
+    """The id of that replica."""
     repl_offset: int = 0
     repl_offset_ms: int = 0
     former_offset: int = 0
@@ -266,7 +269,7 @@ class Node:
 
     @property
     def has_address(self) -> bool:
-        return NodeFlags.NOADDR not in self.flags
+        return not int.__and__(self.flags, _NOADDR)
 
     @property
     def is_settled(self) -> bool:
@@ -304,7 +307,7 @@ class Node:
 
 @attrs.define
 class ElectionState:
-    """The progress of this replica's election (``failover_auth_*``). Written only by failover/election.py."""
+    """The progress of this replica's election (``failover_auth_*``). Written only by election.py and refusals.py."""
 
     start_ms: int = 0
     """The time at which votes are or were requested; 0: no election yet. Reports of other nodes change it."""
@@ -318,6 +321,11 @@ class ElectionState:
     voters: set[Node] = attrs.field(factory=set)
     rank: int = 0
     epoch: int = 0
+    claims: tuple[int, bytes] = (0, b"")
+    """The config epoch and the slots that the request for votes named."""
+    repeats: int = 0
+    """The number of requests that replaced an outdated one."""
+    has_asked_for_update: bool = False
     cant_failover: CantFailover = CantFailover.NONE
     cant_failover_logged_ms: int = 0
 
@@ -397,7 +405,8 @@ class ClusterState:
     election: ElectionState = attrs.field(factory=ElectionState)
     manual: ManualFailoverState = attrs.field(factory=ManualFailoverState)
     has_foreign_data: bool = False
-    """True while this replica still has the data of the shard it came from. It cannot replace its new master yet."""
+    """True while this replica still has the data of the shard it came from. It is saved in nodes.conf.
+    A synchronisation clears it only with the next input, so rules ask ``Context.has_foreign_data``."""
     in_step_ms: int = 0
     """``crashed_ms`` of this node's master, if this replica was in step until that crash."""
     feeds_all: bool = False

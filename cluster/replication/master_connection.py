@@ -65,6 +65,11 @@ class MasterConnection:
         for action in () if required is None else actions:
             if isinstance(action, ContinueStream | ExpectSnapshot) and (not required or action.replid != required):
                 return [Log("notice", "This server is not known as the elected master of the durable shard."), GiveUp()]
+        if (
+            any(isinstance(each, ExpectSnapshot) for each in actions)
+            and self._replication.facts.is_master_unconfirmed()
+        ):
+            return [Log("notice", "Keeping my data until my master answers on the cluster bus."), GiveUp()]
         return actions
 
     def show_progress(self) -> None:

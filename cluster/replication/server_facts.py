@@ -53,6 +53,9 @@ class ServerFacts(Protocol):
     def writes_paused(self) -> bool:
         """Return True while clients are paused. The stream must not grow then."""
 
+    def is_master_unconfirmed(self) -> bool:
+        """Return whether this replica of a cluster has data, and the bus has no sign of its master at that address."""
+
     def manual_failover_in_progress(self) -> bool:
         """Return True while a manual failover of the cluster stops this master's writes."""
 

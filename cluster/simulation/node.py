@@ -285,6 +285,9 @@ class SimulatedNode(SimulatedServer):
         self.perform(effects)
         return has_news
 
+    def is_master_unconfirmed(self) -> bool:
+        return self.engine.is_master_unconfirmed()
+
     def has_manual_failover(self) -> bool:
         return self.state.manual.end_ms != 0
 

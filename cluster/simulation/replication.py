@@ -473,6 +473,9 @@ class ReplicationAdapter:
     def writes_paused(self) -> bool:
         return self.is_paused or self._server.now_ms < self._server.paused_until_ms
 
+    def is_master_unconfirmed(self) -> bool:
+        return self._server.is_master_unconfirmed()
+
     def manual_failover_in_progress(self) -> bool:
         return self._server.has_manual_failover()
 

@@ -311,6 +311,9 @@ class SimulatedServer(Machine):
         if not self.replication.state.is_replica:
             self.data_is_settled()
 
+    def is_master_unconfirmed(self) -> bool:
+        return False
+
     def has_manual_failover(self) -> bool:
         return False
 

@@ -482,8 +482,9 @@ def test_a_validity_factor_of_zero_lets_any_data_do() -> None:
 def test_a_replica_from_another_shard_does_not_stand_before_its_first_sync() -> None:
     """It still has the keys of the other shard. redis-server can be elected with them."""
     bench = Replica()
-    bench.do(bench.engine.operations.replicate(bench.b.node_id, bench.now_ms))
+    effects = bench.engine.operations.replicate(bench.b.node_id, bench.now_ms)
     bench.data.is_link_up = False
+    bench.do(effects)
     bench.b.flags |= NodeFlags.FAIL
     bench.b.fail_since_ms = bench.now_ms
 

@@ -31,7 +31,7 @@ class Voter(EngineHarness):
 
 def denial(effects: list[Effect]) -> str:
     assert receivers(effects, MessageType.FAILOVER_AUTH_ACK) == set()
-    (line,) = logged(effects)
+    (line,) = [line for line in logged(effects) if line.startswith("Failover auth denied")]
     return line.partition(": ")[2]
 
 
@@ -126,10 +126,11 @@ def test_one_vote_about_a_master_in_two_node_timeouts(after_ms: int, votes: bool
     bench = Voter()
     bench.request()
     bench.now_ms += after_ms
+    rival = bench.peer("s", of=bench.failed)
 
-    effects = bench.request()
+    effects = bench.request(from_=rival)
 
-    assert (receivers(effects, MessageType.FAILOVER_AUTH_ACK) == {bench.candidate}) is votes
+    assert (receivers(effects, MessageType.FAILOVER_AUTH_ACK) == {rival}) is votes
     if not votes:
         assert denial(effects) == "can't vote about this master before 1 milliseconds"
 

@@ -212,6 +212,7 @@ def test_a_replica_that_restarts_with_another_shards_keys_knows_them(
     bench.peer("a", slots=[1], epoch=1)
     bench.replicate(bench.peer("b", slots=[2, 3], epoch=2))
     bench.data.slots_with_keys = slots_with_keys
+    bench.data.is_link_up = False
 
     bench.do(bench.engine.verify_config_with_data(bench.now_ms))
 

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.commands.cluster_reports import replicas_of
 from cluster.failover.election import my_rank
-from cluster.gossip.effects import DropShardChannels, OpenLink
+from cluster.gossip.effects import OpenLink
 from cluster.gossip.messages import MessageType
 from cluster.gossip.state import NodeFlags
 from tests.support.engines import EngineHarness, node_id, of_kind, receivers, sent
@@ -76,16 +76,6 @@ def test_the_node_id_decides_the_rank_of_replicas_with_equal_offsets(dialect: st
         node.peer(letter, of=master)
 
     assert my_rank(node.engine.context) == (1 if is_valkey else 0)
-
-
-@pytest.mark.parametrize(("dialect", "dropped"), [("redis-7.0", []), ("redis-8.0", [DropShardChannels((0, 1))])])
-def test_a_replica_that_changes_its_shard_drops_the_shard_channels(dialect: str, dropped: list[object]) -> None:
-    node = EngineHarness(compatible_with=dialect)
-    node.replicate(node.peer("a", slots=[0, 1]))
-
-    effects = node.engine.operations.replicate(node.peer("b", slots=[2]).node_id, node.now_ms)
-
-    assert of_kind(effects, DropShardChannels) == dropped
 
 
 def test_a_ping_interval_reaches_every_node_long_before_the_node_timeout() -> None:

@@ -84,6 +84,9 @@ class FakeFacts:
     def writes_paused(self) -> bool:
         return self.paused
 
+    def is_master_unconfirmed(self) -> bool:
+        return False
+
     def manual_failover_in_progress(self) -> bool:
         return self.holding_still
 

@@ -62,7 +62,7 @@ MUTATIONS = [
     Mutation(
         "foreign-data-elected",
         "cluster/failover/election.py",
-        "    return not ctx.state.has_foreign_data and ctx.facts.has_complete_data(ctx.now_ms)",
+        "    return not ctx.has_foreign_data() and ctx.facts.has_complete_data(ctx.now_ms)",
         "    return ctx.facts.has_complete_data(ctx.now_ms)",
         "a replica that has changed its master is elected with the data of its former shard",
         "moved-replica",

@@ -235,6 +235,9 @@ class ReplicationAdapter:
     def writes_paused(self) -> bool:
         return self._server.pauses.holds_writes()
 
+    def is_master_unconfirmed(self) -> bool:
+        return self._server.engine is not None and self._server.engine.is_master_unconfirmed()
+
     def manual_failover_in_progress(self) -> bool:
         cluster = self._server.cluster
         return cluster is not None and cluster.manual.end_ms != 0

@@ -1,0 +1,79 @@
+"""Elections that fail for an old epoch: the candidate is told the new epoch, and requests votes again soon.
+
+Role        The bus has no message for a refused vote. So a voter sends what the candidate lacks: an UPDATE for a config
+            epoch, a PONG for the current epoch. The candidate repeats its request when it knows that the last one was
+            outdated. In Redis 7.0 it waits for four node timeouts, and never hears the config epoch of a dead master.
+Redis       A candidate of Redis repeats no request early. So it gets the UPDATE with its pings, before its request.
+            A voter of Redis sends an UPDATE only to a node that names other slots than the voter knows. So a candidate
+            that waits for votes sends a ping that leaves out one slot. No node takes over the claims of a replica.
+Invariants  Each repeated request waits twice as long for its votes. So candidates on a slow network do not go on
+            outdating each other's requests.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.gossip import outgoing
+from cluster.gossip.engine_context import Context
+from cluster.gossip.messages import Header, MessageType
+from cluster.gossip.slot_config import correct_stale_claims
+from cluster.gossip.state import Node
+from cluster.slots.ranges import BITMAP_BYTES
+
+PATIENCE_MS: Final = 500
+"""The time for the votes on a first request, without the election's random delay."""
+
+
+def inform_candidate(ctx: Context, candidate: Node, request: Header) -> None:
+    """Send a refused candidate the epochs that are newer than those of its request."""
+    correct_stale_claims(ctx, candidate, request.config_epoch, request.slots)
+    if request.current_epoch < ctx.state.current_epoch and candidate.link is not None:
+        outgoing.send_ping(ctx, candidate.link, MessageType.PONG)
+
+
+def inform_replica(ctx: Context, sender: Node, header: Header) -> None:
+    """Send an UPDATE to a replica that names an old config epoch of its master, if that master is failing."""
+    master = sender.master
+    if master is not None and master.is_suspected and master.slot_count and header.config_epoch < master.config_epoch:
+        outgoing.send_update(ctx, sender, master)
+
+
+def note_request(ctx: Context, request: Header) -> None:
+    """Remember the claims of this replica's request for votes."""
+    election = ctx.state.election
+    election.repeats = election.repeats + 1 if election.is_requested else 0
+    election.claims = (request.config_epoch, request.slots)
+    election.has_asked_for_update = False
+
+
+def is_overdue(ctx: Context) -> bool:
+    """Return whether the votes on this replica's request should have arrived."""
+    election = ctx.state.election
+    return ctx.age_ms(election.start_ms) >= (PATIENCE_MS << election.repeats) + election.random_delay_ms
+
+
+def is_outdated(ctx: Context) -> bool:
+    """Return whether this replica knows of newer epochs or other slots than its request for votes named."""
+    state, election, master = ctx.state, ctx.state.election, ctx.state.myself.master
+    assert master is not None
+    return (
+        state.current_epoch > election.epoch
+        or election.claims != (master.config_epoch, bytes(master.slots))
+        or any(node.config_epoch >= election.epoch for node in state.nodes.values())
+    )
+
+
+def ask_for_update(ctx: Context) -> None:
+    """Make the masters that have not voted send their newer epochs. Do that once for each request."""
+    election, master = ctx.state.election, ctx.state.myself.master
+    assert master is not None
+    if election.has_asked_for_update:
+        return
+    election.has_asked_for_update = True
+    slots = int.from_bytes(master.slots, "little")
+    without_first = (slots & (slots - 1)).to_bytes(BITMAP_BYTES, "little")
+    for node in ctx.state.nodes.values():
+        if node.link is not None and node.slot_count and node is not master and node not in election.voters:
+            kind = MessageType.PONG if node.ping_sent_ms else MessageType.PING
+            outgoing.send_ping(ctx, node.link, kind, slots=without_first)

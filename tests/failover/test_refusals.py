@@ -1,0 +1,114 @@
+"""Elections that fail for an old epoch: the messages of a voter, and the candidate's next request."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import pairwise
+
+import pytest
+
+from cluster.failover.refusals import PATIENCE_MS
+from cluster.gossip.effects import Effect
+from cluster.gossip.messages import Message, MessageType, Update
+from cluster.gossip.state import NodeFlags
+from cluster.slots.ranges import slots_to_bitmap
+from tests.failover.test_election import Replica
+from tests.failover.test_voting import Voter
+from tests.support.engines import receivers, sent, third
+
+LONG_TIMEOUT_MS = 15_000
+
+
+def given_candidate() -> Replica:
+    bench = Replica(cluster_node_timeout=LONG_TIMEOUT_MS)
+    bench.master_fails()
+    bench.wait_for_request()
+    return bench
+
+
+def messages_within(bench: Replica, duration_ms: int, kind: MessageType) -> list[Message]:
+    return sent(bench.ticks(duration_ms, answering=[bench.b, bench.c]), kind)
+
+
+def test_a_candidate_with_an_old_config_epoch_of_its_master_is_told_the_new_one() -> None:
+    bench = Voter()
+
+    effects = bench.request(config_epoch=1)
+
+    assert receivers(effects, MessageType.UPDATE) == {bench.candidate}
+    assert sent(effects, MessageType.UPDATE)[0].body == Update(bench.failed.node_id, 2, slots_to_bitmap(third(1)))
+
+
+def test_a_candidate_with_an_old_current_epoch_is_told_the_new_one() -> None:
+    bench = Voter()
+    bench.state.current_epoch = 9
+
+    (pong,) = sent(bench.request(current_epoch=4), MessageType.PONG)
+
+    assert pong.header.current_epoch == 9
+
+
+@pytest.mark.parametrize("is_failing", [True, False])
+def test_a_replica_of_a_failing_master_is_told_its_epoch_before_the_election(is_failing: bool) -> None:
+    bench = Voter()
+    bench.failed.set_flag(NodeFlags.FAIL, is_failing)
+
+    effects = bench.hear(bench.candidate, MessageType.PING, config_epoch=1)
+
+    assert receivers(effects, MessageType.UPDATE) == ({bench.candidate} if is_failing else set())
+
+
+def test_a_candidate_that_repeats_its_request_gets_the_vote_again() -> None:
+    bench = Voter()
+    bench.request()
+
+    assert receivers(bench.request(), MessageType.FAILOVER_AUTH_ACK) == {bench.candidate}
+
+
+NEWS: dict[str, Callable[[Replica], list[Effect]]] = {
+    "config epoch": lambda it: it.hear(it.b, MessageType.UPDATE, Update(it.master.node_id, 2, bytes(it.master.slots))),
+    "slots": lambda it: it.hear(it.b, MessageType.PING, slots=[0, *third(1)]),
+    "current epoch": lambda it: it.hear(it.b, MessageType.PONG, current_epoch=9),
+    "another winner": lambda it: it.hear(it.b, MessageType.PING, config_epoch=it.state.election.epoch),
+}
+
+
+@pytest.mark.parametrize("news", NEWS)
+def test_an_outdated_request_is_repeated_within_a_second_and_wins(news: str) -> None:
+    bench = given_candidate()
+    NEWS[news](bench)
+    epoch = bench.state.current_epoch
+
+    assert messages_within(bench, PATIENCE_MS - 100, MessageType.FAILOVER_AUTH_REQUEST) == []
+    header = messages_within(bench, 600, MessageType.FAILOVER_AUTH_REQUEST)[0].header
+    assert header.current_epoch == epoch + 1
+    assert (header.config_epoch, header.slots) == (bench.master.config_epoch, bench.master.slots)
+    bench.vote(bench.b)
+    bench.vote(bench.c)
+    assert bench.myself.is_master
+
+
+def test_each_repeated_request_waits_longer() -> None:
+    bench = given_candidate()
+    starts_ms = set()
+    for _ in range(100):
+        starts_ms.add(bench.state.election.start_ms)
+        bench.hear(bench.b, MessageType.PONG, current_epoch=bench.state.current_epoch + 1)
+        bench.wait(100)
+
+    waits_ms = [later - earlier for earlier, later in pairwise(sorted(starts_ms))]
+    assert len(waits_ms) >= 3
+    assert all(wait_ms >= PATIENCE_MS << count for count, wait_ms in enumerate(waits_ms))
+
+
+def test_a_candidate_without_news_asks_each_silent_voter_once_for_an_update() -> None:
+    """A voter of Redis sends an UPDATE only if the slots of a ping differ from its own table."""
+    bench = given_candidate()
+    bench.vote(bench.b)
+    epoch = bench.state.current_epoch
+
+    pings = messages_within(bench, 3000, MessageType.PING)
+
+    claims = [ping.header.slots for ping in pings if ping.header.slots != bench.master.slots]
+    assert claims == [slots_to_bitmap(third(0)[1:])]
+    assert bench.state.current_epoch == epoch

@@ -1,0 +1,62 @@
+"""A node at whose address another node id answers: it is judged, and it is found again."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.gossip.effects import OpenLink, StartReplication
+from cluster.gossip.messages import Gossip, MessageType
+from cluster.gossip.state import NodeFlags
+from tests.gossip.test_engine_large_clusters import digest_of, given_crowd, gossip_to
+from tests.support.engines import TIMEOUT_MS, EngineHarness, node_id, of_kind, sent
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_node_without_an_address_is_suspected_after_a_node_timeout_and_reported(restarts: bool) -> None:
+    bench = EngineHarness(slots=[0], epoch=1)
+    bench.peer("b", slots=[2], epoch=3)
+    bench.answer(bench.peer("a", slots=[1], epoch=2), sender=node_id("z"))
+    if restarts:
+        bench.restart()
+    lost, other = bench.find("a"), bench.find("b")
+
+    bench.ticks(TIMEOUT_MS, answering=[other])
+    assert not lost.is_suspected
+    bench.ticks(200, answering=[other])
+    entries = {entry.node_id: entry.flags for entry in gossip_to(bench, other, 0).entries}
+    assert entries[lost.node_id] == NodeFlags.MASTER | NodeFlags.PFAIL | NodeFlags.NOADDR
+
+    bench.report(other, lost, lost.flags)
+    assert lost.is_fail
+
+
+def test_a_replica_leaves_the_address_of_a_stranger_and_follows_the_address_that_gossip_names() -> None:
+    bench = EngineHarness()
+    master, other = bench.peer("a", slots=[1], epoch=1), bench.peer("b", slots=[2], epoch=2)
+    bench.replicate(master)
+    elsewhere = Gossip((bench.entry(master, ip="10.1.1.1"),))
+
+    assert of_kind(bench.answer(master, sender=node_id("z")), StartReplication) == [StartReplication("", 0)]
+    effects = bench.hear(other, MessageType.PING, elsewhere)
+
+    assert of_kind(effects, StartReplication) == [StartReplication("10.1.1.1", 6379)]
+    assert [opened.host for opened in of_kind(bench.tick(), OpenLink)] == ["10.1.1.1"]
+
+
+def test_a_large_cluster_asks_for_a_lost_address_however_long_the_node_has_failed() -> None:
+    bench, (other, lost, *_) = given_crowd()
+    bench.answer(lost, sender=node_id("z"))
+    bench.engine.declare_failed([lost.node_id], bench.now_ms)
+    bench.now_ms += 10 * TIMEOUT_MS
+
+    assert [entry.node_id for entry in gossip_to(bench, other, digest_of(bench)).entries] == [lost.node_id]
+
+
+def test_a_large_cluster_answers_with_the_address_that_a_peer_has_lost() -> None:
+    bench, (asker, healthy, *_) = given_crowd()
+    question = Gossip((bench.entry(healthy, NodeFlags.PFAIL | NodeFlags.NOADDR, ip="", port=0, bus_port=0),))
+
+    (pong,) = sent(bench.hear(asker, MessageType.PING, question, members=digest_of(bench)), MessageType.PONG)
+
+    assert isinstance(pong.body, Gossip)
+    assert [(entry.node_id, entry.ip) for entry in pong.body.entries] == [(healthy.node_id, healthy.ip)]

@@ -1,0 +1,39 @@
+"""A replica that missed the last config epoch of its master is elected, also with voters or a candidate of Redis."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.clusters import ClusterFixture, nodes_seen_by
+from tests.support.servers import Kind, make_server
+from tests.support.waiting import eventually
+from tests.support.wire import ReplyError
+
+DIRECTIVES = {"cluster_node_timeout": 1000, "cluster_replica_validity_factor": 0}
+
+
+@pytest.mark.parametrize(("voters", "candidate"), [("real", "ours"), ("ours", "real")])
+def test_a_replica_that_missed_an_epoch_is_elected(voters: Kind, candidate: Kind) -> None:
+    with (
+        ClusterFixture(3, 0, voters, **DIRECTIVES) as cluster,
+        make_server(candidate, cluster=True, **DIRECTIVES) as heir,
+    ):
+        master, *others = cluster.nodes
+        master_id, heir_id = cluster.node_id(master), heir.call("CLUSTER", "MYID").decode()
+        master.call("SET", "b", "kept")
+        for node in cluster.nodes:
+            node.call("CLUSTER", "MEET", "127.0.0.1", heir.port)
+        eventually(lambda: heir.call("CLUSTER", "REPLICATE", master_id), ignore=(ReplyError,))
+        eventually(lambda: heir.info()["master_link_status"] == "up" and heir.cluster_info()["cluster_state"] == "ok")
+        eventually(lambda: all(nodes_seen_by(node)[heir_id].master_id for node in others), ignore=(KeyError,))
+        heir.call("SAVE")
+        heir.kill9()
+        others[0].call("CLUSTER", "BUMPEPOCH")  # The master takes a new epoch only if its own is not the greatest.
+        epoch = int(eventually(lambda: master.call("CLUSTER", "BUMPEPOCH").partition(b"BUMPED ")[2]))
+        eventually(lambda: all(nodes_seen_by(node)[master_id].config_epoch == epoch for node in others))
+        master.kill9()
+
+        heir.start()
+
+        eventually(lambda: heir.info()["role"] == "master")
+        assert eventually(lambda: heir.call("GET", "b"), ignore=(ReplyError,)) == b"kept"
