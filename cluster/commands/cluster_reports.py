@@ -17,7 +17,7 @@ from cluster.dialects import IN_VALKEY, REDIS_7_0
 from cluster.gossip.messages import MESSAGE_NAMES, MessageType
 from cluster.gossip.state import ClusterHealth
 from cluster.resp.encode import Encoder, array, bulk, integer
-from cluster.sessions.redirections import as_told_to
+from cluster.sessions.redirections import as_told_to, has_foreign_data
 from cluster.sessions.session import Session
 from cluster.slots.ranges import SlotRange, bitmap_to_ranges
 from cluster.slots.routing import EndpointType, client_port, preferred_endpoint
@@ -61,7 +61,7 @@ class Reporter:
         """Create a reporter for one client."""
         server = client.server
         replication = server.replication.state
-        replica_offset = replication.replica_offset
+        replica_offset = 0 if has_foreign_data(server) else replication.replica_offset
         return cls(
             state,
             client.encoder,
@@ -77,8 +77,11 @@ class Reporter:
     # -- SLOTS ----------------------------------------------------------------------------------------------------
 
     def slots(self) -> bytes:
-        """Return the reply of CLUSTER SLOTS: each range of slots with its master and available replicas."""
-        return array([self._slot_run(run, owner) for run, owner in self._runs()])
+        """Return the reply of CLUSTER SLOTS: each range of slots with its master and available replicas.
+
+        Like a slot without an owner, a slot whose owner has no address is left out.
+        """
+        return array([self._slot_run(run, owner) for run, owner in self._runs() if owner.has_address])
 
     def _runs(self) -> Iterator[tuple[SlotRange, Node]]:
         """Return the ranges of slots that have the same owner, in ascending order."""
@@ -90,9 +93,9 @@ class Reporter:
         return array([integer(run.start), integer(run.end), *map(self._endpoint, nodes)])
 
     def _is_available(self, replica: Node) -> bool:
-        """Return False for a replica that failed or has not finished its first sync. Clients cannot read from it."""
+        """Return False for a replica that failed, has no address, or has not finished its first sync."""
         offset = self.my_replica_offset if replica.is_myself else replica.repl_offset
-        return not replica.is_fail and offset != 0
+        return not replica.is_fail and replica.has_address and offset != 0
 
     def _endpoint(self, node: Node) -> bytes:
         """Encode the address of a node: preferred name, port, id and other names."""
@@ -116,18 +119,24 @@ class Reporter:
     # -- SHARDS ---------------------------------------------------------------------------------------------------
 
     def shards(self) -> bytes:
-        """Return the reply of CLUSTER SHARDS: each master with its slots, its details and those of its replicas."""
+        """Return the reply of CLUSTER SHARDS: each master with its slots, its details and those of its replicas.
+
+        Nodes without an address are left out.
+        """
         masters = [node for node in self.state.nodes.values() if node.is_master]
         shards = {master: [master] for master in masters}
         serving = {master.shard_id: master for master in masters if master.slot_count}
         for master in masters:
             if not master.slot_count and master.shard_id in serving:  # A failed master, in the shard of its successor.
                 shards[serving[master.shard_id]] += shards.pop(master)
-        return array([self._shard(shard) for shard in shards.values()])
+        listed = [(shard, self._members(shard)) for shard in shards.values()]
+        return array([self._shard(shard, members) for shard, members in listed if members])
 
-    def _shard(self, masters: list[Node]) -> bytes:
+    def _members(self, masters: list[Node]) -> list[Node]:
+        return [node for master in masters for node in (master, *replicas_of(master, self.dialect)) if node.has_address]
+
+    def _shard(self, masters: list[Node], members: list[Node]) -> bytes:
         bounds = [integer(bound) for run in bitmap_to_ranges(masters[0].slots) for bound in run]
-        members = [node for master in masters for node in (master, *replicas_of(master, self.dialect))]
         nodes = [self._details(self.as_told(node)) for node in members]
         shard_id = [bulk(b"id"), _text(masters[0].shard_id)] if _SHOWS_SHARD_ID[self.dialect] else []
         return self.proto.map([bulk(b"slots"), array(bounds), bulk(b"nodes"), array(nodes), *shard_id])

@@ -27,13 +27,13 @@ from cluster.keyspace.long_double import parse_long_double, round_to_mantissa
 from cluster.keyspace.strings import INT64_MAX
 from cluster.resp.encode import error
 from cluster.sessions.arguments import parse_integer
-from cluster.sessions.redirections import redirection_text
+from cluster.sessions.redirections import reads_from_replica, redirection_text
 from cluster.sessions.session import BlockedState, Session
 from cluster.slots.hashing import key_slot
-from cluster.slots.routing import route_blocked
+from cluster.slots.routing import Ask, Moved, Refusal, Request, RoutingPolicy, Serve, route, route_blocked
 
 if TYPE_CHECKING:
-    from cluster.gossip.state import ClusterState
+    from cluster.gossip.state import ClusterState, Node
     from cluster.node.server import Server
 
 _BAD_TIMEOUT: Final = b"ERR timeout is not a float or out of range"
@@ -171,6 +171,8 @@ class BlockingTable:
             tracking.end_command(waiter.client)
             value = database.unpacked_value(key)
         self._finish_unit()  # The lookup may have deleted an expired key.
+        if value is None and self._server.cluster is not None:
+            self._redirect_readers(self._server.cluster, index, key, slot)
         if self._attached:
             for waiter in list(self.waiters.get((index, key), ())):
                 if waiter.if_gone is not None and type(value) is not waiter.value_type:
@@ -229,13 +231,31 @@ class BlockingTable:
             attempt(server.report_exception, self._redirect_waiter, waiter, cluster)
 
     def _redirect_waiter(self, waiter: KeyWaiter, cluster: ClusterState) -> None:
-        outcome = route_blocked(
-            cluster, waiter.keys[0], is_readonly_session=waiter.client.readonly, is_write=waiter.is_write
-        )
+        is_readonly = reads_from_replica(waiter.client)
+        outcome = route_blocked(cluster, waiter.keys[0], is_readonly_session=is_readonly, is_write=waiter.is_write)
         if outcome is not None:
-            message = redirection_text(waiter.client, outcome)
-            self._server.statistics.count_error(message)
-            self._release(waiter, error(message))
+            self._send_away(waiter, outcome)
+
+    def _redirect_readers(self, cluster: ClusterState, index: int, key: bytes, slot: int) -> None:
+        """Route the readers of a stream again that is gone, because the stream may be on another node now.
+
+        XREAD of several streams waits until the slot has moved, because it would get TRYAGAIN until then. Clients that
+        wait for a list or a sorted set do so too: their keys do not exist, so none of them moves.
+        """
+        if cluster.owners[slot] is cluster.myself and slot not in cluster.migrating:
+            return
+        for waiter in list(self.waiters.get((index, key), ())):
+            if waiter.kind == "stream" and (waiter.if_gone is not None or len(waiter.keys) == 1):
+                is_readonly = reads_from_replica(waiter.client)
+                request = Request(waiter.keys, is_write=waiter.is_write, is_readonly_session=is_readonly)
+                outcome = route(cluster, request, waiter.database.contains, RoutingPolicy())
+                if not isinstance(outcome, Serve):
+                    self._send_away(waiter, outcome)
+
+    def _send_away(self, waiter: KeyWaiter, outcome: Refusal | Moved[Node] | Ask[Node]) -> None:
+        message = redirection_text(waiter.client, outcome)
+        self._server.statistics.count_error(message)
+        self._release(waiter, error(message))
 
 
 def may_block(client: Session) -> bool:

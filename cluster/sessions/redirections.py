@@ -1,4 +1,4 @@
-"""The addresses by which one client is told of the nodes of the cluster."""
+"""The addresses by which one client is told of the nodes of the cluster, and the replicas that may serve it."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from cluster.slots.routing import Ask, EndpointType, Moved, Refusal, refusal_tex
 
 if TYPE_CHECKING:
     from cluster.gossip.state import Node
+    from cluster.node.server import Server
     from cluster.sessions.session import Session
 
 
@@ -28,8 +29,23 @@ def as_told_to(client: Session, node: Node) -> Node:
     )
 
 
+def has_foreign_data(server: Server) -> bool:
+    """Return whether this node is a replica that has changed its shard, and has not synchronised since."""
+    cluster, stream = server.cluster, server.replication.state
+    return (
+        cluster is not None and cluster.has_foreign_data and cluster.myself.is_replica and not stream.has_synchronised
+    )
+
+
+def reads_from_replica(client: Session) -> bool:
+    """Return whether the client has sent READONLY, and this node's data is of its present shard."""
+    return client.readonly and not has_foreign_data(client.server)
+
+
 def redirection_text(client: Session, outcome: Refusal | Moved[Node] | Ask[Node]) -> bytes:
     """Return the error for a request that this node does not serve."""
+    if not isinstance(outcome, Refusal) and not outcome.node.has_address:
+        outcome = Refusal.SLOT_NOT_SERVED
     if not isinstance(outcome, Refusal) and outcome.node.profile != NO_PROFILE:
         outcome = type(outcome)(outcome.slot, as_told_to(client, outcome.node))
     endpoint_type = EndpointType(client.server.settings.cluster_preferred_endpoint_type)

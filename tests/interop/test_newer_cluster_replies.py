@@ -19,7 +19,7 @@ pytestmark = pytest.mark.newer_servers
 ME, OTHER, SHARD = "a" * 40, "b" * 40, "c" * 40
 NODES_CONF = f"""\
 {ME} 127.0.0.1:1@2,,tls-port=0,shard-id={SHARD} myself,master - 0 0 1 connected 0-16383
-{OTHER} :0@0,,tls-port=0,nodename=other,shard-id={"d" * 40} master,noaddr - 0 0 0 disconnected
+{OTHER} 127.0.0.1:3@4,,tls-port=0,nodename=other,shard-id={"d" * 40} master - 0 0 0 disconnected
 vars currentEpoch 1 lastVoteEpoch 0
 """
 FOR_BOTH = f"""

@@ -18,7 +18,7 @@ from cluster.node.execution.open_slots import route_in_databases
 from cluster.node.monitoring.log import panic
 from cluster.replication.state import FailoverState
 from cluster.sessions.key_positions import keys_of
-from cluster.sessions.redirections import redirection_text
+from cluster.sessions.redirections import reads_from_replica, redirection_text
 from cluster.sessions.registry import Command, Flag
 from cluster.sessions.session import BlockedState
 from cluster.sessions.transactions import discard_transaction
@@ -248,7 +248,7 @@ class CommandChecks:
             is_write=is_write and not is_exec,
             queues_write=is_write and is_exec,
             is_asking=client.asking or bool(row.flags & Flag.ASKING),
-            is_readonly_session=client.readonly,
+            is_readonly_session=reads_from_replica(client),
             is_migrate=row.name == b"migrate",
             is_shard_pubsub=row.is_shard_pubsub or (is_exec and self._queues_shard_pubsub(client)),
         )

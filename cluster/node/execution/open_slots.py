@@ -1,4 +1,4 @@
-"""Routing in a cluster with several databases, for requests to a slot that is being moved.
+"""Routing for requests to a slot that is being moved: in a cluster with several databases, and in scripts.
 
 Source: getNodeByQuery in cluster.c of Valkey 9.1.
 """
@@ -14,7 +14,7 @@ from cluster.keyspace.strings import parse_int64
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command
 from cluster.slots.hashing import key_slot
-from cluster.slots.routing import Outcome, Refusal, Request, RoutingPolicy, route
+from cluster.slots.routing import Outcome, Refusal, Request, RoutingPolicy, Serve, route
 
 
 def route_in_databases(
@@ -30,6 +30,30 @@ def route_in_databases(
         return route(state, request, database.contains, policy)
     has_key = _key_test(database, requests)
     return Refusal.TRY_AGAIN if has_key is None else route(state, request, has_key, policy)
+
+
+def route_in_script(
+    state: ClusterState,
+    request: Request,
+    policy: RoutingPolicy,
+    database: Database,
+    call: tuple[Command, list[bytes]],
+    keys_here: set[tuple[int, bytes]],
+) -> Outcome[Node]:
+    """Route a command of a script. ``keys_here`` has the keys that the script may use, each with its database.
+
+    Such a key has not moved, even if the script has deleted it. The keys of a command that may run are added.
+    """
+    slot = key_slot(request.keys[0])
+    if slot not in state.migrating and slot not in state.importing:
+        return route(state, request, database.contains, policy)
+    if len(database.keyspace.databases) > 1 and _key_test(database, [call]) is None:
+        return Refusal.TRY_AGAIN
+    index = database.index
+    outcome = route(state, request, lambda key, at: (index, key) in keys_here or database.contains(key, at), policy)
+    if outcome is Serve.HERE:
+        keys_here.update((index, key) for key in request.keys)
+    return outcome
 
 
 def _key_test(database: Database, requests: list[tuple[Command, list[bytes]]]) -> Callable[[bytes, int], bool] | None:

@@ -3,7 +3,8 @@
 Role        :class:`ScriptCalls` looks up the command, makes the checks that concern scripts, runs it, and adds its
             effects to the script's unit.
 Invariants  No command blocks, and none runs another script. Whether the script may write is checked before its first
-            write only; later writes are not refused for those reasons.
+            write only; later writes are not refused for those reasons. In a slot that is being moved, the declared keys
+            were routed before the script began, and stay on this node until its end.
 Speed       Most checks have the same result for every call of a command in one run. ``ScriptRun.admitted`` holds the
             commands that passed them, until the node's state may have changed (``forget_checks``).
 """
@@ -16,10 +17,11 @@ from cluster import clock, errors
 from cluster.dialects import IN_REDIS_7, IN_VALKEY, ByDialect
 from cluster.keyspace.effects import FileOnly, ReplicasOnly
 from cluster.node.execution.checks import disk_error, routing_policy
-from cluster.node.execution.open_slots import route_in_databases
+from cluster.node.execution.open_slots import route_in_script
 from cluster.node.execution.script_checks import is_stale
 from cluster.scripting.conversion import NOT_RUNNING, ScriptFailure, failure_of
 from cluster.sessions.key_positions import keys_of
+from cluster.sessions.redirections import reads_from_replica
 from cluster.sessions.registry import Command, Flag
 from cluster.sessions.session import Session
 from cluster.slots.hashing import key_slot
@@ -72,6 +74,14 @@ class ScriptRun:
         """The last slot used, if this node serves all commands on its keys; else -1. Only in cluster mode."""
         self.has_fresh_data = False
         """True once it is known that the data is not stale."""
+        self._keys_here: set[tuple[int, bytes]] | None = None
+
+    @property
+    def keys_here(self) -> set[tuple[int, bytes]]:
+        """The declared keys and those used in a slot that is being moved, each with the index of its database."""
+        if self._keys_here is None:
+            self._keys_here = {(self.caller.db.index, key) for key in self.argv[3 : 3 + int(self.argv[2])]}
+        return self._keys_here
 
     def forget_checks(self) -> None:
         """Make all checks again for the next command, because the node's state may have changed."""
@@ -235,14 +245,15 @@ class ScriptCalls:
             keys=keys,
             is_write=row.is_write,
             is_asking=caller.asking or bool(row.flags & Flag.ASKING),
-            is_readonly_session=caller.readonly,
+            is_readonly_session=reads_from_replica(caller),
             is_migrate=row.name == b"migrate",
             is_shard_pubsub=row.is_shard_pubsub,
         )
-        if len(server.keyspace.databases) == 1:
-            outcome = route(cluster, request, session.db.contains, routing_policy(server.settings))
+        policy = routing_policy(server.settings)
+        if cluster.migrating or cluster.importing:
+            outcome = route_in_script(cluster, request, policy, session.db, (row, argv), run.keys_here)
         else:
-            outcome = route_in_databases(cluster, request, routing_policy(server.settings), session.db, [(row, argv)])
+            outcome = route(cluster, request, session.db.contains, policy)
         if outcome is not Serve.HERE:
             raise self._refused(
                 row, _CLUSTER_REFUSALS.of(server.settings).get(outcome, _NOT_LOCAL).replace(b"{name}", row.name)

@@ -1,0 +1,133 @@
+"""Routing as clients see it: scripts and blocked clients in a moving slot, lost addresses, data of another shard."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.commands.cluster_reports import Reporter
+from cluster.gossip.state import ClusterHealth, ClusterState, Node, NodeFlags, new_state
+from tests.support.sessions import BenchClient, ServerHarness
+
+SLOT = 3300  # Of the key b.
+OTHER = "b" * 40
+ASK, MOVED = b"-ASK 3300 10.0.0.2:7001\r\n", b"-MOVED 3300 10.0.0.2:7001\r\n"
+GROUP_READ = ("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS")
+
+
+@pytest.fixture
+def state(bench: ServerHarness) -> ClusterState:
+    """Make the server the owner of SLOT, in a cluster with a second master."""
+    state = new_state("a" * 40, 1)
+    state.add_node(Node(OTHER, NodeFlags.MASTER, ip="10.0.0.2", port=7001, bus_port=17001))
+    state.assign_slot(SLOT, state.myself)
+    state.health = ClusterHealth.OK
+    bench.server.cluster = state
+    return state
+
+
+@pytest.mark.parametrize("databases", [1, 16])
+@pytest.mark.parametrize("side", ["migrating", "importing"])
+@pytest.mark.parametrize("call", ["EVAL", "FCALL"])
+def test_a_script_may_delete_and_use_its_keys_in_a_moving_slot(
+    bench: ServerHarness, state: ClusterState, client: BenchClient, databases: int, side: str, call: str
+) -> None:
+    del bench.server.keyspace.databases[databases:]
+    body = "redis.call('DEL', '{b}1', '{b}2') return redis.call('MSET', '{b}1', 'new', '{b}2', 'new')"
+    client.ask("FUNCTION", "LOAD", f"#!lua name=l\nredis.register_function('renew', function() {body} end)")
+    client.ask("MSET", "{b}1", "old", "{b}2", "old")
+    if side == "migrating":
+        state.set_migrating(SLOT, state.nodes[OTHER])
+    else:
+        state.assign_slot(SLOT, state.nodes[OTHER])
+        state.set_importing(SLOT, state.nodes[OTHER])
+        client.session.asking = True
+        client.session.refresh_fast_path()
+
+    assert client.ask(call, body if call == "EVAL" else "renew", 2, "{b}1", "{b}2") == b"+OK\r\n"
+
+
+def test_a_script_uses_no_key_that_may_have_moved(state: ClusterState, client: BenchClient) -> None:
+    client.ask("MSET", "{b}declared", 1, "{b}undeclared", 1)
+    state.set_migrating(SLOT, state.nodes[OTHER])
+    renew = "redis.call('DEL', ARGV[1]) return redis.call('SET', ARGV[1], 2)"
+
+    assert client.ask("EVAL", renew, 1, "{b}moved", "{b}declared") == ASK
+    assert client.ask("EVAL", renew, 1, "{b}declared", "{b}undeclared") == b"+OK\r\n"
+    assert b"non local key" in client.ask("EVAL", renew, 1, "{b}declared", "{b}moved")
+
+
+@pytest.mark.parametrize(
+    ("request_", "expected"),
+    [
+        ((*GROUP_READ, "b", ">"), ASK),
+        (("XREAD", "BLOCK", 0, "STREAMS", "b", "$"), ASK),
+        ((*GROUP_READ, "b", "{b}2", ">", ">"), b"-TRYAGAIN Multiple keys request during rehashing of slot\r\n"),
+        (("XREAD", "BLOCK", 0, "STREAMS", "b", "{b}2", "$", "$"), MOVED),
+        (("BLPOP", "{b}list", 0), MOVED),
+    ],
+)
+def test_a_blocked_client_follows_its_key_or_its_slot(
+    bench: ServerHarness, state: ClusterState, client: BenchClient, request_: tuple[str | int, ...], expected: bytes
+) -> None:
+    waiter = bench.connect()
+    for key in ("b", "{b}2"):
+        client.ask("XGROUP", "CREATE", key, "g", "$", "MKSTREAM")
+    assert waiter.ask(*request_) == b""
+
+    state.set_migrating(SLOT, state.nodes[OTHER])
+    client.ask("DEL", "b")  # As MIGRATE does.
+    state.assign_slot(SLOT, state.nodes[OTHER])
+    bench.server.blocking.redirect()
+    bench.run()
+
+    assert waiter.read() == expected
+
+
+@pytest.mark.parametrize(("is_lost", "expected"), [(True, MOVED), (False, b"-UNBLOCKED the stream key no longer")])
+def test_a_group_reader_hears_of_a_deletion_only_from_the_owner_of_the_slot(
+    bench: ServerHarness, state: ClusterState, client: BenchClient, is_lost: bool, expected: bytes
+) -> None:
+    client.ask("XGROUP", "CREATE", "b", "g", "$", "MKSTREAM")
+    client.ask(*GROUP_READ, "b", ">")
+    if is_lost:
+        state.assign_slot(SLOT, state.nodes[OTHER])
+
+    bench.connect().ask("FLUSHALL")
+
+    assert client.read().startswith(expected)
+
+
+def test_no_client_is_sent_to_a_node_without_an_address(state: ClusterState, client: BenchClient) -> None:
+    master, replica = state.nodes[OTHER], Node("c" * 40, NodeFlags.SLAVE | NodeFlags.NOADDR, repl_offset=1)
+    state.add_node(replica)
+    state.set_replica_of(replica, state.myself)
+    state.assign_slot(0, master)
+    state.set_migrating(SLOT, master)
+    master.flags |= NodeFlags.NOADDR
+    reporter = Reporter.of(client.session, state)
+
+    assert client.ask("GET", "b") == client.ask("GET", "") == b"-CLUSTERDOWN Hash slot not served\r\n"
+    for reply in (reporter.slots(), reporter.shards()):
+        assert [node for node in state.nodes.values() if node.node_id.encode() in reply] == [state.myself]
+
+
+def test_a_replica_with_the_data_of_another_shard_serves_no_reads_and_is_not_offered(
+    bench: ServerHarness, state: ClusterState, client: BenchClient
+) -> None:
+    state.assign_slot(SLOT, state.nodes[OTHER])
+    state.turn_into_replica(state.myself)
+    state.set_replica_of(state.myself, state.nodes[OTHER])
+    state.has_foreign_data = client.session.readonly = True
+    stream = bench.server.replication.state
+    stream.master_host, stream.master_repl_offset = "10.0.0.2", 100
+    stream.cache_master_using_myself(1)
+    my_id = state.myself.node_id.encode()
+
+    assert client.ask("GET", "b") == MOVED
+    assert b"non local key" in client.ask("EVAL_RO", "return redis.call('GET', 'b')", 0)
+    assert my_id not in Reporter.of(client.session, state).slots()
+    assert b"loading" in Reporter.of(client.session, state).shards()
+
+    stream.has_synchronised = True
+    assert client.ask("GET", "b") == b"$-1\r\n"
+    assert my_id in Reporter.of(client.session, state).slots()
