@@ -45,6 +45,11 @@ def changed_in_valkey(redis: T, valkey: T) -> ByDialect[T]:
     return ByDialect(redis_7_0=redis, redis_8_0=redis, valkey_9_1=valkey)
 
 
+def refuses(exists: ByDialect[bool], settings: Settings) -> bool:
+    """Return whether ``strict-compatibility`` takes an option away, which otherwise exists in every dialect."""
+    return settings.strict_compatibility and not exists.of(settings)
+
+
 IN_ALL: Final = changed_after_7_0(True, True)
 IN_NEWER: Final = changed_after_7_0(False, True)
 IN_REDIS: Final = changed_in_valkey(True, False)

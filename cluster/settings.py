@@ -152,6 +152,7 @@ class Settings:
 
     # --- General
     compatible_with: str = "redis-7.0"  # the server to answer like; see redis-8-and-valkey-9.md
+    strict_compatibility: bool = False  # refuse the commands and options that the server of compatible-with lacks
     extended_redis_compatibility: bool = False  # be called Redis in HELLO, INFO and errors
     daemonize: bool = False  # run in the background
     supervised: str = "no"  # tell upstart or systemd when the server is ready

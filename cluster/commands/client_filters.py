@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from cluster import errors
-from cluster.dialects import IN_VALKEY, changed_in_valkey
+from cluster.dialects import IN_NEWER, IN_VALKEY, changed_in_valkey, refuses
 from cluster.errors import CommandError
 from cluster.keyspace.strings import INT64_MAX, parse_int64
 from cluster.replication.replica import peer_ip
@@ -128,6 +128,7 @@ _OF_VALKEY: Final[dict[bytes, _Filter]] = {
     b"CAPA": _by_letters("r", lambda session: "r" if session.follows_redirects else ""),
 }
 _NEGATED: Final = {_NOT + name: _OF_VALKEY[name] for name in _OF_VALKEY.keys() - {b"SKIPME", b"MAXAGE", b"IDLE"}}
+_HAS_MAXAGE: Final = IN_NEWER
 _FILTERS: Final = changed_in_valkey(_OF_REDIS, _OF_VALKEY | _NEGATED)
 
 
@@ -139,6 +140,8 @@ def _select(client: Session, arguments: list[bytes]) -> list[Session]:
     words = deque(arguments)
     while words:
         name = words.popleft().upper()
+        if name == b"MAXAGE" and refuses(_HAS_MAXAGE, settings):
+            raise CommandError(errors.SYNTAX)
         if name in ids and len(arguments) > 1:
             while words and parse_int64(words[0]) is not None:
                 ids[name].add(_parse_id(words.popleft()))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
-from cluster.dialects import IN_NEWER, changed_in_valkey
+from cluster.dialects import IN_NEWER, IN_VALKEY, changed_in_valkey, refuses
 from cluster.errors import CommandError
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.resp.encode import OK, array, bulk
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
 _REDIS_SHUTDOWN: Final = {b"save", b"nosave", b"now", b"force", b"failover", b"abort"}
 _SHUTDOWN_OPTIONS: Final = changed_in_valkey(_REDIS_SHUTDOWN, _REDIS_SHUTDOWN | {b"safe"})
+_HAS_SHUTDOWN_FAILOVER: Final = IN_VALKEY
 _TIME_STANDS_STILL_IN_SCRIPTS: Final = IN_NEWER
 
 
@@ -123,6 +124,8 @@ def shutdown(client: Session, argv: list[bytes]) -> bytes | None:
     """
     words = [word.lower() for word in argv[1:]]
     if not set(words) <= _SHUTDOWN_OPTIONS.of(client.server.settings) or {b"save", b"nosave"} <= set(words):
+        raise CommandError(errors.SYNTAX)
+    if b"failover" in words and refuses(_HAS_SHUTDOWN_FAILOVER, client.server.settings):
         raise CommandError(errors.SYNTAX)
     stopping = client.server.stopping
     if b"abort" in words:

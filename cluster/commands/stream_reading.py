@@ -20,7 +20,7 @@ from cluster.commands.stream_arguments import (
     id_reply,
     parse_id,
 )
-from cluster.dialects import IN_NEWER, IN_REDIS, ByDialect, changed_after_7_0
+from cluster.dialects import IN_NEWER, IN_REDIS, ByDialect, changed_after_7_0, refuses
 from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import Consumer, Group, Pending
 from cluster.keyspace.database import Database
@@ -41,6 +41,7 @@ _TAKES_BLOCK_IN_SCRIPTS: Final = IN_NEWER
 _COUNTS_HISTORY_AS_CHANGE: Final = ByDialect(redis_7_0=True, redis_8_0=False, valkey_9_1=True)
 _RETRIES_BLOCKED_READ: Final = IN_NEWER
 """Whether a woken client repeats its request. Otherwise it reads only the stream that woke it."""
+_READS_LAST_ENTRY: Final = IN_NEWER
 _FINDS_LAST_REMAINING: Final = IN_REDIS
 """Whether the id ``+`` finds an earlier entry after the last one was deleted."""
 _NOT_FOR_GROUPS: Final = changed_after_7_0({b"$"}, {b"$", b"+"})
@@ -167,7 +168,7 @@ def _last_known_id(client: Session, key: bytes, text: bytes) -> StreamId:
     stream = checked_stream(client.db.lookup_for_read(key, key_slot(key)))
     if text == b"$":
         return 0 if stream is None else stream.last_id
-    if text == b"+":
+    if text == b"+" and not refuses(_READS_LAST_ENTRY, client.server.settings):
         if stream is None or not stream.length:
             return 0
         return (stream.greatest_id() if _FINDS_LAST_REMAINING.of(client.server.settings) else stream.last_id) - 1

@@ -54,7 +54,8 @@ class DurableMode:
         """The last bookmark in the append-only file."""
         self._bookmarked_file = -1
         self._snapshot_name = ""
-        server.commands.offer(b"client|durable")
+        if not server.settings.strict_compatibility or server.settings.durable_writes != "no":
+            server.commands.offer(b"client|durable")
 
     def wake(self) -> None:
         """Let a pass end soon, because the engine has something to do."""

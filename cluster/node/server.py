@@ -91,7 +91,9 @@ class Server:
         self.rng = random.Random(os.urandom(16))
         self.run_id = f"{self.rng.getrandbits(160):040x}"
         self.started_ms = clock.monotonic_ms()
-        self.commands = commands or load_command_table(self.settings.compatible_with)
+        self.commands = commands or load_command_table(
+            self.settings.compatible_with, is_strict=self.settings.strict_compatibility
+        )
         self.statistics = Statistics(partial(code_above_limit, self))
         self.report_exception = ExceptionLog(log, self.statistics).report
         """Logs the exception that is being handled, which is a bug in this program; the node continues."""

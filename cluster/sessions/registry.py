@@ -433,14 +433,14 @@ def read_records(dialect: str = REDIS_7_0) -> list[list[Any]]:
     return recorded.with_additions(recorded.own_records(dialect), declared)
 
 
-def load_command_table(dialect: str = REDIS_7_0) -> CommandTable:
-    """Import every command module and join its handlers to the metadata."""
+def load_command_table(dialect: str = REDIS_7_0, *, is_strict: bool = False) -> CommandTable:
+    """Import every command module and join its handlers to the metadata. A strict table borrows no commands."""
     for module in _HANDLER_MODULES:
         importlib.import_module(module)
     declared = dict(_declarations)
-    records = recorded.with_additions(read_records(dialect), recorded.borrowed_records(dialect))
+    records = recorded.with_additions(read_records(dialect), [] if is_strict else recorded.borrowed_records(dialect))
     table = CommandTable([row for record in records if (row := _build_row(record, declared)) is not None])
-    permissions, arities = recorded.BORROWED[dialect], recorded.BORROWED_ARITIES[dialect]
+    permissions, arities = recorded.BORROWED[dialect], {} if is_strict else recorded.BORROWED_ARITIES[dialect]
     for each in table.all_rows():
         each.arity = arities.get(each.name, each.arity)
         if needed := permissions.get(each.name.decode()):

@@ -13,7 +13,7 @@ from zlib import crc32
 import attrs
 
 from cluster import errors
-from cluster.dialects import IN_NEWER, IN_REDIS_7, IN_VALKEY, changed_in_valkey
+from cluster.dialects import IN_NEWER, IN_REDIS_7, IN_VALKEY, changed_in_valkey, refuses
 from cluster.errors import CommandError
 from cluster.keyspace.glob import Matcher, compile_glob
 from cluster.keyspace.strings import INT64_MIN, parse_int64
@@ -34,6 +34,7 @@ _MOST_PAGED: Final = 4096
 _RANGE: Final = b"ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807"
 _NAMES_ONLY: Final = changed_in_valkey({b"NOVALUES": b"HSCAN"}, {b"NOVALUES": b"HSCAN", b"NOSCORES": b"ZSCAN"})
 """The options that leave the values out, each with its command."""
+_HAS_NAMES_ONLY: Final = IN_NEWER
 _EXPLAINS_MISPLACED_OPTION: Final = IN_NEWER
 _REFUSES_NEGATIVE_CURSOR: Final = IN_NEWER
 _REFUSES_UNKNOWN_TYPE: Final = IN_VALKEY
@@ -59,7 +60,7 @@ def parse_scan_options(client: Session, name: bytes, words: list[bytes]) -> Scan
     rest = iter(words)
     for word in rest:
         option = word.upper()
-        owner = _NAMES_ONLY.of(settings).get(option)
+        owner = None if refuses(_HAS_NAMES_ONLY, settings) else _NAMES_ONLY.of(settings).get(option)
         if owner == name:
             names_only = True
             continue

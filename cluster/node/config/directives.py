@@ -191,6 +191,7 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("tls-session-cache-timeout", _COUNT, NONE, REMEMBERED),
     # General
     _row("compatible-with", Choice(DIALECTS), IMMUTABLE | HIDDEN | Flag.OWN),
+    _row("strict-compatibility", _SWITCH, IMMUTABLE | HIDDEN | Flag.OWN),
     _row("extended-redis-compatibility", _SWITCH, known=IN_VALKEY),
     _row("daemonize", _SWITCH, IMMUTABLE),
     _row("supervised", Choice(("upstart", "systemd", "auto", "no")), IMMUTABLE),

@@ -21,11 +21,11 @@ _TABLES: Final = {dialect: documentation.recorded_file(_FOLDER, "command_table",
 _TAKES_COORDINATED: Final = "sentinel|failover"
 
 
-def sentinel_records(dialect: str = REDIS_7_0) -> list[Any]:
+def sentinel_records(dialect: str = REDIS_7_0, *, is_strict: bool = False) -> list[Any]:
     """Return the metadata of all commands of a Sentinel. ACL rules may name exactly these commands."""
     own: list[Any] = json.loads(_TABLES[dialect])
     for record in own[0][9]:
-        if record[0] == _TAKES_COORDINATED:
+        if record[0] == _TAKES_COORDINATED and not is_strict:
             record[1] = -abs(record[1])
     shared = [record for record in read_records(dialect) if record[0] in _FROM_NODE]
     for record in shared:
@@ -33,12 +33,14 @@ def sentinel_records(dialect: str = REDIS_7_0) -> list[Any]:
     return sorted([*shared, *own], key=lambda row: row[0])
 
 
-def build_command_table(handlers: Mapping[str, Handler], dialect: str = REDIS_7_0) -> CommandTable:
+def build_command_table(
+    handlers: Mapping[str, Handler], dialect: str = REDIS_7_0, *, is_strict: bool = False
+) -> CommandTable:
     """Return the command table. Commands without a handler in ``handlers`` use the node's."""
     documentation.add_folder(_FOLDER)
     of_node = load_command_table(dialect)
     rows = []
-    for record in sentinel_records(dialect):
+    for record in sentinel_records(dialect, is_strict=is_strict):
         row = of_node.find(record[0].encode())
         if row is None or record[0] in handlers:
             declaration = Declaration() if row is None else row.declaration

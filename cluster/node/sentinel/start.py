@@ -85,7 +85,11 @@ def _make_server(config: Config, engine: SentinelEngine) -> Server:
     """Create a server that handles clients like a node, but has the commands of a Sentinel."""
 
     adapter = SentinelAdapter(engine)
-    commands = build_command_table(SentinelCommands(adapter).handlers(), config.settings.compatible_with)
+    commands = build_command_table(
+        SentinelCommands(adapter).handlers(),
+        config.settings.compatible_with,
+        is_strict=config.settings.strict_compatibility,
+    )
     for old, new in config.settings.rename_command:
         commands.rename(old, new)
     server = Server(config, config.log, commands, sentinel_records)
