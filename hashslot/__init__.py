@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from hashslot.clusters import Cluster
-    from hashslot.errors import ReplyError, StartError, Unsupported
+    from hashslot.errors import ReplyError, StartError, Unsupported, UnusedFault
     from hashslot.record import Record
     from hashslot.replicated import Replication, Sentinel
     from hashslot.server import Server
@@ -45,6 +45,7 @@ _MODULES = {
     "ServerSet": "server_set",
     "StartError": "errors",
     "Unsupported": "errors",
+    "UnusedFault": "errors",
 }
 
 __all__ = [
@@ -58,6 +59,7 @@ __all__ = [
     "ServerSet",
     "StartError",
     "Unsupported",
+    "UnusedFault",
 ]
 
 

@@ -19,13 +19,14 @@ import subprocess
 import sys
 import tempfile
 import threading
+import warnings
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import IO, Any, Final
 
 from hashslot.clusters import Cluster
 from hashslot.connection import socket_address
-from hashslot.errors import ReplyError, Unsupported
+from hashslot.errors import ReplyError, Unsupported, UnusedFault
 from hashslot.lasting import LastingCluster, LastingNode, LastingSentinel
 from hashslot.ports import BUS_PORT_OFFSET
 from hashslot.processes import python_command
@@ -122,7 +123,18 @@ class Keeper:
         """The slots that move back and forth."""
 
     def answer(self, request: dict[str, Any]) -> dict[str, Any]:
-        """Carry out a request. Return its result or error."""
+        """Carry out a request. Return its result or error. A result names the faults that have ended unused."""
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always", UnusedFault)
+            reports = request["do"] in ("heal", "down", "report")
+            answer = self._answer(request)
+            if reports:
+                self.servers.report_unused_faults()
+        if texts := [str(warning.message) for warning in caught if warning.category is UnusedFault]:
+            answer.get("result", {})["unused_faults"] = texts
+        return answer
+
+    def _answer(self, request: dict[str, Any]) -> dict[str, Any]:
         try:
             self.servers.find_ended()
             do = request.pop("do")
@@ -130,7 +142,7 @@ class Keeper:
                 with contextlib.suppress(OSError, ReplyError):  # Another fault has ended the moves.
                     self._traffic.close()
             match do:
-                case "status" | "down":
+                case "status" | "down" | "report":
                     pass
                 case "options":
                     return {"result": {"kind": self.kind, **self.options}}
@@ -175,7 +187,7 @@ class Keeper:
             {
                 "text": str(command),
                 "name": command.name,
-                "arguments": _texts(command.arguments),
+                "arguments": _texts(command.shown_words[1:]),
                 "keys": _texts(command.keys),
                 "time": command.time,
                 "server": command.server.address,

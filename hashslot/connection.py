@@ -52,11 +52,11 @@ class Connection:
             self._reader.feed(received)
         return reply
 
-    def is_readable(self) -> bool:
-        """Return whether data or the end of the connection has arrived."""
+    def is_readable(self, timeout_s: float = 0.0) -> bool:
+        """Return whether data or the end of the connection has arrived, or arrives within the timeout."""
         poller = select.poll()  # Unlike select(), it takes any descriptor number.
         poller.register(self._socket, select.POLLIN)
-        return bool(poller.poll(0))
+        return bool(poller.poll(timeout_s * 1000))
 
     def close(self) -> None:
         """Close the connection."""

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import functools
+import sys
 import unittest
+from importlib import import_module
+from typing import Any
 
 
 class StartError(RuntimeError):
@@ -19,3 +23,30 @@ class ReplyError(Exception):
 
 class Unsupported(unittest.SkipTest):
     """The error for a fault that the chosen server program lacks. Pytest and unittest skip the test."""
+
+
+class UnusedFault(UserWarning):
+    """The warning for a fault that has waited for a command in vain."""
+
+
+def for_earlier_programs(failure: ReplyError | OSError, host: str, port: int) -> Exception:
+    """Return a failure of ``Server.call`` as an exception that programs for the first release catch too.
+
+    These programs catch the classes of ``cluster.admin.errors``, so they have imported that module. This package must
+    not import it, because an application may have its own ``cluster``.
+    """
+    earlier = sys.modules.get("cluster.admin.errors")
+    if not hasattr(earlier, "ConnectionLost"):
+        return failure
+    name, detail = ("ReplyError", "text") if isinstance(failure, ReplyError) else ("ConnectionLost", "reason")
+    present: Any = type(failure)
+    both = _joined(present, getattr(earlier, name))(*failure.args)
+    address = import_module("cluster.admin.address").Address(host, port)
+    vars(both).update({"address": address, "hint": "", detail: str(failure)})
+    return both
+
+
+@functools.cache
+def _joined(present: Any, earlier: Any) -> type[Exception]:
+    constructor = OSError.__init__ if issubclass(present, OSError) else Exception.__init__
+    return type(present.__name__, (present, earlier), {"__init__": constructor, "__module__": present.__module__})

@@ -13,7 +13,7 @@ import shutil
 import tempfile
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from types import TracebackType
@@ -24,9 +24,10 @@ from hashslot.access import LOGIN_DIRECTIVES, Access, Login, plan_access
 from hashslot.certificates import Certificates, certificates_in
 from hashslot.directives import Directives, quoted, text_of, word_of, write_private
 from hashslot.errors import ReplyError, StartError, Unsupported
+from hashslot.leftovers import FORGET, LOOK, Usage, busy_clients
 from hashslot.ports import PortRange, is_served, lease_ports
 from hashslot.processes import ForkServer, fork_server
-from hashslot.server import LOG_FILE, Server, ask_all
+from hashslot.server import LOG_FILE, Server, ask_all, fields
 
 PATIENCE_S: Final = 300.0
 """The default timeout. It is long, because a state that normally comes at once can be late on a busy machine."""
@@ -37,15 +38,6 @@ _LAST_LOOK_S: Final = 0.02
 _ORDER_S: Final = 6.0
 """The time after which an order is repeated. A replica gives up a CLUSTER FAILOVER after five seconds."""
 _FLUSH: Final = (("FLUSHALL",), ("FUNCTION", "FLUSH"), ("SCRIPT", "FLUSH"))
-_COMMANDS_USED: Final = ("INFO", "commandstats")
-_CHANGES: Final = (
-    rb"cmdstat_(?:config\|set|acl\|(?:setuser|deluser|load)|client\|pause|replicaof|slaveof|failover|sentinel\|failover"
-    rb"|sentinel\|(?:set|monitor|remove|reset)|cluster\|(?:addslots|addslotsrange|delslots|delslotsrange|failover"
-    rb"|flushslots|forget|meet|replicate|reset|setslot|bumpepoch)):"
-)
-"""The commands whose effects FLUSHALL does not undo, as INFO commandstats lists them once they were called."""
-_SCRIPTS: Final = rb"cmdstat_(?:eval|script\||function\|load|function\|restore)"
-"""The commands that leave scripts or functions."""
 _LASTING_REFUSALS: Final = ("NOAUTH", "NOPERM", "ERR unknown", "ERR DEBUG command not allowed")
 """The beginnings of the error replies that waiting does not end."""
 _FAILED_LINK: Final = re.compile(
@@ -77,6 +69,7 @@ class Options(TypedDict, total=False):
     unix_socket: bool
     server: str | os.PathLike[str] | None
     version: str | None
+    strict: bool
 
 
 class Lifecycle(ABC):
@@ -95,6 +88,7 @@ class Lifecycle(ABC):
         unix_socket: bool = False,
         server: str | os.PathLike[str] | None = None,
         version: str | None = None,
+        strict: bool = False,
     ) -> None:
         self.host = host
         self.directives = {name.replace("_", "-").lower(): value for name, value in (directives or {}).items()}
@@ -104,6 +98,8 @@ class Lifecycle(ABC):
         if version:
             self._require_hashslot(f"version={version!r}")
             self.directives["compatible-with"] = version
+        if strict and self.is_hashslot:  # Other programs refuse what they lack anyway.
+            self.directives["strict-compatibility"] = True
         self.certificates: Certificates | None = None
         """The files for TLS, after the start."""
         self.master_count = 1
@@ -119,6 +115,11 @@ class Lifecycle(ABC):
         self._uses_unix_socket = unix_socket
         self._program = self.server
         self._leases: list[PortRange] = []
+        self._lent_ports: dict[str, int] = {}
+        """The ports of the set that this one replaces, by the server's name."""
+        self._fingerprints: dict[Server, object] = {}
+        self._kept_clients: set[tuple[Server, int]] = set()
+        """The ids of the clients that a reset spares."""
         self._processes: ForkServer | None = None
         self._remedies: list[Callable[[], object]] = []
         """Functions that end the faults that were caused by changes of settings."""
@@ -171,7 +172,7 @@ class Lifecycle(ABC):
         self._program = self.server if self.is_hashslot else _find_program(self.server)
         self._processes = fork_server()
         try:
-            ports = self._reserve_ports(len(names))
+            ports = self._borrow_ports(names) if self._lent_ports else self._reserve_ports(len(names))
             self.folder = self._make_folder()
             folders.refuse_foreign(map(self._folder_of, names, ports))
             if self._uses_tls:
@@ -214,6 +215,9 @@ class Lifecycle(ABC):
     def _reserve_ports(self, count: int) -> list[int]:
         return self._lease(count, self._first_port)
 
+    def _borrow_ports(self, names: list[str]) -> list[int]:
+        return [self._lent_ports.get(name) or self._lease(1, None)[0] for name in names]
+
     def _lease(self, count: int, first: int | None, *, with_bus: bool = False) -> list[int]:
         lease = lease_ports(count, self.host, first or None, with_bus=with_bus or not first)
         self._leases.append(lease)
@@ -249,10 +253,13 @@ class Lifecycle(ABC):
         for node in self.nodes:
             folders.make_empty(node.folder)
             node.mark_log()
+            node.access = node.first_access
             self._write_configuration(node)
             for name, content in self._files(node).items():
                 (node.folder / name).write_bytes(content if isinstance(content, bytes) else content.encode())
         self._remedies.clear()
+        self._kept_clients.clear()
+        self._fingerprints = {}
         self.is_disturbed = False
         self._launch_all(_AGREEMENT_S if self.directives else PATIENCE_S)
 
@@ -272,19 +279,20 @@ class Lifecycle(ABC):
                 raise StartError(f"the directive bind lacks {self.host}: give the option host instead")
             known = {node: len(node.log) for node in self.nodes}
             self.wait_for(is_ok, f"{type(self).__name__} to be ok", timeout_s)
+            self._fingerprints = {node: self._fingerprint(node, node.info("server")) for node in self.nodes}
         except (StartError, ReplyError, TimeoutError) as failure:
             given = f"\nGiven directives: {', '.join(self.directives)}" if self.directives else ""
             raise StartError(f"{failure}{given}") from None
 
     def _write_configuration(self, node: Server) -> None:
-        node.access.write_files(node.folder)
+        node.first_access.write_files(node.folder)
         write_private(node.folder / "redis.conf", text_of(self._directives_of(node)))
 
     def _directives_of(self, node: Server) -> dict[str, Any]:
         return {
             "dir": quoted(node.folder),
             "bind": node.host,
-            **node.access.directives(node.port),
+            **node.first_access.directives(node.port),
             **_COMMON,
             **self._own_directives(node),
             **{name: value for name, value in self.directives.items() if name not in LOGIN_DIRECTIVES},
@@ -302,6 +310,7 @@ class Lifecycle(ABC):
             for node in group:
                 node.pid = self._processes.start(self._command(node), node.folder / LOG_FILE)
                 node.is_paused = False
+                node.own_debug_calls = 0
                 node.hang_up()
             for node in group:
                 self.wait_for(partial(node.call, "PING"), f"{node!r} to start")
@@ -377,24 +386,88 @@ class Lifecycle(ABC):
             self._restart_everything()
 
     def _empty(self) -> bool:
-        """Delete all data. Return False if that does not lead to the initial state, or if a server does not answer."""
+        """Delete all data and statistics. Return False if that is not enough, or if a server does not answer."""
         masters = self._first_masters()
-        # Replicas must be empty as well before a test reads from them.
-        replicated = ("WAIT", self.replica_count, 0)
         try:
-            for node in self.nodes:
-                node.send_all((_COMMANDS_USED, _FLUSH[0], replicated) if node in masters else (_COMMANDS_USED,))
-            used = b"".join([node.receive() for node in self.nodes])
-            if re.search(_CHANGES, used):
+            looks = self._look(self.nodes)
+            if looks is None or any(self._needs_restart(node, info) for node, (info, _) in looks.items()):
                 return False  # Perhaps a replica follows its master no longer. Then WAIT would not end.
-            for node in masters:
-                node.receive()
-                node.receive()
-            if re.search(_SCRIPTS, used):
-                ask_all(masters, *_FLUSH[1:], replicated)
+            for node, (_, clients) in looks.items():
+                for number, ending in busy_clients(clients):
+                    if (node, number) not in self._kept_clients:
+                        node.call(*ending)
+            with_scripts = [node for node in self._data_nodes if Usage(looks[node][0]).has_scripts]
+            # Replicas must be empty as well before a test reads from them.
+            flush = _FLUSH[:2] if with_scripts else _FLUSH[:1]
+            ask_all(masters, *flush, ("WAIT", self.replica_count, 0))
+            ask_all(with_scripts, _FLUSH[2])
+            with contextlib.suppress(ReplyError):  # The directive rename-command may have removed a command.
+                ask_all(self._data_nodes, *FORGET)
+            for node in self._data_nodes:
+                node.own_debug_calls = 0
+                self._restore_snapshot(node)
         except (OSError, ReplyError):
             return False
         return True
+
+    def _look(self, nodes: Sequence[Server]) -> dict[Server, tuple[dict[str, str], bytes]] | None:
+        """Return INFO and CLIENT LIST of each server, or None if a test has paused the clients of one."""
+        try:
+            for node in nodes:
+                node.tidy_connection()
+                node.send_all(LOOK)
+            if any(node.holds_request() for node in nodes):
+                return None
+            return {node: (fields(node.receive()), node.receive()) for node in nodes}
+        finally:
+            for node in nodes:
+                node.tidy_connection()
+
+    def _needs_restart(self, node: Server, info: dict[str, str]) -> bool:
+        has_new_password = node.access != node.first_access
+        is_changed = self._fingerprint(node, info) != self._fingerprints.get(node)
+        return has_new_password or is_changed or Usage(info).needs_restart(node.own_debug_calls)
+
+    def _fingerprint(self, node: Server, info: dict[str, str]) -> object:
+        """Return a value that changes with the state that a server's statistics do not show."""
+        return info["run_id"]
+
+    def _restore_snapshot(self, node: Server) -> None:
+        """Undo SAVE, so that no key of an earlier test returns when the server is killed and started."""
+        path = node.folder / (word_of(self.directives, "dbfilename") or "dump.rdb")
+        first = self._files(node).get(path.name)
+        if not isinstance(first, bytes):
+            path.unlink(missing_ok=True)
+        elif not path.exists() or path.stat().st_size != len(first) or path.read_bytes() != first:
+            path.write_bytes(first)
+
+    @contextlib.contextmanager
+    def keeping_clients(self) -> Iterator[None]:
+        """Let resets spare the clients that block, subscribe, monitor or track from within this block on."""
+        before = self._busy_clients()
+        yield
+        self._kept_clients |= self._busy_clients() - before
+
+    def _busy_clients(self) -> set[tuple[Server, int]]:
+        with contextlib.suppress(OSError, ReplyError):
+            looks = self._look([node for node in self.nodes if node.is_reachable]) or {}
+            return {(node, number) for node, (_, clients) in looks.items() for number, _ in busy_clients(clients)}
+        return set()
+
+    @contextlib.contextmanager
+    def replaced_by(self, other: Lifecycle) -> Iterator[None]:
+        """Run another set on the ports and in the folder of this one. Afterwards, this one is in its initial state."""
+        assert self._processes is not None
+        self._processes.kill([node.pid for node in self.nodes if node.pid])
+        for node in self.nodes:
+            node.pid = 0
+            node.hang_up()
+        other._directory, other._lent_ports = self.folder, {node.name: node.port for node in self.nodes}
+        try:
+            with other:
+                yield
+        finally:
+            self._start_anew()
 
     def _restart_everything(self) -> None:
         assert self._processes is not None

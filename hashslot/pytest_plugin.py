@@ -5,7 +5,8 @@
 
 Role        One set of each kind lasts for the whole run. ``hashslot_cluster`` and its like reset the set before a test,
             ``hashslot_session_cluster`` and its like do not. A test whose marker asks for other options gets another
-            set. The report of a failed test includes what its servers have logged.
+            set, which replaces that of ``hashslot_environment`` meanwhile. The report of a failed test includes
+            what its servers have logged.
 Invariants  A run without these fixtures and without ``hashslot_environment`` starts no process.
 """
 
@@ -33,6 +34,8 @@ class _Sets:
         """The sets with the options of the ini file, by kind."""
         self.shared: list[ServerSet] = []
         """The sets that any test may use without a fixture of its own."""
+        self.variables: dict[str, str] = {}
+        """The variables that ``hashslot_environment`` has set."""
         self._others: dict[tuple[str, str | None], tuple[dict[str, Any], ServerSet]] = {}
         """The last set with other options, by kind and version."""
 
@@ -62,6 +65,34 @@ class _Sets:
         servers.mark_logs()
         return servers
 
+    @contextlib.contextmanager
+    def for_test(self, kind: str, options: dict[str, Any]) -> Iterator[ServerSet]:
+        """Provide a fresh set. If the application knows a set of this kind, it reaches the provided one."""
+        if kind != self.settings.environment_kind or options == self.settings.options(kind):
+            yield self.fresh(kind, options)
+            return
+        with contextlib.ExitStack() as stack:
+            if options.get("port") or options.get("sentinel_port"):
+                servers = self.fresh(kind, options)
+            else:
+                servers = _new(kind, options)
+                stack.enter_context(self.lasting[kind].replaced_by(servers))
+                servers.mark_logs()
+            patch = stack.enter_context(pytest.MonkeyPatch.context())
+            for name in self.variables:
+                patch.delenv(name, raising=False)
+            for name, value in self.settings.variables(servers.environment).items():
+                patch.setenv(name, value)
+            yield servers
+
+    @contextlib.contextmanager
+    def keeping_clients(self) -> Iterator[None]:
+        """Let resets of the shared sets spare the clients that become busy in this block."""
+        with contextlib.ExitStack() as stack:
+            for servers in self.shared:
+                stack.enter_context(servers.keeping_clients())
+            yield
+
     def _start_lasting(self, kind: str) -> ServerSet:
         ports = self.settings.ports(kind)
         if self.lasting:
@@ -75,13 +106,20 @@ class _Sets:
             servers.stop()
 
 
+def _new(kind: str, options: dict[str, Any]) -> ServerSet:
+    return cast("ServerSet", getattr(hashslot, kind.capitalize())(**options))
+
+
 def _start(kind: str, options: dict[str, Any]) -> ServerSet:
-    servers: ServerSet = getattr(hashslot, kind.capitalize())(**options).start()
+    servers = _new(kind, options).start()
     servers.mark_logs()
     return servers
 
 
 _SETS: Final = pytest.StashKey[_Sets]()
+_FIXTURES: Final = frozenset(
+    ["hashslot_factory", *(f"hashslot_{scope}{kind}" for scope in ("", "session_") for kind in pytest_settings.KINDS)]
+)
 _IN_USE: Final = pytest.StashKey[list["ServerSet"]]()
 
 
@@ -103,14 +141,22 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     """Declare the marker."""
     config.addinivalue_line("markers", pytest_settings.MARKER_HELP)
+    if config.getini("hashslot_environment"):
+        config.pluginmanager.register(_MarkersOfEnvironment())
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> Generator[None, object, object]:
     """Start the set of ``hashslot_environment`` before conftest.py or another plugin imports the application."""
     flags = early_config.known_args_namespace
     if not early_config.getini("hashslot_environment") or flags.help or flags.version:
-        return
+        return (yield)
+    _start_environment(early_config)
+    with _sets(early_config).keeping_clients():
+        return (yield)
+
+
+def _start_environment(early_config: pytest.Config) -> None:
     sets = _sets(early_config)
     assert sets.settings.environment_kind is not None
     try:
@@ -119,8 +165,23 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
         raise pytest.UsageError(f"hashslot: {failure}") from None
     patch = pytest.MonkeyPatch()
     early_config.add_cleanup(patch.undo)
-    for name, value in sets.settings.variables(servers.environment).items():
+    sets.variables = sets.settings.variables(servers.environment)
+    for name, value in sets.variables.items():
         patch.setenv(name, value)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection(session: pytest.Session) -> Generator[None, object, object]:
+    """Keep the subscriptions that an application makes when it is imported."""
+    with _sets(session.config).keeping_clients():
+        return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, object, object]:
+    """Keep the subscriptions and workers of fixtures that outlast a test."""
+    with contextlib.nullcontext() if request.scope == "function" else _sets(request.config).keeping_clients():
+        return (yield)
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -136,6 +197,14 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     """Keep the log lines of earlier tests out of this test's report."""
     for servers in _sets(item.config).shared:
         servers.mark_logs()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
+    """Report the unused faults of a test that has used a fixture of the session."""
+    yield
+    for servers in _sets(item.config).shared:
+        servers.report_unused_faults()
 
 
 @pytest.hookimpl(wrapper=True)
@@ -167,11 +236,27 @@ def _options(kind: str, request: pytest.FixtureRequest, version: str | None) -> 
 def _provide(kind: str, request: pytest.FixtureRequest, version: str | None) -> Iterator[Any]:
     """Provide the servers for one test."""
     sets = _sets(request.config)
-    servers = sets.fresh(kind, _options(kind, request, version))
-    request.node.stash.setdefault(_IN_USE, []).append(servers)
-    yield servers
-    if servers.is_disturbed and servers in sets.shared:
-        servers.reset()  # The next test may use the servers without a fixture.
+    with sets.for_test(kind, _options(kind, request, version)) as servers:
+        request.node.stash.setdefault(_IN_USE, []).append(servers)
+        yield servers
+        if servers.is_disturbed and servers in sets.shared:
+            servers.reset()  # The next test may use the servers without a fixture.
+        servers.report_unused_faults()
+
+
+class _MarkersOfEnvironment:
+    """The plugin for runs with ``hashslot_environment``, whose tests need no fixture to use its servers."""
+
+    @pytest.fixture(autouse=True)
+    def _hashslot_marker(self, request: pytest.FixtureRequest, hashslot_version: str | None) -> None:
+        """Apply a marker before the test's other fixtures, unless it is meant for the test's other servers."""
+        settings = _sets(request.config).settings
+        kind = settings.environment_kind
+        assert kind is not None
+        has_servers = not _FIXTURES.isdisjoint(request.fixturenames)
+        is_meant = f"hashslot_{kind}" in request.fixturenames or not has_servers
+        if is_meant and _options(kind, request, hashslot_version) != settings.options(kind):
+            request.getfixturevalue(f"hashslot_{kind}")
 
 
 @pytest.fixture

@@ -34,6 +34,7 @@ _OPTIONS: Final = {
     "sentinel_password": _Option(str, "password of the Sentinels", ("sentinel",)),
     "tls": _Option(bool, "encrypt all connections"),
     "unix_socket": _Option(bool, "connect clients by Unix sockets", ("node", "replication")),
+    "strict": _Option(bool, "refuse the commands and options that the version lacks"),
     "server": _Option(str, "program of the servers: hashslot, redis-server, valkey-server or a path"),
 }
 _PORTS: Final = ("port", "sentinel_port")
@@ -58,6 +59,7 @@ def declare(parser: pytest.Parser) -> None:
     )
     group = parser.getgroup("hashslot")
     group.addoption("--hashslot-server", metavar="PROGRAM", help=_OPTIONS["server"].help)
+    group.addoption("--hashslot-strict", action="store_true", help=_OPTIONS["strict"].help)
     group.addoption("--hashslot-version", metavar="VERSION", action="append", help=versions)
 
 
@@ -70,6 +72,8 @@ class Settings:
             self._options["server"] = str(config.rootpath / os.path.expanduser(self._options["server"]))
         if server := _flag(config, "hashslot_server"):
             self._options["server"] = server
+        if _flag(config, "hashslot_strict"):
+            self._options["strict"] = True
         lines = [line.partition(" ") for line in config.getini("hashslot_directives")]
         self._directives = collect((name, value.strip()) for name, _, value in lines)
         self.versions: list[str] = _flag(config, "hashslot_version") or config.getini("hashslot_version")

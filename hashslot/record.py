@@ -10,6 +10,7 @@ from typing import Final, Self
 
 import hiredis
 
+from hashslot.passwords import without_passwords
 from hashslot.server import Server
 from hashslot.slots import key_slot
 
@@ -34,7 +35,12 @@ class Command:
     """A value that the commands of one pipeline share."""
 
     def __str__(self) -> str:
-        return " ".join([repr(word)[2:-1] for word in (self.name.encode(), *self.arguments)])
+        return " ".join([repr(word)[2:-1] for word in self.shown_words])
+
+    @property
+    def shown_words(self) -> list[bytes]:
+        """The name and the arguments, without passwords."""
+        return without_passwords((self.name.encode(), *self.arguments))
 
     def __repr__(self) -> str:
         return f"<{str(self)[:_SHOWN_CHARACTERS]} at {self.server.name}>"

@@ -13,7 +13,7 @@ from hashslot.directives import quoted, values_of, word_of
 from hashslot.errors import ReplyError
 from hashslot.libraries import Entrance, sentinel_url
 from hashslot.lifecycle import Options
-from hashslot.server import Server, ask_all
+from hashslot.server import Server, ask_all, fields
 from hashslot.server_set import AnyServer, ServerSet
 from hashslot.snapshots import empty_snapshot
 
@@ -29,6 +29,7 @@ would enter TILT again and again, and never fail over. Without TILT, it still do
 the other servers."""
 _ALERT: Final = tuple(word for name in ("INFO-PERIOD", "PING-PERIOD", "ASK-PERIOD") for word in (name, 100))
 """Settings of Sentinels from the first fault on. They notice changes within 0.1 s, which costs CPU time."""
+_SETTINGS: Final = (("SENTINEL", "MASTERS"), ("SENTINEL", "DEBUG"), ("ACL", "LIST"), ("INFO", "sentinel"))
 _PUBLISH_MS: Final = 100
 _OTHERS_PUBLISH_MS: Final = 500
 """The period of hello messages for other servers. Their leader needs up to a second to see that its replica is a
@@ -274,6 +275,17 @@ class Sentinel(Replication):
     @property
     def _alert(self) -> tuple[str | int, ...]:
         return (*_ALERT, "PUBLISH-PERIOD", _PUBLISH_MS if self.is_hashslot else _OTHERS_PUBLISH_MS)
+
+    def _fingerprint(self, node: Server, info: dict[str, str]) -> object:
+        """Return the settings of a Sentinel, because it has no statistics of commands."""
+        if node not in self.sentinels:
+            return super()._fingerprint(node, info)
+        if node not in self._fingerprints:
+            node.call("SENTINEL", "FLUSHCONFIG")  # From now on, the file changes only with the settings.
+        ((masters, periods, users, state),) = ask_all([node], *_SETTINGS)
+        is_failing_over = any(b"failover-state" in master for master in masters)
+        lines = set((node.folder / "redis.conf").read_bytes().splitlines())
+        return info["run_id"], is_failing_over, periods, users, fields(state)["sentinel_simulate_failure_flags"], lines
 
     def _expect_faults(self) -> None:
         if not self.is_disturbed:

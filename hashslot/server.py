@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import contextlib
-import operator
-from collections.abc import Iterable, Sequence
+import dataclasses
+import re
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, urlencode
 
-from hashslot.access import Access
-from hashslot.connection import Argument, Connection
-from hashslot.errors import ReplyError
+from hashslot.access import Access, Login
+from hashslot.connection import Argument, Connection, as_bytes
+from hashslot.errors import ReplyError, for_earlier_programs
 from hashslot.ports import BUS_PORT_OFFSET
 
 if TYPE_CHECKING:
@@ -21,12 +22,29 @@ CONTROL_SOCKET: Final = "control"
 LOG_FILE: Final = "log.txt"
 _CONTROL_NAME: Final = "hashslot-control"
 """The client name that exempts a connection on the Unix socket from faults."""
+_CHANGES_CONNECTION: Final = re.compile(
+    rb"(?:select|multi|watch|hello|auth|reset|monitor|readonly|asking|[ps]?subscribe|p?sync|script debug"
+    rb"|client (?:tracking|reply|setname|no-touch|durable))\b"
+)
+_OWN_DEBUG: Final = (b"record", b"trust", b"announce", b"unused")
+"""The orders of DEBUG FAULT that this package gives without causing a fault."""
+_PROMPT_S: Final = 0.25
 
 
 class Server:
     """One node, replica or Sentinel. It is a process with a port, a directory and a log."""
 
-    def __init__(self, name: str, host: str, port: int, folder: Path, access: Access) -> None:
+    def __init__(
+        self,
+        name: str,
+        host: str,
+        port: int,
+        folder: Path,
+        password: Access | str | None = None,
+        *,
+        access: Access | None = None,
+    ) -> None:
+        """Describe a server that needs this ``password``, or this ``access``. Either can be the fifth argument."""
         self.name = name
         """The name after the server's first role: ``master-1``, ``replica-1``, ``sentinel-2``."""
         self.host = host
@@ -36,7 +54,13 @@ class Server:
         self.pid = 0
         """The process id, or 0 while the server is not running."""
         self.is_paused = False
-        self.access = access
+        if not isinstance(password, Access):
+            password = Access(Login(None, password), Login(None, password), requirepass=password)
+        self.access = access or password
+        self.first_access = self.access
+        """The access in the server's configuration file."""
+        self.own_debug_calls = 0
+        """The number of harmless calls of DEBUG among those that the server's statistics count."""
         self.socket_name = CONTROL_SOCKET
         """The value of the directive unixsocket."""
         self.prefers_unix_socket = False
@@ -47,6 +71,8 @@ class Server:
         self._control: Connection | None = None
         self._unread = 0
         """The number of commands whose replies were not returned yet."""
+        self._is_changed = False
+        """A command has changed the state of the control connection."""
 
     def __repr__(self) -> str:
         return f"<{self.name} {self.address}>"
@@ -79,8 +105,15 @@ class Server:
 
     @property
     def password(self) -> str | None:
-        """The password for applications."""
+        """The password for applications. Set it after you have changed the server's password."""
         return self.access.application.password
+
+    @password.setter
+    def password(self, password: str | None) -> None:
+        old = self.access
+        login = old.application._replace(password=password)
+        operator = login if old.operator == old.application else old.operator
+        self.access = dataclasses.replace(old, application=login, operator=operator)
 
     @property
     def plain_url(self) -> str:
@@ -179,18 +212,37 @@ class Server:
             self._control = self._connect()
             self._control.send_all(commands)
         self._unread += len(commands)
+        for command in commands:
+            words = [as_bytes(word).lower() for word in command[:3]]
+            self._is_changed |= bool(_CHANGES_CONNECTION.match(b" ".join(words[:2])))
+            self.own_debug_calls += words[:2] == [b"debug", b"fault"] and words[-1] in _OWN_DEBUG
+
+    def holds_request(self) -> bool:
+        """Wait for the next reply. Return True if the server holds the request back, as during CLIENT PAUSE."""
+        assert self._control is not None, "nothing was sent"
+        if self._control.is_readable(_PROMPT_S):
+            return False
+        # Unknown commands are answered in a pause too. After two of them, the server has seen the earlier request.
+        with contextlib.closing(Connection(self.unix_socket)) as probe:
+            for _ in range(2):
+                probe.send_all([("HASHSLOT-PROBE",)])
+                probe.receive()
+        return not self._control.is_readable()
 
     def receive(self) -> Any:
         """Return the reply to the oldest command whose reply was not returned yet."""
         assert self._control is not None, "nothing was sent"
         try:
             reply = self._control.receive()
+        except OSError as failure:
+            self.hang_up()
+            raise for_earlier_programs(failure, self.host, self.port) from None
         except BaseException:
             self.hang_up()
             raise
         self._unread -= 1
         if isinstance(reply, ReplyError):
-            raise reply
+            raise for_earlier_programs(reply, self.host, self.port)
         return reply
 
     def info(self, section: str = "default") -> dict[str, str]:
@@ -203,6 +255,12 @@ class Server:
             self._control.close()
             self._control = None
             self._unread = 0
+            self._is_changed = False
+
+    def tidy_connection(self) -> None:
+        """Close the control connection if a test has changed its state, or has left a reply unread."""
+        if self._is_changed or self._unread:
+            self.hang_up()
 
     def _connect(self) -> Connection:
         try:
@@ -220,57 +278,6 @@ class Server:
             connection.close()
             raise
         return connection
-
-
-class Servers(list[Server]):
-    """The servers of one role. Used as a number, it is the set's argument: ``Cluster(masters=3).masters == 3``."""
-
-    __hash__ = None
-
-    def __init__(self, servers: Iterable[Server], argument: int) -> None:
-        super().__init__(servers)
-        self._argument = argument
-
-    def __index__(self) -> int:
-        return self._argument
-
-    def __eq__(self, other: object) -> bool:
-        return self._argument == other if isinstance(other, int) else super().__eq__(other)
-
-    def __ne__(self, other: object) -> bool:
-        return not self == other
-
-    def __add__(self, other: Any) -> Any:
-        return self._argument + other if isinstance(other, int) else [*self, *other]
-
-    def __radd__(self, other: Any) -> Any:
-        return other + self._argument if isinstance(other, int) else [*other, *self]
-
-    def __mul__(self, other: Any) -> Any:
-        return self._argument * operator.index(other)
-
-    __rmul__ = __mul__
-
-    def __sub__(self, other: int) -> int:
-        return self._argument - operator.index(other)
-
-    def __rsub__(self, other: int) -> int:
-        return other - self._argument
-
-    def __floordiv__(self, other: int) -> int:
-        return self._argument // operator.index(other)
-
-    def __lt__(self, other: Any) -> bool:
-        return self._argument < operator.index(other)
-
-    def __gt__(self, other: Any) -> bool:
-        return self._argument > operator.index(other)
-
-    def __le__(self, other: Any) -> bool:
-        return not self > other
-
-    def __ge__(self, other: Any) -> bool:
-        return not self < other
 
 
 def ask_all(servers: Sequence[Server], *commands: Sequence[Argument]) -> list[list[Any]]:

@@ -7,17 +7,19 @@ import json
 import os
 import signal
 import time
+import warnings
 from abc import abstractmethod
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final, Unpack
 
 from hashslot import libraries
 from hashslot.connection import Argument
-from hashslot.errors import ReplyError
+from hashslot.errors import ReplyError, UnusedFault
 from hashslot.lifecycle import Lifecycle, Options
 from hashslot.record import Record
-from hashslot.server import Server, Servers
+from hashslot.roles import Servers
+from hashslot.server import Server
 
 AnyServer = Server | str | int
 """A server, its name, its address or its port."""
@@ -32,10 +34,15 @@ class ServerSet(Lifecycle):
 
     def __init__(self, **options: Unpack[Options]) -> None:
         super().__init__(**options)
+        self.sentinel_count = 0
         self._ahead_ms = 0
         """The time by which the servers' clocks were advanced."""
         self._records: list[Record] = []
         self._is_partitioned = False
+        self._with_faults: set[Server] = set()
+        """The servers with faults of single commands that were not reported on."""
+        self._unused_faults: list[str] = []
+        """The warnings that are due."""
 
     def _start_anew(self) -> None:
         self._ahead_ms = 0
@@ -44,13 +51,15 @@ class ServerSet(Lifecycle):
 
     def reset(self) -> None:
         """Return the set to its initial state: empty, without faults, each server in its first role."""
-        self._stop_records()
-        super().reset()
+        with self._reporting_faults():
+            self._stop_records()
+            super().reset()
 
     def stop(self) -> None:
         """Kill all servers and remove their directories. Keep a directory that the caller has given."""
-        self._stop_records()
-        super().stop()
+        with self._reporting_faults():
+            self._stop_records()
+            super().stop()
 
     # Clients and roles --------------------------------------------------------------------------------------
 
@@ -103,18 +112,32 @@ class ServerSet(Lifecycle):
     @property
     def masters(self) -> Servers:
         """The servers that are masters now, without killed and paused ones."""
-        return Servers(self._writable(), self.master_count)
+        return self._servers(self.master_count, self._writable)
+
+    @masters.setter
+    def masters(self, count: int) -> None:
+        self.master_count = count
 
     @property
     def replicas(self) -> Servers:
         """The servers that are replicas now, without killed and paused ones."""
-        masters = self._writable()
-        return Servers([node for node in self._reachable() if node not in masters], self.replica_count)
+        return self._servers(self.replica_count, self._following)
+
+    @replicas.setter
+    def replicas(self, count: int) -> None:
+        self.replica_count = count
 
     @property
-    def sentinels(self) -> list[Server]:
+    def sentinels(self) -> Servers:
         """The Sentinels."""
-        return self.nodes[len(self._data_nodes) :]
+        return self._servers(self.sentinel_count, lambda: self.nodes[len(self._data_nodes) :])
+
+    def _servers(self, count: int, find: Callable[[], list[Server]]) -> Servers:
+        return Servers(count, find if self.nodes else None)
+
+    def _following(self) -> list[Server]:
+        masters = self._writable()
+        return [node for node in self._reachable() if node not in masters]
 
     @abstractmethod
     def master_of(self, key: str | bytes | int) -> Server:
@@ -163,6 +186,7 @@ class ServerSet(Lifecycle):
         """
         server = self._disturb(node)
         assert self._processes is not None
+        self._note_unused_faults([server])
         if server.pid:
             self._processes.kill([server.pid])
         server.pid = 0
@@ -203,6 +227,7 @@ class ServerSet(Lifecycle):
         if server.pid:
             if server.is_paused:
                 self.resume(server)
+            self._note_unused_faults([server])
             with contextlib.suppress(OSError, ReplyError):
                 server.call("SHUTDOWN", "SAVE", "NOW")  # Without NOW, a replica would take over.
             self._processes.wait([server.pid], _STOP_S)
@@ -221,10 +246,7 @@ class ServerSet(Lifecycle):
         Clients can still reach all servers. ``noticed`` is as for :meth:`kill`.
         """
         self._require_hashslot("partition")
-        parts = [
-            [self.node(one) for one in ([group] if isinstance(group, (Server, str, int)) else group)]
-            for group in groups
-        ]
+        parts = [list(map(self.node, _members(group))) for group in groups]
         named = [node for part in parts for node in part]
         parts.append([node for node in self.nodes if node not in named])
         self._expect_faults()
@@ -255,6 +277,7 @@ class ServerSet(Lifecycle):
         while self._remedies:
             self._remedies.pop()()
         self._welcome_back()  # Do this before the servers can exchange old FAIL marks.
+        self._note_unused_faults(self.nodes)
         for node in self.nodes:
             if node.is_reachable and self.is_hashslot:
                 self._heal_one(node)
@@ -345,7 +368,33 @@ class ServerSet(Lifecycle):
         name = "|".join((command or "").split())
         keys = () if key is None else (key,)
         _answering(server).call("DEBUG", "FAULT", fault.replace("_", "-"), value, count, name, *keys)
+        self._with_faults.add(server)
         return server
+
+    def report_unused_faults(self) -> None:
+        """Warn of each fault of single commands that has hit no command. ``reset`` and ``stop`` do so too."""
+        self._note_unused_faults(self.nodes)
+        texts, self._unused_faults = self._unused_faults, []
+        for text in texts:
+            warnings.warn(text, UnusedFault, stacklevel=2)
+
+    @contextlib.contextmanager
+    def _reporting_faults(self) -> Iterator[None]:
+        """Report unused faults after a block that ends them. A warning may be an error, and must not stop the block."""
+        self._note_unused_faults(self.nodes)
+        yield
+        self.report_unused_faults()
+
+    def _note_unused_faults(self, nodes: Iterable[Server]) -> None:
+        for node in [node for node in nodes if node in self._with_faults]:
+            self._with_faults.remove(node)
+            with contextlib.suppress(OSError, ReplyError):  # The test may have left the server in any state.
+                if node.is_reachable and self._look([node]):
+                    for fault, name, key in node.order("DEBUG", "FAULT", "UNUSED"):
+                        given = {"command": name.decode().replace("|", " ").upper(), "key": key}
+                        arguments = ", ".join(f"{option}={value!r}" for option, value in given.items() if value)
+                        method = fault.decode().replace("-", "_")
+                        self._unused_faults.append(f"the fault {method}({arguments}) on {node!r} has hit no command")
 
     # Time and the record ------------------------------------------------------------------------------------
 
@@ -450,6 +499,10 @@ class ServerSet(Lifecycle):
         if not server.pid:
             raise RuntimeError(f"{server!r} does not run")
         os.kill(server.pid, number)
+
+
+def _members(group: AnyServer | Iterable[AnyServer]) -> Iterable[AnyServer]:
+    return [group] if isinstance(group, str) or not isinstance(group, Iterable) else group
 
 
 def _answering(server: Server) -> Server:

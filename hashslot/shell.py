@@ -45,6 +45,7 @@ _COMMON: Final[dict[str, Any]] = {
     "tls": False,
     "server": "hashslot",
     "version": None,
+    "strict": False,
 }
 _METHODS: Final = {"refuse": "refuse_connections", "lag": "lagging"}
 """The methods whose names differ from those of their commands."""
@@ -88,6 +89,8 @@ def run_program(context: Context, arguments: argparse.Namespace) -> bool:
         except OSError as failure:
             context.console.complain(f"[ERR] Cannot run {arguments.words[0]}: {failure.strerror}")
             exit_status = _NOT_FOUND if isinstance(failure, FileNotFoundError) else _NOT_EXECUTABLE
+        with contextlib.suppress(background.NotRunning, RuntimeError, OSError):  # The program may have called down.
+            _warn(context.console, background.ask(status["port"], "report"))
     raise SystemExit(exit_status)
 
 
@@ -167,6 +170,7 @@ def run_status(context: Context, arguments: argparse.Namespace) -> bool:
 def run_down(context: Context, arguments: argparse.Namespace) -> bool:
     """Stop a set."""
     status = _ask(arguments, "down")
+    _warn(context.console, status)
     for node in status["nodes"]:
         if node["pid"]:
             context.console.line(f"{node['address']} stopped")
@@ -228,7 +232,9 @@ def _refusals() -> Iterator[None]:
     try:
         yield
     except RuntimeError as error:
-        raise Refused(f"[ERR] {error}") from None
+        # The text can have key names, from error replies or logs.
+        text = "".join(one if one.isprintable() or one == "\n" else ascii(one)[1:-1] for one in str(error))
+        raise Refused(f"[ERR] {text}") from None
 
 
 def _ask(arguments: argparse.Namespace, do: str, **request: Any) -> Any:
@@ -242,7 +248,13 @@ def _ask(arguments: argparse.Namespace, do: str, **request: Any) -> Any:
         ) from None
 
 
+def _warn(console: Console, status: dict[str, Any]) -> None:
+    for text in status.get("unused_faults", ()):
+        console.complain(f"[WARNING] {text[0].upper()}{text[1:]}.")
+
+
 def _show(console: Console, status: dict[str, Any], as_json: bool) -> None:
+    _warn(console, status)
     if as_json:
         console.line(json.dumps(status, indent=2))
         return

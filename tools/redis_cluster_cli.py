@@ -176,6 +176,7 @@ def _set_options(parser: argparse.ArgumentParser) -> None:
     add("--unix-socket", action="store_const", const=True, help="with --single: REDIS_URL names a Unix socket")
     add("--server", metavar="PROGRAM", help="hashslot (default), redis-server, valkey-server or a path")
     add("--version", help="let Hashslot answer like redis-7.0 (default), redis-8.0 or valkey-9.1")
+    add("--strict", action="store_const", const=True, help="refuse the commands and options that this version lacks")
     add("--directory", metavar="DIR", help="keep the data here at the end (default: it is deleted)")
     add("--set", action="append", metavar="NAME=VALUE", help="a directive of redis.conf for all servers")
     parser.set_defaults(no_auth_warning=True)

@@ -450,6 +450,8 @@ def _clusterlink(client: Session, arguments: list[bytes]) -> bytes:
 @subcommand(b"fault", 1, _ANY)
 def _fault(client: Session, arguments: list[bytes]) -> bytes:
     """Make this node fail in a chosen way, or know at once what a node timeout would tell it (not in Redis)."""
+    if arguments[0].lower() == b"unused":
+        return client.server.faults.of_commands.describe_unused()
     try:
         client.server.faults.order(arguments[0].lower(), [argument.decode("latin-1") for argument in arguments[1:]])
     except (LookupError, ValueError):

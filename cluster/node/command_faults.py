@@ -12,6 +12,7 @@ import attrs
 
 from cluster import clock
 from cluster.errors import CommandError
+from cluster.resp.encode import array, bulk_array
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command
 from cluster.sessions.session import BlockedState
@@ -58,6 +59,7 @@ class CommandFault:
     key: bytes | None
     error: bytes = b""
     delay_ms: int = 0
+    has_hit: bool = False
 
     def matches(self, row: Command, argv: list[bytes]) -> bool:
         """Return whether the fault is meant for this command."""
@@ -108,6 +110,12 @@ class CommandFaults:
             return None
         return reply
 
+    def describe_unused(self) -> bytes:
+        """Return the reply to DEBUG FAULT UNUSED: effect, name and key of each fault that has hit no command."""
+        unused = [fault for fault in self.waiting if not fault.has_hit]
+        return array([bulk_array([fault.effect.value, fault.name, fault.key or b""]) for fault in unused])
+
     def _count(self, fault: CommandFault) -> None:
         fault.count -= 1
+        fault.has_hit = True
         self.waiting = [each for each in self.waiting if each.count > 0]

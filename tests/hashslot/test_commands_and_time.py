@@ -74,6 +74,8 @@ def test_the_next_commands_fail_and_do_nothing(servers: hashslot.Replication, cl
     servers.fail_next()
     servers.heal()
     assert client.incrby("visits") == 2
+    with pytest.warns(hashslot.UnusedFault):
+        servers.report_unused_faults()
     with pytest.raises(hashslot.ReplyError, match="unknown command 'GTE'"):
         servers.fail_next(command="GTE")
 

@@ -87,6 +87,45 @@ def test_the_fault_has_ended():
     client.connection_pool.disconnect()
     assert client.set("order:17", "paid")
 """
+MARKED = """\
+import os
+
+import pytest
+import redis
+
+client = redis.from_url(os.environ["REDIS_URL"])
+
+
+@pytest.fixture(scope="session")
+def listener():
+    with client.pubsub() as one:
+        one.subscribe("news")
+        assert one.get_message(timeout=60)
+        yield one
+
+
+def test_a_subscription_of_the_session_outlasts_the_reset(listener, hashslot_node):
+    assert client.publish("news", "hello") == 1
+
+
+@pytest.mark.hashslot(directives={"timeout": 77})
+def test_the_application_reaches_the_servers_of_the_marker(hashslot_node):
+    assert os.environ["REDIS_URL"] == hashslot_node.url
+    assert client.config_get("timeout") == {"timeout": "77"}
+    hashslot_node.fail_next(command="GETDEL")
+
+
+@pytest.mark.hashslot(strict=True, password="secret")
+def test_a_marker_needs_no_fixture():
+    with pytest.raises(redis.ResponseError, match="unknown command"):
+        redis.from_url(os.environ["REDIS_URL"]).httl("order:17", "state")
+
+
+def test_the_usual_servers_are_back(hashslot_session_node):
+    hashslot_session_node.lose_reply()
+    assert "REDIS_PASSWORD" not in os.environ
+    assert client.config_get("timeout") == {"timeout": "0"}
+"""
 
 
 def run_pytest(folder: Path, *options: str) -> str:
@@ -139,3 +178,11 @@ def test_servers_run_before_the_application_is_imported(tmp_path: Path, option: 
     finally:
         lease.release()
     assert all(result in output for result in results), output
+
+
+def test_markers_apply_to_the_servers_of_the_environment(tmp_path: Path) -> None:
+    (tmp_path / "pytest.ini").write_text("[pytest]\nhashslot_environment = node\n")
+    (tmp_path / "test_marked.py").write_text(MARKED)
+    output = run_pytest(tmp_path)
+    assert "4 passed, 2 warnings" in output, output
+    assert "UnusedFault: the fault fail_next(command='GETDEL')" in output

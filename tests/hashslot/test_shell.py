@@ -194,6 +194,20 @@ def test_run_gives_its_program_servers_and_returns_the_status() -> None:
     assert hashslot_cli("run", "--single", "no-such-program").returncode == 127
 
 
+@pytest.mark.slow
+def test_run_hides_passwords_and_escape_sequences_and_reports_unused_faults() -> None:
+    application = (
+        "import os, redis; client = redis.from_url(os.environ['REDIS_URL']);"
+        " client.config_set('masterauth', 'secret'); client.set('\\x1b[2J', 1)"
+    )
+    cli, python = shlex.join(CLI), shlex.join([sys.executable, "-c", application])
+    steps = [f"{cli} record start", python, f"{cli} record show", f"{cli} record show --json", f"{cli} lose-reply"]
+    done = hashslot_cli("run", "--single", "--strict", "--", "sh", "-c", " && ".join(steps))
+    assert "CONFIG SET masterauth (redacted)" in done.stdout
+    assert "secret" not in done.stdout and "\x1b" not in done.stdout
+    assert "[WARNING] The fault lose_reply() on <node" in done.stderr
+
+
 def test_run_adds_its_authority_to_those_of_node_js(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "company.crt").write_text("of the company")
     monkeypatch.setenv("NODE_EXTRA_CA_CERTS", str(tmp_path / "company.crt"))
