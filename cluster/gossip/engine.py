@@ -287,6 +287,8 @@ class GossipEngine:
         than the sender's shows that, unless this link has brought the sender's epoch already.
         """
         ctx = self.ctx
+        if header.config_epoch < sender.config_epoch:
+            slot_config.remind_of_epoch(ctx, sender, header)
         link.config_epoch = max(link.config_epoch, header.config_epoch)
         if link.config_epoch < sender.config_epoch:
             slot_config.correct_stale_claims(ctx, sender, header.config_epoch, header.slots)
@@ -330,9 +332,7 @@ class GossipEngine:
         if sender is None or owner is None or not owner.config_epoch < update.config_epoch < EPOCH_LIMIT:
             return
         if owner.is_myself:
-            # Peers can have a newer epoch for this node only if its nodes.conf was replaced by an older one. The
-            # operator has to send CLUSTER BUMPEPOCH then. Redis would take the epoch, and make a replica a master.
-            ctx.log(LogLevel.WARNING, "Discarding UPDATE message about myself.")
+            slot_config.recall_epoch(ctx, update.config_epoch, update.slots)
             return
         slot_config.apply_reported_claims(ctx, owner, update.config_epoch, update.slots)
 

@@ -76,10 +76,14 @@ class Checker:
         raise AssertionError(text)
 
     def note_working_masters(self, nodes: Sequence[SimulatedNode]) -> None:
-        """Note which replicas are connected to a master that works. Called all the time."""
+        """Note which replicas are connected to a master that works. Called all the time.
+
+        No master works while the answer to a ping can take a whole node timeout. Redis replaces such a master too.
+        """
         for node in nodes:
             master = self.world.server_at(node.replication.state.master_host)
-            if master is not None and master.accepts_queries() and self._is_connected_to_master(node):
+            is_in_time = 2 * self.world.network.usual_delay_ms < node.settings.cluster_node_timeout
+            if master is not None and master.accepts_queries() and is_in_time and self._is_connected_to_master(node):
                 self._content_since_ms.setdefault(node.index, self.world.now_ms)
             else:
                 self._content_since_ms.pop(node.index, None)

@@ -68,6 +68,7 @@ class History:
         self._applied: dict[int, set[int]] = {}
         """The writes that each server has had in its data set, by the index of the server."""
         self._power_lost_ms: dict[int, int] = {}
+        self._restored: set[int] = set()
 
     # -- clients ----------------------------------------------------------------------------------------
 
@@ -138,6 +139,9 @@ class History:
             )
         if owner is write.server:
             return
+        if {owner.index, write.server.index} <= self._restored and owner.is_awake and not owner.serves(write.slot):
+            self.owners[write.slot] = (write.server, write.at_ms)  # Both backups are older than the slot's move.
+            return
         if self.world.masters_ask_first and since_ms < write.server.started_ms and not self.world.checker.had_takeover:
             self.world.checker.fail(f"{write.server} accepts a write, and was replaced by {owner} before its start")
         if write.isolated_ms is None and write.at_ms - since_ms > limit_ms:
@@ -207,6 +211,7 @@ class History:
     def restored(self, server: SimulatedServer) -> None:
         """Note that an operator has replaced the disk of ``server`` by an old copy."""
         self._power_lost_ms[server.index] = -1
+        self._restored.add(server.index)
 
     def restarted(self, server: SimulatedServer) -> None:
         """Check the data that a process has loaded from its disk."""

@@ -518,19 +518,21 @@ def _old_backups(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]
     """Move a slot, and start both masters from backups that are older than the move.
 
     The target returns first, with its old epoch and without the slot. The source returns within the crash timeout,
-    and claims the slot again. The target's replica knows of the move, so an operator lets that replica take over.
+    and gets the slot back. Or the target fails again before it hears of its newer epoch, and its replica, which knows
+    of the move, takes over.
     """
     target = rng.randrange(cluster.masters - 1)  # The last master has the greatest epoch, and would keep it.
     source = rng.choice([master for master in range(cluster.masters) if master != target])
     slot = rng.choice([slot for slot in SLOTS_WITH_KEYS if slot * cluster.masters // SLOT_COUNT == source])
-    both, back_ms = (source, target), 4000 + rng.randint(100, 400)
-    return [
+    both, back_ms = (source, target), 4000 + rng.randint(200, 400)
+    faults = [
         *(Fault(1000, "back-up", both), Fault(1500, "move-slot", (target,), slot)),
         *(Fault(4000, "kill-all", both), Fault(4000, "restore", both)),
         *(Fault(4000, "start", (target,)), Fault(back_ms, "start", (source,))),
-        Fault(8000, "failover-force", (cluster.replicas_of(target)[0],)),
-        Fault(9000, "bump-epoch", (target,)),  # If it stays a master, the others still know its newer epoch.
     ]
+    if rng.random() < 0.5:
+        faults += [Fault(3900, "delay-updates", (), 1000), Fault(4900, "kill-all", (target,)), Fault(4900, "mend")]
+    return faults
 
 
 def _old_failure_marks(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:

@@ -503,7 +503,16 @@ def test_an_update_from_or_about_a_stranger_is_ignored() -> None:
     assert owners(bench, 5) == [bench.myself]
 
 
-def test_an_update_about_myself_is_discarded() -> None:
+def test_a_master_with_an_old_nodes_conf_takes_its_epoch_from_an_update_about_itself() -> None:
+    bench = EngineHarness(slots=[5], epoch=1)
+    a = bench.peer("a", epoch=2, slots=[6])
+
+    bench.hear(a, MessageType.UPDATE, Update(bench.myself.node_id, 9, slots_to_bitmap([5, 6])))
+
+    assert (bench.myself.config_epoch, owners(bench, 5, 6)) == (9, [bench.myself, a])
+
+
+def test_an_update_about_myself_is_discarded_if_its_epoch_would_win_a_slot_that_has_moved_away() -> None:
     bench = EngineHarness(slots=[5], epoch=1)
     a = bench.peer("a", epoch=2)
 

@@ -97,3 +97,18 @@ def test_all_nodes_follow_a_durable_master_whose_config_epoch_is_below_that_of_i
     if not world.is_healed():  # Any other failed check, such as a lost write, is no expected failure.
         raise TimeoutError("the nodes do not agree on the owner of the slots")
     world.check_healed()
+
+
+@pytest.mark.parametrize("source_back_ms", [4300, 5308])
+def test_a_slot_returns_to_its_source_if_both_masters_start_from_backups_older_than_its_move(
+    source_back_ms: int,
+) -> None:
+    """The source returns before or after its replica has replaced it. Redis gives it the slot in both cases."""
+    faults = (
+        *(Fault(1000, "back-up", (2, 0)), Fault(1500, "move-slot", (0,), 11900)),
+        *(Fault(4000, "kill-all", (2, 0)), Fault(4000, "restore", (2, 0))),
+        *(Fault(4000, "start", (0,)), Fault(source_back_ms, "start", (2,))),
+        Fault(9000, "expect-service", (), 11900),
+    )
+
+    run(Run(1, Cluster(3, 1), faults, 9000, 0, {"repl_diskless_sync": False}))
