@@ -32,6 +32,11 @@ class LogEntry:
     number: int = 0
     created_ms: int = 0
 
+    @property
+    def text_bytes(self) -> int:
+        """The length of the texts that a client has chosen."""
+        return len(self.subject) + len(self.user_name) + len(self.client_info)
+
     def repeats(self, other: LogEntry) -> bool:
         return (
             self.reason is other.reason
@@ -47,6 +52,8 @@ class AccessLog:
 
     def __init__(self) -> None:
         self.entries: list[LogEntry] = []
+        self.text_bytes = 0
+        """The sum for all entries, which counts as used memory."""
         self._added = 0
 
     def add(self, entry: LogEntry, max_length: int) -> None:
@@ -56,6 +63,7 @@ class AccessLog:
         """
         for index, known in enumerate(self.entries[:_LOOKED_AT]):
             if known.repeats(entry):
+                self.text_bytes += entry.text_bytes - known.text_bytes
                 known.client_info, known.at_ms = entry.client_info, entry.at_ms
                 known.count += 1
                 self.entries.insert(0, self.entries.pop(index))
@@ -63,8 +71,10 @@ class AccessLog:
         entry.number, entry.created_ms = self._added, entry.at_ms
         self._added += 1
         self.entries.insert(0, entry)
+        self.text_bytes += entry.text_bytes - sum(old.text_bytes for old in self.entries[max_length:])
         del self.entries[max_length:]
 
     def clear(self) -> None:
         """Remove all entries (ACL LOG RESET)."""
         self.entries.clear()
+        self.text_bytes = 0

@@ -36,6 +36,9 @@ _EXPIRY_BYTES: Final = 170
 _SIZE_SAMPLES: Final = 128
 _RECENT_KEYS: Final = 8
 _ATTEMPTS: Final = 100
+_FEW_KEYS: Final = 1024
+_SPARSE: Final = 16
+"""The dicts shrink when a sixteenth of their keys is left, unless they were small."""
 
 
 class PackedValue(bytes):
@@ -91,6 +94,8 @@ class Table:
         self._heap: list[tuple[int, bytes]] = []
         """The expiry times in the order of a heap, with some that are no longer valid."""
         self._slots: dict[int, dict[bytes, None]] | None = {} if has_slots else None
+        self._most_keys = 0
+        """The most keys that a removal has left since the dicts were made."""
         self._bytes = 0
         self._sizes: dict[bytes, int] = {}
         """The memory that ``_bytes`` has for each value that can change."""
@@ -194,7 +199,17 @@ class Table:
             del self._slots[slot][key]
             if not self._slots[slot]:
                 del self._slots[slot]
+        self._most_keys = max(self._most_keys, len(self._values))
+        if self._most_keys > _FEW_KEYS + _SPARSE * len(self._values):
+            self._shrink()
         return True
+
+    def _shrink(self) -> None:
+        """Replace the dicts by copies, because a dict keeps the memory of removed keys."""
+        self._most_keys = 0
+        self._values, self._places, self._uses = dict(self._values), dict(self._places), dict(self._uses)
+        self._expiries, self._sizes = dict(self._expiries), dict(self._sizes)
+        self._clean_heap()
 
     def drain(self, count: int) -> bool:
         """Remove up to ``count`` keys. Return whether some are left."""

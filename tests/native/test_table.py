@@ -234,6 +234,19 @@ def test_a_counter_decays_by_one_each_period(module: Any) -> None:
     assert table.frequency(b"k") == 0
 
 
+def test_a_table_that_has_lost_its_keys_gives_their_memory_back(module: Any) -> None:
+    _clock, table = new(module)
+    with traced_memory() as allocated:
+        for number in range(3000):
+            table.put(b"%d" % number, b"v")
+            table.set_expiry(b"%d" % number, NOW_MS + number)
+        full_bytes = allocated()
+        for number in range(3, 3000):
+            table.remove(b"%d" % number)
+        assert allocated() < full_bytes / 3  # Python keeps up to 2000 free tuples.
+    assert (table.peek(b"2"), table.expire_at(b"2"), table.soonest()) == (b"v", NOW_MS + 2, b"0")
+
+
 def test_uses_can_leave_no_trace(module: Any) -> None:
     clock, table = new(module)
     table.put(b"k", b"v")

@@ -1,8 +1,8 @@
 """The used memory of a server: what ``used_memory`` shows and ``maxmemory`` limits.
 
 Counted     Keys and values, by their tables (native/table.py); clients and their buffers; the buffers of replication,
-            the append-only file and the cluster bus; the sources of scripts; tracked keys; deleted values that wait
-            to be freed (keyspace/reclaim.py). No allocator is asked.
+            the append-only file and the cluster bus; the sources of scripts; tracked keys; the ACL log; deleted
+            values that wait to be freed (keyspace/reclaim.py). No allocator is asked.
 Not counted The program itself, Lua and OpenSSL, as in Redis. Replies that leave at the end of the pass: messages about
             evicted keys would evict more keys.
 """
@@ -51,7 +51,8 @@ class MemoryMeter:
         server = self._server
         used = SERVER_BYTES + server.keyspace.table_bytes() + self.clients_bytes() + self.links_bytes()
         used += server.replication.feed.buffer_bytes + server.aof.buffer_bytes + server.tracking.memory_bytes
-        used += server.scripting.cached_bytes() + server.scripting.library_bytes() + RECLAIMER.counted_bytes()
+        used += server.scripting.cached_bytes() + server.scripting.library_bytes()
+        used += server.acl.log.text_bytes + RECLAIMER.counted_bytes()
         self.peak_bytes = max(self.peak_bytes, used)
         return used
 

@@ -10,6 +10,7 @@ Units       Bytes; monotonic µs.
 
 from __future__ import annotations
 
+import gc
 from typing import Final
 
 from cluster import clock, system
@@ -40,6 +41,7 @@ class Trimmer:
         has_grown = spare_bytes - self._spare_bytes > max(_WORTH_BYTES, data_bytes // _WORTH_SHARE)
         began_us = clock.monotonic_us()
         if (has_grown or (self._owes_last_trim and not is_shrinking)) and began_us >= self._earliest_us:
+            gc.collect()  # Empties Python's free lists, which hold on to pages. Nearly all objects are frozen.
             system.release_free_memory()
             self._earliest_us = began_us + (clock.monotonic_us() - began_us) * _TIME_SHARE
             self._spare_bytes = system.resident_bytes()[1] - data_bytes

@@ -96,6 +96,7 @@ def test_every_database_counts(bench: ServerHarness, client: BenchClient) -> Non
         [("SUBSCRIBE", "n" * 9000, "n" * 9000, bytes(100_000)), ("UNSUBSCRIBE", "n" * 9000)],
         [("SSUBSCRIBE", bytes(100_000))],
         [("PSUBSCRIBE", bytes(50_000))],
+        [("CONFIG", "SET", "acllog-max-len", 1), ("AUTH", "n" * 9000, "x"), *[("AUTH", "n" * 100_000, "x")] * 2],
     ],
 )
 def test_what_requests_leave_counts(bench: ServerHarness, client: BenchClient, requests: list[tuple[Any, ...]]) -> None:
