@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, cast
 
 from cluster import clock, errors
 from cluster.errors import CommandError
-from cluster.keyspace.strings import INT64_MAX
+from cluster.keyspace.strings import INT64_MAX, parse_int64
 from cluster.replication import requests
 from cluster.replication.coordinated_failover import FailoverRefused
 from cluster.replication.feed import AckWaiter
@@ -79,6 +79,7 @@ def _replicaof(client: Session, argv: list[bytes]) -> bytes:
     host = decode_text(argv[1])
     current = replication.state.master_host
     if current is not None and current.lower() == host.lower() and replication.state.master_port == port:
+        replication.confirm_master()
         server.log.notice(
             "REPLICAOF would result into synchronization with the master we are already connected with. "
             "No operation performed."
@@ -266,6 +267,7 @@ def _capability(announced: Announcement, value: bytes) -> None:
     """Add a capability of the replica. Unknown ones are ignored, because this version does not use them."""
     announced.capabilities |= _CAPABILITIES.get(value.lower(), Capability.NONE)
     announced.reads_any_family |= value.lower() == b"any-family"
+    announced.note_own_capability(value.lower())
 
 
 def _version(announced: Announcement, value: bytes) -> None:
@@ -318,6 +320,7 @@ def psync(client: Session, argv: list[bytes]) -> bytes | None:
         server.log.warning(f"Failover request received for replid {replid}.")
         server.replication.finish_stream()
         server.replication.perform(requests.take_over(replication, connection, replid, now_ms))
+    server.replication.perform(requests.examine(replication, connection, replid, parse_int64(argv[2]) or 0, now_ms))
     name = requests.admit(replication, connection)
     server.log.notice(f"Replica {name} asks for synchronization")
     try:

@@ -199,7 +199,13 @@ class SendToMaster(Value):
 
 
 class RoleChanged(Value):
-    """The news that ``state.is_replica`` or ``state.serves_fresh_data`` may have changed."""
+    """The news that ``state.is_replica``, ``state.is_yielding`` or ``state.serves_fresh_data`` may have changed."""
+
+    __slots__ = ()
+
+
+class SaveReplacedData(Value):
+    """Order to save the data set in a file of its own, because that of an empty master is about to replace it."""
 
     __slots__ = ()
 
@@ -240,6 +246,7 @@ Effect: TypeAlias = (
     | DropMasterLink
     | SendToMaster
     | RoleChanged
+    | SaveReplacedData
     | UnblockClients
     | PauseWrites
     | ResumeWrites

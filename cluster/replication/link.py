@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import attrs
 
+from cluster.errors import YIELDING_MASTER
 from cluster.replication.effects import Log, LogLevel
 from cluster.replication.state import NO_OFFSET, REPLICATION_ID_LENGTH, LinkState
 from cluster.settings import encode_text
@@ -21,6 +22,7 @@ REPLY_LINE_MAX_BYTES = 64 * 1024
 
 EOF_MARK_BYTES = 40
 _NO_TRANSFER = -1
+_YIELDS = b"-" + YIELDING_MASTER
 _FORMATS = (b"capa", b"any-family", b"version", b"9.1.2")
 """Valkey sends expiring fields only to a replica of version 9. Redis refuses the option, which therefore comes last."""
 
@@ -41,6 +43,8 @@ class HandshakeOptions:
     """True if this server passes its role as master to the other one."""
     load_target: str = "to disk"
     """The destination of the snapshot in log lines: ``to disk`` or ``to parser``."""
+    capabilities: tuple[bytes, ...] = ()
+    """Further values of REPLCONF capa."""
 
     def address_commands(self) -> list[tuple[bytes, ...]]:
         """Return the commands that tell the master under which address to list this replica."""
@@ -117,6 +121,8 @@ class MasterHandshake:
         self.state = LinkState.CONNECTING
         self.in_transfer = False
         """True between the header and the end of the snapshot."""
+        self.refusal = b""
+        """The error by which the master has put off PSYNC, if any."""
         self._buffer = b""
         self._ended = False
         self._left_bytes = _NO_TRANSFER
@@ -185,7 +191,7 @@ class MasterHandshake:
 
     def _ping_reply(self, line: bytes, actions: list[Action]) -> None:
         # Old versions use other texts to request a password. Such a server is a master too.
-        if not line.startswith((b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted")):
+        if not line.startswith((b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted", _YIELDS)):
             self._give_up(actions, f"Error reply to PING from master: '{_text(line)}'")
             return
         actions.append(Log("notice", "Master replied to PING, replication can continue..."))
@@ -195,7 +201,8 @@ class MasterHandshake:
             words = (b"AUTH", options.user, options.password) if options.user else (b"AUTH", options.password)
             commands.append(encode_command(*words))
         commands += [encode_command(*words) for words in options.address_commands()]
-        commands.append(encode_command(b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", *_FORMATS))
+        further = [word for name in options.capabilities for word in (b"capa", name)]
+        commands.append(encode_command(b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", *further, *_FORMATS))
         actions.append(Send(b"".join(commands)))
         self.state = LinkState.RECEIVE_AUTH_REPLY if options.password else LinkState.RECEIVE_PORT_REPLY
 
@@ -236,7 +243,8 @@ class MasterHandshake:
             known = len(named) == REPLICATION_ID_LENGTH and named.isalnum()
             self.state = LinkState.CONNECTED
             actions.append(ContinueStream(named.decode() if known else None))
-        elif line.startswith((b"-NOMASTERLINK", b"-LOADING")):
+        elif line.startswith((b"-NOMASTERLINK", b"-LOADING", _YIELDS)):
+            self.refusal = line[1:]
             text = f"Master is currently unable to PSYNC but should be in the future: {_text(line)}"
             self._give_up(actions, text, "notice")
         else:

@@ -18,6 +18,7 @@ from random import Random
 from cluster.housekeeping import ReportException, attempt, reraise
 from cluster.replication.coordinated_failover import CoordinatedFailover
 from cluster.replication.effects import Effect, Log, StartSnapshot
+from cluster.replication.empty_master import EmptyMasterGuard
 from cluster.replication.feed import ReplicationFeed
 from cluster.replication.full_sync import FullSync
 from cluster.replication.lost_writes import OwnStream
@@ -46,6 +47,7 @@ class Replication:
         self.full_sync = FullSync(self.state, self.feed, settings, facts, self.effects)
         self.role = Role(self.state, self.feed, settings, facts, self.effects)
         self.failover = CoordinatedFailover(self.state, self.feed, self.role, self.effects)
+        self.guard = EmptyMasterGuard(self.state, settings, facts, self.effects)
         self.sync_partial_ok = 0
         self.sync_partial_err = 0
         self._report_exception = report_exception
@@ -71,6 +73,10 @@ class Replication:
         """
         self.role.unset_master(now_ms)
         return self.take()
+
+    def confirm_master(self) -> None:
+        """Accept the present master although it has restarted without data, because REPLICAOF names it again."""
+        self.state.accepts_empty_master |= self.state.master_is_empty
 
     def start_failover(self, target: tuple[str, int] | None, timeout_ms: int, force: bool, now_ms: int) -> list[Effect]:
         """Start to pass this master's role to a replica (FAILOVER). Raises FailoverRefused."""
@@ -156,6 +162,10 @@ class Replication:
         self.role.follow_at_start(host, port)
         return self.take()
 
+    def data_loaded(self, now_ms: int, *, has_log: bool) -> None:
+        """Note that the start has loaded the data, if any. ``has_log``: it came from an append-only file."""
+        self.guard.data_loaded(now_ms, has_log=has_log)
+
     def restore_history(
         self, replid: str, offset: int, stream_database: int, now_ms: int, *, as_replica: bool | None = None
     ) -> list[Effect]:
@@ -196,6 +206,7 @@ class Replication:
         self._last_cron_ms = now_ms
         steps: list[Callable[[], None]] = [
             lambda: self.failover.update(now_ms),
+            lambda: self.guard.cron(now_ms),
             lambda: self.role.tend_link(now_ms, stood_still=stood_still),
             lambda: self.feed.cron(now_ms, stood_still=stood_still),
             lambda: self.full_sync.start_if_due(now_ms),

@@ -53,6 +53,7 @@ class MasterConnection:
                 next_offset=cached.applied_offset + 1 if cached is not None else NO_OFFSET,
                 failover=state.failover is FailoverState.IN_PROGRESS,
                 load_target="to parser" if loads_directly else "to disk",
+                capabilities=self._replication.guard.capabilities(),
             )
         )
         return self.handshake.connected()
@@ -120,7 +121,7 @@ class MasterConnection:
             replication.failover.abort("Failover target rejected psync request", now_ms)
         # After a failover was aborted, this server is a master again, and its link is closed.
         if replication.state.is_replica and not self.is_closed:
-            if retry_at_once:
+            if replication.guard.refused(self.handshake.refusal, now_ms) or retry_at_once:
                 replication.role.retry_link(now_ms)
             else:
                 replication.role.handshake_failed()

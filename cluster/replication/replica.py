@@ -49,6 +49,11 @@ class Capability(enum.Flag):
     PSYNC2 = enum.auto()
 
 
+HAS_DATA = b"has-data"
+TAKES_OVER = b"takes-over"
+"""Values of REPLCONF capa that only nodes of this project send. See empty_master.py."""
+
+
 class RdbRequirement(enum.Flag):
     """The parts that a replica's snapshot must not contain (REPLCONF rdb-filter-only)."""
 
@@ -70,6 +75,15 @@ class Announcement:
     """True after REPLCONF version, which Valkey sends and Redis does not."""
     reads_any_family: bool = False
     """True after REPLCONF capa any-family, which only nodes of this project send."""
+    has_data: bool = False
+    takes_over: bool = False
+    would_lose_data: bool = False
+    """True if the replica has data that this master has lost in a restart."""
+
+    def note_own_capability(self, name: bytes) -> None:
+        """Note a value of REPLCONF capa by which a replica protects its data from an empty master."""
+        self.has_data |= name == HAS_DATA
+        self.takes_over |= name == TAKES_OVER
 
     @property
     def family(self) -> Family | None:

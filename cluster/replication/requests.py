@@ -1,14 +1,14 @@
 """A replica's request for synchronisation (PSYNC, SYNC): whether it is allowed, and what the replica gets.
 
 Role        The commands and the simulator call these functions in the order of a request: :func:`take_over` for PSYNC
-            with FAILOVER, then :func:`admit`, then :func:`synchronise`. The callers parse the arguments.
+            with FAILOVER, then :func:`examine`, :func:`admit` and :func:`synchronise`. The callers parse the arguments.
 Invariants  A server that is not in step with its own master, or that is failing over, serves no replica.
 Source      Redis 7.0 replication.c (syncCommand).
 """
 
 from __future__ import annotations
 
-from cluster.errors import CommandError
+from cluster.errors import RESTARTED_EMPTY, YIELDING_MASTER, CommandError
 from cluster.replication.effects import AttachReplica, Effect, Log, SendToReplica
 from cluster.replication.foreign_commands import can_run_stream
 from cluster.replication.manager import Replication
@@ -38,6 +38,13 @@ def take_over(replication: Replication, session: ReplicaSession, replid: str, no
     return replication.take()
 
 
+def examine(replication: Replication, session: ReplicaSession, replid: str, offset: int, now_ms: int) -> list[Effect]:
+    """Look whether the replica has data that this master has lost in a restart. Then :func:`admit` refuses it."""
+    announced = replication.feed.announcement(session.id)
+    replication.guard.examine(announced, replica_name(session, announced), replid.lower(), offset, now_ms)
+    return replication.take()
+
+
 def admit(replication: Replication, session: ReplicaSession) -> str:
     """Return the name of the replica for log lines. Raises CommandError if this server cannot serve it now."""
     state = replication.state
@@ -51,6 +58,10 @@ def admit(replication: Replication, session: ReplicaSession) -> str:
     address = (announced.ip or peer_ip(session.address), announced.listening_port)
     if state.refuses_replicas or address in state.refused_replicas:
         raise CommandError(b"NOMASTERLINK Can't SYNC while a replica may have data that this master has lost")
+    if state.is_yielding:
+        raise CommandError(YIELDING_MASTER)
+    if announced.would_lose_data:
+        raise CommandError(RESTARTED_EMPTY)
     if session.output_bytes():
         raise CommandError(b"ERR SYNC and PSYNC are invalid with pending output")
     if announced.requirement is not RdbRequirement.NONE and Capability.EOF not in announced.capabilities:

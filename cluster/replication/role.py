@@ -57,6 +57,8 @@ class Role:
         synchronisation would be necessary.
         """
         state = self.state
+        state.started_empty = state.is_yielding = False
+        state.accepts_empty_master = True
         state.has_synchronised = False
         was_master = not state.is_replica
         has_snapshot = state.transfer is not None and state.transfer.is_received

@@ -50,6 +50,9 @@ class ServerFacts(Protocol):
     def has_keys(self) -> bool:
         """Return True if any database has a key."""
 
+    def is_monitored(self) -> bool:
+        """Return True if a Sentinel has subscribed to its channel on this server."""
+
     def writes_paused(self) -> bool:
         """Return True while clients are paused. The stream must not grow then."""
 

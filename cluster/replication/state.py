@@ -125,6 +125,15 @@ class ReplicationState:
     has_synchronised: bool = False
     """True after a completed synchronisation with the current master."""
 
+    started_empty: bool = False
+    """True for a master that may have lost its data in its restart. See empty_master.py, also for the next fields."""
+    is_yielding: bool = False
+    """True while such a master refuses writes, so that Sentinels promote a replica."""
+    master_is_empty: bool = False
+    """True for a replica that such a master has refused."""
+    accepts_empty_master: bool = False
+    """True for a replica that gives up its data for that of any master, until the next synchronisation."""
+
     has_own_writes: bool = False
     """True for a replica that was a master until now, if it may have writes that its new master does not have."""
     data_set_number: int = 0
@@ -236,7 +245,7 @@ class ReplicationState:
         self.link = LinkState.CONNECTED
         self.down_since_ms = None
         self.has_complete_data = self.has_synchronised = True
-        self.has_own_writes = False
+        self.has_own_writes = self.master_is_empty = self.accepts_empty_master = False
 
     def adopt_full_sync(self, replid: str, offset: int, database: int, now_ms: int) -> None:
         """Adopt the master's history after its snapshot was loaded. There is no earlier history."""
@@ -252,7 +261,7 @@ class ReplicationState:
         self.link = LinkState.CONNECTED
         self.down_since_ms = None
         self.has_complete_data = self.has_synchronised = True
-        self.has_own_writes = False
+        self.has_own_writes = self.master_is_empty = self.accepts_empty_master = False
         if offset == NO_OFFSET:
             # The master has no history (old protocol), so a new one begins here.
             self.change_replication_id()

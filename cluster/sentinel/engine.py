@@ -13,6 +13,7 @@ from __future__ import annotations
 import random
 from typing import Final
 
+from cluster.errors import YIELDING_MASTER
 from cluster.sentinel import election, failover, health, hello, info, instances, links, operations
 from cluster.sentinel.context import Context
 from cluster.sentinel.effects import Effect, Event, KillScript, Level, Request, RequestKind, StartScript
@@ -129,6 +130,8 @@ class SentinelEngine:
     def _handle_pong(self, instance: Instance, reply: object) -> None:
         link = instance.link
         text = encode_text(str(reply)) if isinstance(reply, Exception) else reply
+        if isinstance(instance, Master):
+            instance.is_yielding = text == YIELDING_MASTER
         if isinstance(text, bytes):
             if text.startswith(_ACCEPTABLE):
                 link.last_available_ms = self.ctx.now_ms

@@ -153,6 +153,8 @@ def select_replica(ctx: Context, master: Master, *, is_ordered: bool) -> Replica
     Replicas without data are left out as long as data may come back. ``is_ordered``: an operator requests the failover.
     """
     good = [replica for replica in master.replicas.values() if _is_good(ctx, master, replica)]
+    if master.is_yielding:
+        good = [replica for replica in good if not replica.source_link_is_up]  # The others have copied the empty set.
     if not is_ordered:
         good = [replica for replica in good if health.may_replace_now(ctx, replica)]
     if not (_is_data_lost(master) and _is_master_gone(ctx, master, is_ordered=is_ordered)):
@@ -308,6 +310,7 @@ def promotion_seen(ctx: Context, master: Master, replica: Replica) -> None:
         # Both servers have changed roles already. These commands also make them rewrite their configuration files and
         # disconnect their clients, who then ask a Sentinel for the master.
         links.send_replicaof(ctx, replica, None)
+    if master.is_coordinated or master.is_yielding:  # A master that yields would soon accept writes again.
         links.send_replicaof(ctx, master, replica.address)
     links.send_hello_to_all(ctx, master)
 

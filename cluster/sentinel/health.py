@@ -8,6 +8,8 @@ Crashes     When the process of a master is gone, its machine refuses connection
             the replicas must have lost the master as well. One of them must have been in step until then, and be able
             to replace it: after a failed failover, the next one comes late. The rule is off by default, because a
             restart looks like a crash, and a replaced master accepts writes when it returns.
+Lost data   A master that has restarted without its data yields to a replica that has it, and is down at once. See
+            cluster/replication/empty_master.py.
 Stalls      While this process is stopped, it cannot receive answers. So that time does not count as time without an
             answer. After a long stall, or a jump of the clock, the Sentinel does not act for a while (TILT).
 Source      The part "SENTINEL availability checks" of sentinel.c; sentinelCheckTiltCondition().
@@ -91,7 +93,7 @@ def check_subjectively_down(ctx: Context, instance: Instance) -> None:
     """Decide whether an instance is subjectively down. Close connections on which no data arrives."""
     _close_silent_connections(ctx, instance)
     if _is_silent(ctx, instance) or (
-        isinstance(instance, Master) and (has_crashed(instance) or _is_no_master(ctx, instance))
+        isinstance(instance, Master) and (instance.is_yielding or has_crashed(instance) or _is_no_master(ctx, instance))
     ):
         if not instance.flags & Flag.S_DOWN:
             ctx.event_about(Level.WARNING, "+sdown", instance)

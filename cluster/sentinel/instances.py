@@ -122,7 +122,7 @@ def reset_master(ctx: Context, master: Master, *, keeps_sentinels: bool = False)
     master.leader = None
     master.failover_state = FailoverState.NONE
     master.failover_start_ms = None
-    master.is_coordinated = False
+    master.is_coordinated = master.is_yielding = False
     master.run_id = None
     master.source_host = None
     master.reports_master = True

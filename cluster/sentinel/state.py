@@ -201,6 +201,8 @@ class Master(DataInstance):
     o_down_since_ms: int | None = None
     reboot_down_after_ms: int = 0
     reboot_since_ms: int = 0
+    is_yielding: bool = False
+    """The master's last answer to PING says that it has restarted without data, and that a replica has the data."""
 
     leader: str | None = None
     """The id of the Sentinel that this one voted for."""

@@ -312,6 +312,16 @@ def _expect_service(world: AnySimulation, _machines: list[Machine], value: int) 
         world.checker.fail(f"slot {value} has no master")
 
 
+def _expect_writes(world: AnySimulation, _machines: list[Machine], value: int) -> None:
+    """Fail if a master lacks a write that was acknowledged at least ``value`` milliseconds ago."""
+    for slot, writes in world.history.writes.items():
+        owner = world.owner_of(slot)
+        present = set(owner.data.writes.get(slot, ())) if owner is not None else set()
+        for write in writes:
+            if world.now_ms - write.at_ms >= value and write.number not in present:
+                world.checker.fail(f"write {write.number} to {write.server} is lost in a restart")
+
+
 def _bump_epoch(world: AnySimulation, machines: list[Machine], _value: int) -> None:
     for node in machines:
         if isinstance(node, SimulatedNode) and node.is_awake and not node.is_starting and node.state.myself.is_master:
@@ -386,6 +396,7 @@ KINDS: Final[dict[str, Perform]] = {
     "move-slot-now": _move_slot_now,
     "open-slot": _open_slot,
     "expect-service": _expect_service,
+    "expect-writes": _expect_writes,
     "bump-epoch": _bump_epoch,
     "replicate": _replicate,
     "new-history": _new_history,

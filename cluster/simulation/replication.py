@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, assert_never
 
-from cluster.errors import CommandError
+from cluster.errors import YIELDING_MASTER, CommandError
 from cluster.replication import requests
 from cluster.replication.effects import (
     AnswerWait,
@@ -32,6 +32,7 @@ from cluster.replication.effects import (
     RemoveSnapshotFile,
     ResumeWrites,
     RoleChanged,
+    SaveReplacedData,
     SendSnapshotFile,
     SendStream,
     SendStreamSoon,
@@ -115,6 +116,8 @@ class ReplicaConnection:
         if self._peer is not None and self._peer.has_wrong_password:
             raise CommandError(b"WRONGPASS invalid username-password pair or user is disabled.")
         match [name, *argv[1:]]:
+            case [b"PING"] if replication.state.is_yielding:
+                raise CommandError(YIELDING_MASTER)
             case [b"PING"]:
                 self.push(b"+PONG\r\n")
             case [b"REPLCONF", b"ACK", value, b"DURABLE", text] if self.replica is not None:
@@ -130,11 +133,13 @@ class ReplicaConnection:
                         announced.listening_port = int(value)
                     elif option == b"capa":
                         announced.capabilities |= _CAPABILITIES.get(value, Capability.NONE)
+                        announced.note_own_capability(value)
                 self.push(b"+OK\r\n")
             case [b"PSYNC", replid, offset, *words]:
                 if words:
                     perform(requests.take_over(replication, self, replid.decode(), server.now_ms))
                     server.world.history.take_slots(server, range(SLOT_COUNT))
+                perform(requests.examine(replication, self, replid.decode(), int(offset), server.now_ms))
                 requests.admit(replication, self)
                 check_admission(server)
                 self._requested_offset = int(offset)
@@ -385,8 +390,8 @@ class ReplicationAdapter:
                     self.is_paused = False
                 case AnswerWait() | UnblockClients():
                     pass  # No client blocks here.
-                case CollectEffects() | DelaySmallPackets() | RemoveSnapshotFile():
-                    pass  # The feed ignores effects itself, packets are not delayed, and no start reads this file.
+                case CollectEffects() | DelaySmallPackets() | RemoveSnapshotFile() | SaveReplacedData():
+                    pass  # The feed ignores effects itself, packets are not delayed, and no start reads these files.
                 case _:
                     assert_never(effect)
 
@@ -469,6 +474,9 @@ class ReplicationAdapter:
 
     def has_keys(self) -> bool:
         return bool(self._server.data.writes)
+
+    def is_monitored(self) -> bool:
+        return self._server.is_monitored()
 
     def writes_paused(self) -> bool:
         return self.is_paused or self._server.now_ms < self._server.paused_until_ms

@@ -421,6 +421,35 @@ def _lost_cache_with_sentinels(rng: Random, cluster: Cluster, duration_ms: int) 
     return faults
 
 
+def _empty_master_with_sentinels(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
+    """Restart the master without its data, before the Sentinels miss it. One replica may come back empty too."""
+    servers = rng.choice(((0,), (0, 1), (0, 2)))
+    faults = [Fault(2000, "kill-all", servers), Fault(2000 + rng.randint(100, 3000), "start", servers)]
+    return [*faults, Fault(12_000, "expect-writes", (), 10_100)]
+
+
+def _restarts_with_sentinels(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
+    """Restart the master within down-after-milliseconds. Its last writes may not have reached a replica."""
+    killed_ms = rng.randint(2000, 3000)
+    return [
+        *(Fault(killed_ms - 300, "cut-link", (0, index)) for index in (1, 2)),
+        *(Fault(killed_ms, "shut-down", (0,)), Fault(killed_ms, "reset-replication", (1, 2))),
+        *(Fault(killed_ms + rng.randint(1000, 5000), "start", (0,)), Fault(9000, "mend")),
+        Fault(12_000, "expect-writes", (), 1),
+    ]
+
+
+def _stale_replicas_with_sentinels(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
+    """Restart the master while one replica or both have had no link to it for seconds."""
+    stale = rng.choice(((1,), (2,), (1, 2)))
+    killed_ms = rng.randint(3000, 6000)
+    return [
+        *(Fault(1000, "reset-replication", stale), *(Fault(1000, "cut-link", (0, index)) for index in stale)),
+        *(Fault(killed_ms, "crash", (0,), 2000), Fault(killed_ms + 3000, "mend")),
+        Fault(killed_ms + 6000, "expect-writes", (), 6100),
+    ]
+
+
 def _empty_replicas(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     """Restart both replicas without a file, and the master with one before they have its data."""
     killed_ms = rng.randint(1400, 1800)
@@ -817,6 +846,27 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         "a cache with Sentinels loses its master, and its replicas come back empty",
         _lost_cache_with_sentinels,
         {"appendonly": False, "save": ""},
+        load_ms=(0,),
+        has_sentinels=True,
+    ),
+    "sentinel-empty-master": Scenario(
+        "a master with Sentinels comes back empty before they miss it",
+        _empty_master_with_sentinels,
+        {"appendonly": False, "save": "", "down_after_milliseconds": 30_000, "min_replicas_to_write": 0},
+        load_ms=(0,),
+        has_sentinels=True,
+    ),
+    "sentinel-restarts": Scenario(
+        "a master with Sentinels restarts within down-after-milliseconds",
+        _restarts_with_sentinels,
+        {"down_after_milliseconds": 30_000},
+        load_ms=(0,),
+        has_sentinels=True,
+    ),
+    "sentinel-stale-replicas": Scenario(
+        "a master with Sentinels and a crash timeout restarts while its replicas have no link",
+        _stale_replicas_with_sentinels,
+        {"down_after_milliseconds": 30_000, "crash_timeout": 500, "min_replicas_to_write": 0},
         load_ms=(0,),
         has_sentinels=True,
     ),

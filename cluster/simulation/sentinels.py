@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from cluster.errors import CommandError
+from cluster.errors import YIELDING_MASTER, CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.state import FOREVER_MS
 from cluster.replication.coordinated_failover import FailoverRefused
@@ -367,6 +367,9 @@ class WatchedServer(SimulatedServer):
                 self.replication.follow_at_start(self.configured_master, self.settings.port)
             )
 
+    def is_monitored(self) -> bool:
+        return bool(self._subscribers)
+
     def on_closed(self, end: End) -> None:
         if end in self._subscribers:
             assert isinstance(end, Socket)
@@ -394,7 +397,7 @@ class WatchedServer(SimulatedServer):
         state = self.replication.state
         match argv:
             case ("PING",):
-                return b"PONG"
+                return Exception(YIELDING_MASTER.decode()) if state.is_yielding else b"PONG"
             case ("INFO",):
                 fields = info_replication(state, self.replication.feed, self.settings, self.now_ms)
                 lines = [f"run_id:{self.run_id}", *(f"{name}:{value}" for name, value in fields)]
@@ -440,6 +443,8 @@ class SentinelWorld(Simulation[WatchedServer]):
         super().__init__(seed, {"min_replicas_to_write": 1, "min_replicas_max_lag": LAG_S} | settings)
         self.leaders: dict[int, str] = {}
         """The elected Sentinel of each epoch."""
+        self._last_acks_ms: dict[int, int] = {}
+        """The last time at which a replica's ACKs could reach a server, by the server's index."""
         for index in range(servers):
             server = WatchedServer(self, index, self.new_settings())
             server.configured_master = self.nodes[0].ip if self.nodes else ""
@@ -473,9 +478,19 @@ class SentinelWorld(Simulation[WatchedServer]):
         A master that is cut off together with a replica may accept writes for as long as that lasts. So may one that
         only receives: the ACKs of its replicas arrive.
         """
+        if not server.settings.min_replicas_to_write or self._has_acks(server) or self.hears_majority(server):
+            return FOREVER_MS
+        without_acks_ms = self.now_ms - self._last_acks_ms.get(server.index, 0)
+        with_acks_ms = max((self.isolated_ms(server) or 0) - without_acks_ms, 0)
+        return with_acks_ms + (LAG_S + 3) * 1000 + self.slack_ms
+
+    def _has_acks(self, server: WatchedServer) -> bool:
         replicas = [other for other in self.nodes if other.replication.state.master_host == server.ip]
-        has_acks = any(other.is_awake and self.network.passes(other, server) for other in replicas)
-        return FOREVER_MS if has_acks or self.hears_majority(server) else (LAG_S + 3) * 1000 + self.slack_ms
+        return any(other.is_awake and self.network.passes(other, server) for other in replicas)
+
+    def observe(self) -> None:
+        super().observe()
+        self._last_acks_ms |= {node.index: self.now_ms for node in self.nodes if self._has_acks(node)}
 
     def is_known_as_master(self, server: WatchedServer) -> bool:
         """Return whether the Sentinels near ``server`` send clients to it. The newest configuration counts."""

@@ -103,6 +103,7 @@ class SimulatedServer(Machine):
                 effects = self.replication.restore_history(replid, offset, 0, self.now_ms, as_replica=as_replica)
                 self.replication_adapter.perform(effects)
         self.is_loading = False
+        self.replication.data_loaded(self.now_ms, has_log=bool(disk.log))
         self.world.history.restarted(self)
         self.begin_to_work()
         self.after(self.rng.randint(0, CRON_MS), self._cron)
@@ -213,7 +214,7 @@ class SimulatedServer(Machine):
         """Return the error that a client gets for a write, or nothing."""
         if self.is_loading:
             return b"LOADING"
-        if self.replication.state.is_replica:
+        if self.replication.state.is_replica or self.replication.state.is_yielding:
             return b"READONLY"
         if self.replication_adapter.writes_paused():
             return b"paused"
@@ -312,6 +313,10 @@ class SimulatedServer(Machine):
             self.data_is_settled()
 
     def is_master_unconfirmed(self) -> bool:
+        return False
+
+    def is_monitored(self) -> bool:
+        """Return whether a Sentinel has subscribed to its channel here."""
         return False
 
     def has_manual_failover(self) -> bool:

@@ -74,12 +74,16 @@ class FakeFacts:
     paused: bool = False
     holding_still: bool = False
     keys_exist: bool = False
+    has_sentinels: bool = False
 
     def synced_offset(self, applied_offset: int) -> int | None:
         return None
 
     def has_keys(self) -> bool:
         return self.keys_exist
+
+    def is_monitored(self) -> bool:
+        return self.has_sentinels
 
     def writes_paused(self) -> bool:
         return self.paused

@@ -35,8 +35,8 @@ def test_a_master_that_has_crashed_is_replaced_within_a_second(seed: int) -> Non
     took_ms = world.run_until(lambda: has_new_master(world), 5000)
 
     assert 500 <= took_ms <= 1000
-    assert {"+sdown", "+odown", "+promoted-slave"} <= events(world)
     world.run_until(lambda: "+switch-master" in events(world), 5000)
+    assert {"+sdown", "+odown", "+promoted-slave"} <= events(world)
     assert "-sdown" not in events(world)
 
 

@@ -45,6 +45,8 @@ class Redirected(CommandError):
 
 def disk_error(server: Server) -> bytes | None:
     """Return the error that refuses writes, None if writes are accepted (writeCommandsDeniedByDiskError)."""
+    if server.replication.state.is_yielding:
+        return errors.YIELDING_MASTER  # The data was lost in a restart.
     if server.saving.saver.writes_must_be_refused:
         return errors.MISCONF
     if server.aof.write_error:

@@ -79,6 +79,8 @@ def check_declared(server: Server, client: Session, flags: int, *, is_read_only:
 
 
 def _disk_refusal(problem: bytes) -> bytes:
+    if problem == errors.YIELDING_MASTER:
+        return problem
     if problem == errors.MISCONF:
         return (
             b"MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. "

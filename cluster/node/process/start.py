@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 
 import trio
 
-from cluster import __version__
+from cluster import __version__, clock
 from cluster.errors import ConfigError, reason_of
 from cluster.node.clients.listening import raise_descriptor_limit, remove_unix_socket, start_listening
 from cluster.node.clients.migrate_connections import MigrateConnections
@@ -232,9 +232,11 @@ async def _load_data(server: Server) -> bool:
     except ConfigError as failure:
         server.log.warning(str(failure))
         return False
+    has_log = server.settings.appendonly and bool(server.aof.folder.manifest.files)
     loaded = await (load_at_start(server) if server.settings.appendonly else server.saving.load_at_start())
     if loaded:
         server.aof.rewrites.remove_history()
+        server.replication.engine.data_loaded(clock.monotonic_ms(), has_log=has_log)
     return loaded
 
 

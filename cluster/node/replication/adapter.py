@@ -19,6 +19,7 @@ from cluster import clock
 from cluster.families import Family
 from cluster.gossip import open_slots
 from cluster.node.replication.master_link import ReplicaLink
+from cluster.node.replication.replaced_data import save_replaced_data
 from cluster.replication import foreign_commands
 from cluster.replication.effects import (
     AnswerWait,
@@ -35,6 +36,7 @@ from cluster.replication.effects import (
     RemoveSnapshotFile,
     ResumeWrites,
     RoleChanged,
+    SaveReplacedData,
     SendSnapshotFile,
     SendStream,
     SendStreamSoon,
@@ -49,12 +51,14 @@ from cluster.replication.replica import Replica
 from cluster.replication.server_facts import ReplicaSession
 from cluster.replication.state import ReplicationState
 from cluster.resp.encode import integer
+from cluster.sessions.channels import Kind
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
     from cluster.sessions.session import Session
 
 _FOREVER_MS = 1 << 60
+_SENTINELS_CHANNEL = b"__sentinel__:hello"
 
 
 class ReplicationAdapter:
@@ -133,6 +137,8 @@ class ReplicationAdapter:
                 server.oom_score.apply()
                 if not self.state.is_replica:
                     server.aof_adapter.data_set_is_settled()
+            case SaveReplacedData():
+                save_replaced_data(server)
             case UnblockClients():
                 server.sessions.unblock_all()
             case PauseWrites():
@@ -231,6 +237,9 @@ class ReplicationAdapter:
 
     def has_keys(self) -> bool:
         return any(map(len, self._server.keyspace.databases))
+
+    def is_monitored(self) -> bool:
+        return _SENTINELS_CHANNEL in self._server.channels.subscribers[Kind.CHANNEL]
 
     def writes_paused(self) -> bool:
         return self._server.pauses.holds_writes()

@@ -1,0 +1,35 @@
+"""The file in which a replica keeps its data before that of an empty master replaces it."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from typing import TYPE_CHECKING, Final
+
+from cluster import clock
+from cluster.persistence.snapshot import save_file
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+PREFIX: Final = "replaced-"
+KEPT_S: Final = 3600
+"""The time for which the file is not overwritten: a master that restarts again and again has little data in between."""
+
+
+def save_replaced_data(server: Server) -> None:
+    """Write the data set beside ``dbfilename``, while clients wait. Log the outcome."""
+    saver, log = server.saving.saver, server.log
+    name = PREFIX + server.settings.dbfilename
+    unix_s = clock.unix_ms() // 1000
+    if server.settings.rdb_del_sync_files:
+        log.warning("No copy of the replaced data is saved, because rdb-del-sync-files is on.")
+        return
+    with contextlib.suppress(OSError):
+        if unix_s - os.path.getmtime(os.path.join(saver.folder, name)) < KEPT_S:
+            log.warning(f"No copy of the replaced data is saved, because {name} has one of the last hour.")
+            return
+    if save_file(server.keyspace, saver.folder, name, saver.options(None), unix_s, saver.log):
+        log.warning(f"A copy of the replaced data is saved in {name}.")
+    else:
+        log.warning("No copy of the replaced data could be saved.")

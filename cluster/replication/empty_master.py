@@ -1,0 +1,117 @@
+"""The protection of replicas from a master that has restarted without its data, outside of cluster mode.
+
+Replica     A replica with keys says so in its handshake. It also offers to take over, if Sentinels monitor it and may
+            promote it. After REPLICAOF it does neither, because an operator or a Sentinel has chosen that master.
+Master      A master that started empty refuses a replica with keys that did not come from this process. If the replica
+            offers to take over, the master yields: it refuses writes, PING and all replicas, so Sentinels replace it.
+            Otherwise the replica saves its data in a file, and asks again without the protection.
+Limits      Each wait ends: a master that no Sentinel replaces must serve again. A master that has served clients for
+            a while does not yield, because its data may be worth more than the replica's.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.errors import RESTARTED_EMPTY, YIELDING_MASTER
+from cluster.replication.effects import Effect, Log, RoleChanged, SaveReplacedData
+from cluster.replication.replica import HAS_DATA, TAKES_OVER, Announcement
+from cluster.replication.server_facts import ServerFacts
+from cluster.replication.state import ReplicationState
+from cluster.settings import Settings
+
+YOUNG_MS: Final = 30_000
+"""The time after its start in which a master yields although clients have written keys."""
+PROTECTION_MS: Final = 3_600_000
+"""The time after its start from which on a master with keys serves every replica."""
+YIELD_MS: Final = 90_000
+"""The longest time for which a master yields. redis-sentinel needs down-after-milliseconds, by default 30 seconds."""
+OFFER_MS: Final = 4000
+"""The time for which a replica's offer to take over counts. The replica repeats it each second."""
+SENTINELS_MS: Final = 3000
+"""The time that Sentinels get to connect to a replica that has just started."""
+
+
+class EmptyMasterGuard:
+    """Both sides of the protection, for one server."""
+
+    def __init__(self, state: ReplicationState, settings: Settings, facts: ServerFacts, effects: list[Effect]) -> None:
+        self._state = state
+        self._settings = settings
+        self._facts = facts
+        self._effects = effects
+        self._started_ms = 0
+        self._first_offer_ms: int | None = None
+        self._last_offer_ms = 0
+        self._served: set[str] = set()
+        """The names of the replicas that this master has served. After a restart, they may not know their history."""
+
+    def data_loaded(self, now_ms: int, *, has_log: bool) -> None:
+        """Note the end of the start. ``has_log``: an append-only file was loaded, so no data is lost."""
+        state = self._state
+        self._started_ms = now_ms
+        is_master = not state.is_replica and not self._settings.cluster_enabled
+        state.started_empty = is_master and not has_log and not self._facts.has_keys()
+
+    # --- the master --------------------------------------------------------------------------------------------------
+
+    def examine(self, announced: Announcement, name: str, replid: str, offset: int, now_ms: int) -> None:
+        """Decide whether a replica's PSYNC would replace data that this master has lost, and whether to yield."""
+        state = self._state
+        announced.would_lose_data = False
+        if not state.started_empty:
+            return
+        is_known = replid == state.replid or (replid == state.replid2 and offset <= state.second_repl_offset)
+        if announced.has_data and not is_known and name not in self._served:
+            announced.would_lose_data = True
+            if announced.takes_over and self._may_yield(now_ms):
+                self._yield_to(name, now_ms)
+        elif not state.is_yielding and announced.listening_port:
+            self._served.add(name)
+
+    def _may_yield(self, now_ms: int) -> bool:
+        if self._first_offer_ms is not None and now_ms - self._first_offer_ms >= YIELD_MS:
+            return False
+        return self._state.is_yielding or now_ms - self._started_ms < YOUNG_MS or not self._facts.has_keys()
+
+    def _yield_to(self, name: str, now_ms: int) -> None:
+        self._last_offer_ms = now_ms
+        if self._first_offer_ms is None:
+            self._first_offer_ms = now_ms
+        if not self._state.is_yielding:
+            self._state.is_yielding = True
+            text = (
+                f"This master started without data, but replica {name} has data. Refusing writes until the Sentinels "
+                "promote a replica. Writes that this master has accepted since its start are lost then."
+            )
+            self._effects += [Log("warning", text), RoleChanged()]
+
+    def cron(self, now_ms: int) -> None:
+        """Serve again when no replica offers to take over, and end the protection when its time is over."""
+        state = self._state
+        if state.is_yielding and now_ms - self._last_offer_ms > OFFER_MS:
+            state.is_yielding = False
+            self._effects += [Log("warning", "No replica waits to take over. Accepting writes again."), RoleChanged()]
+        if state.started_empty and now_ms - self._started_ms >= PROTECTION_MS and self._facts.has_keys():
+            state.started_empty = False
+            self._served.clear()
+
+    # --- the replica -------------------------------------------------------------------------------------------------
+
+    def capabilities(self) -> tuple[bytes, ...]:
+        """Return the values of REPLCONF capa by which this replica asks for the protection."""
+        if self._state.accepts_empty_master or self._settings.cluster_enabled or not self._facts.has_keys():
+            return ()
+        can_take_over = self._settings.replica_priority != 0 and self._facts.is_monitored()
+        return (HAS_DATA, TAKES_OVER) if can_take_over else (HAS_DATA,)
+
+    def refused(self, error: bytes, now_ms: int) -> bool:
+        """Handle the master's error reply to PSYNC. Return True if this replica gives up its data, and asks again."""
+        state = self._state
+        state.master_is_empty = error in (RESTARTED_EMPTY, YIELDING_MASTER)
+        if error != RESTARTED_EMPTY or state.accepts_empty_master or now_ms - self._started_ms < SENTINELS_MS:
+            return False
+        state.accepts_empty_master = True
+        text = "The master has restarted without data, and this replica does not take over. Its data will be replaced."
+        self._effects += [Log("warning", text), SaveReplacedData()]
+        return True
