@@ -2,6 +2,8 @@
 
 Order       A file is applied in three rounds, so the order of its lines does not matter: first the global directives,
             then ``monitor``, then the other directives about one master.
+Own file    A file with ``myid`` was written by a Sentinel, which must be able to start from it. There, duplicates,
+            unresolved host names and missing scripts are no errors. Redis refuses them.
 Source      The part "Config handling" of sentinel.c.
 """
 
@@ -14,10 +16,11 @@ from typing import Final
 from cluster.errors import ConfigError
 from cluster.resp.quoting import quote
 from cluster.sentinel import instances
-from cluster.sentinel.context import AddressError, Context
+from cluster.sentinel.context import AddressError, Context, numeric_ip
+from cluster.sentinel.effects import Level
 from cluster.sentinel.instances import Duplicate
 from cluster.sentinel.numbers import leading_integer
-from cluster.sentinel.state import ID_LENGTH, Master, SentinelState, Timings
+from cluster.sentinel.state import ID_LENGTH, Address, Master, SentinelState, Timings
 from cluster.settings import encode_text
 
 _NO_SUCH_MASTER: Final = "No such master with specified name."
@@ -40,6 +43,8 @@ def apply(ctx: Context, argv: Sequence[str]) -> None:
     name = name.lower()
     if name == "monitor" and len(arguments) == 4:
         _monitor(ctx, arguments)
+    elif name == "announce-ip" and len(arguments) == 1:
+        _set_announce_ip(ctx, arguments[0])
     elif name in _GLOBAL and len(arguments) == 1:
         _GLOBAL[name](ctx.state, arguments[0])
     elif name == "known-sentinel" and len(arguments) == 3:
@@ -57,10 +62,26 @@ def _monitor(ctx: Context, arguments: list[str]) -> None:
     name, host, port, quorum = arguments
     if leading_integer(quorum) <= 0:
         raise ConfigError("Quorum must be 1 or greater.")
+    _add(ctx, host, port, lambda address: instances.add_master(ctx, name, address, leading_integer(quorum)))
+
+
+def _add(ctx: Context, host: str, port: str, add: Callable[[Address], object]) -> None:
+    """Add the instance of a line. The first of two lines about the same instance counts."""
+    number = leading_integer(port)
     try:
-        instances.add_master(ctx, name, ctx.address(host, leading_integer(port)), leading_integer(quorum))
-    except (AddressError, Duplicate) as refusal:
+        is_unresolved = ctx.state.my_id and 0 <= number <= 65535 and not ctx.ip_of(host)
+        add(Address(host, "", number) if is_unresolved else ctx.address(host, number))
+    except AddressError as refusal:
         raise ConfigError(str(refusal)) from None
+    except Duplicate as refusal:
+        _complain(ctx, str(refusal))
+
+
+def _complain(ctx: Context, reason: str) -> None:
+    """Raise ConfigError. For a file that a Sentinel has written, only warn."""
+    if not ctx.state.my_id:
+        raise ConfigError(reason)
+    ctx.log(Level.WARNING, f"In the configuration file: {reason}")
 
 
 def _set_id(state: SentinelState, value: str) -> None:
@@ -71,6 +92,19 @@ def _set_id(state: SentinelState, value: str) -> None:
 
 def _raise_epoch(state: SentinelState, value: str) -> None:
     state.current_epoch = max(state.current_epoch, leading_integer(value))
+
+
+def _set_announce_ip(ctx: Context, value: str) -> None:
+    if is_host(value):
+        ctx.state.announce_ip = value
+    else:
+        _complain(ctx, "announce-ip must be an IP address or a host name, without a port.")
+
+
+def is_host(text: str) -> bool:
+    """Return whether other Sentinels can read a text in a hello message as a host. An empty text means no host."""
+    has_port = ":" in text and not numeric_ip(text)
+    return not has_port and text.isprintable() and " " not in text and "," not in text
 
 
 def _set_announce_port(state: SentinelState, value: str) -> None:
@@ -94,7 +128,6 @@ def _switch(attribute: str, complaint: str) -> Callable[[SentinelState, str], No
 
 
 _GLOBAL: Final[dict[str, Callable[[SentinelState, str], None]]] = {
-    "announce-ip": _text("announce_ip"),
     "announce-port": _set_announce_port,
     "deny-scripts-reconfig": _switch("denies_script_changes", "deny-scripts-reconfig options"),
     "sentinel-user": _text("auth_user"),
@@ -131,15 +164,15 @@ def _set_parallel_syncs(_ctx: Context, master: Master, values: list[str]) -> Non
     master.parallel_syncs = leading_integer(values[0])
 
 
-def _set_notification_script(_ctx: Context, master: Master, values: list[str]) -> None:
+def _set_notification_script(ctx: Context, master: Master, values: list[str]) -> None:
     if not is_executable(values[0]):
-        raise ConfigError("Notification script seems non existing or non executable.")
+        _complain(ctx, "Notification script seems non existing or non executable.")
     master.notification_script = values[0]
 
 
-def _set_reconfig_script(_ctx: Context, master: Master, values: list[str]) -> None:
+def _set_reconfig_script(ctx: Context, master: Master, values: list[str]) -> None:
     if not is_executable(values[0]):
-        raise ConfigError("Client reconfiguration script seems non existing or non executable.")
+        _complain(ctx, "Client reconfiguration script seems non existing or non executable.")
     master.client_reconfig_script = values[0]
 
 
@@ -166,23 +199,20 @@ def _set_leader_epoch(_ctx: Context, master: Master, values: list[str]) -> None:
 
 
 def _add_known_replica(ctx: Context, master: Master, values: list[str]) -> None:
-    try:
-        instances.add_replica(ctx, master, ctx.address(values[0], leading_integer(values[1])))
-    except (AddressError, Duplicate) as refusal:
-        raise ConfigError(str(refusal)) from None
+    host, port = values
+    if host or not ctx.state.my_id:  # Earlier releases wrote no host for a name that they could not resolve.
+        _add(ctx, host, port, lambda address: instances.add_replica(ctx, master, address))
 
 
 def _add_known_sentinel(ctx: Context, master: Master, values: list[str]) -> None:
-    try:
-        instances.add_sentinel(ctx, master, values[2], ctx.address(values[0], leading_integer(values[1])))
-    except (AddressError, Duplicate) as refusal:
-        raise ConfigError(str(refusal)) from None
+    host, port, run_id = values
+    _add(ctx, host, port, lambda address: instances.add_sentinel(ctx, master, run_id, address))
 
 
-def _rename_command(_ctx: Context, master: Master, values: list[str]) -> None:
+def _rename_command(ctx: Context, master: Master, values: list[str]) -> None:
     old, new = values
     if old.lower() in master.renamed_commands:
-        raise ConfigError("Same command renamed multiple times with rename-command.")
+        _complain(ctx, "Same command renamed multiple times with rename-command.")
     master.renamed_commands[old.lower()] = old, new
 
 
@@ -221,7 +251,7 @@ MANAGED: Final = (
     *("monitor", "down-after-milliseconds", "failover-timeout", "parallel-syncs", "notification-script"),
     *("client-reconfig-script", "auth-pass", "auth-user", "config-epoch", "leader-epoch", "known-replica"),
     *("known-sentinel", "rename-command", "master-reboot-down-after-period", "announce-ip", "announce-port"),
-    *("sentinel-user", "sentinel-pass", "crash-timeout", "primary-reboot-down-after-period"),
+    *("sentinel-user", "sentinel-pass", "crash-timeout", "primary-reboot-down-after-period", "known-slave"),
 )
 """Directives whose old lines are removed from the file if the state has no value for them."""
 

@@ -33,6 +33,7 @@ class RequestKind(enum.Enum):
     SUBSCRIBE = enum.auto()
     IS_MASTER_DOWN = enum.auto()
     FAILOVER = enum.auto()
+    MY_ID = enum.auto()
 
 
 @attrs.frozen

@@ -14,7 +14,7 @@ import random
 from typing import Final
 
 from cluster.errors import YIELDING_MASTER
-from cluster.sentinel import election, failover, health, hello, info, instances, links, operations
+from cluster.sentinel import election, failover, health, hello, identities, info, instances, links, operations
 from cluster.sentinel.context import Context
 from cluster.sentinel.effects import Effect, Event, KillScript, Level, Request, RequestKind, StartScript
 from cluster.sentinel.state import (
@@ -73,6 +73,7 @@ class SentinelEngine:
         self.ctx.now_ms = now_ms
         connection.local_ip = local_ip
         links.note_acceptance(connection)
+        links.ask_id(self.ctx, connection)
         links.send_waiting_hellos(self.ctx, connection)
         return self.ctx.take()
 
@@ -100,7 +101,7 @@ class SentinelEngine:
         links.count_command(connection, request.kind, -1)
         if connection is link.commands:
             if instance in link.owners:
-                self._handle_answer(request, reply)
+                self._handle_answer(connection, request, reply)
                 if request.kind in _CAUSES_DECISION:
                     self._decide(master_of(instance))
         elif connection is link.pubsub:
@@ -110,14 +111,19 @@ class SentinelEngine:
                 )  # Operators see the flag ``disconnected``, for example without a login.
         return self.ctx.take()
 
-    def _handle_answer(self, request: Request, reply: object) -> None:
+    def _handle_answer(self, connection: Connection, request: Request, reply: object) -> None:
         ctx, instance, kind = self.ctx, request.instance, request.kind
         if kind is RequestKind.PING:
             self._handle_pong(instance, reply)
         elif kind is RequestKind.INFO and isinstance(instance, DataInstance):
             instance.info_is_pending = False
             if isinstance(reply, bytes):
+                connection.has_info = True
                 info.receive(ctx, instance, reply)
+        elif kind is RequestKind.MY_ID and isinstance(reply, bytes):
+            connection.run_id = decode_text(reply)
+            for master in ctx.state.masters.values():
+                identities.drop_double_sentinels(ctx, master)
         elif kind is RequestKind.PUBLISH:
             instance.last_publish_ms = ctx.now_ms
             instance.hello_is_pending = False

@@ -331,7 +331,7 @@ def _reconfigure_replicas(ctx: Context, master: Master) -> None:
     for replica in master.replicas.values():
         if in_progress >= master.parallel_syncs:
             break
-        if replica.flags & (busy | Flag.PROMOTED | Flag.RECONF_DONE) or replica.link.is_disconnected:
+        if replica.flags & (busy | Flag.PROMOTED | Flag.RECONF_DONE) or not _may_follow(replica, master.promoted):
             continue
         if links.send_replicaof(ctx, replica, master.promoted.address):
             replica.flags |= Flag.RECONF_SENT
@@ -339,6 +339,12 @@ def _reconfigure_replicas(ctx: Context, master: Master) -> None:
             ctx.event_about(Level.NOTICE, "+slave-reconf-sent", replica)
             in_progress += 1
     _detect_end(ctx, master)
+
+
+def _may_follow(replica: Replica, promoted: Replica) -> bool:
+    """Return whether a replica can get an order, and is certainly not the promoted one under another address."""
+    is_other = replica.run_id is None or replica.run_id != promoted.run_id
+    return not replica.link.is_disconnected and replica.is_identified and is_other
 
 
 def _detect_end(ctx: Context, master: Master) -> None:
@@ -356,7 +362,8 @@ def _detect_end(ctx: Context, master: Master) -> None:
     _enter(ctx, master, FailoverState.UPDATE_CONFIG)
     if is_timeout:
         for replica in master.replicas.values():
-            if replica.flags & (Flag.PROMOTED | Flag.RECONF_DONE | Flag.RECONF_SENT) or replica.link.is_disconnected:
+            has_order = replica.flags & (Flag.PROMOTED | Flag.RECONF_DONE | Flag.RECONF_SENT)
+            if has_order or not _may_follow(replica, promoted):
                 continue
             if links.send_replicaof(ctx, replica, promoted.address):
                 ctx.event_about(Level.NOTICE, "+slave-reconf-sent-be", replica)

@@ -7,7 +7,7 @@ Source      sentinelProcessHelloMessage() in sentinel.c.
 
 from __future__ import annotations
 
-from cluster.sentinel import instances, links
+from cluster.sentinel import identities, instances, links
 from cluster.sentinel.context import AddressError, Context
 from cluster.sentinel.effects import Level
 from cluster.sentinel.hello_message import Hello, parse
@@ -62,6 +62,7 @@ def _sender(ctx: Context, master: Master, message: Hello) -> OtherSentinel | Non
         ctx.event_about(Level.NOTICE, "+sentinel", sentinel)
     else:
         instances.move_sentinel_everywhere(ctx, sentinel)
+    identities.drop_double_sentinels(ctx, master)
     ctx.needs_save = True
     return sentinel
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.sentinel import failover, instances, links
+from cluster.sentinel import failover, identities, instances, links
 from cluster.sentinel.context import AddressError, Context
 from cluster.sentinel.effects import Level
 from cluster.sentinel.numbers import leading_integer
@@ -40,6 +40,10 @@ def receive(ctx: Context, instance: DataInstance, info: bytes) -> None:
         _find_replicas(ctx, instance, fields)
     _note_source(ctx, instance, fields)
     instance.info_refresh_ms = ctx.now_ms
+    master = master_of(instance)
+    identities.drop_double_servers(ctx, master)
+    if isinstance(instance, Replica) and instance.name not in master.replicas:
+        return
     role = fields.get("role")
     if role not in ("master", "slave"):
         return
@@ -80,6 +84,8 @@ def _note_run_id(ctx: Context, instance: DataInstance, run_id: str) -> None:
 
 def _find_replicas(ctx: Context, master: Master, fields: dict[str, str]) -> None:
     """Monitor the replicas that a master lists: ``slave0:ip=…,port=…``, or ``ip,port,state`` in old versions."""
+    for replica in master.replicas.values():
+        replica.is_listed = False
     for name, value in fields.items():
         if not name.startswith("slave") or not name[5:].isdecimal():
             continue
@@ -92,12 +98,15 @@ def _find_replicas(ctx: Context, master: Master, fields: dict[str, str]) -> None
             continue
         if not address.ip and not ctx.state.announces_hostnames:
             continue  # The look-up of its name is running. INFO is sent again right after it.
-        if any(replica.address.is_same(address) for replica in master.replicas.values()):
+        known = next((each for each in master.replicas.values() if each.address.is_same(address)), None)
+        if known is not None:
+            known.is_listed = True
             continue
         try:
             replica = instances.add_replica(ctx, master, address)
         except instances.Duplicate:
             continue
+        replica.is_listed = True
         ctx.event_about(Level.NOTICE, "+slave", replica)
         ctx.needs_save = True
 
@@ -167,6 +176,7 @@ def _may_correct(ctx: Context, replica: Replica, wait_ms: int) -> bool:
     master = replica.master
     return (
         master.reports_master
+        and master.is_identified
         and not master.is_down
         and ctx.age_ms(master.info_refresh_ms) < 2 * ctx.state.timings.info_period
         and ctx.age_ms(replica.s_down_since_ms) > wait_ms

@@ -97,6 +97,12 @@ def remove_sentinel(ctx: Context, master: Master, run_id: str) -> None:
         release_link(ctx, sentinel)
 
 
+def remove_replica(ctx: Context, replica: Replica) -> None:
+    """Stop monitoring a replica that is not the promoted one."""
+    release_link(ctx, replica)
+    del replica.master.replicas[replica.name]
+
+
 def _remove_replicas(ctx: Context, master: Master) -> None:
     for replica in master.replicas.values():
         release_link(ctx, replica)

@@ -43,7 +43,7 @@ def reconnect(ctx: Context, instance: Instance) -> None:
     if ctx.age_ms(link.last_reconnect_ms) < ctx.state.timings.ping_period and not _may_have_crashed(instance):
         return
     link.last_reconnect_ms = ctx.now_ms
-    if ctx.state.resolves_hostnames:
+    if ctx.state.resolves_hostnames or not instance.address.ip:
         ctx.look_up(instance.address.hostname)  # The address may have changed. The next attempt uses the result.
     if not instance.address.ip:
         return
@@ -177,6 +177,13 @@ def ask_info(ctx: Context, instance: DataInstance) -> None:
     instance.info_is_pending = send(ctx, instance, RequestKind.INFO, "INFO")
 
 
+def ask_id(ctx: Context, connection: Connection) -> None:
+    """Ask another Sentinel on a new connection for its id."""
+    owner = connection.link.owners[0]
+    if isinstance(owner, OtherSentinel) and connection is connection.link.commands:
+        send(ctx, owner, RequestKind.MY_ID, "SENTINEL", "MYID")
+
+
 def send_hello(ctx: Context, instance: Instance) -> None:
     """Publish the hello message about an instance's master at the instance, where the other Sentinels receive it."""
     connection = instance.link.commands
@@ -213,8 +220,8 @@ def send_periodic_commands(ctx: Context, instance: Instance) -> None:
     # Redis sends no PING without the Pub/Sub connection. It can therefore take an instance that is up for down.
     if link.commands is None or link.pending_commands >= PENDING_MAX * len(link.owners):
         return
-    if isinstance(instance, DataInstance) and ctx.age_ms(instance.info_refresh_ms) > _info_period_ms(ctx, instance):
-        if not instance.info_is_pending:
+    if isinstance(instance, DataInstance) and not instance.info_is_pending:
+        if not instance.is_identified or ctx.age_ms(instance.info_refresh_ms) > _info_period_ms(ctx, instance):
             ask_info(ctx, instance)
     ping_period_ms = min(instance.down_after_ms, timings.ping_period)
     if ctx.now_ms - link.last_pong_ms > ping_period_ms and ctx.age_ms(link.last_ping_ms) > ping_period_ms / 2:

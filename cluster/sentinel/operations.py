@@ -20,7 +20,7 @@ from cluster.keyspace.glob import matches
 from cluster.keyspace.strings import parse_int64
 from cluster.sentinel import election, failover, instances
 from cluster.sentinel.context import AddressError, Context
-from cluster.sentinel.directives import is_executable
+from cluster.sentinel.directives import is_executable, is_host
 from cluster.sentinel.effects import Level
 from cluster.sentinel.state import Flag, Master, SentinelState, Timings
 from cluster.settings import encode_text
@@ -285,6 +285,8 @@ def _set_announces_hostnames(state: SentinelState, value: str) -> None:
 
 
 def _set_announce_ip(state: SentinelState, value: str) -> None:
+    if not is_host(value):
+        raise _BadValue(value)
     state.announce_ip = value
 
 

@@ -89,6 +89,10 @@ class Connection:
     """The number of commands without an answer. Redis does not count SUBSCRIBE."""
     ignored_commands: int = 0
     """The number of pending commands whose answers are ignored."""
+    has_info: bool = False
+    """True after the first answer to INFO."""
+    run_id: str | None = None
+    """The answer of another Sentinel to SENTINEL MYID."""
     waiting_hellos: list[Instance] = attrs.field(factory=list)
     """The instances to which hello messages are sent as soon as ``local_ip`` is known."""
 
@@ -182,6 +186,11 @@ class DataInstance(Instance):
     source_link_up_ms: int | None = None
     """When INFO reported that the link came up."""
 
+    @property
+    def is_identified(self) -> bool:
+        """True if the last INFO, with the run id, came on the present connection."""
+        return self.link.commands is not None and self.link.commands.has_info
+
 
 @attrs.define(eq=False)
 class Master(DataInstance):
@@ -238,6 +247,8 @@ class Replica(DataInstance):
     master: Master = attrs.field(kw_only=True)
     priority: int = DEFAULT_PRIORITY
     is_announced: bool = True
+    is_listed: bool = False
+    """True if the master's last INFO names this address."""
     source_down_ms: int = 0
     """The time for which the replica has had no link to its master."""
     source_lost_ms: int | None = None
@@ -308,8 +319,8 @@ class SentinelState:
     """The IP addresses of host names, or empty strings after a failed look-up."""
 
     def shown(self, address: Address) -> str:
-        """Return the host as clients and Sentinels get it: the name with ``announce-hostnames``, else the address."""
-        return address.hostname if self.announces_hostnames else address.ip
+        """Return the host for clients and Sentinels: its address, or its name if that is announced or unresolved."""
+        return address.hostname if self.announces_hostnames or not address.ip else address.ip
 
     def shown_with_port(self, address: Address) -> str:
         """Return ``host:port``, which is a replica's name."""

@@ -315,8 +315,8 @@ def _expect_service(world: AnySimulation, _machines: list[Machine], value: int) 
 def _expect_writes(world: AnySimulation, _machines: list[Machine], value: int) -> None:
     """Fail if a master lacks a write that was acknowledged at least ``value`` milliseconds ago."""
     for slot, writes in world.history.writes.items():
-        owner = world.owner_of(slot)
-        present = set(owner.data.writes.get(slot, ())) if owner is not None else set()
+        owner, _ = world.history.owners[slot]
+        present = set(owner.data.writes.get(slot, ()))
         for write in writes:
             if world.now_ms - write.at_ms >= value and write.number not in present:
                 world.checker.fail(f"write {write.number} to {write.server} is lost in a restart")

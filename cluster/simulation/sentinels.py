@@ -214,6 +214,8 @@ class SimulatedSentinel(Machine):
         match argv:
             case ("PING",):
                 return b"PONG"
+            case ("SENTINEL", "MYID"):
+                return self.engine.state.my_id.encode()
             case ("PUBLISH", _, payload):
                 self.perform(self.engine.hello_received(payload, now_ms))
                 return 1

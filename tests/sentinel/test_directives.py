@@ -83,7 +83,7 @@ def test_what_is_written_is_read_back() -> None:
 )
 def test_refusals(line: str, reason: str) -> None:
     with pytest.raises(ConfigError, match=reason):
-        load(FILE + line)
+        load(FILE.replace("myid", "sentinel-user") + line)  # A file that no Sentinel has written.
 
 
 @given(st.text(st.characters(codec="utf-8", exclude_characters="\0"), min_size=1, max_size=8))

@@ -198,6 +198,6 @@ async def look_up(hostname: str) -> str:
     """Return the first address of a host name, or an empty string if there is none."""
     try:
         found = await trio.socket.getaddrinfo(hostname, None, type=trio.socket.SOCK_STREAM)
-    except (OSError, UnicodeError):
+    except (OSError, ValueError):
         return ""
     return str(found[0][4][0]) if found else ""

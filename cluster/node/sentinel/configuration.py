@@ -6,6 +6,7 @@ import socket
 from typing import TYPE_CHECKING, Final
 
 from cluster.errors import ConfigError
+from cluster.node.config import file as config_file
 from cluster.node.config.file import ConfigLine, fatal
 from cluster.sentinel import directives
 from cluster.sentinel.effects import Log
@@ -24,9 +25,10 @@ _NAME_HOSTS: Final = ("monitor", "known-replica", "known-slave", "known-sentinel
 
 def load(engine: SentinelEngine, config: Config) -> None:
     """Apply the ``sentinel`` lines. Raises ConfigError with Redis's message for the invalid line."""
+    lines = _own_masters_first(config)
     try:
         for number in range(_ROUNDS):
-            for line in config.sentinel_lines:
+            for line in lines:
                 argv = [decode_text(word) for word in line.arguments[1:]]
                 if directives.read_round(argv[0].lower()) == number:
                     _apply(engine, line, argv)
@@ -34,6 +36,17 @@ def load(engine: SentinelEngine, config: Config) -> None:
         for effect in engine.take():
             if isinstance(effect, Log):
                 config.log.warning(effect.text)
+
+
+def _own_masters_first(config: Config) -> list[ConfigLine]:
+    """Return the lines. A ``monitor`` line of the file itself precedes that of an included file, which may be old."""
+    try:
+        own = {line.strip() for line in config_file.read(config.path or "").split(b"\n")}
+    except OSError:
+        own = set()
+    return sorted(
+        config.sentinel_lines, key=lambda line: line.arguments[1].lower() == b"monitor" and line.text not in own
+    )
 
 
 def _apply(engine: SentinelEngine, line: ConfigLine, argv: list[str]) -> None:
@@ -49,7 +62,7 @@ def _look_up(state: SentinelState, argv: list[str]) -> None:
     if state.resolves_hostnames and len(argv) > 3 and argv[0].lower() in _NAME_HOSTS and argv[2] not in state.names:
         try:
             found = socket.getaddrinfo(argv[2], None, type=socket.SOCK_STREAM)
-        except (OSError, UnicodeError):
+        except (OSError, ValueError):
             return
         state.names[argv[2]] = str(found[0][4][0])
 
