@@ -122,6 +122,14 @@ def abandon(ctx: Context) -> None:
     ctx.state.election = ElectionState(epoch=ctx.state.election.epoch)
 
 
+def force(ctx: Context) -> None:
+    """Start a new election although the master is up, as CLUSTER FAILOVER FORCE does."""
+    manual.start(ctx)
+    abandon(ctx)
+    ctx.state.manual.can_start = True
+    ctx.todo(Todo.HANDLE_FAILOVER)
+
+
 def replace_my_master(ctx: Context) -> None:
     """Become the master of this shard. The caller has set the config epoch under which this node claims the slots."""
     state, myself, old_master = ctx.state, ctx.state.myself, ctx.state.myself.master

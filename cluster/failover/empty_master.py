@@ -4,8 +4,9 @@ Role        Redis lets such a master serve, and its replicas copy the empty data
             replicas. Meanwhile it answers CLUSTERDOWN and refuses PSYNC. It orders a replica with keys to take over,
             whatever the age of these keys, and votes for it. So this works in a cluster of one shard too.
 Lacking     A master lacks data if it has loaded no key, unless its append-only file shows that clients deleted them.
-            It may also lack data if it holds a lent role (restore.py), and has loaded a snapshot that it did not write
-            at its stop. The snapshot of the lender can be newer then.
+            Two kinds of snapshot count as lost data too, if a replica has a greater offset. A master without
+            persistence can load the snapshot of its time as a replica. A master with a lent role (restore.py) can load
+            one that is older than the lender's.
 Limits      The master waits a node timeout for a replica that does not answer. Then it serves. A replica that returns
             before the first write still takes over. FLUSHALL and FLUSHDB end the wait.
 Orders      The order is that of planned_stop.py. Replicas of Redis and of earlier releases get commands instead.
@@ -23,6 +24,8 @@ from cluster.gossip.state import Condition, Node
 
 HEARING_MS: Final = 500
 """The time for all replicas to report their offsets, before the best one that has done so gets the order."""
+FOLLOW_MS: Final = 3000
+"""The time for a former master of this shard to become a replica, after it has answered."""
 RETRY_MS: Final = 1000
 """The least time between two orders. A random time up to as much is added, because masters can start together."""
 
@@ -35,8 +38,10 @@ class EmptyMaster:
         self._began_ms = 0
         """The time of the start; 0: this node does not lack data."""
         self._loaded_offset = 0
-        self._lender: Node | None = None
-        """The only replica that can have more data; None if this master has no keys."""
+        self._rivals: list[Node] = []
+        """The replicas whose data may be newer than the snapshot. Empty if this master has no keys."""
+        self._former_masters: list[Node] = []
+        """The masters without slots in this shard. They can return with data, and become replicas."""
         self._is_trusted = False
         self._keyless: set[Node] = set()
         """The replicas that have answered a command with "no keys"."""
@@ -46,15 +51,17 @@ class EmptyMaster:
         ctx.hooks.on_tick.append(self.advance)
         ctx.hooks.on_config.append(lambda _sender, _header: self.advance())
 
-    def begin(self, *, has_loaded_writes: bool, lender: Node | None) -> None:
-        """Start to wait if this master lacks data. ``lender`` may have a newer snapshot."""
+    def begin(self, *, has_loaded_writes: bool, rivals: list[Node]) -> None:
+        """Start to wait if this master lacks data. ``rivals`` may have newer data than its snapshot."""
         ctx, myself = self._ctx, self._ctx.state.myself
         is_empty = ctx.facts.is_database_empty()
         self._loaded_offset = ctx.facts.replication_offset()
-        if has_loaded_writes or not myself.slot_count or not (is_empty or (lender and self._loaded_offset)):
+        if has_loaded_writes or not myself.slot_count or not (is_empty or (rivals and self._loaded_offset)):
             return
         self._began_ms = ctx.now_ms
-        self._lender = None if is_empty else lender
+        idle = [node for node in ctx.state.nodes.values() if node.is_master and not node.slot_count]
+        self._former_masters = [node for node in idle if node.shard_id == myself.shard_id]
+        self._rivals = [] if is_empty else rivals
         self.advance()
 
     def trust(self) -> None:
@@ -78,6 +85,7 @@ class EmptyMaster:
             return
         ctx, myself = self._ctx, self._ctx.state.myself
         awaited = [node for node in myself.replicas if self._may_have_more(node)]
+        awaited += [node for node in self._former_masters if self._may_follow(node)]
         if not myself.slot_count or self._is_written():
             awaited = []
         present = [node for node in awaited if not self._is_gone(node)]
@@ -93,21 +101,28 @@ class EmptyMaster:
             health.update_health(ctx)
         if not awaited:
             self._began_ms = 0
-        heard = [node for node in present if node.repl_offset_ms and node.link is not None]
+        heard = [node for node in present if node.repl_offset_ms and node.link is not None and node.is_replica]
         if heard and (len(heard) == len(present) or ctx.age_ms(self._began_ms) >= HEARING_MS):
             self._order(heard)
 
     def _may_have_more(self, replica: Node) -> bool:
         """Return False if ``replica`` surely has nothing that this master lacks."""
-        if self._lender is not None and replica is not self._lender:
+        if self._rivals and replica not in self._rivals:
             return False
         if not replica.repl_offset_ms:
             return True
-        if replica.repl_offset <= self._loaded_offset and (replica.repl_offset or self._lender is not None):
+        if replica.repl_offset <= self._loaded_offset and (replica.repl_offset or self._rivals):
             return False  # An append-only file has no offset, so 0 says nothing against an empty master.
         if replica.risk == risks.UNKNOWN:
             return replica not in self._keyless and not replica.has_no_data
         return Condition.HAS_KEYS in replica.condition
+
+    def _may_follow(self, former: Node) -> bool:
+        """Return whether a former master can still become a replica of this empty one."""
+        ctx = self._ctx
+        if self._rivals or not former.is_master or former.slot_count or former.node_id not in ctx.state.nodes:
+            return False
+        return not former.answered_link_created_ms or ctx.age_ms(former.answered_link_created_ms) < FOLLOW_MS
 
     def _is_gone(self, replica: Node) -> bool:
         since_ms = replica.data_received_ms or (0 if self._is_trusted else self._began_ms)
@@ -116,7 +131,7 @@ class EmptyMaster:
     def _is_written(self) -> bool:
         """Return whether clients have changed the data since the start."""
         facts = self._ctx.facts
-        if self._lender is None:
+        if not self._rivals:
             return facts.was_flushed() or not facts.is_database_empty()
         return facts.was_flushed() or facts.replication_offset() > self._loaded_offset
 

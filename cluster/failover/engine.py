@@ -19,6 +19,7 @@ from collections.abc import Iterable
 
 from cluster.errors import CommandError
 from cluster.failover import election, epochs, manual, planned_stop, replica_migration, voting
+from cluster.failover.empty_foreign_master import EmptyForeignMaster
 from cluster.failover.empty_master import EmptyMaster
 from cluster.failover.operations import ClusterOperations
 from cluster.failover.restore import NO_FILES, Files, Restore
@@ -62,6 +63,7 @@ class ClusterEngine:
         """The files that the start has loaded. The adapter sets this before ``verify_config_with_data``."""
         self._restore = Restore(self._ctx)
         self._empty_master = EmptyMaster(self._ctx)
+        self._empty_foreign_master = EmptyForeignMaster(self._ctx)
         hooks = self._ctx.hooks
         hooks.on_config.append(lambda sender, header: epochs.resolve_collision(self._ctx, sender, header))
         hooks.on_tick.append(self._advance_failover)
@@ -209,8 +211,8 @@ class ClusterEngine:
         send(self._ctx, channel, payload)
 
     def is_master_unconfirmed(self) -> bool:
-        """Return whether this replica must keep its data, because a snapshot may come from another node."""
-        return membership.is_master_unconfirmed(self._ctx)
+        """Return whether this replica must keep its data, because a snapshot may be of another node, or empty."""
+        return membership.is_master_unconfirmed(self._ctx) or self._empty_foreign_master.keeps_data()
 
     def kill_links(self, node_id: str, outbound: bool, inbound: bool) -> None:
         """Close links for DEBUG CLUSTERLINK KILL TO (outbound), FROM (inbound) or ALL.
@@ -225,10 +227,13 @@ class ClusterEngine:
         if inbound:
             links.close_link(self._ctx, node.inbound_link)
 
-    def replica_answered(self, replica: Node, has_keys: bool | None, now_ms: int) -> list[LocalEffect]:
-        """Note the outcome of an OrderByCommand. ``has_keys`` is None if the replica refuses the commands."""
+    def peer_answered(self, peer: Node, has_keys: bool | None, now_ms: int) -> list[LocalEffect]:
+        """Note the outcome of an OrderByCommand. ``has_keys`` is None if the peer refuses the commands."""
         self._ctx.now_ms = now_ms
-        self._empty_master.note_answer(replica, has_keys=has_keys)
+        if peer is self.state.myself.master:
+            self._empty_foreign_master.note_answer(has_keys=has_keys)
+        else:
+            self._empty_master.note_answer(peer, has_keys=has_keys)
         return self._ctx.take_local()
 
     def note_exit(self, files: Iterable[Files], now_ms: int) -> None:
@@ -247,8 +252,8 @@ class ClusterEngine:
         ctx, state = self._ctx, self.state
         ctx.now_ms = now_ms
         if not state.durable_members and ctx.settings.durable_writes == "no":
-            lender = self._restore.note_start(self.loaded_files)
-            self._empty_master.begin(has_loaded_writes=self.loaded_files.has_writes, lender=lender)
+            rivals = self._restore.note_start(self.loaded_files)
+            self._empty_master.begin(has_loaded_writes=self.loaded_files.has_writes, rivals=rivals)
         if state.myself.is_replica:
             self._recognise_foreign_data()
             self._gossip.start_replication()

@@ -44,6 +44,8 @@ class Files:
     """At a stop: the files have the present data."""
     has_writes: bool = False
     """At a start: an append-only file with commands."""
+    is_leftover: bool = False
+    """At a start: a snapshot that is older than nodes.conf, so no operator has just put it in place."""
 
 
 NO_FILES: Final = Files()
@@ -74,23 +76,25 @@ class Restore:
             state.stop_record = ",".join([str(state.to_unix_ms(ctx.now_ms)), *digests])
             ctx.todo(SAVE_FSYNC)
 
-    def note_start(self, loaded: Files) -> Node | None:
-        """Find out whether ``loaded`` is a backup. Return the lender if its snapshot may be newer."""
+    def note_start(self, loaded: Files) -> list[Node]:
+        """Find out whether ``loaded`` is a backup. If it is an outdated snapshot, return the nodes with newer data."""
         ctx, state, myself = self._ctx, self._ctx.state, self._ctx.state.myself
         stopped, *digests = state.stop_record.split(",")
         is_replaced = bool(digests) and loaded.content not in digests and loaded.stamp not in digests
+        has_keys = not ctx.facts.is_database_empty()
         self._began_ms = ctx.now_ms
-        if ctx.facts.is_database_empty():
-            pass
-        elif myself.is_replica and is_replaced and state.lender_id == myself.node_id:
+        if has_keys and myself.is_replica and is_replaced and state.lender_id == myself.node_id:
             state.backup = Backup.SURE
             down_ms = state.to_unix_ms(state.health_clock.started_ms) - int(stopped)
             self._was_down_briefly = down_ms <= ctx.node_timeout_ms
-            return None
-        elif myself.is_master and myself.slot_count and myself.replicas:
+            return []
+        if has_keys and myself.is_master and myself.slot_count and myself.replicas:
             state.backup = Backup.POSSIBLE
         self._forget_stop()
-        return None if is_replaced or loaded.content in digests else state.find(state.lender_id)
+        if is_replaced or loaded.content in digests:
+            return []
+        is_unwanted = loaded.is_leftover and myself.risk == risks.SAVES_NOTHING
+        return [node for node in myself.replicas if is_unwanted or node.node_id == state.lender_id]
 
     def _forget_stop(self) -> None:
         state = self._ctx.state
@@ -154,10 +158,8 @@ class Restore:
                 "the other nodes of this shard will replace their data with mine.",
             )
         self._next_election_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(2 * RETRY_MS)
-        manual.start(ctx)
-        election.abandon(ctx)
-        ctx.state.manual.can_start = True
-        ctx.todo(Todo.HANDLE_FAILOVER | Todo.UPDATE_STATE)
+        election.force(ctx)
+        ctx.todo(Todo.UPDATE_STATE)
 
     def _replicate(self, master: Node) -> None:
         ctx = self._ctx

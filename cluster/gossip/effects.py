@@ -121,7 +121,10 @@ class RefuseReplicas:
 
 @attrs.frozen
 class OrderByCommand:
-    """Order to send CLUSTER FAILOVER FORCE to this replica if it has keys, and then to call ``replica_answered``."""
+    """Order to ask this node for DBSIZE, and then to call ``peer_answered``.
+
+    If it has keys and is a replica of this node, which lacks them, it gets CLUSTER FAILOVER FORCE in between.
+    """
 
     node_id: str
 

@@ -148,9 +148,9 @@ def doubt_saved_state(ctx: Context) -> None:
 
 
 def has_heard_majority(ctx: Context) -> bool:
-    """Return whether a majority of masters has answered since the start, and is not suspected."""
+    """Return whether a majority of masters is connected in both directions, so that their votes would arrive."""
     voters = _voters(ctx)
-    heard = [node for node in voters if node.is_myself or (node.answered_link_created_ms and not node.is_pfail)]
+    heard = [node for node in voters if node.is_myself or (node.answered_link_created_ms and node.inbound_link)]
     return len(heard) > len(voters) // 2
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.failover.operations import FailoverMode
+from cluster.gossip import risks
 from cluster.gossip.effects import PauseClients
 from cluster.gossip.messages import EMPTY, MessageFlags, MessageType
 from cluster.gossip.state import Link, Node, NodeFlags
@@ -51,6 +52,35 @@ def test_every_node_hears_that_a_node_stops_and_that_it_does_not() -> None:
 
     effects = stop(bench, is_stopping=False)
     assert not any(MessageFlags.STOPPING in message.header.mflags for message in sent(effects, MessageType.PONG))
+
+
+@pytest.mark.parametrize(
+    ("appendonly", "saves", "replica_risk", "is_successor"),
+    [
+        (False, False, risks.SAVES_NOTHING, True),
+        (False, True, risks.SAVES_NOTHING, False),
+        (False, True, risks.risk_of(False, "", [900]), True),
+        (True, False, risks.risk_of(False, "", [1]), False),
+        (True, False, risks.risk_of(True, "no", []), False),
+        (True, False, risks.risk_of(True, "everysec", []), True),
+    ],
+)
+def test_a_successor_keeps_data_as_well(appendonly: bool, saves: bool, replica_risk: int, is_successor: bool) -> None:
+    bench, replica = given_master()
+    bench.settings.appendonly, bench.settings.save = appendonly, []
+    bench.hear(replica, MessageType.PING, risk=replica_risk)
+
+    bench.engine.planned_stop.announce(bench.now_ms, is_stopping=True, saves=saves)
+
+    assert bool(bench.engine.planned_stop.successors()) is is_successor
+
+
+def test_a_replica_whose_persistence_was_just_turned_off_ignores_the_order_and_reports_its_risk() -> None:
+    bench = given_replica()
+    bench.settings.save = []
+
+    assert not sent(bench.hear(bench.find("a"), MessageType.MFSTART), MessageType.MFSTART)
+    assert {message.header.risk for message in sent(bench.tick(), MessageType.PONG)} == {risks.SAVES_NOTHING}
 
 
 def test_the_order_does_not_pause_writes_yet() -> None:

@@ -6,8 +6,9 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
+from cluster.gossip import risks
 from cluster.gossip.effects import Effect, OpenLink
-from cluster.gossip.messages import Fail, Gossip, MessageType
+from cluster.gossip.messages import Fail, Gossip, MessageFlags, MessageType
 from cluster.gossip.state import ClusterHealth, Condition, Node, NodeFlags
 from tests.support.engines import EngineHarness, logged, of_kind, receivers, sent, third
 
@@ -111,6 +112,65 @@ def test_a_majority_makes_fail_of_it() -> None:
 
     assert cluster.a.is_fail
     assert sent(effects, MessageType.FAIL)[0].body == Fail(cluster.a.node_id)
+
+
+def test_without_a_replica_that_was_in_step_the_node_timeout_holds() -> None:
+    cluster = Cluster()
+    cluster.crash(cluster.a, is_in_step=False)
+
+    assert cluster.until(lambda: cluster.a.is_pfail, 2 * NODE_TIMEOUT_MS) >= NODE_TIMEOUT_MS
+
+
+@pytest.mark.parametrize("feeds_all", [False, True])
+def test_an_early_fail_reaches_redis_only_as_a_replica_that_its_master_has_reported_as_in_step(feeds_all: bool) -> None:
+    cluster = Cluster()
+    of_redis = cluster.replicas[1]
+    cluster.b.risk = of_redis.risk = risks.UNKNOWN
+    if feeds_all:
+        cluster.bench.hear(cluster.a, MessageType.PONG, condition=Condition.FEEDS_ALL)
+    cluster.crash(cluster.a, is_in_step=not feeds_all)
+    cluster.run(500)
+
+    told = receivers(cluster.bench.report(cluster.b, cluster.a, FAILING), MessageType.FAIL)
+
+    assert told == {cluster.replicas[0], cluster.replicas[2]} | ({of_redis} if feeds_all else set())
+
+
+@pytest.mark.parametrize("end", ["silence", "appendonly", "stop"])
+def test_a_master_reports_for_a_replica_of_redis(end: str) -> None:
+    cluster = Cluster()
+    bench = cluster.bench
+    cluster.replicas[0].risk, bench.data.acknowledgements_ms = risks.UNKNOWN, (bench.now_ms,)
+    assert Condition.FEEDS_ALL in sent(cluster.run(100), MessageType.PONG)[0].header.condition
+
+    bench.settings.appendonly = end == "appendonly"
+    if end == "stop":
+        bench.engine.planned_stop.announce(bench.now_ms, is_stopping=True)
+
+    assert not sent(cluster.run(1500 if end == "silence" else 100), MessageType.PONG)[0].header.condition
+
+
+@pytest.mark.parametrize("flaw", ["", "link was down", "link hangs", "behind", "saves less", "stop"])
+def test_only_a_replica_that_was_in_step_reports_it_and_requests_votes_before_the_node_timeout(flaw: str) -> None:
+    cluster = Cluster()
+    bench, master = cluster.bench, cluster.a
+    bench.state.hand_over_slots(bench.myself, cluster.replicas[0])
+    bench.replicate(master)  # Its sibling has not reported that it was in step, so it delays nothing.
+    bench.hear(master, MessageType.PING, repl_offset=100, risk=1 if flaw == "saves less" else master.risk)
+    cluster.run(300)
+    mflags = MessageFlags.STOPPING if flaw == "stop" else MessageFlags(0)
+    bench.hear(master, MessageType.PING, repl_offset=200, mflags=mflags)  # The stream can arrive after this message.
+    bench.data.offset = 99 if flaw == "behind" else 100
+    bench.data.link_lost_ms = {"link was down": bench.now_ms - 300, "link hangs": 0}.get(flaw, bench.now_ms)
+    bench.data.is_link_up, bench.data.is_synchronised = False, True
+
+    effects = cluster.crash(master, is_in_step=False) + cluster.run(500)
+    reports = [message for message in sent(effects, MessageType.PONG) if message.header.condition]
+    bench.hear(cluster.b, MessageType.FAIL, Fail(master.node_id))
+    waited_ms = cluster.until(lambda: bench.state.election.is_requested, 2 * NODE_TIMEOUT_MS)
+
+    assert bool(reports) is not bool(flaw)
+    assert waited_ms >= NODE_TIMEOUT_MS - CRASH_TIMEOUT_MS if flaw else waited_ms == 0
 
 
 def test_a_report_of_an_earlier_crash_does_not_count() -> None:

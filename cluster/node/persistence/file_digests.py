@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 END_BYTES: Final = 4096
 DIGEST_BYTES: Final = 8
+COPY_S: Final = 0.1
+"""Files that were written within this time count as copied together."""
 
 
 def left_files(server: Server, *, has_saved: bool) -> list[Files]:
@@ -31,10 +33,19 @@ def left_files(server: Server, *, has_saved: bool) -> list[Files]:
 def loaded_files(server: Server) -> Files:
     """Return the files that the start has loaded."""
     if not server.settings.appendonly:
-        return Files(*_digests(_snapshot_paths(server)))
+        return Files(*_digests(_snapshot_paths(server)), is_leftover=_is_snapshot_older_than_nodes_conf(server))
     folder = server.aof.folder
     has_writes = any(folder.size(file.name) for file in folder.manifest.incrs)
     return Files(*_digests(_aof_paths(server)), has_writes=has_writes)
+
+
+def _is_snapshot_older_than_nodes_conf(server: Server) -> bool:
+    nodes_conf = os.path.join(server.settings.dir, server.settings.cluster_config_file)
+    try:
+        # A copy can keep the time of modification, but not the time of the last change of status.
+        return os.stat(_snapshot_paths(server)[0]).st_ctime + COPY_S < os.stat(nodes_conf).st_mtime
+    except OSError:
+        return False
 
 
 def _snapshot_paths(server: Server) -> list[str]:

@@ -31,7 +31,7 @@ async def order_at_stop(server: Server, replica: Node, my_risk: int) -> bool:
 
 
 async def order_if_it_has_keys(server: Server, replica: Node) -> None:
-    """Send CLUSTER FAILOVER FORCE if the replica has keys and this master still lacks them. Tell the engine."""
+    """Perform OrderByCommand. A replica gives this order too, with its master in the place of ``replica``."""
     assert server.engine is not None and server.bus is not None
     reply = await _ask(server, replica, b"DBSIZE")
     has_keys = bool(reply)
@@ -39,9 +39,7 @@ async def order_if_it_has_keys(server: Server, replica: Node) -> None:
         reply = await _ask(server, replica, b"CLUSTER", b"FAILOVER", b"FORCE")
     is_refused = reply is None or isinstance(reply, Exception)
     if not str(reply).startswith(("LOADING", "BUSY")):  # Otherwise the next order asks again.
-        server.bus.perform(
-            server.engine.replica_answered(replica, None if is_refused else has_keys, clock.monotonic_ms())
-        )
+        server.bus.perform(server.engine.peer_answered(replica, None if is_refused else has_keys, clock.monotonic_ms()))
         server.bus.before_sleep()
 
 
@@ -67,5 +65,5 @@ async def _ask(server: Server, replica: Node, *command: bytes) -> Reply:
         except OSError as error:
             failure = reason_of(error)
     if failure is not None:
-        server.log.warning(f"Replica {replica.node_id} did not accept {b' '.join(command).decode()}: {failure}")
+        server.log.warning(f"Node {replica.node_id} did not accept {b' '.join(command).decode()}: {failure}")
     return reply

@@ -1,0 +1,78 @@
+"""A replica whose master runs Redis or an earlier release, and has restarted without its data: the replica takes over.
+
+Role        Such a master does not follow empty_master.py. After a start it reports the cluster as down for a moment,
+            and an offset that is not greater than this replica's. The replica then refuses snapshots, and asks it for
+            DBSIZE. If the master has no keys, the replica starts an election as CLUSTER FAILOVER FORCE does.
+Limits      The replica gives up when the master serves, because the master may have new writes then.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.failover import election, manual
+from cluster.gossip import health, risks
+from cluster.gossip.effects import LogLevel, OrderByCommand
+from cluster.gossip.engine_context import Context
+from cluster.gossip.state import Backup, ClusterHealth, Node
+
+RETRY_MS: Final = 500
+"""The least time between two questions or elections. A random time up to as much is added."""
+RANK_DELAY_MS: Final = 300
+"""The delay for each replica of the same master that has more data."""
+
+
+class EmptyForeignMaster:
+    """The doubt of a replica about its master's data."""
+
+    def __init__(self, ctx: Context) -> None:
+        self._ctx = ctx
+        self._has_keys: bool | None = None
+        """The master's answer; None before it."""
+        self._next_ms = 0
+        ctx.hooks.on_tick.append(self._advance)
+        ctx.hooks.on_config.append(lambda _sender, _header: self._advance())
+        ctx.hooks.on_new_master.append(self._reset)
+
+    def keeps_data(self) -> bool:
+        """Return whether this replica must refuse a snapshot of its master."""
+        return not self._has_keys and self._restarted_master() is not None
+
+    def note_answer(self, *, has_keys: bool | None) -> None:
+        """Note the master's answer to DBSIZE. A master that refuses the command counts as having keys."""
+        ctx = self._ctx
+        if has_keys is False and self._has_keys is None:
+            ctx.log(LogLevel.WARNING, "My master has restarted without keys. Replacing it, to keep mine.")
+        self._has_keys = has_keys is not False
+        self._next_ms = ctx.now_ms + RANK_DELAY_MS * election.my_rank(ctx)
+        self._advance()
+
+    def _restarted_master(self) -> Node | None:
+        ctx, master = self._ctx, self._ctx.state.myself.master
+        if master is None or master.risk != risks.UNKNOWN or master.health == ClusterHealth.OK:
+            return None
+        is_heard = master.repl_offset_ms and master.link is not None and not master.has_hung_up
+        if not is_heard or not master.slot_count or ctx.state.durable_members or ctx.state.backup is not Backup.NONE:
+            return None
+        facts = ctx.facts
+        if facts.is_in_sync() or master.repl_offset > facts.replication_offset() or facts.is_database_empty():
+            return None
+        return master if election.has_data_of_shard(ctx) else None
+
+    def _advance(self) -> None:
+        ctx, master = self._ctx, self._restarted_master()
+        if master is None:
+            self._reset()
+        elif ctx.now_ms < self._next_ms or self._has_keys:
+            return
+        elif self._has_keys is None:
+            self._next_ms = ctx.now_ms + RETRY_MS
+            ctx.emit(OrderByCommand(master.node_id))
+        elif health.has_heard_majority(ctx):
+            self._next_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(RETRY_MS)
+            election.force(ctx)
+
+    def _reset(self) -> None:
+        if self._has_keys is False:
+            manual.reset(self._ctx)
+        self._has_keys, self._next_ms = None, 0

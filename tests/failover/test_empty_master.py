@@ -1,0 +1,188 @@
+"""A master that starts without its data, and the replica that takes over."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.failover.restore import Files
+from cluster.gossip import risks
+from cluster.gossip.effects import Effect, OrderByCommand, RefuseReplicas
+from cluster.gossip.messages import Fail, MessageFlags, MessageType
+from cluster.gossip.state import ClusterHealth, Condition, Node, NodeFlags
+from cluster.slots.hashing import SLOT_COUNT
+from tests.support.engines import MY_ID, EngineHarness, logged, node_id, of_kind, receivers, sent
+
+NODE_TIMEOUT_MS = 5000
+NOBODY = RefuseReplicas(everyone=False)
+
+
+class Master(EngineHarness):
+    """The only master of a cluster, with the replicas ``r`` and ``s``."""
+
+    def __init__(self) -> None:
+        super().__init__(slots=range(SLOT_COUNT), epoch=1, cluster_node_timeout=NODE_TIMEOUT_MS)
+        self.r, self.s = self.peer("r", of=self.myself), self.peer("s", of=self.myself)
+        self.r.data_received_ms = self.s.data_received_ms = 0
+
+    def start(self) -> list[Effect]:
+        return self.do(self.engine.verify_config_with_data(self.now_ms))
+
+    def has_keys(self, replica: Node, offset: int = 50) -> list[Effect]:
+        return self.hear(replica, MessageType.PING, condition=Condition.HAS_KEYS, repl_offset=offset)
+
+    @property
+    def serves(self) -> bool:
+        return self.state.health is ClusterHealth.OK
+
+    @property
+    def refusal(self) -> RefuseReplicas:
+        return [NOBODY, *of_kind(self.effects, RefuseReplicas)][-1]
+
+
+def test_the_replica_with_most_data_gets_the_order_and_the_master_serves_no_client_and_no_replica() -> None:
+    bench = Master()
+    bench.start()
+
+    effects = bench.has_keys(bench.r, 50) + bench.has_keys(bench.s, 60)
+
+    assert receivers(effects, MessageType.MFSTART) == {bench.s}
+    effects = bench.ticks(3 * NODE_TIMEOUT_MS, answering=[bench.r, bench.s])
+    assert receivers(effects, MessageType.MFSTART) == {bench.r, bench.s}, "each has its turn"
+    assert not bench.serves
+    assert bench.refusal.everyone
+
+
+def test_it_serves_if_no_replica_has_keys() -> None:
+    bench = Master()
+    bench.start()
+
+    bench.ticks(2500, answering=[bench.r, bench.s])
+
+    assert bench.serves
+    assert bench.refusal == NOBODY
+
+
+@pytest.mark.parametrize("proof", ["keys", "append-only file", "offset", "flush", "durable"])
+def test_a_master_that_has_lost_nothing_keeps_its_role(proof: str) -> None:
+    bench = Master()
+    bench.data.slots_with_keys = {1} if proof == "keys" else set()
+    bench.engine.loaded_files = Files(has_writes=proof == "append-only file")
+    bench.data.offset = 50 if proof == "offset" else 0
+    bench.settings.durable_writes = "yes" if proof == "durable" else "no"
+    bench.start()
+    bench.data.is_flushed = proof == "flush"
+
+    bench.has_keys(bench.r), bench.has_keys(bench.s)
+    bench.ticks(2500, answering=[bench.r, bench.s])
+
+    assert not sent(bench.effects, MessageType.MFSTART)
+    assert bench.serves
+    assert bench.refusal == NOBODY
+
+
+@pytest.mark.parametrize("is_written", [False, True])
+def test_a_replica_that_is_gone_costs_a_node_timeout_and_takes_over_until_the_first_write(is_written: bool) -> None:
+    bench = Master()
+    bench.start()
+    bench.ticks(NODE_TIMEOUT_MS, answering=[bench.s])
+    assert not bench.serves
+
+    effects = bench.ticks(200, answering=[bench.s])
+    assert bench.serves
+    assert any("the replica will lose its data" in line for line in logged(effects))
+    assert bench.refusal == RefuseReplicas(False, frozenset({(bench.r.ip, bench.r.port)}))
+
+    bench.data.slots_with_keys = {1} if is_written else set()
+    bench.link_to(bench.r)
+    effects = bench.has_keys(bench.r)
+    assert bench.serves is is_written
+    assert bool(sent(effects, MessageType.MFSTART)) is not is_written
+
+
+@pytest.mark.parametrize("follows", [True, False])
+def test_it_waits_for_the_master_that_it_has_replaced(follows: bool) -> None:
+    bench = Master()
+    former = bench.peer("f")
+    former.own_shard_id = bench.myself.shard_id
+    bench.start()
+    bench.ticks(2500, answering=[bench.r, bench.s, former])
+    assert bench.refusal.everyone
+
+    if follows:
+        bench.hear(former, MessageType.PING, master_id=MY_ID, condition=Condition.HAS_KEYS)
+    bench.ticks(1000, answering=[bench.r, bench.s, former])
+
+    assert receivers(bench.effects, MessageType.MFSTART) == ({former} if follows else set())
+    assert bench.serves is not follows
+
+
+@pytest.mark.parametrize(("offset", "takes_over"), [(40, False), (60, True)])
+def test_a_lender_with_a_newer_snapshot_takes_over(offset: int, takes_over: bool) -> None:
+    bench = Master()
+    bench.data.slots_with_keys, bench.data.offset, bench.state.lender_id = {1}, 50, node_id("r")
+    bench.start()
+
+    assert bool(sent(bench.has_keys(bench.r, offset), MessageType.MFSTART)) is takes_over
+
+
+@pytest.mark.parametrize(("is_leftover", "saves"), [(True, False), (False, False), (True, True)])
+def test_a_master_without_persistence_does_not_trust_a_leftover_snapshot(is_leftover: bool, saves: bool) -> None:
+    bench = Master()
+    bench.myself.risk = bench.myself.risk if saves else risks.SAVES_NOTHING
+    bench.data.slots_with_keys, bench.data.offset, bench.engine.loaded_files = {1}, 40, Files(is_leftover=is_leftover)
+    bench.start()
+
+    effects = bench.has_keys(bench.r) + bench.has_keys(bench.s)
+
+    assert bool(sent(effects, MessageType.MFSTART)) is (is_leftover and not saves)
+
+
+@pytest.mark.parametrize("has_keys", [True, False, None])
+def test_a_replica_of_redis_is_asked_by_command(has_keys: bool | None) -> None:
+    bench = Master()
+    bench.start()
+    bench.hear(bench.s, MessageType.PING)
+    effects = bench.hear(bench.r, MessageType.PING, risk=risks.UNKNOWN, repl_offset=50)
+    assert of_kind(effects, OrderByCommand) == [OrderByCommand(bench.r.node_id)]
+
+    effects = bench.do(bench.engine.peer_answered(bench.r, has_keys, bench.now_ms))
+
+    assert bench.state.lacks_data is (has_keys is not False)
+    failing = {message.body for message in sent(effects, MessageType.FAIL)}
+    assert failing == ({Fail(MY_ID)} if has_keys is None else set()), "it can elect itself without the commands"
+
+
+@pytest.mark.parametrize("has_keys", [True, False, None])
+def test_a_replica_keeps_its_data_and_takes_over_if_a_master_of_redis_restarts_empty(has_keys: bool | None) -> None:
+    bench = EngineHarness()
+    master = bench.peer("a", slots=range(SLOT_COUNT), epoch=1)
+    master.risk = risks.UNKNOWN
+    bench.replicate(master)
+    bench.data.is_link_up, bench.data.offset, bench.data.slots_with_keys = False, 50, {1}
+    assert not of_kind(bench.answer(master, state=ClusterHealth.FAIL, repl_offset=60), OrderByCommand)
+
+    effects = bench.hear(master, MessageType.PING, state=ClusterHealth.FAIL, repl_offset=0)
+    assert of_kind(effects, OrderByCommand) == [OrderByCommand(master.node_id)]
+    assert bench.engine.is_master_unconfirmed()
+    effects = bench.do(bench.engine.peer_answered(master, has_keys, bench.now_ms))
+
+    assert bool(sent(effects, MessageType.FAILOVER_AUTH_REQUEST)) is (has_keys is False)
+    assert bench.engine.is_master_unconfirmed() is (has_keys is False)
+    bench.hear(master, MessageType.PING, state=ClusterHealth.OK)
+    assert not bench.engine.is_master_unconfirmed() and not bench.state.manual.end_ms
+
+
+@pytest.mark.parametrize("still_lacks_data", [True, False])
+def test_the_replica_requests_votes_without_a_link_if_the_master_confirms_the_order(still_lacks_data: bool) -> None:
+    bench = EngineHarness(cluster_replica_no_failover=True)
+    master = bench.peer("a", slots=range(SLOT_COUNT), epoch=1)
+    bench.replicate(master)
+    bench.data.is_link_up, bench.data.master_seen_ms, bench.data.offset = False, 0, 50
+    assert NodeFlags.NOFAILOVER in bench.myself.flags
+
+    effects = bench.hear(master, MessageType.MFSTART, condition=Condition.LACKS_DATA)
+    assert receivers(effects, MessageType.MFSTART) == {master}
+    condition = Condition.LACKS_DATA if still_lacks_data else Condition(0)
+    effects = bench.hear(master, MessageType.PING, mflags=MessageFlags.PAUSED, condition=condition)
+
+    assert bool(sent(effects, MessageType.FAILOVER_AUTH_REQUEST)) is still_lacks_data

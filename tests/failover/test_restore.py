@@ -1,0 +1,122 @@
+"""A master that has passed its role on at a stop, and starts with a backup."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.failover.restore import Files
+from cluster.gossip import risks
+from cluster.gossip.effects import StartReplication, StopReplication
+from cluster.gossip.messages import Fail, MessageFlags, MessageType
+from cluster.gossip.outgoing import short_id
+from cluster.gossip.state import ClusterHealth, Condition
+from cluster.slots.hashing import SLOT_COUNT
+from tests.support.engines import MY_ID, TIMEOUT_MS, EngineHarness, logged, of_kind, sent
+
+ALL_SLOTS = range(SLOT_COUNT)
+LEFT, TOUCHED, BACKUP = Files("aa", "a1", is_current=True), Files("aa", "a2"), Files("bb", "b1")
+
+
+def stopped(left: Files = LEFT, *, forgets_stop: bool = False) -> EngineHarness:
+    """Return the only master of a cluster after its stop. ``forgets_stop``: nodes.conf is from before."""
+    bench = EngineHarness(slots=ALL_SLOTS, epoch=1)
+    successor = bench.peer("r", of=bench.myself)
+    bench.data.slots_with_keys = {1}
+    if not forgets_stop:
+        bench.engine.planned_stop.announce(bench.now_ms, is_stopping=True)
+        bench.hear(successor, MessageType.PONG, master_id=None, config_epoch=2, current_epoch=2)
+        bench.engine.note_exit([left], bench.now_ms)
+    return bench
+
+
+def takes_role_back(bench: EngineHarness, loaded: Files, **of_successor: int) -> bool:
+    """Start the node, and let it hear its successor. It must either replicate or request votes."""
+    bench.restart()
+    bench.effects.clear()
+    bench.engine.loaded_files = loaded
+    bench.do(bench.engine.verify_config_with_data(bench.now_ms))
+    bench.link_to(bench.find("r"))
+    fields = {"lender": short_id(MY_ID), "risk": bench.myself.risk} | of_successor
+    bench.answer(bench.find("r"), master_id=None, config_epoch=2, current_epoch=2, **fields)
+    assert not bench.state.election.is_requested, "a vote would be lost, and Redis gives no second one"
+    bench.hear(bench.find("r"), MessageType.PING)
+    requests = sent(bench.effects, MessageType.FAILOVER_AUTH_REQUEST)
+    assert bool(requests) is not bool(of_kind(bench.effects, StartReplication))
+    return bool(requests)
+
+
+def test_a_backup_takes_the_role_back_and_begins_a_new_history() -> None:
+    bench = stopped()
+    bench.data.is_complete = False
+
+    assert takes_role_back(bench, BACKUP)
+    assert bench.state.health is ClusterHealth.FAIL
+    effects = bench.hear(bench.find("r"), MessageType.FAILOVER_AUTH_ACK)
+
+    assert bench.myself.slot_count == SLOT_COUNT
+    changes = [type(effect) for effect in effects if isinstance(effect, StartReplication | StopReplication)]
+    assert changes == [StartReplication, StopReplication]
+    bench.tick()
+    assert not bench.state.lender_id and not bench.state.stop_record
+
+
+def test_a_backup_may_include_nodes_conf() -> None:
+    assert takes_role_back(stopped(forgets_stop=True), BACKUP)
+    assert not takes_role_back(stopped(forgets_stop=True), BACKUP, lender=0), "a master that had crashed"
+
+
+def test_the_files_of_the_stop_are_no_backup_even_if_they_were_moved() -> None:
+    assert not takes_role_back(stopped(), LEFT)
+    assert not takes_role_back(stopped(), TOUCHED)
+
+
+def test_a_file_that_was_outdated_at_the_stop_is_a_backup_only_if_it_was_put_in_place_again() -> None:
+    outdated = Files("aa", "a1")
+    assert not takes_role_back(stopped(outdated), outdated)
+    assert takes_role_back(stopped(outdated), TOUCHED)
+
+
+@pytest.mark.parametrize("slots", [set(), {1}])
+def test_lost_files_and_files_of_another_shard_are_no_backup(slots: set[int]) -> None:
+    bench = stopped()
+    bench.data.slots_with_keys = slots
+    if slots:
+        bench.state.unassign_slot(1)
+    assert not takes_role_back(bench, BACKUP)
+
+
+def test_a_backup_that_comes_after_the_loan_is_dropped_with_a_warning() -> None:
+    bench = stopped()
+
+    assert not takes_role_back(bench, BACKUP, lender=0)
+    assert any("My data files were replaced, but" in line for line in logged(bench.effects))
+
+
+@pytest.mark.parametrize("down_ms", [TIMEOUT_MS, TIMEOUT_MS + 1])
+def test_with_a_successor_of_redis_the_time_decides(down_ms: int) -> None:
+    bench = stopped()
+    bench.now_ms += down_ms
+
+    assert takes_role_back(bench, BACKUP, lender=0, risk=risks.UNKNOWN) is (down_ms == TIMEOUT_MS)
+
+
+@pytest.mark.parametrize("end", ["fails", "returns"])
+def test_the_loan_outlasts_a_restart_and_ends_when_the_lender_fails_or_returns_without_a_backup(end: str) -> None:
+    bench = EngineHarness()
+    master = bench.peer("a", slots=ALL_SLOTS, epoch=1)
+    bench.peer("s", of=master)
+    bench.replicate(master)
+    bench.hear(master, MessageType.PONG, mflags=MessageFlags.STOPPING)
+    assert not bench.state.lender_id, "the master may still be killed before it has saved its new role"
+    bench.hear(master, MessageType.PONG, mflags=MessageFlags.STOPPING, master_id=bench.find("s").node_id)
+    bench.restart()
+
+    effects = bench.hear(bench.find("a"), MessageType.PING, condition=Condition.HOLDS_BACKUP)
+    assert sent(effects, MessageType.PONG)[0].header.lender == short_id(master.node_id)
+    if end == "fails":
+        bench.hear(bench.find("s"), MessageType.FAIL, Fail(master.node_id))
+    else:
+        bench.hear(bench.find("a"), MessageType.PING, condition=Condition.HAS_KEYS)
+    bench.tick()
+
+    assert not bench.state.lender_id
