@@ -44,7 +44,7 @@ def restore(client: Session, argv: list[bytes]) -> bytes:
     return _restore(client, argv)
 
 
-@command("restore-asking", Flag.FAST_PATH | Flag.GROWS_MUCH)
+@command("restore-asking", Flag.FAST_PATH, Flag.GROWS_MUCH)
 def restore_asking(client: Session, argv: list[bytes]) -> bytes:
     """Handle RESTORE-ASKING, the RESTORE that MIGRATE sends to a node that imports the slot."""
     return _restore(client, argv)

@@ -527,7 +527,7 @@ def append(client: Session, argv: list[bytes]) -> bytes:
     return integer(size)
 
 
-@command("setrange", Flag.FAST_PATH | Flag.GROWS_MUCH)
+@command("setrange", Flag.FAST_PATH, Flag.GROWS_MUCH)
 def setrange(client: Session, argv: list[bytes]) -> bytes:
     db, key, patch = client.db, argv[1], argv[3]
     offset = parse_integer(argv[2])

@@ -261,6 +261,11 @@ def test_the_limit_holds_within_one_pipeline(name: str, policy: str, still_time:
         assert used(bench) < bench.server.settings.maxmemory + LARGE_BYTES + MEGABYTE
 
 
+def test_commands_that_grow_much_keep_the_fast_path(bench: ServerHarness) -> None:
+    names = {row.name for row in bench.server.commands.by_spelling.values() if row.grows_much and row.has_fast_path}
+    assert names == {b"setrange", b"setbit", b"bitfield", b"restore-asking"}
+
+
 def test_the_limit_holds_for_large_requests_between_two_ticks(still_time: StillTime) -> None:
     with ServerHarness() as bench:
         limit_to(bench, "noeviction", 20 * MEGABYTE)
