@@ -1,7 +1,6 @@
-"""The life of a set of servers: its options, start, reset and stop, and its logs.
+"""The life of a set of servers: its options, start and stop, and its logs.
 
-After ``start``, all servers answer and are in the state that the set promises. ``reset`` returns the set to this state.
-It empties the servers if only data has changed, and otherwise restarts them on the same ports.
+After ``start``, all servers answer and are in the state that the set promises.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ import shutil
 import tempfile
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from types import TracebackType
@@ -24,10 +23,9 @@ from hashslot.access import LOGIN_DIRECTIVES, Access, Login, plan_access
 from hashslot.certificates import Certificates, certificates_in
 from hashslot.directives import Directives, quoted, text_of, word_of, write_private
 from hashslot.errors import ReplyError, StartError, Unsupported
-from hashslot.leftovers import FORGET, LOOK, Usage, busy_clients
 from hashslot.ports import PortRange, is_served, lease_ports
 from hashslot.processes import ForkServer, fork_server
-from hashslot.server import LOG_FILE, Server, ask_all, fields
+from hashslot.server import LOG_FILE, Server
 
 PATIENCE_S: Final = 300.0
 """The default timeout. It is long, because a state that normally comes at once can be late on a busy machine."""
@@ -37,7 +35,6 @@ _FIRST_LOOK_S: Final = 0.001
 _LAST_LOOK_S: Final = 0.02
 _ORDER_S: Final = 6.0
 """The time after which an order is repeated. A replica gives up a CLUSTER FAILOVER after five seconds."""
-_FLUSH: Final = (("FLUSHALL",), ("FUNCTION", "FLUSH"), ("SCRIPT", "FLUSH"))
 _LASTING_REFUSALS: Final = ("NOAUTH", "NOPERM", "ERR unknown", "ERR DEBUG command not allowed")
 """The beginnings of the error replies that waiting does not end."""
 _FAILED_LINK: Final = re.compile(
@@ -117,9 +114,6 @@ class Lifecycle(ABC):
         self._leases: list[PortRange] = []
         self._lent_ports: dict[str, int] = {}
         """The ports of the set that this one replaces, by the server's name."""
-        self._fingerprints: dict[Server, object] = {}
-        self._kept_clients: set[tuple[Server, int]] = set()
-        """The ids of the clients that a reset spares."""
         self._processes: ForkServer | None = None
         self._remedies: list[Callable[[], object]] = []
         """Functions that end the faults that were caused by changes of settings."""
@@ -258,8 +252,6 @@ class Lifecycle(ABC):
             for name, content in self._files(node).items():
                 (node.folder / name).write_bytes(content if isinstance(content, bytes) else content.encode())
         self._remedies.clear()
-        self._kept_clients.clear()
-        self._fingerprints = {}
         self.is_disturbed = False
         self._launch_all(_AGREEMENT_S if self.directives else PATIENCE_S)
 
@@ -279,7 +271,6 @@ class Lifecycle(ABC):
                 raise StartError(f"the directive bind lacks {self.host}: give the option host instead")
             known = {node: len(node.log) for node in self.nodes}
             self.wait_for(is_ok, f"{type(self).__name__} to be ok", timeout_s)
-            self._fingerprints = {node: self._fingerprint(node, node.info("server")) for node in self.nodes}
         except (StartError, ReplyError, TimeoutError) as failure:
             given = f"\nGiven directives: {', '.join(self.directives)}" if self.directives else ""
             raise StartError(f"{failure}{given}") from None
@@ -374,105 +365,7 @@ class Lifecycle(ABC):
             node.hang_up()
         return ended
 
-    # Between tests ------------------------------------------------------------------------------------------
-
-    def flush(self) -> None:
-        """Delete all keys, functions and scripts on all servers."""
-        ask_all(self._writable(), *_FLUSH)
-
-    def reset(self) -> None:
-        """Return the set to its initial state: empty, without faults, each server in its first role."""
-        if self.is_disturbed or not self._empty():
-            self._restart_everything()
-
-    def _empty(self) -> bool:
-        """Delete all data and statistics. Return False if that is not enough, or if a server does not answer."""
-        masters = self._first_masters()
-        try:
-            looks = self._look(self.nodes)
-            if looks is None or any(self._needs_restart(node, info) for node, (info, _) in looks.items()):
-                return False  # Perhaps a replica follows its master no longer. Then WAIT would not end.
-            for node, (_, clients) in looks.items():
-                for number, ending in busy_clients(clients):
-                    if (node, number) not in self._kept_clients:
-                        node.call(*ending)
-            with_scripts = [node for node in self._data_nodes if Usage(looks[node][0]).has_scripts]
-            # Replicas must be empty as well before a test reads from them.
-            flush = _FLUSH[:2] if with_scripts else _FLUSH[:1]
-            ask_all(masters, *flush, ("WAIT", self.replica_count, 0))
-            ask_all(with_scripts, _FLUSH[2])
-            with contextlib.suppress(ReplyError):  # The directive rename-command may have removed a command.
-                ask_all(self._data_nodes, *FORGET)
-            for node in self._data_nodes:
-                node.own_debug_calls = 0
-                self._restore_snapshot(node)
-        except (OSError, ReplyError):
-            return False
-        return True
-
-    def _look(self, nodes: Sequence[Server]) -> dict[Server, tuple[dict[str, str], bytes]] | None:
-        """Return INFO and CLIENT LIST of each server, or None if a test has paused the clients of one."""
-        try:
-            for node in nodes:
-                node.tidy_connection()
-                node.send_all(LOOK)
-            if any(node.holds_request() for node in nodes):
-                return None
-            return {node: (fields(node.receive()), node.receive()) for node in nodes}
-        finally:
-            for node in nodes:
-                node.tidy_connection()
-
-    def _needs_restart(self, node: Server, info: dict[str, str]) -> bool:
-        has_new_password = node.access != node.first_access
-        is_changed = self._fingerprint(node, info) != self._fingerprints.get(node)
-        return has_new_password or is_changed or Usage(info).needs_restart(node.own_debug_calls)
-
-    def _fingerprint(self, node: Server, info: dict[str, str]) -> object:
-        """Return a value that changes with the state that a server's statistics do not show."""
-        return info["run_id"]
-
-    def _restore_snapshot(self, node: Server) -> None:
-        """Undo SAVE, so that no key of an earlier test returns when the server is killed and started."""
-        path = node.folder / (word_of(self.directives, "dbfilename") or "dump.rdb")
-        first = self._files(node).get(path.name)
-        if not isinstance(first, bytes):
-            path.unlink(missing_ok=True)
-        elif not path.exists() or path.stat().st_size != len(first) or path.read_bytes() != first:
-            path.write_bytes(first)
-
-    @contextlib.contextmanager
-    def keeping_clients(self) -> Iterator[None]:
-        """Let resets spare the clients that block, subscribe, monitor or track from within this block on."""
-        before = self._busy_clients()
-        yield
-        self._kept_clients |= self._busy_clients() - before
-
-    def _busy_clients(self) -> set[tuple[Server, int]]:
-        with contextlib.suppress(OSError, ReplyError):
-            looks = self._look([node for node in self.nodes if node.is_reachable]) or {}
-            return {(node, number) for node, (_, clients) in looks.items() for number, _ in busy_clients(clients)}
-        return set()
-
-    @contextlib.contextmanager
-    def replaced_by(self, other: Lifecycle) -> Iterator[None]:
-        """Run another set on the ports and in the folder of this one. Afterwards, this one is in its initial state."""
-        assert self._processes is not None
-        self._processes.kill([node.pid for node in self.nodes if node.pid])
-        for node in self.nodes:
-            node.pid = 0
-            node.hang_up()
-        other._directory, other._lent_ports = self.folder, {node.name: node.port for node in self.nodes}
-        try:
-            with other:
-                yield
-        finally:
-            self._start_anew()
-
-    def _restart_everything(self) -> None:
-        assert self._processes is not None
-        self._processes.kill([node.pid for node in self.nodes if node.pid])
-        self._start_anew()
+    # Roles --------------------------------------------------------------------------------------------------
 
     @abstractmethod
     def _first_masters(self) -> list[Server]:

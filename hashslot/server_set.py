@@ -16,8 +16,9 @@ from typing import Any, Final, Unpack
 from hashslot import libraries
 from hashslot.connection import Argument
 from hashslot.errors import ReplyError, UnusedFault
-from hashslot.lifecycle import Lifecycle, Options
+from hashslot.lifecycle import Options
 from hashslot.record import Record
+from hashslot.resets import Resettable
 from hashslot.roles import Servers
 from hashslot.server import Server
 
@@ -29,7 +30,7 @@ _LONG_MS: Final = 1_000_000_000
 _CENTURY_S: Final = 100 * 365 * 86_400
 
 
-class ServerSet(Lifecycle):
+class ServerSet(Resettable):
     """A set of servers. Use it as a context manager, or call ``start`` and ``stop``."""
 
     def __init__(self, **options: Unpack[Options]) -> None:
