@@ -140,6 +140,8 @@ def _follow_address_of_unreachable(ctx: Context, node: Node, entry: GossipEntry)
         return
     if node.has_address and _has_address_of(node, entry):
         return
+    if not node.has_address and entry.ping_sent_s:
+        return  # The sender waits for an answer too. Nodes would pass the lost address on to each other.
     close_link(ctx, node.link)
     _set_address(ctx, node, entry.ip, entry.port, entry.plain_port, entry.bus_port)
     ctx.todo(SAVE)

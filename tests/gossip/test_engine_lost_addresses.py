@@ -35,8 +35,11 @@ def test_a_replica_leaves_the_address_of_a_stranger_and_follows_the_address_that
     master, other = bench.peer("a", slots=[1], epoch=1), bench.peer("b", slots=[2], epoch=2)
     bench.replicate(master)
     elsewhere = Gossip((bench.entry(master, ip="10.1.1.1"),))
+    unanswered = Gossip((bench.entry(master, ping_sent_s=1),))
 
     assert of_kind(bench.answer(master, sender=node_id("z")), StartReplication) == [StartReplication("", 0)]
+    bench.hear(other, MessageType.PING, unanswered)
+    assert not master.has_address
     effects = bench.hear(other, MessageType.PING, elsewhere)
 
     assert of_kind(effects, StartReplication) == [StartReplication("10.1.1.1", 6379)]

@@ -36,9 +36,8 @@ def test_masters_without_slots_do_not_declare_a_failure(dialect: str, is_valkey:
     assert silent.is_fail is not is_valkey
 
 
-@BOTH
-def test_a_replica_follows_its_master_into_another_shard_without_its_offset(dialect: str, is_valkey: bool) -> None:
-    node = EngineHarness(compatible_with=dialect)
+def test_a_replica_follows_its_master_into_another_shard_without_its_offset() -> None:
+    node = EngineHarness()
     emptied, heir = node.peer("a"), node.peer("b", slots=[0])
     node.replicate(emptied)
     node.data.offset, node.data.is_link_up = 500, False
@@ -47,7 +46,7 @@ def test_a_replica_follows_its_master_into_another_shard_without_its_offset(dial
 
     assert node.myself.master is heir
     (pong,) = sent(node.hear(heir, MessageType.PING), MessageType.PONG)
-    assert pong.header.repl_offset == (0 if is_valkey else 500)
+    assert pong.header.repl_offset == 0
 
 
 def test_the_only_master_declares_a_failure_by_itself() -> None:

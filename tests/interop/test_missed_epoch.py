@@ -28,8 +28,7 @@ def test_a_replica_that_missed_an_epoch_is_elected(voters: Kind, candidate: Kind
         eventually(lambda: all(nodes_seen_by(node)[heir_id].master_id for node in others), ignore=(KeyError,))
         heir.call("SAVE")
         heir.kill9()
-        others[0].call("CLUSTER", "BUMPEPOCH")  # The master takes a new epoch only if its own is not the greatest.
-        epoch = int(eventually(lambda: master.call("CLUSTER", "BUMPEPOCH").partition(b"BUMPED ")[2]))
+        epoch = int(master.call("CLUSTER", "BUMPEPOCH").removeprefix(b"BUMPED "))
         eventually(lambda: all(nodes_seen_by(node)[master_id].config_epoch == epoch for node in others))
         master.kill9()
 

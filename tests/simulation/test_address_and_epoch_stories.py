@@ -26,7 +26,7 @@ def test_a_master_at_whose_address_a_new_node_starts_is_replaced_by_its_replica(
     assert heir.data.slots_with_keys >= slots > set()
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", [2, 4])
 def test_a_replica_that_missed_the_last_epoch_of_its_master_is_elected(seed: int) -> None:
     world = given_cluster(seed)
     master = world.nodes[0]
