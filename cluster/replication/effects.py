@@ -205,7 +205,7 @@ class RoleChanged(Value):
 
 
 class SaveReplacedData(Value):
-    """Order to save the data set in a file of its own, because that of an empty master is about to replace it."""
+    """Order to save the data set in a file of its own, because a master with another history will replace it."""
 
     __slots__ = ()
 

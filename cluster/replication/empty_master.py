@@ -82,9 +82,15 @@ class EmptyMasterGuard:
             self._state.is_yielding = True
             text = (
                 f"This master started without data, but replica {name} has data. Refusing writes until the Sentinels "
-                "promote a replica. Writes that this master has accepted since its start are lost then."
+                "promote a replica."
             )
             self._effects += [Log("warning", text), RoleChanged()]
+
+    def leave_role(self) -> None:
+        """Save the keys that this master has accepted since its start, if it has yielded and becomes a replica."""
+        if self._state.started_empty and self._first_offer_ms is not None and self._facts.has_keys():
+            text = "This master has accepted writes since it started without data. The new master does not have them."
+            self._effects += [Log("warning", text), SaveReplacedData()]
 
     def cron(self, now_ms: int) -> None:
         """Serve again when no replica offers to take over, and end the protection when its time is over."""

@@ -63,6 +63,7 @@ class Replication:
 
     def set_master(self, host: str, port: int, now_ms: int) -> list[Effect]:
         """Become a replica of the master at this address, or change the master."""
+        self.guard.leave_role()
         self.role.set_master(host, port, now_ms)
         return self.take()
 

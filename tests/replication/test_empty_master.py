@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from cluster.replication.effects import SaveReplacedData
 from cluster.replication.empty_master import OFFER_MS, PROTECTION_MS, YIELD_MS, YOUNG_MS
 from cluster.simulation.sentinels import SentinelWorld
-from tests.sentinel.stories import LIMIT_MS, cut, discovered, is_master, names, settle
+from tests.sentinel.stories import LIMIT_MS, PORT, cut, discovered, is_master, names, settle
 from tests.support.replication import follow, in_step
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually
@@ -97,6 +98,19 @@ def test_replicaof_with_the_same_address_ends_the_wait() -> None:
 
     world.run_until(world.history.copies_are_equal, OFFER_MS + 10_000)
     assert have_data(world) == [False, False]
+
+
+def test_a_master_that_has_yielded_saves_the_keys_that_it_has_accepted() -> None:
+    world = without_failovers(cache(servers=2))
+    master, replica = world.nodes
+    world.network.rejected[replica.ip, master.ip] = True
+    restart(world, 0)
+    world.run(100)
+    assert world.history.write(master, 0)
+    world.mend_network()
+    world.run_until(lambda: master.replication.state.is_yielding, 3000)
+
+    assert SaveReplacedData() in master.replication.set_master(replica.ip, PORT, master.now_ms)
 
 
 def test_a_replica_that_may_not_be_promoted_does_not_stop_the_master() -> None:

@@ -1,4 +1,4 @@
-"""The file in which a replica keeps its data before that of an empty master replaces it."""
+"""The file for a data set that is replaced because a master has restarted empty. See replication/empty_master.py."""
 
 from __future__ import annotations
 
