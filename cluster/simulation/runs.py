@@ -15,12 +15,13 @@ from cluster.simulation.durable_scenarios import DURABLE_SCENARIOS, SHAPES
 from cluster.simulation.durable_world import DurableWorld
 from cluster.simulation.faults import Fault, inject
 from cluster.simulation.promises import Promises
+from cluster.simulation.restarts import RESTARTS
 from cluster.simulation.routines import PERSISTENCE, ROUTINES, SENTINEL_SERVERS, random_persistence
 from cluster.simulation.scenarios import SCENARIOS, Cluster, Scenario, Settings
 from cluster.simulation.sentinels import DOWN_AFTER_MS, SentinelWorld
 from cluster.simulation.world import World
 
-ALL_SCENARIOS: Final = SCENARIOS | ROUTINES | DURABLE_SCENARIOS
+ALL_SCENARIOS: Final = SCENARIOS | ROUTINES | RESTARTS | DURABLE_SCENARIOS
 DURATION_MS: Final = 20_000
 HEAL_MS: Final = 90_000
 SENTINELS: Final = 3
@@ -136,8 +137,8 @@ def _plan_routine(row: Scenario, rng: Random, seed: int, nodes: int | None, sent
     if sentinels:
         servers, machines = SENTINEL_SERVERS, Cluster(SENTINEL_SERVERS.nodes + sentinels, 0)
     else:
-        servers = machines = cluster_of(nodes or rng.choice((6, 6, 9)))
-    steps, persistence = tuple(row.plan(rng, machines, 0)), random_persistence(rng, servers)
+        servers = machines = row.cluster or cluster_of(nodes or rng.choice((6, 6, 9)))
+    steps, persistence = tuple(row.plan(rng, machines, 0)), row.persistence or random_persistence(rng, servers)
     return Run(seed, servers, steps, 0, rng.choice(row.load_ms), row.settings, sentinels, persistence)
 
 

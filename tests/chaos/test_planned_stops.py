@@ -48,6 +48,28 @@ def test_a_rolling_restart_shows_no_error_and_loses_nothing(cluster: ClusterFixt
         assert cluster.master_of(key_slot(key.encode())).call("GET", key) == value.encode()
 
 
+def test_a_stopped_master_that_starts_with_a_backup_restores_it_and_one_that_starts_empty_does_not() -> None:
+    with ClusterFixture(masters=1, replicas=1) as cluster:
+        master, replica = cluster.calm().nodes
+        master.call("SET", "key", "backup")
+        master.call("SAVE")
+        snapshot = master.directory / "dump.rdb"
+        backup = snapshot.read_bytes()
+        master.call("SET", "key", "accident")
+        assert master.stop() == 0
+        assert cluster.is_master(replica)
+
+        snapshot.write_bytes(backup)
+        master.start()
+        eventually(lambda: master.call("GET", "key") == b"backup", ignore=(ReplyError,))
+        cluster.wait_in_sync()
+
+        master.kill9()
+        snapshot.unlink()
+        master.restart()
+        eventually(lambda: replica.call("GET", "key") == b"backup", ignore=(ReplyError,))
+
+
 def test_waiting_clients_are_redirected(cluster: ClusterFixture) -> None:
     master, replica = cluster.nodes[0], cluster.nodes[3]
     moved = f"MOVED {key_slot(key_of(0).encode())} 127.0.0.1:{replica.port}"

@@ -57,7 +57,7 @@ MUTATIONS = [
         "    is_old = master.crashed_ms - master.repl_offset_ms >= IN_STEP_MS\n    return (\n",
         "    is_old = master.crashed_ms - master.repl_offset_ms >= IN_STEP_MS\n    return True or (\n",
         "a replica whose link was down replaces a master that restarts",
-        "operator",
+        "restart-stale-replica",
     ),
     Mutation(
         "announced-stop-is-crash",
@@ -65,7 +65,7 @@ MUTATIONS = [
         "    if master.is_stopping:\n",
         "    if False:\n",
         "a master that stops without a successor is replaced after the crash timeout",
-        "operator",
+        "restart-backup-now",
     ),
     Mutation(
         "crash-successor-saves-less",
@@ -73,7 +73,7 @@ MUTATIONS = [
         "    if not risks.keeps_as_well(",
         "    if False and not risks.keeps_as_well(",
         "a replica without persistence replaces a master that restarts",
-        "operator",
+        "restart-killed-pair",
     ),
     Mutation(
         "successor-saves-less",
@@ -81,7 +81,7 @@ MUTATIONS = [
         "    return master_risk == UNKNOWN or replica_risk <= master_risk",
         "    return True",
         "the role passes at a stop to a replica that saves less",
-        "operator",
+        "restart-stopped-pair",
     ),
     Mutation(
         "stale-replica-elected-early",
@@ -89,7 +89,7 @@ MUTATIONS = [
         "    if master.crashed_ms and ctx.state.in_step_ms != master.crashed_ms:",
         "    if False:",
         "a stale replica is elected early, because another one was in step",
-        "operator",
+        "restart-stale-sibling",
     ),
     Mutation(
         "backup-dropped",
@@ -97,7 +97,7 @@ MUTATIONS = [
         " and is_replaced and ",
         " and False and ",
         "a master that starts with a backup stays a replica",
-        "operator",
+        "restart-backup",
     ),
     Mutation(
         "any-file-is-backup",
@@ -105,7 +105,7 @@ MUTATIONS = [
         " and is_replaced and ",
         " and ",
         "a master takes its role back with the files of its stop",
-        "operator",
+        "restart-planned",
     ),
     Mutation(
         "empty-master-serves",
@@ -113,7 +113,7 @@ MUTATIONS = [
         "    has_right_data = not state.lacks_data and",
         "    has_right_data = True and",
         "a master that has lost its data accepts writes",
-        "operator",
+        "restart-empty",
     ),
     Mutation(
         "empty-master-wipes",
@@ -121,7 +121,7 @@ MUTATIONS = [
         "    if state.refuses_replicas or address in state.refused_replicas:",
         "    if False:",
         "replicas copy a master that has lost its data",
-        "operator",
+        "restart-empty",
     ),
     Mutation(
         "lender-is-wiped",
@@ -129,7 +129,7 @@ MUTATIONS = [
         " or node.node_id == state.lender_id]",
         "]",
         "a successor that returns with an old snapshot replaces the newer one of the former master",
-        "operator",
+        "restart-old-snapshot",
     ),
     # Elections
     Mutation(
