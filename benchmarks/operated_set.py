@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import math
 import shutil
 import signal
 import time
@@ -11,6 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, Self
 
 from benchmarks.chaos import keys_in
+from cluster.replication.empty_master import YOUNG_MS
 from cluster.simulation.faults import Fault
 from cluster.simulation.promises import EMPTY_MS
 from cluster.simulation.runs import Run
@@ -37,7 +39,7 @@ class OperatedSet:
     """The servers of one kind for a routine, in the order of the simulator: masters, replicas, Sentinels."""
 
     def __init__(self, kind: Kind, routine: Run) -> None:
-        shape = routine.cluster
+        shape, self._timeout_ms = routine.cluster, routine.timeout_ms
         self._group: ClusterFixture | SentinelGroup
         if routine.sentinels:
             self._group = SentinelGroup(
@@ -47,13 +49,7 @@ class OperatedSet:
             )
             self._processes: list[Server] = [*self._group.nodes, *self._group.sentinels]
         else:
-            self._group = ClusterFixture(
-                shape.masters,
-                shape.replicas_each,
-                kind,
-                cluster_node_timeout=routine.timeout_ms,
-                cluster_allow_replica_migration="no",
-            )
+            self._group = ClusterFixture(shape.masters, shape.replicas_each, kind, cluster_allow_replica_migration="no")
             self._processes = list(self._group.nodes)
         for server, persistence in zip(self._group.nodes, routine.persistence, strict=True):
             server.directives |= DIRECTIVES[persistence]
@@ -61,15 +57,19 @@ class OperatedSet:
         self._shards = [self._group.nodes[index :: shape.masters] for index in range(shape.masters)]
         self._tags = [keys_in(first, last)[0] for first, last in slot_ranges(shape.masters)]
         self._ended: dict[Server, float] = {}
-        self._empty_until: dict[Server, float] = {}
-        """The end of the window ``empty master`` (cluster/simulation/promises.py) of each server under Sentinels."""
-        self.acknowledged: set[bytes] = set()
-        """The keys that a server has acknowledged outside that window."""
+        self._written: dict[bytes, float] = {}
+        """The time of each acknowledged key."""
+        self._empty_since = math.inf
+        """The time at which the first master under Sentinels came back empty."""
+        self._repaired = 0.0
+        """The last time at which a process was started, or a link was mended."""
         self.absences: list[float] = []
         """The times for which the first masters were away."""
 
     def __enter__(self) -> Self:
         self._group.__enter__()
+        if isinstance(self._group, ClusterFixture):  # With a long timeout, Redis needs long to form a cluster.
+            _send(f"CONFIG SET cluster-node-timeout {self._timeout_ms}", "CONFIG REWRITE")(self._processes)
         return self
 
     def __exit__(self, *_exception: object) -> None:
@@ -85,21 +85,27 @@ class OperatedSet:
             for server in shard:
                 with contextlib.suppress(OSError, ReplyError), server.raw(timeout=REPLY_SECONDS) as connection:
                     connection.call("SET", key, "")
-                    if time.monotonic() > self._empty_until.get(server, 0):
-                        self.acknowledged.add(key)
+                    self._written[key] = time.monotonic()
                     break
 
     def perform(self, step: Fault) -> None:
         """Take a step, and return when it is done."""
-        processes = [self._processes[index] for index in step.nodes]
+        processes, began = [self._processes[index] for index in step.nodes], time.monotonic()
         STEPS[step.kind](processes)
+        if step.kind in ("start", "link-up"):
+            self._repaired = time.monotonic()
         for process in processes:
             if not process.running:
                 self._ended.setdefault(process, time.monotonic())
             elif process in self._ended and any(process is shard[0] for shard in self._shards):
                 self.absences.append(time.monotonic() - self._ended.pop(process))
                 if isinstance(self._group, SentinelGroup) and "db0" not in process.info("keyspace"):
-                    self._empty_until[process] = time.monotonic() + EMPTY_MS / 1000
+                    self._empty_since = began
+
+    def acknowledged(self) -> set[bytes]:
+        """Return the acknowledged keys, except those in the window ``empty master`` of the simulator."""
+        until = min(self._repaired + EMPTY_MS / 1000, self._empty_since + YOUNG_MS / 1000)
+        return {key for key, written in self._written.items() if not self._empty_since <= written <= until}
 
     def settle(self, seconds: float) -> bool:
         """Wait until each shard has one master that serves, with all replicas connected. Return False if it has not."""

@@ -63,14 +63,15 @@ def compare(routine: Run) -> Comparison:
     with OperatedSet("ours", routine) as ours, OperatedSet("real", routine) as real:
         _perform(routine.faults, (ours, real))
         is_settled, redis_is_settled = ours.settle(SETTLE_SECONDS), real.settle(SETTLE_SECONDS)
-        keys = ours.acknowledged & real.acknowledged
+        keys = ours.acknowledged() & real.acknowledged()
         lost_here, lost_there = keys - ours.keys(), keys - real.keys()
+        chance = _near_timeout(routine, ours.absences) if is_settled and lost_here - lost_there else ""
         comparison = Comparison(
             len(keys),
             len(lost_here & lost_there),
             len(lost_here - lost_there),
             len(lost_there - lost_here),
-            _near_timeout(routine, ours.absences) if redis_is_settled else "Redis did not settle",
+            chance if redis_is_settled else "Redis did not settle",
             never_settled=not is_settled,
         )
         if comparison.has_failed:

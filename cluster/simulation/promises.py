@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
+from cluster.replication.empty_master import YOUNG_MS
 from cluster.simulation.data_set import DataSet
 from cluster.simulation.history import History, Write
 
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
 PING_MS: Final = 1100
 """A timeout counts from the last answer, which can be so much older than the end of the process."""
 EMPTY_MS: Final = 1500
-"""A replica that runs has called its master within this time after the master's start."""
+"""A replica calls its master within this time after all processes run and all links work."""
 
 
 @attrs.define(eq=False)
@@ -46,7 +47,7 @@ class _Shard:
     rescued: list[Write] = attrs.field(factory=list)
     """The writes that must survive only because a replica had them when the master came back empty."""
     is_restoring: bool = False
-    """True from the restore of the keeper's backup until that server is master again."""
+    """True from the restore of the keeper's backup until that server is the only master again."""
     is_overdue: bool = False
     """True after a master was away for the timeout."""
 
@@ -57,6 +58,8 @@ class Promises(History):
     def __init__(self, world: AnySimulation, masters: int, timeout_ms: int) -> None:
         super().__init__(world)
         self._timeout_ms = timeout_ms
+        self._impaired_ms = 0
+        """The last time at which a process was away, or a link was down."""
         self._shards = [_Shard(world.nodes[index::masters], *[world.nodes[index]] * 2) for index in range(masters)]
 
     def _shard_of(self, server: SimulatedServer) -> _Shard:
@@ -65,8 +68,12 @@ class Promises(History):
     # -- clients ----------------------------------------------------------------------------------------
 
     def run_clients(self) -> None:
+        is_away = any(not host.is_running or host.is_starting for host in self.world.hosts())
+        if is_away or any(server.has_wrong_password for server in self.world.nodes):
+            self._impaired_ms = self.world.now_ms
         for shard in self._shards:
             self._watch(shard)
+            shard.is_restoring = shard.is_restoring and not _is_only_master(shard.keeper, shard)
         super().run_clients()
 
     def may_reach(self, _server: SimulatedServer) -> bool:
@@ -109,11 +116,9 @@ class Promises(History):
     def take_slots(self, server: SimulatedServer, slots: Iterable[int]) -> None:
         shard = self._shard_of(server)
         former, shard.master = shard.master, server
-        shard.is_restoring &= server is not shard.keeper
         if shard.came_back_empty and not server.settings.cluster_enabled:
-            first = [
-                write for write in shard.writes if 0 <= write.at_ms - former.started_ms <= EMPTY_MS + self.world.load_ms
-            ]
+            last_ms = min(self._impaired_ms + EMPTY_MS, former.started_ms + self.world.load_ms + YOUNG_MS)
+            first = [write for write in shard.writes if former.started_ms <= write.at_ms <= last_ms]
             _excuse(first, "empty master", but=_numbers(server.data))
         if shard.is_overdue:
             self._change_keeper(shard)
@@ -166,6 +171,11 @@ class Promises(History):
                     f"{last.at_ms} ms"
                 )
         super().check_end()
+
+
+def _is_only_master(server: SimulatedServer, shard: _Shard) -> bool:
+    masters = [each for each in shard.servers if each.is_running and not each.replication.state.is_replica]
+    return server is shard.master and masters == [server]
 
 
 def _numbers(data: DataSet) -> set[int]:

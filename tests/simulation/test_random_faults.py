@@ -13,7 +13,6 @@ import attrs
 import pytest
 
 from cluster.simulation.faults import Fault
-from cluster.simulation.routines import ROUTINES
 from cluster.simulation.runs import ALL_SCENARIOS, Run, as_test, failure_of, plan_run, run, shorten
 from cluster.simulation.scenarios import Cluster
 
@@ -25,7 +24,7 @@ def test_a_cluster_survives_random_faults(seed: int) -> None:
     run(plan_run("random", seed, duration_ms=DURATION_MS))
 
 
-@pytest.mark.parametrize("scenario", [name for name in ALL_SCENARIOS if name != "random" and name not in ROUTINES])
+@pytest.mark.parametrize("scenario", [name for name in ALL_SCENARIOS if name != "random"])
 @pytest.mark.slow
 def test_a_cluster_survives_the_scenario(scenario: str) -> None:
     run(plan_run(scenario, seed=0, duration_ms=DURATION_MS))
