@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.faults import Fault, inject
+from cluster.simulation.faults import Fault
 from cluster.simulation.runs import Run, run
 from cluster.simulation.scenarios import Cluster, Settings
 
@@ -57,9 +57,8 @@ def test_the_final_check_waits_for_a_failover_that_was_ordered_during_the_faults
     assert run(Run(8, Cluster(1, 2), faults, 1600, 0, {"durable_writes": "yes"})).lost == {}
 
 
-@pytest.mark.xfail(raises=TimeoutError, reason="peers take the messages of a node whose epoch has fallen for old ones")
-def test_all_nodes_follow_a_durable_master_whose_config_epoch_is_below_that_of_its_predecessor() -> None:
-    """Node 4 is elected under epoch 10, then node 3 under epoch 9. Nodes 1 and 2 name node 4 as the owner for good."""
+def test_all_nodes_follow_a_durable_master_after_many_elections_in_partitions() -> None:
+    """With another order of messages, such faults can leave a master with a smaller epoch than its predecessor's."""
     faults = (
         Fault(0, "partition", (0, 3), 0),
         Fault(400, "mend", (), 0),
@@ -88,15 +87,8 @@ def test_all_nodes_follow_a_durable_master_whose_config_epoch_is_below_that_of_i
         Fault(18500, "mend", (0, 1, 2, 3, 4), 0),
     )
     settings: Settings = {"cluster_require_full_coverage": False, "durable_writes": "yes", "appendfsync": "always"}
-    world = Run(700936, Cluster(1, 4), faults, 20_000, 0, settings).create(None)
-    world.load_ms = 0
-    inject(world, faults, 20_000)
-    world.heal()
-    world.run(10_000)
 
-    if not world.is_healed():  # Any other failed check, such as a lost write, is no expected failure.
-        raise TimeoutError("the nodes do not agree on the owner of the slots")
-    world.check_healed()
+    run(Run(700936, Cluster(1, 4), faults, 20_000, 0, settings))
 
 
 @pytest.mark.parametrize("source_back_ms", [4300, 5308])
