@@ -138,7 +138,9 @@ class Promises(History):
             shard.came_back_empty = not server.data.writes
         if server is shard.master and shard.came_back_empty:
             copies = [_numbers(each.data) for each in shard.servers if each.is_awake and each.has_complete_data]
-            best = max(copies, key=len, default=set())
+            # Sentinels cannot tell which of two replicas that have started from append-only files has more.
+            choose = max if server.settings.cluster_enabled else min
+            best = choose(filter(None, copies), key=len, default=set[int]())
             shard.rescued = [write for write in shard.writes if write.window == "unsaved" and write.number in best]
             for write in shard.rescued:
                 write.window = ""
