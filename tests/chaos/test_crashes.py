@@ -43,7 +43,7 @@ def test_a_replica_of_redis_replaces_a_killed_master_long_before_the_node_timeou
 
 def test_sentinels_replace_a_killed_master_before_it_counts_as_silent() -> None:
     """`python -m benchmarks sentinel` measures the time."""
-    lines = [f"down-after-milliseconds {NAME} 600000"]
+    lines = [f"down-after-milliseconds {NAME} 600000", f"crash-timeout {NAME} 500"]
     with SentinelGroup(sentinels=["ours"] * 3, nodes=["ours"] * 3, sentinel_lines=lines) as group:
         replicas = group.nodes[1:]
         group.master.kill9()
