@@ -17,7 +17,6 @@ _IN_BOTH: Final[_Changes] = {
     b"NOAUTH HELLO must": {b"HELLO AUTH": b"HELLO <proto> AUTH"},
     b"ERR Invalid debug level.": {b"debug": b"log"},
     b"ERR redis.set_repl() requires": {b"two arguments": b"one argument"},
-    b"ERR FAILOVER not allowed in cluster mode.": {b" Use CLUSTER FAILOVER command instead.": b""},
 }
 _OF_SERVER_API: Final = (
     *(b"redis.log()", b"redis.setresp()", b"redis.register_function", b"calling redis.", b"Invalid command passed to"),

@@ -87,6 +87,12 @@ def test_errors_name_valkey_unless_it_poses_as_redis() -> None:
     assert reworded(errors.LOADING, settings) == errors.LOADING
 
 
+@pytest.mark.parametrize("dialect", [REDIS_8_0, VALKEY_9_1])
+def test_the_refusal_of_failover_in_a_cluster_keeps_its_advice(dialect: str) -> None:
+    text = b"ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead."
+    assert reworded(text, Settings(compatible_with=dialect)) == text
+
+
 def test_formats_of_the_log(tmp_path: Path) -> None:
     settings = Settings(logfile=str(tmp_path / "log"), log_format="json", log_timestamp_format="milliseconds")
     log = Log(settings, lambda: "M", lambda: 1_700_000_000_123_456)
