@@ -42,12 +42,13 @@ class Certificates(NamedTuple):
 
 def certificates_in(folder: Path, host: str) -> Certificates:
     """Return the certificates of a folder. Make them if they are missing."""
-    if not (folder / "redis.crt").exists():
+    paths = [folder / name for name in ("ca.crt", "redis.crt", "redis.key")]
+    if not all(path.exists() for path in paths):
         folders.make_empty(folder, 0o700)
         make_authority(folder, host)
         sign(folder, "redis", "hashslot")
         (folder / "ca.key").unlink()  # Clients trust the authority, so it must sign nothing else.
-    return Certificates(*(str(folder / name) for name in ("ca.crt", "redis.crt", "redis.key")))
+    return Certificates(*map(str, paths))
 
 
 def make_authority(folder: Path, host: str) -> None:

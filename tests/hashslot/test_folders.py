@@ -43,7 +43,7 @@ def test_the_folders_of_the_tutorial_are_refused(
     assert read(tmp_path) == files
 
 
-@pytest.mark.parametrize("name", ["node/notes.txt", "node", "tls/ca.key"])
+@pytest.mark.parametrize("name", ["node/notes.txt", "node", "tls/ca.key", "tls/redis.crt"])
 def test_the_python_interface_refuses_the_users_files(name: str, tmp_path: Path) -> None:
     write(tmp_path, {name: "mine"})
     with pytest.raises(hashslot.StartError, match="was not made by Hashslot"):
