@@ -60,6 +60,12 @@ def test_a_blocked_client_that_has_lost_its_permission_gets_no_element(bench: Se
     assert admin.ask("LLEN", "jobs") == b":1\r\n"
 
 
+def test_a_selector_that_is_not_closed_before_the_next_one_is_refused(bench: ServerHarness) -> None:
+    reply = bench.connect().ask("ACL", "SETUSER", "u", "(+get", "~a", "(+set", "~b)")
+
+    assert reply == b"-ERR Error in ACL SETUSER modifier '(+get ~a (+set ~b)': Syntax error\r\n"
+
+
 @pytest.mark.parametrize(
     ("announced", "ports"),
     [

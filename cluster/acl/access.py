@@ -76,7 +76,7 @@ class AccessControl:
         """Create or change a user as ACL SETUSER does. On DefinitionError nothing has changed."""
         user = self._users.get(name)
         staged = user.copy() if user is not None else self.new_user(name)
-        for rule in merge_selectors(words, self.catalog.dialect):
+        for rule in merge_selectors(words):
             try:
                 self.apply(staged, rule)
             except RuleError as refusal:

@@ -71,7 +71,7 @@ def _apply_rules(acl: AccessControl, user: User, words: list[bytes], where: byte
     Only unknown commands are quoted, because any other refused rule may contain a password.
     """
     try:
-        rules = merge_selectors(words, acl.catalog.dialect)
+        rules = merge_selectors(words)
     except DefinitionError:
         return [where + b": Unmatched parenthesis in selector definition."]
     problems = []

@@ -17,13 +17,12 @@ from cluster.acl import errors
 from cluster.acl.catalog import Catalog
 from cluster.acl.errors import DefinitionError, RuleError
 from cluster.acl.selectors import Selector, c_string
-from cluster.dialects import IN_REDIS_7, REDIS_7_0, changed_after_7_0
+from cluster.dialects import changed_after_7_0
 from cluster.resp.parser import split_inline
 
 _HASH_LENGTH: Final = 64
 _HEX: Final = frozenset(b"0123456789abcdef")
 _SANITIZES_AT_FIRST: Final = changed_after_7_0(None, True)
-_DROPS_OPEN_SELECTOR: Final = IN_REDIS_7
 
 
 @attrs.define(eq=False)
@@ -189,12 +188,12 @@ def _check_hash(hashed: bytes) -> None:
         raise RuleError(errors.BAD_HASH)
 
 
-def merge_selectors(words: Iterable[bytes], dialect: str = REDIS_7_0) -> list[bytes]:
+def merge_selectors(words: Iterable[bytes]) -> list[bytes]:
     """Join the words of each selector into one rule. Raises DefinitionError for an unclosed parenthesis."""
     rules: list[bytes] = []
     opened: list[bytes] = []
     for word in words:
-        if word.startswith(b"(") and not word.endswith(b")") and (not opened or _DROPS_OPEN_SELECTOR[dialect]):
+        if word.startswith(b"(") and not word.endswith(b")") and not opened:
             opened = [word]
         elif opened:
             opened.append(c_string(word))

@@ -137,7 +137,7 @@ def test_channels_of_new_users_are_as_the_setting_has_them() -> None:
     [
         ("a b", ["a", "b"]),
         ("(a b) c", ["(a b)", "c"]),
-        ("(a (b c) d", ["(b c)", "d"]),
+        ("(a (b c) d", ["(a (b c)", "d"]),
         ("() a)", ["()", "a)"]),
     ],
 )

@@ -20,6 +20,7 @@ from cluster.acl.catalog import CATEGORIES
 from cluster.acl.errors import DefinitionError
 from cluster.acl.users import merge_selectors
 from tests.support.differential import acl
+from tests.support.differential.corrections import reopens_selector
 from tests.support.differential.vocabulary import Request, weighted
 from tests.support.servers import OurNode, RealRedis, Server
 from tests.support.wire import RawConnection, ReplyError
@@ -249,6 +250,7 @@ def readers() -> Iterator[tuple[Both, list[Path]]]:
 @given(text=st.lists(_file_lines, max_size=4).map(b"\n".join))
 def test_files_are_read_alike(readers: tuple[Both, list[Path]], text: bytes) -> None:
     assume(b"\0" not in text and _closes_its_parentheses(text))
+    assume(not any(reopens_selector(line.strip(b" \t\r").split(b" ")[2:]) for line in text.split(b"\n")))
     both, paths = readers
     for path in paths:
         # The test's connections belong to the default user, so this user must keep its permissions.

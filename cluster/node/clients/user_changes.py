@@ -155,7 +155,7 @@ class UserChanges:
         user = self._acl.new_user(name)
         if name == self._acl.default.name:
             self._acl.apply(user, b"reset")
-        for rule in merge_selectors(rest, self._acl.catalog.dialect):
+        for rule in merge_selectors(rest):
             try:
                 self._acl.apply(user, rule)
             except RuleError as refusal:

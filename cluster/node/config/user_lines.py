@@ -40,7 +40,7 @@ class UserLines:
         all_channels = self._settings.acl_pubsub_default == "allchannels"
         user = User.create(name, self._catalog, all_channels=all_channels)
         try:
-            rules = merge_selectors(words, self._catalog.dialect)
+            rules = merge_selectors(words)
         except DefinitionError:
             opened = max(index for index, word in enumerate(words) if word.startswith(b"(") and not word.endswith(b")"))
             raise _refused(line[opened], str(UnknownCommandError())) from None

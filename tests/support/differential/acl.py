@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from cluster.acl.catalog import CATEGORIES
 from cluster.sessions.registry import read_records
+from tests.support.differential.corrections import reopens_selector
 from tests.support.differential.vocabulary import Request, Requests, weighted, words
 
 USERS = (b"alice", b"bob", b"default")
@@ -77,7 +78,7 @@ definitions: Requests = st.builds(
     st.sampled_from((*USERS[:2], b"sp ace")),
     st.lists(user_rules, max_size=6),
     st.booleans(),
-)
+).filter(lambda request: not reopens_selector(request))
 
 beginnings: Requests = st.builds(
     lambda name, rules: (b"ACL", b"SETUSER", name, *rules.split()),

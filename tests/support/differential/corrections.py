@@ -1,4 +1,4 @@
-"""The wrong results of Redis 7.0 in consumer groups, which comparisons with that server leave out.
+"""The wrong results of Redis 7.0, which comparisons with that server leave out.
 
 docs/compatibility.md lists them. The comparisons with Redis 8.0 and Valkey run the same code and leave out nothing.
 """
@@ -6,6 +6,7 @@ docs/compatibility.md lists them. The comparisons with Redis 8.0 and Valkey run 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 
 REFUSED_LAST_ID = "smaller than current max_deleted_entry_id"
 """The error of an XSETID that Redis 7.0 accepts."""
@@ -37,3 +38,16 @@ def needed_by_redis_7(commands: list[list[bytes]]) -> list[int]:
         else:
             kept.append(index)
     return kept
+
+
+def reopens_selector(words: Iterable[bytes]) -> bool:
+    """Return whether a selector begins inside of another one. Redis 7.0 drops the first, and reports no error."""
+    is_open = False
+    for word in words:
+        if word.endswith(b")"):
+            is_open = False
+        elif word.startswith(b"("):
+            if is_open:
+                return True
+            is_open = True
+    return False
