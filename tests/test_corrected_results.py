@@ -42,6 +42,16 @@ def test_the_last_id_of_a_stream_stays_above_deleted_entries(bench: ServerHarnes
     assert b"smaller than current max_deleted_entry_id" in client.ask("XSETID", "s", 4)
 
 
+def test_a_script_passes_a_large_integer_without_an_exponent(bench: ServerHarness) -> None:
+    script = "redis.call('INCRBY', 'n', 17e17) return redis.call('GET', 'n')"
+
+    assert bench.connect().ask("EVAL", script, 0) == b"$19\r\n1700000000000000000\r\n"
+
+
+def test_lpos_refuses_the_rank_without_a_positive_counterpart(bench: ServerHarness) -> None:
+    assert bench.connect().ask("LPOS", "l", "a", "RANK", -(2**63)).startswith(b"-ERR value is out of range")
+
+
 def test_a_cached_result_of_a_script_is_invalidated_by_a_key_that_it_did_not_declare(bench: ServerHarness) -> None:
     client = bench.connect()
     client.pipeline(("HELLO", 3), ("CLIENT", "TRACKING", "ON"), ("EVAL_RO", "return redis.call('GET', 'k')", 0))

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from typing import Final
 
 from cluster import errors
-from cluster.dialects import IN_NEWER
 from cluster.errors import CommandError
 from cluster.keyspace.lists import ListValue
 from cluster.keyspace.strings import INT64_MAX
@@ -23,7 +22,6 @@ _BAD_RANK: Final = (
     b"from the end of the list"
 )
 _LOWEST: Final = -(2**63)
-_REFUSES_LOWEST: Final = IN_NEWER
 _ENCODE: Final = listpack.encode
 
 
@@ -240,16 +238,16 @@ def lmpop(client: Session, argv: list[bytes]) -> bytes:
     return client.encoder.null_array
 
 
-def _refuse_lowest(client: Session, number: int) -> None:
+def _refuse_lowest(number: int) -> None:
     """Refuse the one count or rank that has no positive counterpart."""
-    if number == _LOWEST and _REFUSES_LOWEST.of(client.server.settings):
+    if number == _LOWEST:
         raise CommandError(b"ERR value is out of range, value must between %d and %d" % (-INT64_MAX, INT64_MAX))
 
 
 @command("lrem")
 def lrem(client: Session, argv: list[bytes]) -> bytes:
     key, count = argv[1], parse_integer(argv[2])
-    _refuse_lowest(client, count)
+    _refuse_lowest(count)
     value = _lookup_for_write(client, key)
     if value is None:
         return ZERO
@@ -379,8 +377,7 @@ def lpos(client: Session, argv: list[bytes]) -> bytes:
     if value is None:
         return client.encoder.null if count is None else EMPTY_ARRAY
     backwards = rank < 0
-    # In C the negative of INT64_MIN is INT64_MIN again. Every match then has a high enough rank.
-    wanted = abs(rank) if rank != _LOWEST else 1
+    wanted = abs(rank)
     last = len(value) - 1
     found = []
     for ordinal, distance in enumerate(value.positions(argv[2], most, backwards=backwards), 1):
@@ -407,7 +404,7 @@ def _parse_lpos(client: Session, options: list[bytes]) -> tuple[int, int | None,
             rank = parse_integer(argument)
             if rank == 0:
                 raise CommandError(_BAD_RANK)
-            _refuse_lowest(client, rank)
+            _refuse_lowest(rank)
             continue
         negative = b"ERR %b can't be negative" % option
         number = parse_integer(argument, negative)

@@ -71,7 +71,7 @@ static PyObject *left[3];
 static PyObject *text_of_number(double value, int has_short_doubles)
 {
     if (value <= -WHOLE_MAX || value >= WHOLE_MAX || value != (double)(long long)value) {
-        if (has_short_doubles)
+        if (has_short_doubles || value <= -WHOLE_MAX || value >= WHOLE_MAX)
             return NULL;
         char *digits = PyOS_double_to_string(value, 'g', 17, 0, NULL);
         PyObject *made = digits == NULL ? NULL : PyBytes_FromString(digits);

@@ -8,7 +8,7 @@ from typing import Final
 
 from cluster.native import kernel
 
-_INTEGER_MAX: Final = float(1 << 62)
+INTEGER_MAX: Final = float(1 << 62)
 _with_17_digits: Final = kernel.format_double
 
 
@@ -17,7 +17,7 @@ def short_double(value: float) -> bytes:
     size = abs(value)
     if size == 0 or math.isinf(size) or math.isnan(size):
         return _with_17_digits(value)
-    if size <= _INTEGER_MAX and size % 1 == 0:
+    if size <= INTEGER_MAX and size % 1 == 0:
         return _with_17_digits(value) if size < 1e17 else b"%d" % int(value)
     text = repr(value)
     if size >= 1e-3 and (size < 1e4 or (size < 1e16 and "." in text[-7:])):

@@ -14,13 +14,13 @@ from typing import Any, Final
 
 from hiredis import Reader
 
-from cluster.resp.doubles import short_double
+from cluster.resp.doubles import INTEGER_MAX, short_double
 
 MakeTable = Callable[[Any], Any]
 """Function that creates a Lua table from a list or a dict."""
 
 NOT_RUNNING: Final = b"ERR redis.call/pcall can only be called inside a script invocation"
-_EXACT_INTEGER_MAX: Final = 10**17
+_LEAST_WITH_EXPONENT: Final = 10**17
 _NO_ARGUMENT: Final = b"Please specify at least one argument for this redis lib call"
 _BAD_ARGUMENT: Final = b"Lua redis lib command arguments must be strings or integers"
 
@@ -80,13 +80,14 @@ def command_of(arguments: tuple[Any, ...], has_short_doubles: bool = False) -> l
 
 def _argument_of(value: Any, has_short_doubles: bool) -> bytes | None:
     """Convert a number to a command argument with all its digits; None for other types."""
-    if has_short_doubles and type(value) in (int, float) and not math.isnan(value):
+    if type(value) not in (int, float):
+        return None
+    if math.isnan(value):
+        return _nan(value)
+    # Redis 7.0 gives an exponent to a large integer, such as a time in nanoseconds. INCRBY refuses that text.
+    if has_short_doubles or _LEAST_WITH_EXPONENT <= abs(value) <= INTEGER_MAX:
         return short_double(float(value))
-    if type(value) is int:
-        return b"%d" % value if -_EXACT_INTEGER_MAX < value < _EXACT_INTEGER_MAX else b"%.17g" % value
-    if type(value) is float:
-        return b"%.17g" % value if not math.isnan(value) else _nan(value)
-    return None
+    return b"%.17g" % value
 
 
 def _nan(value: float) -> bytes:

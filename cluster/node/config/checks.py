@@ -120,20 +120,21 @@ def replica_address(value: str, settings: Settings) -> None:
 # --- The whole configuration, at the start ----------------------------------------------------------------------------
 
 
-def check_whole(settings: Settings) -> None:
-    """Refuse directives that cannot work together."""
+def check_whole(settings: Settings, config_path: str) -> None:
+    """Refuse directives that cannot work together. ``config_path`` is the file that has them, or empty."""
     if settings.cluster_enabled and settings.replicaof:
         raise ConfigError("replicaof directive not allowed in cluster mode")
     if settings.durable_writes != "no" and not settings.cluster_enabled:
         raise ConfigError("durable-writes needs cluster-enabled yes")
     if max(settings.databases, settings.cluster_databases) > DATABASES_MAX:
         raise ConfigError(f"more than {DATABASES_MAX} databases")
-    _check_files_differ(settings)
+    _check_files_differ(settings, config_path)
 
 
-def _check_files_differ(settings: Settings) -> None:
+def _check_files_differ(settings: Settings, config_path: str) -> None:
     """Refuse one path for two files if one of them has data. The node would write the other file over it."""
     with_data = {
+        "the configuration file": config_path,
         "dbfilename": settings.dbfilename,
         "appenddirname": settings.appenddirname if settings.appendonly else "",
         "cluster-config-file": settings.cluster_config_file if settings.cluster_enabled else "",

@@ -242,7 +242,7 @@ class Config:
             except OSError as error:
                 raise config_file.fatal(f"Can't open the log file: {reason_of(error)}") from None
         try:
-            check_whole(settings)
+            check_whole(settings, self.path or "")
         except ConfigError as refusal:
             raise config_file.fatal(str(refusal)) from None
 

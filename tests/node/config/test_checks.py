@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from cluster.errors import CommandError, ConfigError
+from cluster.node.config.checks import check_whole
+from cluster.settings import Settings
 from tests.node.config.config_support import loaded
 
 
@@ -36,6 +38,11 @@ def test_addresses_and_host_names_can_be_announced(address: str) -> None:
     settings = loaded(f'cluster-announce-ip "{address}"\nreplica-announce-ip "{address}"').settings
 
     assert settings.cluster_announce_ip == settings.replica_announce_ip == address
+
+
+def test_no_other_file_may_replace_the_configuration_file() -> None:
+    with pytest.raises(ConfigError, match="the configuration file and pidfile"):
+        check_whole(Settings(dir="/etc/redis", pidfile="redis.conf"), "/etc/redis/redis.conf")
 
 
 def test_config_set_refuses_an_address_with_a_port() -> None:

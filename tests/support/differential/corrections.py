@@ -8,8 +8,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-REFUSED_LAST_ID = "smaller than current max_deleted_entry_id"
-"""The error of an XSETID that Redis 7.0 accepts."""
+NEW_REFUSAL = re.compile(r"smaller than current max_deleted_entry_id|must between -9223372036854775807 and")
+"""The errors of XSETID, LPOS and LREM for requests that Redis 7.0 accepts."""
 
 _COUNTER = re.compile(
     rb"(\r\n(?:entries-read|lag)\r\n)(?::-?\d+|\$-1|_)|(\r\nENTRIESREAD\r\n)\$\d+\r\n-?\d+|('entries_read': )-?\d+"

@@ -312,7 +312,7 @@ class Pair(BothServers):
     def same(self, what: str, ours: object, theirs: object) -> None:
         """Assert that two values are equal. The failure message lists all requests of the run."""
         if ours != theirs and self.dialect == REDIS_7_0:
-            assume(corrections.REFUSED_LAST_ID not in repr(ours))
+            assume(not corrections.NEW_REFUSAL.search(repr(ours)))
             ours, theirs = corrections.without_counters(ours), corrections.without_counters(theirs)
         assert ours == theirs, self.story(f"{what} differ:\n  ours:   {ours!r:.2000}\n  theirs: {theirs!r:.2000}")
 
