@@ -134,13 +134,15 @@ class Promises(History):
 
     def restarted(self, server: SimulatedServer) -> None:
         shard = self._shard_of(server)
+        self._impaired_ms = self.world.now_ms
         if server is shard.master:
             shard.came_back_empty = not server.data.writes
         if server is shard.master and shard.came_back_empty:
             copies = [_numbers(each.data) for each in shard.servers if each.is_awake and each.has_complete_data]
-            # Sentinels cannot tell which of two replicas that have started from append-only files has more.
-            choose = max if server.settings.cluster_enabled else min
-            best = choose(filter(None, copies), key=len, default=set[int]())
+            best = max(copies, key=len, default=set())
+            if not server.settings.cluster_enabled:
+                # Sentinels cannot tell which of two replicas that have started from append-only files has more.
+                best = best.intersection(*filter(None, map(_held_by, shard.servers)))
             shard.rescued = [write for write in shard.writes if write.window == "unsaved" and write.number in best]
             for write in shard.rescued:
                 write.window = ""
