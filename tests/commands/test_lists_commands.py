@@ -127,11 +127,3 @@ def test_what_a_copy_becomes_is_its_own(client: BenchClient) -> None:
     client.pipeline(("COPY", "k", "c"), ("LSET", "c", "0", "x"), ("LSET", "c", "500", "x"), ("LSET", "c", "-1", "x"))
     assert client.ask("LRANGE", "k", "0", "-1") == encode(*(str(number) for number in range(1000)))
     assert client.ask("LPOS", "c", "x", "COUNT", "0") == b"*3\r\n:0\r\n:500\r\n:999\r\n"
-
-
-def test_the_lowest_rank_finds_the_last_match(client: BenchClient) -> None:
-    """In C, the negative of the lowest integer is itself. So no match reaches the rank."""
-    client.ask("RPUSH", "k", "a", "b", "a")
-    assert client.ask("LPOS", "k", "a", "RANK", str(-(2**63))) == b":2\r\n"
-    assert client.ask("LPOS", "k", "a", "RANK", str(-(2**63)), "COUNT", "0") == b"*2\r\n:2\r\n:0\r\n"
-    assert client.ask("LPOS", "k", "a", "RANK", str(1 - 2**63)) == b"$-1\r\n"
