@@ -14,9 +14,10 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from cluster.errors import ConfigError
+from cluster.hosts import is_announceable
 from cluster.resp.quoting import quote
 from cluster.sentinel import instances
-from cluster.sentinel.context import AddressError, Context, numeric_ip
+from cluster.sentinel.context import AddressError, Context
 from cluster.sentinel.effects import Level
 from cluster.sentinel.instances import Duplicate
 from cluster.sentinel.numbers import leading_integer
@@ -95,16 +96,10 @@ def _raise_epoch(state: SentinelState, value: str) -> None:
 
 
 def _set_announce_ip(ctx: Context, value: str) -> None:
-    if is_host(value):
+    if is_announceable(value):
         ctx.state.announce_ip = value
     else:
         _complain(ctx, "announce-ip must be an IP address or a host name, without a port.")
-
-
-def is_host(text: str) -> bool:
-    """Return whether other Sentinels can read a text in a hello message as a host. An empty text means no host."""
-    has_port = ":" in text and not numeric_ip(text)
-    return not has_port and text.isprintable() and " " not in text and "," not in text
 
 
 def _set_announce_port(state: SentinelState, value: str) -> None:

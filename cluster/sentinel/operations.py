@@ -16,11 +16,12 @@ from typing import Final
 import attrs
 
 from cluster.errors import CommandError
+from cluster.hosts import is_announceable
 from cluster.keyspace.glob import matches
 from cluster.keyspace.strings import parse_int64
 from cluster.sentinel import election, failover, instances
 from cluster.sentinel.context import AddressError, Context
-from cluster.sentinel.directives import is_executable, is_host
+from cluster.sentinel.directives import is_executable
 from cluster.sentinel.effects import Level
 from cluster.sentinel.state import Flag, Master, SentinelState, Timings
 from cluster.settings import encode_text
@@ -285,7 +286,7 @@ def _set_announces_hostnames(state: SentinelState, value: str) -> None:
 
 
 def _set_announce_ip(state: SentinelState, value: str) -> None:
-    if not is_host(value):
+    if not is_announceable(value):
         raise _BadValue(value)
     state.announce_ip = value
 

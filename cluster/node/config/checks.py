@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import ipaddress
 import locale
 import os
-import re
 import socket
 from typing import Final
 
 from cluster.errors import ConfigError
 from cluster.gossip.profiles import is_word
+from cluster.hosts import is_announceable
 from cluster.node.config.value_types import Text
 from cluster.node.process.proc_title import expand_title
 from cluster.settings import Settings
@@ -19,7 +18,6 @@ DATABASES_MAX: Final = 1_000_000
 """Each database takes memory from the start on, also while it is empty."""
 _BUS_ADDRESS_LENGTH_MAX: Final = 45
 """The field of the bus's header has 46 bytes, with the zero at its end."""
-_HOST: Final = re.compile(r"[\w.-]*")
 
 # --- Single directives ------------------------------------------------------------------------------------------------
 
@@ -101,12 +99,8 @@ def check_announced_host(name: str, value: str, length_max: int = _HOSTNAME_LENG
     """Refuse a value of the directive ``name`` to which no peer or client could connect."""
     if len(value.encode(errors="replace")) > length_max:
         raise ConfigError(f"{name} can't be longer than {length_max} characters")
-    if _HOST.fullmatch(value):
-        return
-    try:
-        ipaddress.IPv6Address(value)
-    except ValueError:
-        raise ConfigError(f"{name} must be one IP address or host name, without a port") from None
+    if not is_announceable(value):
+        raise ConfigError(f"{name} must be one IP address or host name, without a port")
 
 
 def cluster_address(value: str, settings: Settings) -> None:

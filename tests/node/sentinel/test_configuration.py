@@ -154,7 +154,7 @@ def test_a_saved_host_name_is_looked_up_also_without_resolve_hostnames(tmp_path:
     assert not engine.state.masters["m"].replicas
 
 
-@pytest.mark.parametrize("host", ["10.0.0.1:26379", "[::1]:26379", "a b", "a,b"])
+@pytest.mark.parametrize("host", ["10.0.0.1:26379", "[::1]:26379", "a b", "a,b", "10.0.0.1/24", "fe80::1%a,b"])
 def test_an_announced_host_that_cannot_work_is_refused(tmp_path: Path, host: str) -> None:
     path = tmp_path / "sentinel.conf"
     path.write_text(f'sentinel announce-ip "{host}"\n')
