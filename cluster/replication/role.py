@@ -140,9 +140,11 @@ class Role:
     # --- the link to the master --------------------------------------------------------------------------------------
 
     def _connect(self, doing: str, now_ms: int, why: str = "") -> None:
-        """Start a new attempt to connect, and log it."""
+        """Start a new attempt to connect, and log it. Wait if the cluster has lost the master's address."""
         state = self.state
         assert state.master_host is not None
+        if not state.master_host and not state.master_port:
+            return
         self._log("notice", f"{doing} MASTER {state.master_host}:{state.master_port}{why}")
         state.link_last_io_ms = now_ms
         state.link = LinkState.CONNECTING

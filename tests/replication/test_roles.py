@@ -306,6 +306,15 @@ def test_becoming_a_replica() -> None:
     assert world.settings.replicaof is not None and world.settings.replicaof.port == 7000
 
 
+def test_a_replica_waits_while_its_master_has_no_address() -> None:
+    world = World()
+    effects = world.input(world.replication.set_master, "", 0) + world.input(world.replication.cron)
+    assert not [effect for effect in effects if isinstance(effect, ConnectToMaster)]
+    assert not [effect for effect in effects if isinstance(effect, Log) and "MASTER" in effect.text]
+
+    assert ConnectToMaster("10.0.0.1", 7000) in world.input(world.replication.set_master, "10.0.0.1", 7000)
+
+
 def test_what_a_master_wrote_last_still_reaches_its_replicas() -> None:
     world = World()
     replica = world.online_replica()
