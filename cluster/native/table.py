@@ -39,6 +39,8 @@ _ATTEMPTS: Final = 100
 _FEW_KEYS: Final = 1024
 _SPARSE: Final = 16
 """The dicts shrink when a sixteenth of their keys is left, unless they were small."""
+_LONG_KEY_BYTES: Final = 128
+"""Each request brings its own copy of a key. From this length on, all dicts share the first copy."""
 
 
 class PackedValue(bytes):
@@ -85,6 +87,10 @@ class Table:
         self._keys: list[bytes] = []
         self._places: dict[bytes, int] = {}
         """The place of each key in ``_keys``. Both are empty until a method needs them, to save memory."""
+        self._long_keys: dict[bytes, bytes] = {}
+        """The shared copy of each long key."""
+        self._removed_bytes = 0
+        """The length of the long keys that were removed since the heap was cleaned. The heap may still hold them."""
         self._scan_order = ScanOrder()
         self._uses: dict[bytes, tuple[int, int | None]] = {}
         """The time of each key's last use, and the counter that it had then, if it has one."""
@@ -117,7 +123,7 @@ class Table:
         if isinstance(value, (bytes, int)):
             self._bytes += sys.getsizeof(value)
         else:
-            self._sizes[key] = 0
+            self._sizes[self._long_keys.get(key, key)] = 0
             self._lent.add(key)
 
     def _discount(self, key: bytes, value: Any) -> None:
@@ -154,6 +160,8 @@ class Table:
         """Store a value, and note a use of the key. Return True if this removed an expiry time that has passed."""
         at_ms = None if keeps_expiry else self._expiries.pop(key, None)
         if key not in self._values:
+            if len(key) >= _LONG_KEY_BYTES:
+                self._long_keys[key] = key
             self._set_use(key, self._clock.now_ms, FIRST_COUNT if self._clock.counts_uses else None)
             if self._clock.counts_uses:
                 self._clock._is_first_use(key)
@@ -189,6 +197,10 @@ class Table:
         self._scan_order.remove(key)
         self._uses.pop(key, None)
         self._expiries.pop(key, None)
+        if self._long_keys.pop(key, None) is not None:
+            self._removed_bytes += len(key)
+            if self._removed_bytes > _EXPIRY_BYTES * len(self._heap):
+                self._clean_heap()
         if self._keys:
             place, last = self._places.pop(key), self._keys.pop()
             if last != key:
@@ -208,7 +220,7 @@ class Table:
         """Replace the dicts by copies, because a dict keeps the memory of removed keys."""
         self._most_keys = 0
         self._values, self._places, self._uses = dict(self._values), dict(self._places), dict(self._uses)
-        self._expiries, self._sizes = dict(self._expiries), dict(self._sizes)
+        self._expiries, self._sizes, self._long_keys = dict(self._expiries), dict(self._sizes), dict(self._long_keys)
         self._clean_heap()
 
     def drain(self, count: int) -> bool:
@@ -301,6 +313,7 @@ class Table:
         """Set the expiry time of a key. Return False if there is no such key."""
         if key not in self._values:
             return False
+        key = self._long_keys.get(key, key)
         self._expiries[key] = at_ms
         heappush(self._heap, (at_ms, key))
         if len(self._heap) > 64 + 2 * len(self._expiries):
@@ -335,6 +348,7 @@ class Table:
         return key if key is not None and self._expiries[key] <= self._clock.now_ms else None
 
     def _clean_heap(self) -> None:
+        self._removed_bytes = 0
         self._heap = [(at_ms, key) for key, at_ms in self._expiries.items()]
         heapify(self._heap)
 
@@ -396,7 +410,7 @@ class Table:
         if (used_ms, counter) == self._first_use:
             self._uses.pop(key, None)
         else:
-            self._uses[key] = used_ms, counter
+            self._uses[self._long_keys.get(key, key)] = used_ms, counter
 
     def _note_use(self, key: bytes) -> None:
         clock = self._clock

@@ -303,3 +303,20 @@ def test_a_change_without_memory_changes_nothing(compiled: ModuleType) -> None:
         assert (table.peek(key), table.expire_at(key)) == (model.peek(key), model.expire_at(key))
     assert table.part(0, 300) == model.part(0, 300)
     assert failures > 200
+
+
+def test_a_long_key_is_kept_once_and_not_after_its_removal(module: Any) -> None:
+    clock, table = new(module)
+    length = 100_000
+    for number in range(100):
+        table.put(b"%d" % number, b"v")
+        table.set_expiry(b"%d" % number, NOW_MS + 1000)
+    with traced_memory() as allocated:
+        table.put(b"k" * length, b"v")  # Each expression makes a new object, as each request does.
+        clock.now_ms += 1
+        table.put(b"k" * length, bytearray(b"v"))
+        for number in range(10):
+            table.set_expiry(b"k" * length, NOW_MS + 2000 + number)
+        assert length < table.memory_bytes and allocated() < 1.5 * length
+        table.remove(b"k" * length)
+        assert allocated() < length / 2
