@@ -56,7 +56,7 @@ def slowlog_len(client: Session, argv: list[bytes]) -> bytes:
 
 @command("slowlog|reset")
 def slowlog_reset(client: Session, argv: list[bytes]) -> bytes:
-    client.server.slow_log.entries.clear()
+    client.server.slow_log.clear()
     return OK
 
 
@@ -100,7 +100,7 @@ def commandlog_len(client: Session, argv: list[bytes]) -> bytes:
 
 @command("commandlog|reset")
 def commandlog_reset(client: Session, argv: list[bytes]) -> bytes:
-    _log_named(client, argv[2]).entries.clear()
+    _log_named(client, argv[2]).clear()
     return OK
 
 

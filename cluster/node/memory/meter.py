@@ -53,6 +53,7 @@ class MemoryMeter:
         used += server.replication.feed.buffer_bytes + server.aof.buffer_bytes + server.tracking.memory_bytes
         used += server.scripting.cached_bytes() + server.scripting.library_bytes()
         used += server.acl.log.text_bytes + RECLAIMER.counted_bytes()
+        used += server.slow_log.text_bytes + server.large_requests.text_bytes + server.large_replies.text_bytes
         self.peak_bytes = max(self.peak_bytes, used)
         return used
 

@@ -33,6 +33,11 @@ class SlowEntry:
     address: str
     client_name: bytes
 
+    @property
+    def text_bytes(self) -> int:
+        """The length of the texts that a client has chosen."""
+        return len(self.client_name) + sum(map(len, self.argv))
+
 
 class SlowLog:
     """The last requests of one kind, newest first."""
@@ -40,6 +45,8 @@ class SlowLog:
     def __init__(self, max_entries: int) -> None:
         self.entries: deque[SlowEntry] = deque()
         self.max_entries = max_entries
+        self.text_bytes = 0
+        """The sum for all entries, which counts as used memory."""
         self._next_id = 0
 
     def add(self, client: Session, argv: list[bytes], amount: int) -> None:
@@ -53,12 +60,18 @@ class SlowLog:
         entry = SlowEntry(self._next_id, clock.unix_ms() // 1000, amount, shortened(argv), address, client.name)
         self._next_id += 1
         self.entries.appendleft(entry)
+        self.text_bytes += entry.text_bytes
         self.trim()
 
     def trim(self) -> None:
         """Remove the oldest entries beyond the limit."""
         while len(self.entries) > self.max_entries:
-            self.entries.pop()
+            self.text_bytes -= self.entries.pop().text_bytes
+
+    def clear(self) -> None:
+        """Remove all entries."""
+        self.entries.clear()
+        self.text_bytes = 0
 
 
 def shortened(argv: list[bytes]) -> tuple[bytes, ...]:

@@ -96,6 +96,13 @@ def test_every_database_counts(bench: ServerHarness, client: BenchClient) -> Non
         [("SUBSCRIBE", "n" * 9000, "n" * 9000, bytes(100_000)), ("UNSUBSCRIBE", "n" * 9000)],
         [("SSUBSCRIBE", bytes(100_000))],
         [("PSUBSCRIBE", bytes(50_000))],
+        [
+            ("CONFIG", "SET", "slowlog-log-slower-than", 0, "slowlog-max-len", 2),
+            ("CLIENT", "SETNAME", "n" * 9000),
+            ("SLOWLOG", "RESET"),
+            ("CLIENT", "SETNAME", "n" * 100_000),
+            ("CLIENT", "SETNAME", ""),
+        ],
         [("CONFIG", "SET", "acllog-max-len", 1), ("AUTH", "n" * 9000, "x"), *[("AUTH", "n" * 100_000, "x")] * 2],
     ],
 )
