@@ -8,6 +8,8 @@ Measuring   The tables know the memory of the data at any time. Clients and buff
 Fast path   Far below the limit, writes skip the check on credit: a number of input bytes whose data fits into the free
             memory. A command that can add much more than its input, such as SETRANGE or COPY, ends the credit. Without
             credit, each write is checked. The next input renews the credit if enough memory is free.
+Overshoot   Evictions have a time limit, and a command can add more than is evicted in that time. That limit ends
+            when the memory has grown by ``_OVERSHOOT_BYTES`` since evictions fell behind. Redis has no such bound.
 Not counted The buffers of replicas beyond the backlog's size, and of the AOF. Evictions would only make them larger.
             Deleted values that wait to be freed cause no eviction and no refusal. Above the limit, commands free them.
 Spec        evict.c (performEvictions, getMaxmemoryState, evictionTimeLimitUs).
@@ -41,6 +43,7 @@ _GROWTH_MAX: Final = 1024
 """The memory that one byte of input may add on credit. A short SADD can turn a compact set into a table."""
 _SLACK_SHARE: Final = 4096
 """Evictions free one part in 4096 of the limit more than they must, so that not every request causes them."""
+_OVERSHOOT_BYTES: Final = 8 << 20
 _LOOK_AFTER_KEYS: Final = 16
 _RECLAIM_US: Final = 10_000
 _TIMER_MS: Final = 1
@@ -73,6 +76,8 @@ class MemoryLimit:
         self._current_ms = 0
         """The time for which a measurement is used."""
         self._timer_runs = False
+        self._ceiling_bytes = sys.maxsize
+        """The memory above which evictions ignore their time limit. Only set while they are behind."""
         self._evictor = Evictor(self._keyspace)
         self.policy = Policy.NOEVICTION
         self.settings_changed()
@@ -94,6 +99,7 @@ class MemoryLimit:
             self.policy = policy
             self._evictor.follow(policy)
         self._is_current = False
+        self._ceiling_bytes = sys.maxsize
         self._note_distance()
 
     def limit_changed(self) -> None:
@@ -203,8 +209,10 @@ class MemoryLimit:
         server = self._server
         limit = server.settings.maxmemory
         if not limit or not self._may_evict():
+            self._ceiling_bytes = sys.maxsize
             return True
         if self._used() <= limit:
+            self._ceiling_bytes = sys.maxsize
             self._note_exceeded(False)
             return True
         if self.policy is Policy.NOEVICTION or (
@@ -227,7 +235,7 @@ class MemoryLimit:
         server, evictor = self._server, self._evictor
         samples = server.settings.maxmemory_samples
         evicted = 0
-        while self._other_bytes + self._counted_bytes() > goal_bytes:
+        while (used := self._other_bytes + self._counted_bytes()) > goal_bytes:
             victim = evictor.choose(samples)
             if victim is None:
                 return self._used() <= self._limit_bytes
@@ -237,7 +245,8 @@ class MemoryLimit:
                 server.report_exception()
                 victim[0].table.remove(victim[1])  # Otherwise it could be chosen again and again.
             evicted += 1
-            if evicted % _LOOK_AFTER_KEYS == 0 and clock.monotonic_us() > deadline_us:
+            if evicted % _LOOK_AFTER_KEYS == 0 and used <= self._ceiling_bytes and clock.monotonic_us() > deadline_us:
+                self._ceiling_bytes = min(self._ceiling_bytes, used + _OVERSHOOT_BYTES)
                 self._start_timer()
                 break
         return True

@@ -215,6 +215,30 @@ def test_messages_about_evicted_keys_cause_no_further_evictions(*, by_timer: boo
         assert 200 < int(writer.ask("DBSIZE")[1:]) < 290
 
 
+def test_large_writes_cannot_outrun_the_eviction_of_small_keys() -> None:
+    with ServerHarness() as bench:
+        client = bench.connect()
+        client.pipeline(*[("SET", number, "v", "EX", 1000) for number in range(2000)])
+        limit_to(bench, "volatile-ttl", 0, maxmemory_eviction_tenacity=0)
+        client.pipeline(
+            *[
+                request
+                for key in "abcdefghijklmnopqrst"
+                for request in (("SETRANGE", key, 2 * MEGABYTE, "x"), ("EXPIRE", key, 2000))
+            ]
+        )
+        assert used(bench) < bench.server.settings.maxmemory + 15 * MEGABYTE
+
+
+def test_a_much_lower_limit_is_reached_in_steps() -> None:
+    with ServerHarness() as bench:
+        client = bench.connect()
+        client.pipeline(*[("SETRANGE", number, 20_000, "x") for number in range(1000)])
+        limit_to(bench, "allkeys-random", -15 * MEGABYTE, maxmemory_eviction_tenacity=0)
+        client.pipeline(*[("SET", "k", "v")] * 2)
+        assert 0 < bench.server.keyspace.evicted_keys < 300
+
+
 def test_tenacity_as_time() -> None:
     assert [time_limit_us(tenacity) for tenacity in (0, 1, 10, 20)] == [0, 50, 500, 2022]
     assert 100_000_000 < time_limit_us(99) < 150_000_000
