@@ -19,6 +19,7 @@ from cluster.scripting.functions import ENGINE_NAME, LOAD_TIMEOUT_MS, Collection
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
+from cluster.slots.routing import Refusal
 
 _RESTORE_POLICIES: Final = (b"flush", b"append", b"replace")
 
@@ -27,6 +28,13 @@ def _syntax_error(subcommand: bytes) -> CommandError:
     return CommandError(
         b"ERR unknown subcommand or wrong number of arguments for '%b'. Try FUNCTION HELP." % subcommand[:128]
     )
+
+
+def _require_data(client: Session) -> None:
+    """Refuse a change of libraries on a master that waits for its replicas, because their data would replace it."""
+    cluster = client.server.cluster
+    if cluster is not None and cluster.lacks_data and cluster.myself.is_master:
+        raise CommandError(Refusal.CLUSTER_DOWN.value)
 
 
 @command("fcall", Flag.MAY_REPLICATE, Flag.RUNS_SCRIPT)
@@ -45,6 +53,7 @@ def fcall(client: Session, argv: list[bytes]) -> bytes:
 
 @command("function|load")
 def function_load(client: Session, argv: list[bytes]) -> bytes:
+    _require_data(client)
     replace = False
     for option in argv[2:-1]:
         if option.lower() != b"replace":
@@ -64,6 +73,7 @@ def function_load(client: Session, argv: list[bytes]) -> bytes:
 
 @command("function|delete")
 def function_delete(client: Session, argv: list[bytes]) -> bytes:
+    _require_data(client)
     collection: Collection = client.server.scripting.functions.current
     library = collection.libraries.get(argv[2])
     if library is None:
@@ -75,6 +85,7 @@ def function_delete(client: Session, argv: list[bytes]) -> bytes:
 
 @command("function|flush")
 def function_flush(client: Session, argv: list[bytes]) -> bytes:
+    _require_data(client)
     if len(argv) > 3:
         raise _syntax_error(argv[1])
     if len(argv) == 3 and argv[2].lower() not in (b"sync", b"async"):
@@ -185,6 +196,7 @@ def function_dump(client: Session, argv: list[bytes]) -> bytes:
 
 @command("function|restore")
 def function_restore(client: Session, argv: list[bytes]) -> bytes:
+    _require_data(client)
     if len(argv) > 4:
         raise _syntax_error(argv[1])
     policy = argv[3].lower() if len(argv) == 4 else b"append"

@@ -7,8 +7,9 @@ Lacking     A master lacks data if it has loaded no key, unless its append-only 
             Two kinds of snapshot count as lost data too, if a replica has a greater offset. A master without
             persistence can load the snapshot of its time as a replica. A master with a lent role (restore.py) can load
             one that is older than the lender's.
-Limits      The master waits a node timeout for a replica that does not answer. Then it serves. A replica that returns
-            before the first write still takes over. FLUSHALL and FLUSHDB end the wait.
+Limits      The master waits a node timeout for a replica that does not answer. Then it serves. A replica that was
+            marked as FAIL before the start costs no more time than a start of Redis. A replica that returns before the
+            first write still takes over. FLUSHALL and FLUSHDB end the wait.
 Orders      The order is that of planned_stop.py. Replicas of Redis and of earlier releases get commands instead.
 """
 
@@ -42,6 +43,8 @@ class EmptyMaster:
         """The replicas whose data may be newer than the snapshot. Empty if this master has no keys."""
         self._former_masters: list[Node] = []
         """The masters without slots in this shard. They can return with data, and become replicas."""
+        self._failed: set[Node] = set()
+        """The nodes that nodes.conf marks as FAIL."""
         self._is_trusted = False
         self._keyless: set[Node] = set()
         """The replicas that have answered a command with "no keys"."""
@@ -61,6 +64,7 @@ class EmptyMaster:
         self._began_ms = ctx.now_ms
         idle = [node for node in ctx.state.nodes.values() if node.is_master and not node.slot_count]
         self._former_masters = [node for node in idle if node.shard_id == myself.shard_id]
+        self._failed = {node for node in ctx.state.nodes.values() if node.is_fail}
         self._rivals = [] if is_empty else rivals
         self.advance()
 
@@ -125,6 +129,8 @@ class EmptyMaster:
         return not former.answered_link_created_ms or ctx.age_ms(former.answered_link_created_ms) < FOLLOW_MS
 
     def _is_gone(self, replica: Node) -> bool:
+        if replica in self._failed and not replica.data_received_ms:
+            return self._is_trusted or self._ctx.age_ms(self._began_ms) > health.WRITABLE_DELAY_MS
         since_ms = replica.data_received_ms or (0 if self._is_trusted else self._began_ms)
         return self._ctx.age_ms(since_ms) > self._ctx.node_timeout_ms
 

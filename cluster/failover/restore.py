@@ -9,7 +9,8 @@ Loan        The nodes of the shard note the lender in nodes.conf and name it in 
 Backup      The last save of nodes.conf has digests of the data files. Other files at the next start are a backup. So
             are any files beside a nodes.conf in which the lender is still a master, because it was restored too.
 Invariants  A node with a backup does not replicate. It becomes master only by the votes of a majority. A data set
-            without keys is never a backup. A backup that comes too late is dropped with a warning.
+            without keys is never a backup. A backup that comes too late is saved in another file, with a warning. So
+            are files that only look like a backup, because a crash leaves no digests.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ import attrs
 
 from cluster.failover import election, manual
 from cluster.gossip import health, risks
-from cluster.gossip.effects import LogLevel, StartReplication
+from cluster.gossip.effects import LogLevel, SaveDroppedBackup, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.messages import Header
 from cluster.gossip.outgoing import short_id
@@ -46,6 +47,8 @@ class Files:
     """At a start: an append-only file with commands."""
     is_leftover: bool = False
     """At a start: a snapshot that is older than nodes.conf, so no operator has just put it in place."""
+    is_copy: bool = False
+    """At a start: the times of the files suggest that they were copied here. This never decides which data stays."""
 
 
 NO_FILES: Final = Files()
@@ -60,6 +63,7 @@ class Restore:
         """The master of this shard, since it has announced its stop."""
         self._began_ms = 0
         self._was_down_briefly = False
+        self._has_loaded_copy = False
         self._next_election_ms = 0
         ctx.hooks.on_header.append(self._on_header)
         ctx.hooks.on_config.append(lambda _sender, _header: self._advance())
@@ -83,11 +87,16 @@ class Restore:
         is_replaced = bool(digests) and loaded.content not in digests and loaded.stamp not in digests
         has_keys = not ctx.facts.is_database_empty()
         self._began_ms = ctx.now_ms
-        if has_keys and myself.is_replica and is_replaced and state.lender_id == myself.node_id:
-            state.backup = Backup.SURE
+        self._has_loaded_copy = loaded.is_copy
+        is_lender = myself.is_replica and bool(digests) and state.lender_id == myself.node_id
+        if is_lender:
             down_ms = state.to_unix_ms(state.health_clock.started_ms) - int(stopped)
             self._was_down_briefly = down_ms <= ctx.node_timeout_ms
+        if has_keys and is_replaced and is_lender:
+            state.backup = Backup.SURE
             return []
+        if has_keys and is_lender and loaded.is_copy and not self._was_down_briefly:
+            self._save_copy()  # The whole directory can be from an earlier stop.
         if has_keys and myself.is_master and myself.slot_count and myself.replicas:
             state.backup = Backup.POSSIBLE
         self._forget_stop()
@@ -169,9 +178,20 @@ class Restore:
                 f"My data files were replaced, but {master.node_id} has taken my role for good, or they are of another "
                 "shard. Its data will replace them. To restore a backup, put it in place on the present master.",
             )
+            ctx.emit(SaveDroppedBackup())
             manual.reset(ctx)
+        elif self._has_loaded_copy:
+            self._save_copy()
         self._end()
         ctx.emit(StartReplication(master.ip, master.port))
+
+    def _save_copy(self) -> None:
+        self._ctx.log(
+            LogLevel.WARNING,
+            "My data files may be a backup, but another node has taken my role. Its data will replace them. To restore "
+            "a backup, put only the data files in place on the present master.",
+        )
+        self._ctx.emit(SaveDroppedBackup())
 
     def _end(self) -> None:
         if self._ctx.state.backup is Backup.SURE:

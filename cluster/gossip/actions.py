@@ -22,6 +22,7 @@ from cluster.gossip.effects import (
     PauseClients,
     PublishLocal,
     RefuseReplicas,
+    SaveDroppedBackup,
     StartReplication,
     StopReplication,
     UnpauseClients,
@@ -57,6 +58,8 @@ class NodeActions(Protocol):
 
     def order_by_command(self, node_id: str) -> None: ...
 
+    def save_dropped_backup(self) -> None: ...
+
     def publish_local(self, channel: bytes, payload: bytes, *, is_sharded: bool) -> None: ...
 
 
@@ -88,5 +91,7 @@ def perform_local(actions: NodeActions, effects: Iterable[LocalEffect]) -> None:
                 actions.refuse_replicas(everyone, addresses)
             case OrderByCommand(node_id):
                 actions.order_by_command(node_id)
+            case SaveDroppedBackup():
+                actions.save_dropped_backup()
             case _:
                 assert_never(effect)

@@ -129,6 +129,11 @@ class OrderByCommand:
     node_id: str
 
 
+@attrs.frozen
+class SaveDroppedBackup:
+    """Order to save the loaded data in a file of its own, because the master's data will replace it."""
+
+
 LocalEffect: TypeAlias = (
     Log
     | StartReplication
@@ -142,6 +147,7 @@ LocalEffect: TypeAlias = (
     | FinishPass
     | RefuseReplicas
     | OrderByCommand
+    | SaveDroppedBackup
 )
 
 # -- durability ------------------------------------------------------------------------------------

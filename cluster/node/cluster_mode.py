@@ -27,6 +27,7 @@ from cluster.keyspace.effects import Housekeeping
 from cluster.node.durable_mode import DurableMode
 from cluster.node.persistence.file_digests import left_files, loaded_files
 from cluster.node.process.system_checks import warn_of_open_bus
+from cluster.node.replication.replaced_data import save_replaced_data
 from cluster.node.replication.replica_orders import order_if_it_has_keys
 from cluster.node.tls.context import encrypt_link
 from cluster.replication.facts import ReplicationFacts
@@ -121,6 +122,9 @@ class ClusterAdapter(ReplicationFacts):
         assert self._server.cluster is not None
         self._server.nursery.start_soon(order_if_it_has_keys, self._server, self._server.cluster.nodes[node_id])
 
+    def save_dropped_backup(self) -> None:
+        save_replaced_data(self._server)
+
     def publish_local(self, channel: bytes, payload: bytes, *, is_sharded: bool) -> None:
         channels = self._server.channels
         deliver = channels.publish_to_shard if is_sharded else channels.publish
@@ -164,6 +168,7 @@ def join_cluster(server: Server) -> None:
     if server.engine is not None and server.bus is not None:
         server.keyspace.was_flushed = False
         server.replication.engine.refuse_replicas(False, frozenset())
+        server.saving.saver.note_own_file()
         server.engine.loaded_files = loaded_files(server)
         server.bus.data_loaded()
 

@@ -63,6 +63,8 @@ class SnapshotScheduler:
     last_aof_cow_bytes: int = 0
     last_fork_us: int = 0
     total_forks: int = 0
+    _own_file: tuple[int, ...] | None = None
+    """The identity of the snapshot that this server has written or found at its start. None while that is unknown."""
 
     @property
     def folder(self) -> str:
@@ -73,6 +75,21 @@ class SnapshotScheduler:
     def rdb_child_is_running(self) -> bool:
         """True while a child writes a snapshot, to disk or to replicas."""
         return self.child is not None and self.child.kind is not ChildKind.AOF
+
+    def note_own_file(self) -> None:
+        """Note that the present ``dbfilename`` is this server's own: it has written, received or loaded the file."""
+        self._own_file = self._file_identity()
+
+    def was_file_replaced(self) -> bool:
+        """Return whether another program has put a file in the place of this server's snapshot."""
+        return self._own_file is not None and self._file_identity() not in ((), self._own_file)
+
+    def _file_identity(self) -> tuple[int, ...]:
+        try:
+            status = os.stat(os.path.join(self.folder, self.settings.dbfilename))
+        except OSError:
+            return ()
+        return status.st_ino, status.st_size, status.st_mtime_ns
 
     def options(self, place: SaveInfo | None, **changes: Any) -> SnapshotOptions:
         """Return the options for a snapshot from the settings. ``place`` is its position in the replication stream."""
@@ -98,7 +115,9 @@ class SnapshotScheduler:
         """Write a snapshot while clients wait (SAVE). On an error, log it and return False."""
         options = self.options(self.place())
         unix_s = clock.unix_ms() // 1000
-        if not save_file(self.keyspace, self.folder, self.settings.dbfilename, options, unix_s, self.log):
+        is_saved = save_file(self.keyspace, self.folder, self.settings.dbfilename, options, unix_s, self.log)
+        self.note_own_file()  # A save can fail after it has replaced the file.
+        if not is_saved:
             return False
         self.keyspace.dirty = self.dirty_before_bgsave = 0  # A running child's snapshot has no later changes.
         self.last_save_unix_s = clock.unix_ms() // 1000
@@ -123,6 +142,7 @@ class SnapshotScheduler:
         if child is None:
             self.last_bgsave_ok = False
             return False
+        self._own_file = None
         self.log("notice", f"Background saving started by pid {child.pid}")
         self.bgsave_started_unix_s = now_unix_s
         return True
@@ -210,6 +230,7 @@ class SnapshotScheduler:
         return child, ended
 
     def _disk_child_ended(self, child: ChildProcess, ended: ChildExit) -> None:
+        self.note_own_file()
         if ended.success:
             self.log("notice", "Background saving terminated with success")
             self.keyspace.dirty -= self.dirty_before_bgsave

@@ -31,6 +31,7 @@ from cluster.gossip.effects import (
     PublishLocal,
     RefuseReplicas,
     SaveConfig,
+    SaveDroppedBackup,
     Send,
     StartReplication,
     StopReplication,
@@ -359,7 +360,7 @@ class SimulatedNode(SimulatedServer):
                 self.replication.refuse_replicas(everyone, addresses)
             case OrderByCommand():
                 pass  # No node of Redis is simulated.
-            case DropShardChannels() | PublishLocal() | SaveConfig() | FinishPass():
+            case DropShardChannels() | PublishLocal() | SaveConfig() | FinishPass() | SaveDroppedBackup():
                 pass
             case _:
                 assert_never(effect)

@@ -99,6 +99,19 @@ def test_a_replica_that_is_gone_costs_a_node_timeout_and_takes_over_until_the_fi
     assert bool(sent(effects, MessageType.MFSTART)) is not is_written
 
 
+def test_a_replica_that_had_failed_before_the_start_costs_no_more_time_than_a_start_of_redis() -> None:
+    bench = Master()
+    bench.r.flags |= NodeFlags.FAIL
+    bench.start()
+    bench.ticks(1900, answering=[bench.s])
+    assert not bench.serves
+
+    bench.ticks(300, answering=[bench.s])
+
+    assert bench.serves
+    assert bench.refusal == RefuseReplicas(False, frozenset({(bench.r.ip, bench.r.port)}))
+
+
 @pytest.mark.parametrize("follows", [True, False])
 def test_it_waits_for_the_master_that_it_has_replaced(follows: bool) -> None:
     bench = Master()

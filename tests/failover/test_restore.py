@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import attrs
 import pytest
 
 from cluster.failover.restore import Files
 from cluster.gossip import risks
-from cluster.gossip.effects import StartReplication, StopReplication
+from cluster.gossip.effects import SaveDroppedBackup, StartReplication, StopReplication
 from cluster.gossip.messages import Fail, MessageFlags, MessageType
 from cluster.gossip.outgoing import short_id
 from cluster.gossip.state import ClusterHealth, Condition
@@ -43,6 +44,12 @@ def takes_role_back(bench: EngineHarness, loaded: Files, **of_successor: int) ->
     requests = sent(bench.effects, MessageType.FAILOVER_AUTH_REQUEST)
     assert bool(requests) is not bool(of_kind(bench.effects, StartReplication))
     return bool(requests)
+
+
+def is_saved_first(bench: EngineHarness) -> bool:
+    """Return whether the node has saved its data before it began to replicate."""
+    steps = [effect for effect in bench.effects if isinstance(effect, SaveDroppedBackup | StartReplication)]
+    return isinstance(steps[0], SaveDroppedBackup)
 
 
 def test_a_backup_takes_the_role_back_and_begins_a_new_history() -> None:
@@ -90,6 +97,24 @@ def test_a_backup_that_comes_after_the_loan_is_dropped_with_a_warning() -> None:
 
     assert not takes_role_back(bench, BACKUP, lender=0)
     assert any("My data files were replaced, but" in line for line in logged(bench.effects))
+    assert is_saved_first(bench)
+
+
+@pytest.mark.parametrize("is_copy", [False, True])
+def test_copied_files_are_saved_if_the_master_was_replaced_after_a_crash(is_copy: bool) -> None:
+    bench = stopped(forgets_stop=True)
+
+    assert not takes_role_back(bench, attrs.evolve(BACKUP, is_copy=is_copy), lender=0)
+    assert is_saved_first(bench) is is_copy
+
+
+@pytest.mark.parametrize(("is_copy", "down_ms"), [(True, TIMEOUT_MS + 1), (False, TIMEOUT_MS + 1), (True, 0)])
+def test_a_copy_of_the_directory_of_an_earlier_stop_is_saved(is_copy: bool, down_ms: int) -> None:
+    bench = stopped()
+    bench.now_ms += down_ms
+
+    assert not takes_role_back(bench, attrs.evolve(LEFT, is_copy=is_copy))
+    assert is_saved_first(bench) is (is_copy and down_ms > 0)
 
 
 @pytest.mark.parametrize("down_ms", [TIMEOUT_MS, TIMEOUT_MS + 1])

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
@@ -20,12 +21,21 @@ END_BYTES: Final = 4096
 DIGEST_BYTES: Final = 8
 COPY_S: Final = 0.1
 """Files that were written within this time count as copied together."""
+SAVE_S: Final = 2
+SAVE_BYTES_PER_S: Final = 1_000_000
+"""A slow save takes SAVE_S, and a second for this many bytes."""
+_CREATION_TIME: Final = re.compile(rb"\xfa\x05ctime\xc2(.{4})", re.DOTALL)
+"""The auxiliary field of a snapshot that has the start of its save, in seconds since 1970."""
 
 
 def left_files(server: Server, *, has_saved: bool) -> list[Files]:
-    """Return the files that a shutdown leaves. ``has_saved``: it has written a snapshot."""
+    """Return the files that a shutdown leaves. ``has_saved``: it has written a snapshot.
+
+    A snapshot that an operator has put in place is left out, so the next start takes it for a backup.
+    """
+    is_foreign = not server.settings.appendonly and server.saving.saver.was_file_replaced()
     return [
-        Files(*_digests(_snapshot_paths(server)), is_current=has_saved),
+        Files(*_digests([] if is_foreign else _snapshot_paths(server)), is_current=has_saved),
         Files(*_digests(_aof_paths(server)), is_current=server.settings.appendonly),
     ]
 
@@ -33,10 +43,24 @@ def left_files(server: Server, *, has_saved: bool) -> list[Files]:
 def loaded_files(server: Server) -> Files:
     """Return the files that the start has loaded."""
     if not server.settings.appendonly:
-        return Files(*_digests(_snapshot_paths(server)), is_leftover=_is_snapshot_older_than_nodes_conf(server))
+        paths, is_leftover = _snapshot_paths(server), _is_snapshot_older_than_nodes_conf(server)
+        return Files(*_digests(paths), is_leftover=is_leftover, is_copy=_is_copy(paths[0]))
     folder = server.aof.folder
     has_writes = any(folder.size(file.name) for file in folder.manifest.incrs)
-    return Files(*_digests(_aof_paths(server)), has_writes=has_writes)
+    paths = _aof_paths(server)
+    return Files(*_digests(paths), has_writes=has_writes, is_copy=any(map(_is_copy, paths[:1])))
+
+
+def _is_copy(path: str) -> bool:
+    """Return whether a snapshot came to its place later than a save would have ended."""
+    try:
+        with open(path, "rb") as file:
+            status, found = os.fstat(file.fileno()), _CREATION_TIME.search(file.read(END_BYTES))
+    except OSError:
+        return False
+    if found is None:
+        return False
+    return status.st_ctime > int.from_bytes(found[1], "little") + SAVE_S + status.st_size / SAVE_BYTES_PER_S
 
 
 def _is_snapshot_older_than_nodes_conf(server: Server) -> bool:

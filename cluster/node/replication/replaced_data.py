@@ -1,4 +1,4 @@
-"""The file for a data set that is replaced because a master has restarted empty. See replication/empty_master.py."""
+"""The file for a data set that is replaced after a restart. See replication/empty_master.py and failover/restore.py."""
 
 from __future__ import annotations
 

@@ -117,7 +117,10 @@ class FileReceiver:
             await file.sync()
             name = server.settings.dbfilename
             step = f"Failed trying to rename the temp DB into {name} in MASTER <-> REPLICA synchronization"
-            path = file.rename_to(name)  # Redis drops the old data first, and has none if this fails.
+            try:
+                path = file.rename_to(name)  # Redis drops the old data first, and has none if this fails.
+            finally:
+                server.saving.saver.note_own_file()
             self._file = None
             server.replication.perform(server.replication.engine.attach_to_new_history())
             server.log.notice("MASTER <-> REPLICA sync: Flushing old data")
