@@ -51,7 +51,7 @@ COMPILED_MODULES = {
         "cluster/node/memory/meter.py",
         "cluster/node/clients/accepting.py",
         "cluster/node/clients/connection.py",
-        "cluster/node/clients/held_replies.py",
+        "cluster/node/durable/held_output.py",
         "cluster/durability/commits.py",
         "cluster/node/clients/monitor.py",
         "cluster/node/clients/pauses.py",

@@ -24,7 +24,7 @@ from cluster.gossip.nodes_conf import NodesConfFile
 from cluster.gossip.sockets import listen_everywhere
 from cluster.gossip.state import BUS_PORT_INCREMENT, new_state
 from cluster.keyspace.effects import Housekeeping
-from cluster.node.durable_mode import DurableMode
+from cluster.node.durable.adapter import DurableMode
 from cluster.node.persistence.file_digests import left_files, loaded_files
 from cluster.node.process.system_checks import warn_of_open_bus
 from cluster.node.replication.replaced_data import save_replaced_data

@@ -33,7 +33,7 @@ class FastPath:
         self.accepts_writes = False
         """True when the fast path may run commands that write."""
         self.refuses_data = False
-        """True while a durable shard cannot serve: commands that use data must pass the checks (durable_mode.py)."""
+        """True while a durable shard cannot serve: commands that use data must pass the checks (node/durable/)."""
         self.limits_memory = False
         """True while maxmemory is set: writes need ``MemoryLimit.credit_bytes`` or ``MemoryLimit.make_room``."""
         self.slow_us = 0

@@ -64,7 +64,7 @@ if TYPE_CHECKING:
     from cluster.gossip.state import ClusterState
     from cluster.node.clients.migrate_connections import MigrateConnections
     from cluster.node.config.live import Config
-    from cluster.node.durable_mode import DurableMode
+    from cluster.node.durable.adapter import DurableMode
     from cluster.node.monitoring.log import Log
 
 

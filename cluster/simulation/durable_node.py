@@ -1,4 +1,4 @@
-"""A simulated node with the real durability engine. It holds replies as cluster.node.durable_mode does."""
+"""A simulated node with the real durability engine. It holds replies as cluster.node.durable.adapter does."""
 
 from __future__ import annotations
 

@@ -31,8 +31,8 @@ from cluster import clock, system
 from cluster.native import kernel
 from cluster.node.clients.accepting import Acceptor
 from cluster.node.clients.connection import READ_BYTES_MIN, Client
-from cluster.node.clients.held_replies import HeldReplies
 from cluster.node.clients.poller import READ, WRITE, new_poller
+from cluster.node.durable.held_output import HeldReplies
 from cluster.node.tls.socket import TlsSocket
 
 if TYPE_CHECKING:

@@ -22,7 +22,7 @@ from cluster.node.clients.listening import (
     listen_on_tls,
     raise_descriptor_limit,
 )
-from cluster.node.durable_mode import check_setting
+from cluster.node.durable.adapter import check_setting
 from cluster.node.process.proc_title import set_title
 from cluster.node.tls.context import contexts_for
 

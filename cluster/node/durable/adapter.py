@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.durability.engine import FOREIGN_NODE, Durability
+from cluster.durability.held import HeldMessages, Publication
 from cluster.durability.records import parse_number
 from cluster.errors import CommandError, ConfigError
-from cluster.node.clients.held_messages import HeldMessages, Publication
-from cluster.node.clients.held_replies import HeldReplies
+from cluster.node.durable.held_output import HeldReplies
 from cluster.persistence.aof_adapter import AofState
 
 if TYPE_CHECKING:
