@@ -1,0 +1,482 @@
+"""A test for each rule of durable shards, and for each invariant that a module of cluster/durability/ states."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+
+from cluster.durability.held import HeldMessages, Publication
+from cluster.durability.records import Kind, Memory, Slots, format_charter, parse_charter
+from cluster.durability.shard import LEASE_MS, PROMISE_MS
+from cluster.failover.operations import FailoverMode
+from cluster.gossip.messages import MessageType
+from cluster.simulation.durable_node import DurableNode
+from cluster.simulation.durable_world import DurableWorld
+from cluster.slots.ranges import SlotRange
+from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness
+
+ALWAYS: dict[str, int | bool | str] = {"appendonly": True, "appendfsync": "always"}
+
+
+def without_promises(members: int = 3) -> ShardHarness:
+    """Return a shard whose nodes hear only the test, and whose replicas are free to vote."""
+    shard = ShardHarness(members)
+    shard.cut_all()
+    shard.run(PROMISE_MS + 10)
+    return shard
+
+
+def make_candidate(shard: ShardHarness, node: DurableNode, supporters: list[DurableNode]) -> None:
+    """Let a node that is cut off miss its master, and ask for votes."""
+    term = node.shard.term
+    shard.hear(node, shard.nodes[0], Kind.POLL)  # A master polls after its restart.
+    shard.until(lambda: Kind.POLL in [note.kind for note in shard.notes_of(node)[-1:]])
+    for supporter in supporters:
+        shard.hear(node, supporter, Kind.SUPPORT, term=term)
+    assert node.shard.term == term + 1
+
+
+# -- acknowledgements -------------------------------------------------------------------------------------
+
+
+def test_a_member_acknowledges_only_the_master_of_the_greatest_term_that_it_knows() -> None:
+    shard = without_promises()
+    _, replica, other = shard.nodes
+    term, index = replica.shard.position
+    assert shard.mark(replica, term, index + 1, index) == [(term, index + 1)]
+    shard.hear(replica, other, Kind.NEWS, term=term + 1)
+    assert shard.mark(replica, term, index + 2, index) == []
+
+
+def test_a_vote_ends_the_acknowledgements_to_the_older_master() -> None:
+    shard = without_promises()
+    _, replica, candidate = shard.nodes
+    term, index = replica.shard.position
+    assert shard.votes(replica, candidate, term=term + 1)
+    assert shard.mark(replica, term, index + 1, index) == []
+
+
+def test_a_master_counts_only_acknowledgements_of_its_own_term() -> None:
+    shard = ShardHarness()
+    master, replica, _ = shard.nodes
+    shard.cut_all()
+    reply = shard.write(master, 1)
+    shard.ack(master, replica, (master.shard.term - 1, 1000))
+    assert not reply.has_left
+    shard.ack(master, replica)
+    assert reply.has_left
+
+
+def test_a_replica_takes_marks_only_from_the_history_that_an_elected_master_has_named() -> None:
+    shard = without_promises()
+    master, replica, _ = shard.nodes
+    term, index = replica.shard.position
+    shard.hear(replica, master, Kind.LEAD, replid="f" * 40)
+    assert shard.mark(replica, term, index + 1, index) == []
+    assert replica.shard.position == (term, index)
+
+
+# -- votes ------------------------------------------------------------------------------------------------
+
+
+def test_a_member_votes_once_in_a_term() -> None:
+    shard = without_promises(4)
+    _, voter, first, second = shard.nodes
+    term = voter.shard.term + 1
+    assert shard.votes(voter, first, term=term)
+    assert not shard.votes(voter, second, term=term)
+    assert shard.votes(voter, first, term=term)
+    assert shard.votes(voter, second, term=term + 1)
+
+
+def test_a_member_votes_only_for_a_position_that_is_not_behind_its_own() -> None:
+    shard = without_promises()
+    _, voter, candidate = shard.nodes
+    term, index = voter.shard.position
+    positions = [(term, index - 1), (term - 1, index + 1), (term, index), (term, index + 1), (term + 1, 0)]
+    votes = [shard.votes(voter, candidate, term=term + 2 + n, position=one) for n, one in enumerate(positions)]
+    assert votes == [False, False, True, True, True]
+
+
+def test_a_member_votes_only_for_a_charter_that_is_not_behind_its_own() -> None:
+    shard = without_promises()
+    _, voter, candidate = shard.nodes
+    term, index = voter.shard.charter.position
+    earlier = voter.shard.charter._replace(position=(term, index - 1))
+    assert not shard.votes(voter, candidate, term=term + 1, charter=earlier)
+    assert shard.votes(voter, candidate, term=term + 1)
+
+
+def test_term_and_vote_are_on_disk_before_the_vote_leaves() -> None:
+    shard = without_promises()
+    _, voter, candidate = shard.nodes
+    term = voter.shard.term + 1
+    voter.set_disk_failing(True)
+    assert not shard.votes(voter, candidate, term=term)
+    voter.set_disk_failing(False)
+    assert shard.votes(voter, candidate, term=term)
+    voter.cut_power()
+    voter.start()
+    assert (voter.shard.term, voter.shard.voted_for) == (term, candidate.shard.my_id)
+
+
+def test_a_charter_is_on_disk_before_an_acknowledgement_depends_on_it() -> None:
+    shard = without_promises()
+    master, replica, _ = shard.nodes
+    term, index = replica.shard.position
+    replica.set_disk_failing(True)
+    shard.hear(replica, master, Kind.NEWS, charter=master.shard.charter._replace(position=(term, index + 1)))
+    assert shard.mark(replica, term, index + 1, index) == []
+
+
+def test_a_winner_has_the_votes_of_a_majority() -> None:
+    shard = without_promises(4)
+    _, candidate, first, second = shard.nodes
+    make_candidate(shard, candidate, [first, second])
+    for _ in range(2):
+        shard.hear(candidate, first, Kind.VOTE, term=candidate.shard.term)
+        assert not candidate.shard.leads
+    shard.hear(candidate, second, Kind.VOTE, term=candidate.shard.term)
+    assert candidate.shard.leads
+
+
+def test_a_winner_needs_a_voter_with_intact_memory_from_each_majority() -> None:
+    shard = without_promises()
+    master, candidate, other = shard.nodes
+    make_candidate(shard, candidate, [other])
+    shard.hear(candidate, other, Kind.VOTE, term=candidate.shard.term, memory=Memory.LOST)
+    assert not candidate.shard.leads
+    shard.hear(candidate, master, Kind.VOTE, term=candidate.shard.term)
+    assert candidate.shard.leads
+
+
+def test_a_poll_changes_no_term() -> None:
+    shard = ShardHarness()
+    master, replica, _ = shard.nodes
+    term = master.shard.term
+    shard.cut_between(replica, master)
+    shard.run(2 * TIMEOUT_MS)
+    assert Kind.POLL in [note.kind for note in shard.notes_of(replica)]
+    shard.mend()
+    shard.settle()
+    assert master.shard.leads and [node.shard.term for node in shard.nodes] == [term] * 3
+
+
+# -- a new master -----------------------------------------------------------------------------------------
+
+
+def test_a_new_master_serves_no_client_before_an_entry_of_its_term_is_committed() -> None:
+    shard = ShardHarness()
+    master, *replicas = shard.nodes
+    shard.write(master, 1)
+    shard.run(20)
+    master.kill()
+    heir = shard.elected(replicas)
+    shard.cut(heir)
+    reply = shard.read(heir)
+    shard.run(LEASE_MS)
+    assert heir.shard.position[0] == heir.shard.charter.position[0] == heir.shard.term
+    assert not heir.admits_clients() and not reply.has_left
+    shard.mend()
+    shard.until(lambda: heir.admits_clients() and reply.has_left)
+    assert shard.values(heir) == [1]
+
+
+def test_a_former_master_drops_what_was_never_committed_and_never_answers_it() -> None:
+    shard = ShardHarness()
+    master, *replicas = shard.nodes
+    shard.cut(master)
+    lost = shard.write(master, 1)
+    heir = shard.elected(replicas)
+    shard.until(heir.admits_clients)
+    shard.write(heir, 2)
+    shard.mend()
+    shard.settle()
+    assert [shard.values(node) for node in shard.nodes] == [[2]] * 3 and not lost.has_left
+
+
+def test_a_reply_of_an_earlier_term_is_dropped_when_its_index_is_committed_in_a_later_one() -> None:
+    shard = without_promises()
+    _, replica, _ = shard.nodes
+    term, index = replica.shard.position
+    shard.mark(replica, term, index + 1, index)
+    reply = shard.read(replica)
+    shard.hear(replica, shard.nodes[0], Kind.NEWS, term=term + 1)
+    shard.mark(replica, term + 1, index + 5, index + 5)
+    assert not reply.has_left
+
+
+# -- held replies -----------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("members", "needed"), [(2, 1), (3, 1), (4, 2), (5, 2)])
+def test_a_reply_is_held_until_a_majority_has_the_write(members: int, needed: int) -> None:
+    shard = ShardHarness(members)
+    master, *replicas = shard.nodes
+    shard.cut_all()
+    reply = shard.write(master, 1)
+    for replica in replicas[:needed]:
+        assert not reply.has_left
+        shard.ack(master, replica)
+    assert reply.has_left
+
+
+def test_a_read_is_held_until_the_writes_before_it_are_committed() -> None:
+    shard = ShardHarness()
+    master, replica, _ = shard.nodes
+    shard.cut_all()
+    assert shard.read(master).has_left
+    master.execute((b"DEL", b"1"))  # No reply waits for this write.
+    reply = shard.read(master)
+    assert not reply.has_left
+    shard.ack(master, replica)
+    assert reply.has_left
+
+
+def test_a_replica_holds_a_read_until_the_master_reports_the_commit() -> None:
+    shard = without_promises()
+    replica = shard.nodes[1]
+    term, index = replica.shard.position
+    shard.mark(replica, term, index + 1, index)
+    reply = shard.read(replica)
+    assert not reply.has_left
+    shard.mark(replica, term, index + 1, index + 1)
+    assert reply.has_left
+
+
+def test_messages_wait_for_the_writes_before_them_and_keep_their_order() -> None:
+    shard = ShardHarness()
+    master, replica, _ = shard.nodes
+    shard.cut_all()
+    shard.write(master, 1)
+    messages = HeldMessages(master.durability.commits)
+    first, second = Publication(b"c", b"1", False), Publication(b"c", b"2", False)
+    messages.new += [(first, True), (second, False)]
+    messages.issue_tickets(master.now_ms)
+    assert messages.release(master.now_ms) == []
+    shard.ack(master, replica)
+    assert messages.release(master.now_ms) == [first, second]
+
+
+# -- the lease --------------------------------------------------------------------------------------------
+
+
+def test_a_master_answers_reads_by_itself_only_within_its_lease() -> None:
+    shard = ShardHarness()
+    master, replica, _ = shard.nodes
+    shard.cut_all()
+    assert shard.read(master).has_left
+    shard.run(LEASE_MS)
+    reply = shard.read(master)
+    assert not reply.has_left
+    shard.ack(master, replica)
+    assert reply.has_left
+
+
+def test_a_member_gives_no_vote_while_a_lease_depends_on_its_acknowledgement() -> None:
+    shard = without_promises()
+    _, voter, candidate = shard.nodes
+    term, index = voter.shard.position
+    assert shard.mark(voter, term, index, index)
+    shard.run(LEASE_MS)
+    assert not shard.votes(voter, candidate, term=term + 1)
+    shard.run(PROMISE_MS - LEASE_MS)
+    assert shard.votes(voter, candidate, term=term + 1)
+
+
+def test_a_member_keeps_the_promise_of_its_previous_process() -> None:
+    shard = ShardHarness(3, **ALWAYS)
+    master, voter, candidate = shard.nodes
+    shard.cut(master)
+    voter.kill()
+    voter.start()
+    peer = voter.state.nodes[candidate.shard.my_id]
+    shard.until(lambda: peer.link is not None and peer.link.peer_ip, LEASE_MS)
+    assert not shard.votes(voter, candidate, term=voter.shard.term + 1)
+    shard.run(PROMISE_MS)
+    assert shard.votes(voter, candidate, term=voter.shard.term + 1)
+
+
+# -- members ----------------------------------------------------------------------------------------------
+
+
+def add_replica(shard: ShardHarness, master: DurableNode) -> DurableNode:
+    """Start a node, and let it replicate ``master``."""
+    shard.world.add_node()
+    node = shard.nodes[-1]
+    shard.world.meet(node, master)
+    shard.until(lambda: master.shard.my_id in node.state.nodes and node.shard.my_id in master.state.nodes)
+    node.replicate(master)
+    return node
+
+
+def test_members_change_one_at_a_time_and_only_after_the_previous_charter_is_committed() -> None:
+    shard = ShardHarness(5)
+    master, first, second, *leaving = shard.nodes
+    shard.cut_all()
+    for node in leaving:
+        shard.forget(master, node)
+    shard.run(LEASE_MS)
+    assert len(master.shard.charter.members) == 4
+    shard.ack(master, first)
+    shard.run(LEASE_MS)
+    assert len(master.shard.charter.members) == 4
+    shard.ack(master, second)
+    shard.until(lambda: len(master.shard.charter.members) == 3, LEASE_MS)
+
+
+def test_a_new_replica_counts_after_its_first_complete_synchronisation() -> None:
+    shard = ShardHarness()
+    master = shard.nodes[0]
+    shard.world.load_ms = 600
+    node = add_replica(shard, master)
+    shard.until(lambda: node.is_loading)
+    shard.until(lambda: not node.is_loading)
+    assert node.shard.my_id not in master.shard.charter.members
+    shard.until(lambda: node.shard.my_id in master.shard.charter.members)
+
+
+def test_a_member_that_fails_stays_a_member_until_it_is_forgotten() -> None:
+    shard = ShardHarness()
+    master, _, failed = shard.nodes
+    failed.kill()
+    shard.run(3 * TIMEOUT_MS)
+    assert failed.shard.my_id in master.shard.charter.members
+    shard.forget(master, failed)
+    shard.until(lambda: failed.shard.my_id not in master.shard.charter.members, TIMEOUT_MS)
+
+
+def test_a_charter_is_one_word_of_nodes_conf() -> None:
+    charter = ShardHarness(2).nodes[0].shard.charter
+    moves = (("a" * 40, (SlotRange(1, 2), SlotRange(5, 5))), ("b" * 40, (SlotRange(7, 7),)))
+    charter = charter._replace(slots=Slots((SlotRange(0, 9), SlotRange(20, 30)), moves, moves))
+    text = format_charter(charter)
+    assert not set(text) & set(" \"';\n") and parse_charter(text) == charter
+
+
+# -- restarts and files -----------------------------------------------------------------------------------
+
+
+def test_a_member_that_has_lost_its_data_acknowledges_nothing_and_is_no_candidate() -> None:
+    shard = ShardHarness(3, appendonly=False)
+    master, empty, other = shard.nodes
+    shard.cut(master)
+    other.settings.cluster_replica_no_failover = True
+    other.input(other.engine.on_settings_changed)
+    empty.kill()
+    empty.start()
+    term, acks = empty.shard.term, shard.acks_of(empty)
+    shard.until(lambda: Kind.POLL in [note.kind for note in shard.notes_of(empty)[-1:]])
+    for supporter in (master, other):
+        shard.hear(empty, supporter, Kind.SUPPORT)
+    assert empty.shard.term == term and shard.acks_of(empty) == acks
+
+
+def test_a_master_that_restarts_serves_only_after_it_is_elected_again() -> None:
+    shard = ShardHarness(3, **ALWAYS)
+    master, *replicas = shard.nodes
+    term = master.shard.term
+    shard.cut(master)
+    master.kill()
+    master.start()
+    shard.run(LEASE_MS)
+    assert not master.shard.leads and not master.admits_clients() and not shard.read(master).has_left
+    shard.mend()
+    assert shard.elected([master, *replicas]).shard.term > term
+
+
+def test_with_appendfsync_always_a_member_acknowledges_only_what_is_on_its_disk() -> None:
+    shard = ShardHarness(2, **ALWAYS)
+    master, replica = shard.nodes
+    replica.set_disk_failing(True)
+    reply = shard.write(master, 1)
+    shard.run(LEASE_MS)
+    assert shard.values(replica) == [1] and not reply.has_left
+    replica.set_disk_failing(False)
+    shard.until(lambda: reply.has_left)
+    replica.cut_power()
+    assert replica.saved_data().writes[SLOT] == [1]
+
+
+def test_a_master_counts_itself_only_for_what_is_on_its_disk() -> None:
+    shard = ShardHarness(2, **ALWAYS)
+    master = shard.nodes[0]
+    master.set_disk_failing(True)
+    reply = shard.write(master, 1)
+    shard.run(LEASE_MS)
+    assert not reply.has_left
+
+
+def test_without_a_file_a_member_acknowledges_what_it_has_received() -> None:
+    shard = ShardHarness(2, appendonly=False)
+    master, replica = shard.nodes
+    replica.set_disk_failing(True)
+    reply = shard.write(master, 1)
+    shard.until(lambda: reply.has_left, 20)
+
+
+# -- slots and config epochs ------------------------------------------------------------------------------
+
+
+def test_a_new_master_has_the_slots_and_the_open_moves_of_the_charter() -> None:
+    shard = ShardHarness(2, shards=2)
+    source, target, heir, _ = shard.nodes
+    source.state.set_migrating(SLOT, source.state.nodes[target.shard.my_id])
+    shard.write(source, 1)
+    shard.settle()
+    heir.fail_over(FailoverMode.NORMAL)
+    shard.elected([heir])
+    assert heir.state.myself.slots == source.state.myself.slots
+    assert heir.state.migrating[SLOT].node_id == target.shard.my_id
+
+
+def test_a_shard_answers_a_claim_to_its_slot_with_a_greater_config_epoch_in_the_same_term() -> None:
+    shard = ShardHarness(2, shards=2)
+    owner, claimant, *_ = shard.nodes
+    shard.write(owner, 1)
+    term, context = owner.shard.term, claimant.engine.context
+    context.assign_slot(SLOT, claimant.state.myself)
+    context.take_next_epoch()
+    claimant.engine.announce(claimant.now_ms)
+    claimed_epoch = claimant.state.myself.config_epoch
+    shard.until(lambda: owner.state.myself.config_epoch > claimed_epoch, 2 * TIMEOUT_MS)
+    assert owner.state.owners[SLOT] is owner.state.myself and shard.values(owner) == [1]
+    assert owner.shard.leads and owner.shard.term == term
+
+
+def test_a_slot_leaves_a_shard_by_a_charter_that_a_majority_commits() -> None:
+    shard = ShardHarness()
+    master, replica, _ = shard.nodes
+    shard.cut_all()
+    master.order(partial(master.engine.operations.delete_slots, [(SLOT, SLOT)]))
+    reply = shard.read(master)
+    assert master.shard.charter.slots.owned[0].start == SLOT + 1 and not reply.has_left
+    shard.ack(master, replica)
+    assert reply.has_left
+
+
+def test_other_shards_see_an_election_as_a_greater_config_epoch() -> None:
+    shard = ShardHarness(2, shards=2)
+    former, observer, heir, _ = shard.nodes
+    epoch = observer.state.current_epoch
+    heir.fail_over(FailoverMode.NORMAL)
+    seen = observer.state.nodes[heir.shard.my_id]
+    shard.until(lambda: observer.state.owners[SLOT] is seen)
+    assert seen.config_epoch > epoch
+    assert not any(node.state.messages_sent[MessageType.FAILOVER_AUTH_REQUEST] for node in (former, heir))
+
+
+def test_without_durable_writes_the_engine_sends_and_saves_nothing() -> None:
+    world = DurableWorld(1, 0, durable_writes="no")
+    for _ in range(2):
+        world.add_node()
+    master, replica = world.durable_nodes
+    master.order(partial(master.engine.operations.add_slots, [(0, 16383)]))
+    world.meet(replica, master)
+    world.run(500)
+    replica.replicate(master)
+    world.run(3000)
+    assert master.replication.feed.replicas
+    for node in world.durable_nodes:
+        assert not node.state.messages_sent[MessageType.MODULE] and "durable" not in node.disk.nodes_conf.lower()
