@@ -3,6 +3,7 @@
     python -m cluster.simulation FIRST [LAST]                    the seeds from FIRST to LAST - 1
     python -m cluster.simulation --seed 7 --scenario rack-loss --trace -
     python -m cluster.simulation --for 5                         new seeds of all scenarios, for five minutes
+    python -m cluster.simulation 0 5000 --scenario durable-dense --jobs 2      name all seeds that fail
 
 docs/simulation.md describes the options and the trace.
 """
@@ -14,10 +15,11 @@ import fnmatch
 import itertools
 import sys
 from collections.abc import Iterable, Iterator
+from concurrent.futures import ProcessPoolExecutor
 from typing import TextIO
 
 from cluster import clock
-from cluster.simulation.runs import ALL_SCENARIOS, DURATION_MS, SENTINELS, as_test, failure_of, plan_run, run, shorten
+from cluster.simulation.runs import ALL_SCENARIOS, SENTINELS, Run, as_test, failure_of, plan_run, run, shorten
 
 LAST_LINES = 40
 
@@ -30,7 +32,6 @@ def main(arguments: list[str]) -> int:
         width = max(map(len, ALL_SCENARIOS))
         print(*(f"{name:{width}}  {row.text}" for name, row in ALL_SCENARIOS.items()), sep="\n")
         return 0 if options.scenario == "list" else 2
-    duration_ms = DURATION_MS if options.minutes is None else round(options.minutes * 60_000)
     seeds: Iterable[int]
     if options.for_minutes is not None:
         seeds = _until(clock.monotonic_ms() + round(options.for_minutes * 60_000), options.seed or options.first or 0)
@@ -39,13 +40,30 @@ def main(arguments: list[str]) -> int:
     else:
         first = options.first or 0
         seeds = range(first, options.last if options.last is not None else first + 1)
-    count = 0
-    for seed in seeds:
-        count += 1
-        if not _try(names[seed % len(names)], seed, duration_ms, options):
+    scenarios = ((names[seed % len(names)], seed) for seed in seeds)
+    if options.jobs:
+        return _survey(list(scenarios), options)
+    count = duration_ms = 0
+    for scenario, seed in scenarios:
+        plan = _plan(scenario, seed, options)
+        count, duration_ms = count + 1, duration_ms + plan.duration_ms
+        if not _try(scenario, plan, options):
             return 1
-    print(f"{count} seeds, none failed ({count * duration_ms / 60_000:,.1f} virtual minutes with faults)")
+    print(f"{count} seeds, none failed ({duration_ms / 60_000:,.1f} virtual minutes with faults)")
     return 0
+
+
+def _survey(scenarios: list[tuple[str, int]], options: argparse.Namespace) -> int:
+    """Run all seeds in several processes, and print a line for each that fails. Return the exit code."""
+    failed = 0
+    with ProcessPoolExecutor(options.jobs) as pool:
+        failures = pool.map(failure_of, [_plan(scenario, seed, options) for scenario, seed in scenarios])
+        for (scenario, seed), failure in zip(scenarios, failures, strict=True):
+            if failure is not None:
+                failed += 1
+                print(f"seed {seed}, scenario {scenario}: {failure}", flush=True)
+    print(f"{len(scenarios)} seeds, {failed or 'none'} failed")
+    return int(failed > 0)
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -62,7 +80,7 @@ def _parser() -> argparse.ArgumentParser:
         metavar="N",
         help="the number of Sentinels in their scenarios (3 to 9)",
     )
-    parser.add_argument("--minutes", type=float, help="virtual minutes with faults (default: a third)")
+    parser.add_argument("--minutes", type=float, help="virtual minutes with faults (default: a third, or less)")
     parser.add_argument("--scenario", help="the kind of faults, or a pattern such as `durable*`; `list` prints all")
     parser.add_argument(
         "--trace", metavar="FILE", help="write all events of the run to this file, or to - (the screen)"
@@ -70,7 +88,9 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--runs-to-shorten", type=int, default=200, metavar="N", help="simulations that a failure may cost"
     )
-    parser.add_argument("--for", dest="for_minutes", type=float, metavar="MINUTES", help="run seeds for so long")
+    series = parser.add_mutually_exclusive_group()
+    series.add_argument("--for", dest="for_minutes", type=float, metavar="MINUTES", help="run seeds for so long")
+    series.add_argument("--jobs", type=int, metavar="N", help="run all seeds in N processes, and name those that fail")
     return parser
 
 
@@ -81,19 +101,23 @@ def _until(end_ms: int, first: int) -> Iterator[int]:
         yield seed
 
 
-def _try(scenario: str, seed: int, duration_ms: int, options: argparse.Namespace) -> bool:
-    """Run one seed and print the outcome. Return False if it has failed."""
+def _plan(scenario: str, seed: int, options: argparse.Namespace) -> Run:
     try:
-        plan = plan_run(
+        return plan_run(
             scenario,
             seed,
             nodes=options.nodes,
             sentinels=options.sentinels,
-            duration_ms=duration_ms,
+            duration_ms=None if options.minutes is None else round(options.minutes * 60_000),
             takeover=seed % 5 == 0,
         )
     except ValueError as problem:
         sys.exit(f"--nodes: {problem}")
+
+
+def _try(scenario: str, plan: Run, options: argparse.Namespace) -> bool:
+    """Run one seed and print the outcome. Return False if it has failed."""
+    seed = plan.seed
     lines: list[str] = []
     file: TextIO | None = None
     if options.trace is not None:

@@ -14,7 +14,10 @@ import attrs
 from cluster.slots.hashing import SLOT_COUNT
 
 Command: TypeAlias = tuple[bytes, ...]
-"""``ADD slot number``, ``DEL slot``, ``PUT slot number,number,…`` (a slot that was moved here), ``FLUSHALL``."""
+"""``ADD slot number``, ``DEL slot``, ``PUT slot number,number,…`` (a slot that was moved here), ``FLUSHALL``.
+
+``ADD`` with a negative number is a client's delete. The key is gone for the engines, but the checks see its past.
+"""
 
 SLOTS_WITH_KEYS: Final = range(0, SLOT_COUNT, 700)
 """The slots to which clients write."""
@@ -40,7 +43,7 @@ class DataSet:
 
     @property
     def slots_with_keys(self) -> set[int]:
-        return set(self.writes)
+        return {slot for slot, numbers in self.writes.items() if numbers[-1] > 0}
 
     def as_commands(self) -> list[Command]:
         """Return the commands that make this data set, as an append-only file begins."""

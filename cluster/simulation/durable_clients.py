@@ -38,6 +38,14 @@ class DurableHistory(History):
         self.slot_move: SlotMove | None = None
         self.only_read: Sequence[object] = ()
         """The nodes that get no writes."""
+        self.deletes_percent = 0
+
+    def is_promised(self, _slot: int) -> bool:
+        """Return whether the shard of the slot must keep its writes now."""
+        return True
+
+    def _answer(self, node: DurableNode, _slot: int, on_reply: Callable[[], None], *writes: Command) -> None:
+        node.answer(on_reply, *writes)
 
     def run_clients(self) -> None:
         """Send a request to each node that takes itself for the owner of a slot, and a read to a replica."""
@@ -50,7 +58,7 @@ class DurableHistory(History):
                 is_write = rng.random() < 0.5 and node not in self.only_read
                 node.deliver(partial(self._request, node, slot, len(self.shown[slot]), is_write=is_write))
             elif owner is myself.master and rng.random() < 0.2 and node.admits_clients():
-                node.answer(partial(self._check, node, slot, list(node.data.writes.get(slot, ())), 0))
+                self._answer(node, slot, partial(self._check, node, slot, list(node.data.writes.get(slot, ())), 0))
         self.world.scheduler.after(REQUEST_MS, self.run_clients)
 
     def _request(self, node: DurableNode, slot: int, known: int, *, is_write: bool, is_asking: bool = False) -> None:
@@ -59,7 +67,7 @@ class DurableHistory(History):
         is_owner = state.owners[slot] is state.myself
         if not (is_owner or (is_asking and slot in state.importing)):
             return
-        if not node.accepts_queries() or (is_write and not node.admits_clients()):
+        if not node.accepts_queries() or (is_write and node.durability.is_wanted and not node.admits_clients()):
             return  # Reads skip that check, because tickets alone must make them safe.
         numbers = list(node.data.writes.get(slot, ()))
         if is_owner and slot in state.migrating and not numbers:
@@ -67,16 +75,17 @@ class DurableHistory(History):
             ask = partial(self._request, target, slot, known, is_write=is_write, is_asking=True)
             node.answer(partial(target.deliver, ask))
         elif not is_write:
-            node.answer(partial(self._check, node, slot, numbers, known))
+            self._answer(node, slot, partial(self._check, node, slot, numbers, known))
         elif not node.refuses_writes() and not (self.slot_move and self.slot_move.locked == (node, slot)):
             self.issued += 1
-            write = Write(self.issued, slot, node, self.world.now_ms, None)
+            is_delete = self.deletes_percent and self.world.rng.randrange(100) < self.deletes_percent
+            write = Write(-self.issued if is_delete else self.issued, slot, node, self.world.now_ms, None)
 
             def acknowledge() -> None:
                 self.writes.setdefault(slot, []).append(write)
                 self._check(node, slot, [*numbers, write.number], known + 1)
 
-            node.answer(acknowledge, (b"ADD", b"%d" % slot, b"%d" % write.number))
+            self._answer(node, slot, acknowledge, (b"ADD", b"%d" % slot, b"%d" % write.number))
 
     def _check(self, node: SimulatedServer, slot: int, numbers: list[int], least: int) -> None:
         shown = self.shown[slot]
@@ -92,7 +101,8 @@ class DurableHistory(History):
             if owner is None:
                 self.world.checker.fail(f"slot {slot} has no master")
             self._check_numbers(owner, owner.data.writes.get(slot, []))
-            self._check(owner, slot, owner.data.writes.get(slot, []), len(shown))
+            if self.is_promised(slot):
+                self._check(owner, slot, owner.data.writes.get(slot, []), len(shown))
 
     def take_slots(self, server: SimulatedServer, slots: Iterable[int]) -> None:
         """Note no owner, so that no loss gets a window."""

@@ -8,6 +8,7 @@ from typing import Final
 
 import attrs
 
+from cluster.simulation import dense
 from cluster.simulation.durable_clients import BUSY_SLOTS
 from cluster.simulation.faults import Fault
 from cluster.simulation.scenarios import SCENARIOS, Cluster, Planner, Scenario, Settings
@@ -130,6 +131,9 @@ def _shrinking(rng: Random, nodes: list[int]) -> list[Fault]:
 
 
 DURABLE_SCENARIOS: Final = {
+    dense.DENSE: Scenario(
+        "dense faults and an operator's commands", dense.plan, load_ms=dense.LOAD_MS, duration_ms=dense.DURATION_MS
+    ),
     "durable": Scenario("random faults in durable shards with appendfsync always", _random, _SYNCED, _LOAD_MS),
     "durable-everysec": Scenario("the same with appendfsync everysec", _forgetful, {"durable_writes": "yes"}, _LOAD_MS),
     "durable-memory": Scenario("the same without files", _forgetful, _IN_MEMORY, _LOAD_MS),

@@ -31,10 +31,10 @@ class DurableChecker(Checker):
     def __init__(self, world: AnySimulation) -> None:
         super().__init__(world)
         self._masters: dict[tuple[str, int], SimulatedNode] = {}
-        self._ballots: dict[tuple[str, int, int], str] = {}
+        self._ballots: dict[tuple[str, int, str], str] = {}
 
     def on_log(self, node: SimulatedNode, text: str) -> None:
-        if text.startswith("Starting a failover election"):
+        if text.startswith("Starting a failover election") and node.state.durable_members:
             self.fail(f"{node} asks the masters of other shards for votes")
 
     def on_send(self, node: SimulatedNode, links: Sequence[Link], message: Message) -> None:
@@ -43,7 +43,7 @@ class DurableChecker(Checker):
         note = decode_note(message.body.payload)
         if note.kind in (Kind.VOTE, Kind.REQUEST) and links[0].node is not None:
             chosen = links[0].node.node_id if note.kind is Kind.VOTE else message.header.sender
-            if self._ballots.setdefault((note.charter.shard_id, note.term, node.index), chosen) != chosen:
+            if self._ballots.setdefault((note.charter.shard_id, note.term, message.header.sender), chosen) != chosen:
                 self.fail(f"{node} votes twice in term {note.term}")
             if (
                 node.state.durable_record not in node.disk.synced_nodes_conf
@@ -56,7 +56,7 @@ class DurableChecker(Checker):
         shard = node.shard
         if shard.leads and self._masters.setdefault((shard.charter.shard_id, shard.term), node) is not node:
             self.fail(f"{node} is the second master of term {shard.term}")
-        for slot in node.data.writes if shard.leads else ():
+        for slot in node.data.slots_with_keys if shard.leads else ():
             if node.state.owners[slot] is not node.state.myself and slot not in node.state.importing:
                 self.fail(f"{node} has given up slot {slot}, of which it has the keys")
 
@@ -105,9 +105,13 @@ class DurableWorld(World):
             for other in nodes
         )
 
+    def is_ready(self, node: DurableNode) -> bool:
+        """Return whether ``node`` serves in a complete shard."""
+        return node.admits_clients() and self.is_complete(node)
+
     def is_serving(self) -> bool:
         move = self.history.slot_move
-        are_ready = all(node.admits_clients() and self.is_complete(node) for node in self.durable_nodes)
+        are_ready = all(map(self.is_ready, self.durable_nodes))
         return are_ready and (move is None or move.is_done) and super().is_serving()
 
     def heal(self) -> None:

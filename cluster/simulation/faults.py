@@ -18,6 +18,7 @@ from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
 from cluster.simulation import durable_world
+from cluster.simulation.dense_orders import DENSE_ORDERS
 from cluster.simulation.machine import Machine
 from cluster.simulation.network import Socket
 from cluster.simulation.node import SimulatedNode
@@ -408,5 +409,6 @@ KINDS: Final[dict[str, Perform]] = {
     "only-read": durable_world.only_read,
     "cut-off-heir": durable_world.cut_off_heir,
     **OPERATOR_STEPS,
+    **DENSE_ORDERS,
 }
 """The function for each kind of fault. It gets the simulation, the machines and the value of the fault."""

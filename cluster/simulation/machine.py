@@ -34,6 +34,7 @@ class Machine:
         self.rng = random.Random(world.rng.getrandbits(64))
         self.clock_offset_ms = index * CLOCK_STEP_MS
         self.unix_offset_ms = UNIX_OFFSET_MS - self.clock_offset_ms
+        self._clock_gain = self._gains_since_ms = 0
         self.is_running = False
         self.is_powered = True
         self.is_stopped = False
@@ -56,7 +57,13 @@ class Machine:
     @property
     def now_ms(self) -> int:
         """The monotonic clock of this machine."""
-        return self.world.now_ms + self.clock_offset_ms
+        now_ms = self.world.now_ms
+        return now_ms + self.clock_offset_ms + (now_ms - self._gains_since_ms) * self._clock_gain // 1000
+
+    def set_clock_gain(self, per_mille: int) -> None:
+        """Let the clocks of this machine run faster than the world's time from now on."""
+        self.clock_offset_ms = self.now_ms - self.world.now_ms
+        self._clock_gain, self._gains_since_ms = per_mille, self.world.now_ms
 
     @property
     def is_awake(self) -> bool:

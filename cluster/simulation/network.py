@@ -14,6 +14,7 @@ from __future__ import annotations
 import functools
 import heapq
 import random
+import sys
 from collections.abc import Callable
 from typing import Final, Protocol, TypeAlias
 
@@ -40,6 +41,8 @@ class Scheduler:
         self.now_ms = EPOCH_MS
         self._queue: list[tuple[int, int, Action]] = []
         self._issued = 0
+        self.events_max = sys.maxsize
+        """The number of actions after which the simulation fails. A loop of messages would not let it end."""
 
     def after(self, delay_ms: int, action: Action) -> None:
         """Run ``action`` after ``delay_ms``."""
@@ -51,6 +54,8 @@ class Scheduler:
         while self._queue and self._queue[0][0] <= end_ms:
             self.now_ms, _, action = heapq.heappop(self._queue)
             action()
+            if self._issued > self.events_max:
+                raise AssertionError(f"at {self.now_ms} ms: more than {self.events_max} events")
         self.now_ms = end_ms
 
 

@@ -67,16 +67,16 @@ class SimulatedFacts(ReplicationFacts):
         self._node = node
 
     def keys_in_slot(self, slot: int) -> int:
-        return int(slot in self._node.data.writes)
+        return int(slot in self._node.data.slots_with_keys)
 
     def is_database_empty(self) -> bool:
-        return not self._node.data.writes
+        return not self._node.data.slots_with_keys
 
     def was_flushed(self) -> bool:
         return self._node.was_flushed
 
     def populated_slots(self) -> list[int]:
-        return sorted(self._node.data.writes)
+        return sorted(self._node.data.slots_with_keys)
 
 
 class SimulatedNode(SimulatedServer):

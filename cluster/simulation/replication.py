@@ -473,7 +473,7 @@ class ReplicationAdapter:
         return None
 
     def has_keys(self) -> bool:
-        return bool(self._server.data.writes)
+        return bool(self._server.data.slots_with_keys)
 
     def is_monitored(self) -> bool:
         return self._server.is_monitored()

@@ -11,6 +11,9 @@ from typing import Final
 
 import attrs
 
+from cluster.simulation import dense
+from cluster.simulation.dense_orders import repair
+from cluster.simulation.dense_world import DenseWorld
 from cluster.simulation.durable_scenarios import DURABLE_SCENARIOS, SHAPES
 from cluster.simulation.durable_world import DurableWorld
 from cluster.simulation.faults import Fault, inject
@@ -25,6 +28,9 @@ ALL_SCENARIOS: Final = SCENARIOS | ROUTINES | RESTARTS | DURABLE_SCENARIOS
 DURATION_MS: Final = 20_000
 HEAL_MS: Final = 90_000
 SENTINELS: Final = 3
+EVENTS_PER_SECOND: Final = 500
+"""The events that each process may cause in a virtual second, on average. Each of its peers adds EVENTS_PER_PEER."""
+EVENTS_PER_PEER: Final = 50
 
 _SHAPES: Final[list[tuple[Cluster, Settings]]] = [
     (Cluster(3, 1), {}),
@@ -53,6 +59,15 @@ class Run:
     """The number of Sentinels. 0: the servers are a cluster."""
     persistence: tuple[str, ...] = ()
     """The kind of persistence of each server. With it, the faults are a routine, which promises.py judges."""
+    modes: tuple[str, ...] = ()
+    """The value of ``durable-writes`` in each shard. With it, an operator takes part, and dense_world.py judges."""
+
+    @property
+    def events_max(self) -> int:
+        """The number of events after which the run fails."""
+        processes = self.cluster.nodes + self.sentinels
+        end_ms = max([self.duration_ms, *(fault.at_ms for fault in self.faults)]) + HEAL_MS
+        return processes * (EVENTS_PER_SECOND + EVENTS_PER_PEER * processes) * end_ms // 1000
 
     @property
     def timeout_ms(self) -> int:
@@ -69,16 +84,22 @@ class Run:
             self._choose_history(world)
             world.create()
         else:
-            world = (DurableWorld if "durable_writes" in self.settings else World)(self.seed, 0, **self.settings)
+            world = self._new_world()
             self._prepare(world, on_trace)
             world.start_cluster(self.cluster.masters, self.cluster.replicas_each)
             self._choose_history(world)
             world.history.run_clients()
         return world
 
+    def _new_world(self) -> World:
+        if self.modes:
+            return DenseWorld(self.seed, self.modes, self.cluster.nodes, **self.settings)
+        return (DurableWorld if "durable_writes" in self.settings else World)(self.seed, 0, **self.settings)
+
     def _prepare(self, world: World | SentinelWorld, on_trace: Callable[[str], None] | None) -> None:
         world.on_trace = on_trace
-        world.own_settings = {index: PERSISTENCE[kind] for index, kind in enumerate(self.persistence)}
+        world.scheduler.events_max = self.events_max
+        world.own_settings |= {index: PERSISTENCE[kind] for index, kind in enumerate(self.persistence)}
         world.keeps_received_snapshots = bool(self.persistence)
 
     def _choose_history(self, world: World | SentinelWorld) -> None:
@@ -107,11 +128,14 @@ def plan_run(
     *,
     nodes: int | None = None,
     sentinels: int = SENTINELS,
-    duration_ms: int = DURATION_MS,
+    duration_ms: int | None = None,
     takeover: bool = False,
 ) -> Run:
     """Return the run of a scenario for a seed. ``takeover``: operators may force failovers without a vote."""
     row, rng = ALL_SCENARIOS[scenario], Random(f"{scenario} {seed}")
+    duration_ms = row.duration_ms if duration_ms is None else duration_ms
+    if scenario == dense.DENSE:
+        return _plan_dense(row, rng, seed, duration_ms)
     if row.has_operator:
         return _plan_routine(row, rng, seed, nodes, sentinels if row.has_sentinels else 0)
     if row.has_sentinels:
@@ -130,6 +154,14 @@ def plan_run(
             for fault in faults
         ]
     return Run(seed, cluster, tuple(faults), duration_ms, rng.choice(row.load_ms), settings | row.settings)
+
+
+def _plan_dense(row: Scenario, rng: Random, seed: int, duration_ms: int) -> Run:
+    """Return a run whose seed also chooses the shards and their files."""
+    cluster, modes, settings = dense.choose_cluster(rng)
+    may_move = modes == ("yes", "yes") and settings.get("appendfsync") == "always"
+    faults = dense.plan(rng, cluster, duration_ms, may_move=may_move)
+    return Run(seed, cluster, tuple(faults), duration_ms, rng.choice(row.load_ms), settings, modes=modes)
 
 
 def _plan_routine(row: Scenario, rng: Random, seed: int, nodes: int | None, sentinels: int) -> Run:
@@ -156,6 +188,8 @@ def run(plan: Run, on_trace: Callable[[str], None] | None = None) -> Outcome:
     inject(world, plan.faults, plan.duration_ms)
     world.trace("world", "END OF FAULTS")
     world.heal()
+    if isinstance(world, DenseWorld):
+        repair(world, world.now_ms)
     healed_ms = world.check_healed(HEAL_MS)
     outcome = Outcome(healed_ms, sum(map(len, world.history.writes.values())), world.history.losses())
     world.trace("world", str(outcome))
@@ -204,5 +238,5 @@ def as_test(plan: Run) -> str:
         f"def test_seed_{plan.seed}() -> None:\n"
         f"    faults = (\n{faults}    )\n"
         f"    run(Run({plan.seed}, {plan.cluster}, faults, {plan.duration_ms}, {plan.load_ms}, {plan.settings}, "
-        f"{plan.sentinels}, {plan.persistence}))\n"
+        f"{plan.sentinels}, {plan.persistence}, {plan.modes}))\n"
     )

@@ -67,6 +67,8 @@ class Scenario:
     """True for a master with two replicas and three Sentinels instead of a cluster."""
     has_operator: bool = False
     """True if the faults are a routine (routines.py), and each server has a persistence of its own."""
+    duration_ms: int = 20_000
+    """The time with faults, unless the caller names another."""
     persistence: tuple[str, ...] = ()
     """The persistence of each server in a routine. Empty: the seed chooses it."""
 
