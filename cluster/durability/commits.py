@@ -202,6 +202,11 @@ class Commits:
             self.committed, self.marked_ms = committed, marked_ms
             self._marked_offset = self._stream.master_repl_offset + len(_MARK % (len(text), text))
 
+    def forget_marks(self) -> None:
+        """Forget what the marks of the previous data set have told."""
+        self.committed = self.marked_ms = self._awaited = 0
+        self._marked_offset = -1
+
     def take_ack(self, now_ms: int, *, is_stored: bool) -> bytes:
         """Return the command that the master must get now, or nothing."""
         shard = self._shard

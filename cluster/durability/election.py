@@ -258,6 +258,7 @@ class Election:
         shard.heard_ms = ctx.now_ms
         is_new_history = note.replid != stream.required_replid
         stream.required_replid = note.replid
+        stream.places.master_is_restarted = note.is_urgent
         if ctx.state.myself.master is not master:
             ctx.state.turn_into_master(master)
             slots.assign(shard, master)

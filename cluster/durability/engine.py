@@ -20,7 +20,8 @@ from cluster.durability import slots
 from cluster.durability.charters import Charters
 from cluster.durability.commits import Commits
 from cluster.durability.election import Election
-from cluster.durability.records import Charter, Kind, Memory, Note, decode_note, parse_number
+from cluster.durability.files import Files
+from cluster.durability.records import Charter, Kind, Memory, Note, decode_note
 from cluster.durability.shard import MODULE_ID, Shard
 from cluster.errors import ConfigError
 from cluster.gossip.effects import FinishPass
@@ -52,6 +53,7 @@ class Durability:
         self._replication = replication
         self.shard = Shard(ctx, replication)
         self.commits = Commits(self.shard)
+        self.files = Files(self.shard, self.commits)
         self._election = Election(self.shard, self.commits)
         self._charters = Charters(self.shard, self.commits)
         self._is_outbid = False
@@ -129,6 +131,8 @@ class Durability:
                 if not self.is_gathering:
                     self.commits.mark(now_ms)
         stream.awaits_election = shard.is_active and not shard.leads and stream.master_host is None
+        needed = max(shard.charter.quorum - 1, 1) if self.commits.committed else len(shard.charter.members)
+        stream.replicas_needed = needed if shard.leads else 0
         if stream.has_own_writes and shard.is_active and shard.charter.mode == "yes":
             stream.has_own_writes = False  # No client got a reply for them, so they are no lost writes.
 
@@ -165,43 +169,6 @@ class Durability:
             shard.save()
         if settings.durable_writes != shard.charter.mode:
             self._charters.is_review_due = True
-
-    # -- files ----------------------------------------------------------------------------------------
-
-    def bookmark(self) -> str:
-        """Return the position of the data set as a word for the append-only file, or nothing if there is none."""
-        return self._bookmark(self.shard.storage)
-
-    def _bookmark(self, storage: Memory) -> str:
-        shard = self.shard
-        term, index = shard.position
-        return f"{shard.charter.shard_id}:{term}:{index}:{int(min(shard.memory, storage))}" if shard.has_data else ""
-
-    def snapshot_saved(self, name: str) -> None:
-        """Note the position of the snapshot with which this process ends. ``name`` is its history and its offset."""
-        if self.shard.has_data:
-            self.shard.farewell = f"{name}={self._bookmark(Memory.WRITTEN)}"
-            self.shard.save()
-
-    def data_loaded(self, bookmark: str, snapshot_name: str) -> None:
-        """Take the position from the last bookmark of the append-only file, or from the snapshot that was loaded."""
-        shard, storage = self.shard, self.shard.storage
-        if not shard.is_active:
-            return
-        name, _, last_bookmark = shard.farewell.partition("=")
-        if snapshot_name and name == snapshot_name:
-            bookmark, storage = last_bookmark, Memory.WRITTEN
-        shard.farewell = ""  # The snapshot is outdated with the next acknowledgement.
-        shard.save()
-        shard_id, *numbers = bookmark.split(":")
-        try:
-            term, index, memory = map(parse_number, numbers)
-        except ValueError:
-            return
-        if shard_id == shard.charter.shard_id:
-            shard.position, shard.memory = (term, index), Memory(min(memory, storage))
-            shard.data_set = self._replication.state.data_set_number
-            shard.enter_term(term)
 
     # -- steps of the cluster engine --------------------------------------------------------------------
 

@@ -81,7 +81,8 @@ class Note(NamedTuple):
     position: Position = NOWHERE
     memory: Memory = Memory.LOST
     is_urgent: bool = False
-    """POLL: an operator has ordered the failover. REQUEST: the former master has voted for the sender."""
+    """POLL: an operator has ordered the failover. REQUEST: the former master has voted for the sender.
+    LEAD: the sender has restarted, and its stream begins behind its last write."""
     replid: str = ""
 
 

@@ -166,6 +166,8 @@ class Shard:
     def tell(self, nodes: Iterable[Node], kind: Kind, *, is_urgent: bool = False) -> None:
         """Send a note with this node's state."""
         replid = self.replication.state.replid
+        if kind is Kind.LEAD:
+            is_urgent = self.replication.feed.begins_with_own_history()
         self.send(nodes, Note(kind, self.term, self.charter, self.position, self.memory, is_urgent, replid))
 
     def send(self, nodes: Iterable[Node], note: Note) -> None:

@@ -167,6 +167,8 @@ class Cron:
             return
         if not server.debug.active_expire or server.pauses.holds_writes() or server.saving.is_loading:
             return
+        if server.replication.state.awaits_election:
+            return  # A deletion would make the data differ from that of the next master.
         server.keyspace.now_ms = clock.unix_ms()
         began_us = clock.monotonic_us()
         earlier_us = 0

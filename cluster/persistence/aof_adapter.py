@@ -42,5 +42,11 @@ class AofAdapter(Protocol):
     def watch_child(self) -> None:
         """Watch the child process that was just forked for a rewrite."""
 
+    def base_bookmark(self) -> str:
+        """Return the position of the data set in a durable shard, for a new base; or nothing."""
+
+    def file_begun(self) -> None:
+        """Write what a new incr file must have before its rewrite ends."""
+
     def die(self) -> NoReturn:
         """End the process at once, without sending anything to clients or replicas."""

@@ -72,7 +72,12 @@ class AofRewriting:
     ) -> bool:
         """Write the data set to ``path``; on an error, log it and return False."""
         settings = self._settings
-        options = self._saver.options(None, is_aof_base=True, incremental_fsync=settings.aof_rewrite_incremental_fsync)
+        options = self._saver.options(
+            None,
+            is_aof_base=True,
+            incremental_fsync=settings.aof_rewrite_incremental_fsync,
+            bookmark=self._host.base_bookmark(),
+        )
         return rewrite_file(
             self._keyspace,
             settings.dir,
@@ -112,6 +117,7 @@ class AofRewriting:
         self.scheduled = False
         self.started_unix_s = clock.unix_ms() // 1000
         self._host.watch_child()
+        self._host.file_begun()
         return True
 
     def _work(self) -> Callable[[ChildReporter], bool]:

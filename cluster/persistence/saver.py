@@ -46,6 +46,8 @@ class SnapshotScheduler:
     """Returns the current position in the replication stream, or None if no reader could use it."""
     functions: Callable[[], Sequence[bytes]] = tuple
     """Returns the sources of the function libraries, which are part of every snapshot."""
+    bookmark: Callable[[], str] = str
+    """Returns the position of the data set in a durable shard, or nothing."""
 
     child: ChildProcess | None = None
     last_save_unix_s: int = 0
@@ -103,6 +105,7 @@ class SnapshotScheduler:
                 key_save_delay_us=settings.rdb_key_save_delay,
                 used_memory_bytes=self.memory_bytes(),
                 place=place,
+                bookmark=self.bookmark(),
                 functions=self.functions(),
                 usage=saved_use(settings.maxmemory_policy),
             ),

@@ -49,6 +49,7 @@ end."""
 PROGRESS_KEYS: Final = 1024
 """Progress is reported each time this number of keys was written."""
 LOAD_SLICE_KEYS: Final = 1000
+BOOKMARK_FIELD: Final = b"durable-bookmark"
 
 
 @attrs.frozen
@@ -66,6 +67,8 @@ class SnapshotOptions:
     used_memory_bytes: int = 0
     place: SaveInfo | None = None
     """The position in the replication stream. None: the snapshot contains no such position."""
+    bookmark: str = ""
+    """The position in a durable shard."""
     is_aof_base: bool = False
     functions: Sequence[bytes] = ()
     include_keys: bool = True
@@ -116,6 +119,8 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
         yield b"repl-offset", b"%d" % place.offset
         if place.open_slots:
             yield b"cluster-slot-states", place.open_slots.encode()
+    if options.bookmark:
+        yield BOOKMARK_FIELD, options.bookmark.encode()
     yield b"aof-base", b"%d" % options.is_aof_base
 
 

@@ -32,6 +32,7 @@ from cluster.replication.effects import (
     SendStreamSoon,
     SendToReplica,
 )
+from cluster.replication.places import WITHOUT_WRITES
 from cluster.replication.replica import Announcement, Replica, ReplicaState
 from cluster.replication.server_facts import ServerFacts
 from cluster.replication.state import ReplicationState
@@ -148,12 +149,15 @@ class ReplicationFeed:
     def feed_without_database(self, data: bytes) -> None:
         """Replicate an encoded command that uses no key (PING, REPLCONF GETACK)."""
         if self.active:
+            self.state.places.note_idle(self.state.replid, self.state.master_repl_offset, len(data))
             self._unsettled.append(data)
             self.state.master_repl_offset += len(data)
 
     def proxy(self, data: bytes) -> None:
         """Pass on the bytes from the master that were executed here, unchanged. Does nothing without a backlog."""
         if self.backlog is not None and data:
+            if self.state.required_replid is not None and WITHOUT_WRITES.fullmatch(data):
+                self.state.places.note_idle(self.state.replid, self.state.master_repl_offset, len(data))
             self._unsettled.append(data)
             self.state.master_repl_offset += len(data)
 
@@ -180,6 +184,10 @@ class ReplicationFeed:
         """
         if self._kept_offset is None or until_ms:
             self._kept_offset, self._kept_until_ms = offset, until_ms
+
+    def begins_with_own_history(self) -> bool:
+        """Return True if the backlog has nothing of the former history, as after a restart."""
+        return self.backlog is not None and self.backlog.first_byte_offset == self.state.second_repl_offset
 
     def keep_no_more(self) -> None:
         """End what :meth:`keep_from` began."""

@@ -93,11 +93,7 @@ class FullSync:
             self._join_disk_snapshot(replica)
         elif self._facts.stream_snapshot_is_running():
             self._log("notice", "Current BGSAVE has socket target. Waiting for next BGSAVE for SYNC")
-        elif (
-            self.settings.repl_diskless_sync
-            and Capability.EOF in replica.announced.capabilities
-            and self.settings.repl_diskless_sync_delay
-        ):
+        elif self.settings.repl_diskless_sync and Capability.EOF in replica.announced.capabilities and self._delay_s():
             # More replicas may arrive during the delay, and one stream serves all that are there when it begins.
             self._log("notice", "Delay next BGSAVE for diskless SYNC")
         elif self._facts.child_is_active():
@@ -107,6 +103,11 @@ class FullSync:
             )
         else:
             self._start(replica.announced.capabilities, self._kind(replica))
+
+    def _delay_s(self) -> int:
+        """Return the time to wait for further replicas. A durable shard that cannot serve does not wait."""
+        online = sum(replica.state is ReplicaState.ONLINE for replica in self.feed.replicas)
+        return 0 if online < self.state.replicas_needed else self.settings.repl_diskless_sync_delay
 
     def _join_disk_snapshot(self, replica: Replica) -> None:
         wanted = replica.announced
@@ -150,7 +151,7 @@ class FullSync:
         # Use whole seconds of the clock, like Redis. The snapshot may thus begin up to a second earlier.
         longest_s = max(now_ms // 1000 - replica.since_ms // 1000 for replica in group)
         enough = 0 < settings.repl_diskless_sync_max_replicas <= len(group)
-        if settings.repl_diskless_sync and not enough and longest_s < settings.repl_diskless_sync_delay:
+        if settings.repl_diskless_sync and not enough and longest_s < self._delay_s():
             return
         common = group[0].announced.capabilities
         for replica in group[1:]:

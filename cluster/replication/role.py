@@ -21,6 +21,7 @@ from cluster.replication.effects import (
     UnblockClients,
 )
 from cluster.replication.feed import SUCCESSION_MS, ReplicationFeed
+from cluster.replication.places import Place
 from cluster.replication.server_facts import ServerFacts
 from cluster.replication.state import LinkState, ReplicationState, Transfer
 from cluster.replication.unit_encoding import NO_DATABASE, encode_command
@@ -124,6 +125,43 @@ class Role:
         )
         self.state.cache_master_using_myself(now_ms, database)
 
+    def resume(self, last_write: Place, latest: Place, now_ms: int, *, as_replica: bool) -> None:
+        """Restore the history of a member of a durable shard at its start. Both places have the loaded data.
+
+        The member goes back to its last write, where all members with the same data can join it if it is elected.
+        """
+        state = self.state
+        state.has_complete_data = True
+        self._move_to(last_write, last_write, latest, now_ms)
+        self.feed.no_replicas_since_ms = now_ms
+        if not as_replica:
+            state.cached_master = None
+            state.shift_replication_id()  # The previous process may have sent further bytes under its id.
+
+    def _choose_place(self, now_ms: int) -> None:
+        """Go to the place from which the elected master of a durable shard can probably continue."""
+        state, places = self.state, self.state.places
+        cached = state.cached_master
+        if cached is None or state.has_own_writes:
+            return
+        present = Place(cached.replid, cached.applied_offset, cached.database)
+        latest = places.later(state.master_repl_offset) or present
+        place = state.last_write if places.master_is_restarted and latest.replid != state.required_replid else latest
+        if place != present:
+            self._move_to(place, state.last_write, latest, now_ms)
+
+    def _move_to(self, place: Place, last_write: Place, latest: Place, now_ms: int) -> None:
+        """Name the present data set by another of its places. The stored stream does not lead there."""
+        state, feed = self.state, self.feed
+        feed.disconnect_replicas()
+        feed.free_backlog()
+        state.clear_replication_id2()
+        state.replid = place.replid
+        state.master_repl_offset = feed.confirmed_offset = place.offset
+        state.places.restore(last_write, place.offset, latest)
+        state.cache_master_using_myself(now_ms, place.database)
+        feed.create_backlog()
+
     def _cache_live_link(self, now_ms: int) -> None:
         if self.state.master is not None:
             self._log("warning", "Connection with master lost.")
@@ -145,6 +183,10 @@ class Role:
         assert state.master_host is not None
         if not state.master_host and not state.master_port:
             return
+        if state.required_replid == "":
+            return  # The durable shard's master is not known, and its answer would be refused.
+        if state.required_replid is not None:
+            self._choose_place(now_ms)
         self._log("notice", f"{doing} MASTER {state.master_host}:{state.master_port}{why}")
         state.link_last_io_ms = now_ms
         state.link = LinkState.CONNECTING

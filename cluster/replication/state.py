@@ -14,6 +14,8 @@ from random import Random
 
 import attrs
 
+from cluster.replication.places import Place, Places
+
 REPLICATION_ID_LENGTH = 40
 NO_REPLICATION_ID = "0" * REPLICATION_ID_LENGTH
 NO_OFFSET = -1
@@ -140,6 +142,9 @@ class ReplicationState:
     """The number of data sets that this process has dropped for a snapshot of its master."""
     required_replid: str | None = None
     """In a durable shard: the history of the elected master, the only one to accept. Empty while none is known."""
+    places: Places = attrs.field(factory=Places, eq=False, repr=False)
+    replicas_needed: int = 0
+    """In a durable shard: the number of online replicas below which a full synchronisation begins without a delay."""
     awaits_election: bool = False
     """True for a master of a durable shard that is not elected, and therefore serves no replica."""
     refuses_replicas: bool = False
@@ -189,6 +194,11 @@ class ReplicationState:
         client = self.master or self.cached_master
         return max(client.applied_offset, 0) if client is not None else 0
 
+    @property
+    def last_write(self) -> Place:
+        """The earliest known place in a stream that has the present data set."""
+        return self.places.last_write(self.replid, self.master_repl_offset)
+
     # --- histories ---------------------------------------------------------------------------------------------------
 
     def change_replication_id(self) -> None:
@@ -196,6 +206,8 @@ class ReplicationState:
         self.replid = new_replication_id(self.random)
 
     def clear_replication_id2(self) -> None:
+        """Forget all earlier histories, because the present one does not continue them."""
+        self.places.forget()
         self.replid2 = NO_REPLICATION_ID
         self.second_repl_offset = NO_OFFSET
 

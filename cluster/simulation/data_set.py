@@ -49,16 +49,22 @@ class DataSet:
         """Return the commands that make this data set, as an append-only file begins."""
         return [(b"PUT", b"%d" % slot, _joined(numbers)) for slot, numbers in self.writes.items()]
 
-    def encode(self) -> bytes:
-        """Return the data set as the content of a snapshot."""
-        return b"DATA\n" + b"".join(b"%d:%b\n" % (slot, _joined(numbers)) for slot, numbers in self.writes.items())
+    def encode(self, bookmark: str = "") -> bytes:
+        """Return the data set as the content of a snapshot. ``bookmark`` is its position in a durable shard."""
+        lines = [b"%d:%b\n" % (slot, _joined(numbers)) for slot, numbers in self.writes.items()]
+        return b"DATA%b\n%b" % (bookmark.encode(), b"".join(lines))
+
+
+def bookmark_of(snapshot: bytes) -> str:
+    """Return the position that a snapshot has in a durable shard, or nothing."""
+    return snapshot.partition(b"\n")[0].removeprefix(b"DATA").decode()
 
 
 def decode(snapshot: bytes) -> DataSet:
     """Return the data set of a snapshot."""
     data = DataSet()
     head, *lines, rest = snapshot.split(b"\n")
-    assert head == b"DATA" and not rest, "a part of a snapshot was taken for all of it"
+    assert head.startswith(b"DATA") and not rest, "a part of a snapshot was taken for all of it"
     for line in lines:
         slot, _, numbers = line.partition(b":")
         data.run((b"PUT", slot, numbers))

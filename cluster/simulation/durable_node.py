@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from typing import Final
 
 from cluster.durability.commits import SEND, WAIT, Ticket
 from cluster.durability.engine import Durability
@@ -11,8 +12,11 @@ from cluster.failover.engine import ClusterEngine
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.state import ClusterState
 from cluster.replication.effects import SendToMaster
-from cluster.simulation.data_set import Command
+from cluster.simulation.data_set import Command, bookmark_of
 from cluster.simulation.node import SimulatedNode
+
+POSITION_LOOK_MS: Final = 20
+"""As POSITION_LOOK_S in cluster.node.persistence.aof."""
 
 
 class DurableNode(SimulatedNode):
@@ -29,7 +33,12 @@ class DurableNode(SimulatedNode):
 
     def begin_to_work(self) -> None:
         bookmarks = [command[1].decode() for command in self.disk.log if command[0] == b"BOOKMARK"]
-        self.durability.data_loaded(bookmarks[-1] if bookmarks else "", "")
+        bookmark, name, snapshot = bookmarks[-1] if bookmarks else "", "", self.disk.snapshot
+        if snapshot is not None and not self.disk.log and not self.settings.appendonly:
+            bookmark, name = bookmark_of(snapshot.data), f"{snapshot.replid}@{snapshot.offset}"
+        is_exact = not self.disk.log or self.disk.log[-1][0] == b"BOOKMARK"
+        self.durability.files.data_loaded(bookmark, name, self.now_ms, is_exact=is_exact)
+        self.replication_adapter.perform(self.replication.take())
         super().begin_to_work()
 
     def fail_over(self, mode: FailoverMode) -> None:
@@ -62,6 +71,31 @@ class DurableNode(SimulatedNode):
     def on_durable_ack(self, text: bytes) -> None:
         self.durability.commits.on_ack(text, self.now_ms)
 
+    # -- files ----------------------------------------------------------------------------------------
+
+    def snapshot_bookmark(self) -> str:
+        return self.durability.files.snapshot_bookmark()
+
+    def snapshot_received(self, bookmark: str) -> None:
+        self.durability.files.snapshot_received(bookmark, self.now_ms)
+
+    def data_is_settled(self) -> None:
+        was_stopped = not self._saves_log
+        if was_stopped and self.durability.files.keeps_old_file:
+            self.after(POSITION_LOOK_MS, self._settle_data_later)
+            return
+        super().data_is_settled()
+        if was_stopped and self._saves_log and (bookmark := self.durability.files.bookmark()):
+            self.disk.log.append((b"BOOKMARK", self.durability.files.base_bookmark().encode()))
+            self.disk.sync_log()
+            self.disk.log.append((b"BOOKMARK", bookmark.encode()))
+            if self.settings.appendfsync == "always":
+                self.disk.sync_log()
+
+    def _settle_data_later(self) -> None:
+        if not self.is_loading:
+            self.data_is_settled()
+
     # -- the end of an input --------------------------------------------------------------------------
 
     def save_cluster_state(self) -> bool:
@@ -86,7 +120,7 @@ class DurableNode(SimulatedNode):
             self._send_replies()
 
     def _store_and_send(self) -> None:
-        bookmark = self.durability.bookmark()
+        bookmark = self.durability.files.bookmark()
         if bookmark and bookmark != self._bookmark and self._saves_log:
             self._bookmark = bookmark
             self._unwritten.append((b"BOOKMARK", bookmark.encode()))

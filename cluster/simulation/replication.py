@@ -56,7 +56,7 @@ from cluster.replication.master_connection import MasterConnection
 from cluster.replication.replica import Capability, Replica
 from cluster.replication.server_facts import ReplicaSession
 from cluster.replication.stream import StreamParser
-from cluster.simulation.data_set import DataSet, decode
+from cluster.simulation.data_set import DataSet, bookmark_of, decode
 from cluster.simulation.network import Socket
 from cluster.simulation.streams import StreamPosition, check_admission, check_stream
 from cluster.slots.hashing import SLOT_COUNT
@@ -232,6 +232,7 @@ class MasterLink:
             case ContinueStream(replid):
                 perform(self.connection.continue_stream(replid, server.now_ms))
                 self._has_stream = server.has_complete_data = True
+                server.data_is_settled()
             case ExpectSnapshot(replid, offset):
                 perform(self.connection.expect_snapshot(replid, offset, server.now_ms))
                 self._snapshot = b""
@@ -293,8 +294,9 @@ class MasterLink:
             self._perform_effects(server.replication.attach_to_new_history())
         self._is_loading = self._has_cleared = server.is_loading = False
         server.replace_data(decode(self._snapshot), is_complete=True)
-        self._snapshot = b""
         self._perform_effects(self.connection.snapshot_loaded(0, server.now_ms))
+        server.snapshot_received(bookmark_of(self._snapshot))
+        self._snapshot = b""
         if server.world.keeps_received_snapshots and not self._loads_directly:
             server.save()
         server.data_is_settled()
@@ -409,7 +411,7 @@ class ReplicationAdapter:
 
     def _start_snapshot(self, order: StartSnapshot) -> None:
         server = self._server
-        data = server.data.encode()
+        data = server.data.encode(server.snapshot_bookmark())
         if order.is_streamed:
             self._stream(data, order.replicas)
         else:

@@ -136,7 +136,7 @@ class SimulatedServer(Machine):
         if not self.disk.is_failing:
             info = self.replication.full_sync.save_info()
             replid, offset = ("", 0) if info is None else (info.replid, info.offset)
-            self.disk.snapshot = SavedSnapshot(self.data.encode(), replid, offset)
+            self.disk.snapshot = SavedSnapshot(self.data.encode(self.snapshot_bookmark()), replid, offset)
 
     def shut_down(self) -> None:
         """End the process in order, without a word to other nodes. stopping.py has the whole planned stop."""
@@ -242,6 +242,13 @@ class SimulatedServer(Machine):
 
     def on_durable_ack(self, text: bytes) -> None:
         """Process the acknowledgement of a mark, in a durable shard."""
+
+    def snapshot_bookmark(self) -> str:
+        """Return the position of the data set in a durable shard, or nothing."""
+        return ""
+
+    def snapshot_received(self, bookmark: str) -> None:
+        """Take the position of the master's snapshot, in a durable shard."""
 
     def _run(self, command: Command) -> None:
         self.data.run(command)

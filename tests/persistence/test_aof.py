@@ -73,6 +73,12 @@ class Host:
     def writes_refused_changed(self) -> None:
         self.refusals_changed += 1
 
+    def base_bookmark(self) -> str:
+        return ""
+
+    def file_begun(self) -> None:
+        pass
+
     def watch_child(self) -> None:
         pass
 

@@ -875,9 +875,10 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-master-resumes",
-        "cluster/durability/engine.py",
+        "cluster/durability/files.py",
         "        name, _, last_bookmark =",
-        "        if self._ctx.state.myself.is_master:\n            self._election.lead()\n"
+        "        if shard.ctx.state.myself.is_master:\n            shard.leads = True\n"
+        "            shard.confirm_data()\n            self._commits.begin_term()\n"
         "        name, _, last_bookmark =",
         "a master serves after a restart without an election",
         "durable-memory",

@@ -54,6 +54,8 @@ class DurableMode:
         """The last bookmark in the append-only file."""
         self._bookmarked_file = -1
         self._snapshot_name = ""
+        self.is_bookmark_exact = True
+        """False if commands follow the last bookmark of the files that this process has loaded."""
         if not server.settings.strict_compatibility or server.settings.durable_writes != "no":
             server.commands.offer(b"client|durable")
 
@@ -174,7 +176,7 @@ class DurableMode:
     def _store_and_send(self, now_ms: int, *, is_stored: bool) -> None:
         server, aof = self._server, self._server.aof
         if aof.wants_effects:
-            self._write_file()
+            self.write_file()
         if server.settings.appendonly:
             is_stored = is_stored and aof.state is AofState.ON and aof.last_write_ok
         self.engine.after_saving(now_ms, is_stored=is_stored)
@@ -185,9 +187,9 @@ class DurableMode:
         for channel, payload, is_sharded in messages:
             self._server.engine.publish(channel, payload, is_sharded, now_ms)
 
-    def _write_file(self) -> None:
+    def write_file(self) -> None:
         """Write the append-only file. Each new position, and each new file, gets a bookmark."""
-        aof, bookmark = self._server.aof, self.engine.bookmark() or "none"
+        aof, bookmark = self._server.aof, self.engine.files.bookmark() or "none"
         if bookmark != self._bookmark or aof.file_number != self._bookmarked_file:
             self._bookmark, self._bookmarked_file = bookmark, aof.file_number
             aof.feed([(0, [b"REPLCONF", b"GETACK", bookmark.encode()])])
@@ -217,14 +219,17 @@ class DurableMode:
 
     # Start and end ------------------------------------------------------------------------------------------
 
-    def snapshot_loaded(self, replid: str, offset: int) -> None:
-        """Note the history of the snapshot with which this process starts."""
+    def snapshot_loaded(self, replid: str, offset: int, bookmark: bytes) -> None:
+        """Note the history and the bookmark of the snapshot with which this process starts."""
+        self._bookmark = bookmark.decode("latin-1")
         self._snapshot_name = f"{replid}@{offset}"
 
     def data_loaded(self) -> None:
         """Give the engine the position of the loaded data. Call this before the bus starts."""
         self._is_loaded = True
-        self.engine.data_loaded(self._bookmark, self._snapshot_name)
+        files, replication = self.engine.files, self._server.replication
+        files.data_loaded(self._bookmark, self._snapshot_name, clock.monotonic_ms(), is_exact=self.is_bookmark_exact)
+        replication.perform(replication.engine.take())
         if self.engine.is_wanted:
             self.wake()
 
@@ -232,5 +237,5 @@ class DurableMode:
         """Save the position of the snapshot with which this process ends. Nothing is acknowledged afterwards."""
         stream, bus = self._server.replication.state, self._server.bus
         assert bus is not None
-        self.engine.snapshot_saved(f"{stream.replid}@{stream.master_repl_offset}")
+        self.engine.files.snapshot_saved(f"{stream.replid}@{stream.master_repl_offset}")
         bus.before_sleep()

@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 RESTART_ATTEMPTS = 10
+POSITION_LOOK_S = 0.02
+"""A member of a durable shard looks this often whether its new data has a position."""
 
 
 class ServerAofAdapter:
@@ -95,6 +97,15 @@ class ServerAofAdapter:
     def watch_child(self) -> None:
         self._server.saving.watch_child()
 
+    def base_bookmark(self) -> str:
+        mode = self._server.durable_mode
+        return "" if mode is None else mode.engine.files.base_bookmark()
+
+    def file_begun(self) -> None:
+        mode = self._server.durable_mode
+        if mode is not None and mode.engine.shard.has_data and self._server.aof.wants_effects:
+            mode.write_file()
+
     def die(self) -> NoReturn:
         os._exit(1)
 
@@ -128,6 +139,8 @@ class ServerAofAdapter:
     async def _restart(self) -> None:
         server, aof = self._server, self._server.aof
         for _attempt in range(RESTART_ATTEMPTS):
+            while server.durable_mode is not None and server.durable_mode.engine.files.keeps_old_file:
+                await trio.sleep(POSITION_LOOK_S)
             if not server.settings.appendonly or aof.state is not AofState.OFF or server.saving.is_loading:
                 return
             if aof.start():

@@ -24,6 +24,7 @@ from cluster.persistence.aof_manifest import AofFile, FileKind
 from cluster.persistence.aof_reader import AofReader, BadFormat, EndOfFile
 from cluster.persistence.rdb_format import MAGIC, VALKEY_MAGIC
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser
+from cluster.persistence.snapshot import BOOKMARK_FIELD
 
 if TYPE_CHECKING:
     from cluster.node.persistence.snapshots import Loading
@@ -104,6 +105,8 @@ class AofLoader:
                 return
             loaded_before += self._size(file.name)
             self._progress.loaded_bytes = loaded_before
+        if server.durable_mode is not None:
+            server.durable_mode.is_bookmark_exact = self._logged.ends_with_bookmark
         elapsed = max(time.perf_counter() - began, 1e-6)
         megabytes = loaded_before / (1024 * 1024)
         server.log.notice(
@@ -170,6 +173,9 @@ class AofLoader:
                 self.commands += parser.counts.keys_loaded - keys
                 yield parser.counts.keys_loaded - keys
                 keys = parser.counts.keys_loaded
+            self._logged.ends_with_bookmark = BOOKMARK_FIELD in parser.aux
+            if self._logged.ends_with_bookmark and self._server.durable_mode is not None:
+                self._server.durable_mode.on_mark(parser.aux[BOOKMARK_FIELD])
             offset = parser.offset
             head = parser.leftover()
             self._logged.valid_up_to = offset

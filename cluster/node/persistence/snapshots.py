@@ -25,7 +25,7 @@ from cluster.node.process.cpu_affinity import confine
 from cluster.persistence.child import ChildKind, ChildProcess
 from cluster.persistence.rdb_reader import LoadCounts, LoadPolicy, RdbParser
 from cluster.persistence.saver import SnapshotScheduler
-from cluster.persistence.snapshot import LOAD_SLICE_KEYS, KeyspaceSink, load_file
+from cluster.persistence.snapshot import BOOKMARK_FIELD, LOAD_SLICE_KEYS, KeyspaceSink, load_file
 from cluster.replication.replica import RdbRequirement, Replica
 from cluster.replication.server_facts import SaveInfo
 from cluster.scripting.functions import Collection, LibraryError
@@ -90,6 +90,7 @@ class Snapshots:
             memory_bytes=server.memory.used_bytes,
             place=self._place,
             functions=server.scripting.functions.sources,
+            bookmark=self._bookmark,
             last_save_unix_s=clock.unix_ms() // 1000,
         )
         self.progress: Loading | None = None
@@ -473,9 +474,11 @@ class Snapshots:
             return True
         began = time.perf_counter()
         progress = self.begin_loading(os.path.getsize(path))
+        # A member of a durable shard is no master before it is elected.
+        keeps_expired = self._is_replica() or (server.cluster is not None and bool(server.cluster.durable_members))
         policy = LoadPolicy(
             verify_checksum=settings.rdbchecksum,
-            drop_expired_before_ms=None if self._is_replica() else clock.unix_ms(),
+            drop_expired_before_ms=None if keeps_expired else clock.unix_ms(),
             database_count=len(server.keyspace.databases),
             accepts_damage=server.settings.sanitize_dump_payload != "yes",
         )
@@ -563,7 +566,7 @@ class Snapshots:
             return
         if len(replid) == 40 and offset >= 0:
             if self._server.durable_mode is not None:
-                self._server.durable_mode.snapshot_loaded(replid, offset)
+                self._server.durable_mode.snapshot_loaded(replid, offset, aux.get(BOOKMARK_FIELD, b""))
             effects = self._server.replication.engine.restore_history(
                 replid, offset, database, clock.monotonic_ms(), as_replica=self._is_replica()
             )
@@ -582,6 +585,10 @@ class Snapshots:
     def _place(self) -> SaveInfo | None:
         info = self._server.replication.engine.full_sync.save_info()
         return info
+
+    def _bookmark(self) -> str:
+        mode = self._server.durable_mode
+        return "" if mode is None else mode.engine.files.snapshot_bookmark()
 
     def _log(self, level: str, text: str) -> None:
         getattr(self._server.log, level)(text)

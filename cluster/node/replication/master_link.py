@@ -24,7 +24,13 @@ from cluster.errors import reason_of
 from cluster.gossip.sockets import open_connection
 from cluster.node.replication.lost_writes import LostWrites
 from cluster.node.replication.master_stream import MasterStream
-from cluster.node.replication.snapshot_receiver import ReceiveError, SnapshotReceiver, loads_directly, new_receiver
+from cluster.node.replication.snapshot_receiver import (
+    Loaded,
+    ReceiveError,
+    SnapshotReceiver,
+    loads_directly,
+    new_receiver,
+)
 from cluster.node.tls.context import encrypt_link
 from cluster.node.tls.socket import TlsSocket
 from cluster.replication.effects import Log
@@ -293,6 +299,7 @@ class ReplicaLink:
                 case ContinueStream(replid):
                     self._perform_effects(self._connection.continue_stream(replid, clock.monotonic_ms()))
                     self._begin_stream()
+                    self._server.aof_adapter.data_set_is_settled()  # An abandoned load may have stopped the file.
                 case ExpectSnapshot(replid, offset):
                     self._account_for_lost_writes()
                     self._perform_effects(self._connection.expect_snapshot(replid, offset, clock.monotonic_ms()))
@@ -343,8 +350,7 @@ class ReplicaLink:
                     if transfer is not None:
                         transfer.read_bytes += len(data)
                 case SnapshotEnd(streamed):
-                    database = await receiver.finish()
-                    self._snapshot_loaded(database, streamed)
+                    self._snapshot_loaded(await receiver.finish(), streamed)
         except ReceiveError as problem:
             if self._closed:
                 return
@@ -352,9 +358,11 @@ class ReplicaLink:
             self._abandon_snapshot()
             self._perform_effects(self._replication.retry_link(clock.monotonic_ms()))
 
-    def _snapshot_loaded(self, database: int, streamed: bool) -> None:
+    def _snapshot_loaded(self, loaded: Loaded, streamed: bool) -> None:
         self._receiver = None
-        self._perform_effects(self._connection.snapshot_loaded(database, clock.monotonic_ms()))
+        self._perform_effects(self._connection.snapshot_loaded(loaded.database, clock.monotonic_ms()))
+        if self._server.durable_mode is not None:
+            self._server.durable_mode.engine.files.snapshot_received(loaded.bookmark, clock.monotonic_ms())
         if not self._closed:  # Closed if the master was changed during the load.
             self._begin_stream()
             if streamed:

@@ -18,7 +18,7 @@ import errno
 import os
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import trio
 
@@ -28,7 +28,7 @@ from cluster.errors import RdbError
 from cluster.keyspace.database import Keyspace
 from cluster.node.execution.threads import in_thread
 from cluster.persistence.rdb_reader import SHORT_READ, LoadPolicy, Progress, RdbParser
-from cluster.persistence.snapshot import KeyspaceSink, load_file
+from cluster.persistence.snapshot import BOOKMARK_FIELD, KeyspaceSink, load_file
 from cluster.scripting.functions import Collection
 
 if TYPE_CHECKING:
@@ -42,6 +42,15 @@ class ReceiveError(Exception):
     """An error that makes the snapshot unusable. Its text is for the log."""
 
 
+class Loaded(NamedTuple):
+    """The facts that a loaded snapshot states about itself."""
+
+    database: int
+    """The database in which the stream begins."""
+    bookmark: str
+    """The position in a durable shard, or nothing."""
+
+
 class SnapshotReceiver(Protocol):
     """The interface of both receivers."""
 
@@ -51,11 +60,8 @@ class SnapshotReceiver(Protocol):
     async def write(self, data: bytes) -> None:
         """Store or parse the next bytes. Raises ReceiveError."""
 
-    async def finish(self) -> int:
-        """Make the complete snapshot the node's data set; return the database in which the stream begins.
-
-        Raises ReceiveError.
-        """
+    async def finish(self) -> Loaded:
+        """Make the complete snapshot the node's data set. Raises ReceiveError."""
 
     def interrupted(self) -> None:
         """Log what the loss of the connection means for the load. :meth:`abandon` follows."""
@@ -104,7 +110,7 @@ class FileReceiver:
                 f"synchronization: {problem.strerror}"
             ) from None
 
-    async def finish(self) -> int:
+    async def finish(self) -> Loaded:
         server = self._server
         file = self._file
         assert file is not None
@@ -138,7 +144,7 @@ class FileReceiver:
         server.saving.end_loading()
         self._remove_if_unwanted()
         _follow_open_slots(server, parser)
-        return _stream_database(server, parser)
+        return _facts(server, parser)
 
     async def _load(self, path: str) -> RdbParser | None:
         server = self._server
@@ -242,7 +248,7 @@ class DirectReceiver:
         if self._server.saving.progress is not None:
             self._server.saving.progress.loaded_bytes = parser.offset
 
-    async def finish(self) -> int:
+    async def finish(self) -> Loaded:
         server = self._server
         parser = self._parser
         assert parser is not None
@@ -265,7 +271,7 @@ class DirectReceiver:
         self._keyspace = server.keyspace
         server.saving.end_loading()
         _follow_open_slots(server, parser)
-        return _stream_database(server, parser)
+        return _facts(server, parser)
 
     def interrupted(self) -> None:
         if self._parser is not None:
@@ -345,6 +351,11 @@ def _follow_open_slots(server: Server, parser: RdbParser | None) -> None:
     if engine is not None and parser is not None and not engine.state.durable_members:
         text = parser.aux.get(b"cluster-slot-states", b"").decode("latin-1")
         engine.operations.follow_snapshot(text, clock.monotonic_ms())
+
+
+def _facts(server: Server, parser: RdbParser | None) -> Loaded:
+    bookmark = b"" if parser is None else parser.aux.get(BOOKMARK_FIELD, b"")
+    return Loaded(_stream_database(server, parser), bookmark.decode("latin-1"))
 
 
 def _stream_database(server: Server, parser: RdbParser | None) -> int:

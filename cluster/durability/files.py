@@ -1,0 +1,144 @@
+"""The position of a member in its files, and in the snapshots of full synchronisations.
+
+Bookmarks   A bookmark is one word: ``shard:term:index:memory``, and then the places of replication/places.py. The data
+            before a bookmark has every write up to its position, and perhaps later ones. The places name that data
+            exactly. So they count only if no command follows the bookmark.
+Invariants  Only the bookmarks that a member appends to its own file can be intact. A snapshot may return as a backup.
+            A position never moves back. A member keeps its old append-only file until its new data has a position.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from cluster.durability.commits import Commits
+from cluster.durability.records import NOWHERE, Memory, Position, format_charter, parse_charter
+from cluster.durability.shard import Shard
+from cluster.replication.places import Place
+
+_NUMBER: Final = r"(\d{1,18})"
+_PLACE: Final = rf"([0-9a-f]{{40}}):{_NUMBER}"
+_BOOKMARK: Final = re.compile(rf"(\w+):{_NUMBER}:{_NUMBER}:([012])(?::{_PLACE}:{_PLACE}:{_NUMBER})?", re.ASCII)
+
+
+class Files:
+    """The writer and the reader of one member's bookmarks."""
+
+    def __init__(self, shard: Shard, commits: Commits) -> None:
+        self._shard = shard
+        self._commits = commits
+        self._replication = shard.replication
+        self._stream = shard.replication.state
+        self._bookmark = ""
+        self._bookmarked: tuple[object, ...] = ()
+
+    # -- writing --------------------------------------------------------------------------------------
+
+    def bookmark(self) -> str:
+        """Return the word for the append-only file, or nothing without a position. Heartbeats do not change it."""
+        shard, stream = self._shard, self._stream
+        if not shard.has_data:
+            return ""
+        facts = (shard.charter.shard_id, shard.position, shard.memory, shard.storage, stream.replid, stream.last_write)
+        if facts != self._bookmarked:
+            self._bookmark, self._bookmarked = self._format(shard.storage), facts
+        return self._bookmark
+
+    def base_bookmark(self) -> str:
+        """Return the word for the base of an append-only file, or nothing."""
+        return self._format(min(self._shard.storage, Memory.WRITTEN))
+
+    def snapshot_bookmark(self) -> str:
+        """Return the bookmark and the charter for a snapshot, or nothing."""
+        return f"{self._format(Memory.LOST)} {format_charter(self._shard.charter)}" if self._shard.has_data else ""
+
+    def _format(self, storage: Memory) -> str:
+        shard, stream = self._shard, self._stream
+        if not shard.has_data:
+            return ""
+        term, index = shard.position
+        head = f"{shard.charter.shard_id}:{term}:{index}:{int(min(shard.memory, storage))}"
+        info = self._replication.full_sync.save_info()
+        if info is None:
+            return head
+        first = stream.last_write
+        present = Place(info.replid, info.offset, info.stream_database)
+        replid, offset, database = stream.places.later(info.offset) or present
+        return f"{head}:{first.replid}:{first.offset}:{replid}:{offset}:{database}"
+
+    def snapshot_saved(self, name: str) -> None:
+        """Note the position of the snapshot with which this process ends. ``name`` is its history and its offset."""
+        if self._shard.has_data:
+            self._shard.farewell = f"{name}={self._format(Memory.WRITTEN)}"
+            self._shard.save()
+
+    @property
+    def keeps_old_file(self) -> bool:
+        """True while the data set has no position, and the old append-only file may have one."""
+        return not self._shard.has_data and self._shard.position != NOWHERE
+
+    # -- reading --------------------------------------------------------------------------------------
+
+    def data_loaded(self, bookmark: str, snapshot_name: str, now_ms: int, *, is_exact: bool) -> None:
+        """Take position and history from the last bookmark of the files that this process has loaded.
+
+        ``is_exact``: no command has followed the bookmark. The effects wait in the replication engine.
+        """
+        shard, storage = self._shard, self._shard.storage
+        if not shard.is_active:
+            return
+        name, _, last_bookmark = shard.farewell.partition("=")
+        if snapshot_name and name == snapshot_name:
+            bookmark, storage = last_bookmark, Memory.WRITTEN
+        elif snapshot_name:
+            storage = Memory.LOST
+        shard.farewell = ""  # The snapshot is outdated with the next acknowledgement.
+        shard.save()
+        if (found := self._parse(bookmark.partition(" ")[0])) is None:
+            return
+        position, memory, places = found
+        shard.memory = min(memory, storage)
+        self._take_position(position)
+        if places is not None and is_exact:
+            self._replication.role.resume(*places, now_ms, as_replica=shard.ctx.state.myself.is_replica)
+
+    def snapshot_received(self, text: str, now_ms: int) -> None:
+        """Take the position from the master's snapshot, directly after its load. ``text`` is its bookmark, if any.
+
+        A snapshot can be older than a mark that this member has acknowledged. The member then waits for the answer to
+        its greeting. Its memory stays as it is, because a previous process may have acknowledged more.
+        """
+        shard, stream = self._shard, self._stream
+        bookmark, _, charter_text = text.partition(" ")
+        if not shard.is_active or (found := self._parse(bookmark)) is None:
+            return
+        try:
+            charter = parse_charter(charter_text)
+        except ValueError:
+            return
+        position, _memory, places = found
+        if places is not None and places[1][:2] == (stream.replid, stream.master_repl_offset):
+            stream.places.restore(places[0], stream.master_repl_offset, None)
+        if position < shard.position or charter.shard_id != shard.charter.shard_id:
+            return
+        shard.ctx.now_ms = now_ms
+        shard.is_welcome = False
+        self._commits.forget_marks()
+        self._take_position(position)
+        shard.adopt(charter)
+
+    def _take_position(self, position: Position) -> None:
+        shard = self._shard
+        shard.position, shard.data_set = position, self._stream.data_set_number
+        shard.enter_term(position[0])
+
+    def _parse(self, bookmark: str) -> tuple[Position, Memory, tuple[Place, Place] | None] | None:
+        """Return the parts of a bookmark of this shard, or None."""
+        match = _BOOKMARK.fullmatch(bookmark)
+        if match is None or match[1] != self._shard.charter.shard_id:
+            return None
+        places = None
+        if match[5] and int(match[9]) < self._replication.settings.databases:
+            places = Place(match[5], int(match[6])), Place(match[7], int(match[8]), int(match[9]))
+        return (int(match[2]), int(match[3])), Memory(int(match[4])), places
