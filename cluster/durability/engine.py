@@ -20,9 +20,11 @@ from cluster.durability import slots
 from cluster.durability.charters import Charters
 from cluster.durability.commits import Commits
 from cluster.durability.election import Election
+from cluster.durability.failed_commands import FailedCommands
 from cluster.durability.files import Files
-from cluster.durability.records import Charter, Kind, Memory, Note, decode_note
+from cluster.durability.records import Charter, Kind, Note, decode_note
 from cluster.durability.shard import MODULE_ID, Shard
+from cluster.durability.storage import Storage
 from cluster.errors import ConfigError
 from cluster.gossip.effects import FinishPass
 from cluster.gossip.engine_context import Context
@@ -70,6 +72,8 @@ class Durability:
                 self.shard.load(ctx.state.durable_record)
             except ValueError as damage:
                 raise ConfigError(f"{CORRUPTED} (durableShard: {damage})") from damage
+        self.storage = Storage(self.shard)
+        self.failed_commands = FailedCommands(self.shard)
         ctx.handlers[MessageType.MODULE] = self._on_message
         ctx.hooks.on_tick.append(self._tick)
         ctx.hooks.on_todo.append(self._on_todo)
@@ -160,13 +164,7 @@ class Durability:
             shard_id = new_node_id(self._ctx.rng)
             shard.join(Charter(shard_id, (1, 0), settings.durable_writes, (shard.my_id,), slots.describe(state)))
             self._election.lead()
-        storage = Memory.LOST
-        if settings.appendonly:
-            is_synced = settings.appendfsync == "always" and not settings.no_appendfsync_on_rewrite
-            storage = Memory.INTACT if is_synced else Memory.WRITTEN
-        if storage is not shard.storage:
-            shard.storage = storage
-            shard.save()
+        self.storage.follow_settings()
         if settings.durable_writes != shard.charter.mode:
             self._charters.is_review_due = True
 

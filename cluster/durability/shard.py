@@ -83,6 +83,11 @@ class Shard:
         self.memory = Memory.INTACT
         self.is_welcome = True
 
+    def distrust_data(self) -> None:
+        """Note that the present data set lacks a write. A winner whose last commands fail does not lead."""
+        self.data_set = _NO_DATA_SET
+        self.leads = False
+
     def enter_term(self, term: int) -> None:
         """Go on to ``term`` if it is later. A master of an earlier term gets no further acknowledgement."""
         if term <= self.term:

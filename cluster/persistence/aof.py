@@ -90,6 +90,10 @@ class AppendOnlyFile:
         self._repair_interval_s = 1
         self._repair_due_unix_s = 0
         self._last_error_log_unix_s = 0
+        self.was_truncated = False
+        """True if the load has cut an incomplete end off the file."""
+        self.failed_command = b""
+        """The name of the last command that failed in the load, or nothing."""
         self.flush_sleep_us = 0
         """The delay of each write that DEBUG AOF-FLUSH-SLEEP sets."""
 

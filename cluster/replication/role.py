@@ -60,6 +60,7 @@ class Role:
         state = self.state
         state.started_empty = state.is_yielding = False
         state.accepts_empty_master = True
+        state.connects_after_ms = 0
         state.has_synchronised = False
         was_master = not state.is_replica
         has_snapshot = state.transfer is not None and state.transfer.is_received
@@ -178,10 +179,10 @@ class Role:
     # --- the link to the master --------------------------------------------------------------------------------------
 
     def _connect(self, doing: str, now_ms: int, why: str = "") -> None:
-        """Start a new attempt to connect, and log it. Wait if the cluster has lost the master's address."""
+        """Start a new attempt to connect, and log it. Wait during a pause, and while the master has no address."""
         state = self.state
         assert state.master_host is not None
-        if not state.master_host and not state.master_port:
+        if (not state.master_host and not state.master_port) or now_ms < state.connects_after_ms:
             return
         if state.required_replid == "":
             return  # The durable shard's master is not known, and its answer would be refused.

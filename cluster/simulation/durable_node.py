@@ -8,6 +8,7 @@ from typing import Final
 
 from cluster.durability.commits import SEND, WAIT, Ticket
 from cluster.durability.engine import Durability
+from cluster.durability.records import Memory
 from cluster.failover.engine import ClusterEngine
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.state import ClusterState
@@ -29,6 +30,7 @@ class DurableNode(SimulatedNode):
         self._new_replies: list[Callable[[], None]] = []
         self._held: deque[tuple[Ticket, Callable[[], None]]] = deque()
         self._bookmark = ""
+        self.fails_next_command = False
         return engine
 
     def begin_to_work(self) -> None:
@@ -64,6 +66,17 @@ class DurableNode(SimulatedNode):
             self.sleep()
 
     # -- the stream -----------------------------------------------------------------------------------
+
+    def run_from_master(self, command: Command) -> None:
+        if self.fails_next_command and command[0] in (b"ADD", b"PUT"):
+            self.fails_next_command = False
+            self.replication_adapter.perform(self.durability.failed_commands.in_stream(command[0], self.now_ms))
+        else:
+            super().run_from_master(command)
+
+    def run_all_commands(self) -> None:
+        """End the fault ``fail-command``."""
+        self.fails_next_command = False
 
     def on_mark(self, text: bytes) -> None:
         self.durability.commits.on_mark(text, self.now_ms)
@@ -126,11 +139,24 @@ class DurableNode(SimulatedNode):
             self._unwritten.append((b"BOOKMARK", bookmark.encode()))
         if self._unwritten and self.goes_on():
             self._write_log()
-        is_written = not self.settings.appendonly or (self._saves_log and not self._unwritten)
+        is_written = self.durability.storage.note_file(self._state_of_file())
         is_synced = f" {self.state.durable_record}\n" in self.disk.synced_nodes_conf
         self.durability.after_saving(self.now_ms, is_stored=is_written and is_synced)
         self._check_acknowledgements()
         super().save_and_send_data()
+
+    def _state_of_file(self) -> Memory:
+        if not self.settings.appendonly or not self._saves_log or self._unwritten:
+            return Memory.LOST
+        return Memory.INTACT if self.disk.synced_commands == len(self.disk.log) else Memory.WRITTEN
+
+    def switch_file(self, *, is_on: bool, rewrite_ms: int = 0) -> None:
+        """Apply CONFIG SET appendonly. The old file stays until the rewrite ends."""
+        self.settings.appendonly, self._saves_log, self._bookmark = is_on, False, ""
+        self.durability.storage.file_switched()
+        if is_on:
+            self.after(rewrite_ms, lambda: None if self.is_loading else self.data_is_settled())
+        self.sleep()
 
     def _check_acknowledgements(self) -> None:
         for effect in self.replication.effects:

@@ -84,6 +84,22 @@ def _lost_witness(rng: Random, nodes: list[int]) -> list[Fault]:
     ]
 
 
+def _bad_storage(rng: Random, nodes: list[int]) -> list[Fault]:
+    """Let a replica lag. The other one does not store all of the latest writes, and the master is cut off."""
+    master, witness, lagging = nodes[:3]
+    stories = [
+        [Fault(50, "appendonly-no", (witness,)), Fault(400, "appendonly-yes", (witness,), rng.choice((20, 1000)))],
+        [Fault(50, "appendfsync", (witness,), 1), Fault(3400, "appendfsync", (witness,), 0)],
+        [Fault(300, "fail-command", (witness,), 100)],
+    ]
+    return [
+        Fault(0, "cut-link", (master, lagging)),
+        *rng.choice(stories),
+        Fault(500, "partition", (master,)),
+        Fault(500, "lose-memory", (witness,), rng.randrange(300)),
+    ]
+
+
 def _blackout(rng: Random, nodes: list[int]) -> list[Fault]:
     """Cut the power of all nodes, after disks have failed. One node returns later than the others."""
     at_ms = rng.randrange(200, 900)
@@ -142,6 +158,9 @@ DURABLE_SCENARIOS: Final = {
     ),
     "durable-witness": Scenario(
         "the only replica with the latest writes loses them", _rounds(_lost_witness), _IN_MEMORY, (0,), Cluster(1, 2)
+    ),
+    "durable-storage": Scenario(
+        "a replica changes its file or fails a command", _rounds(_bad_storage), _SYNCED, (0,), Cluster(1, 2)
     ),
     "durable-blackout": Scenario("a whole durable shard loses power", _rounds(_blackout), _SYNCED, (0,), Cluster(1, 2)),
     "durable-rivals": Scenario(

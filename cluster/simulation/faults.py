@@ -17,7 +17,7 @@ import attrs
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
-from cluster.simulation import durable_world
+from cluster.simulation import durable_storage_faults, durable_world
 from cluster.simulation.dense_orders import DENSE_ORDERS
 from cluster.simulation.machine import Machine
 from cluster.simulation.network import Socket
@@ -403,6 +403,10 @@ KINDS: Final[dict[str, Perform]] = {
     "new-history": _new_history,
     "damage-snapshot": _damage_snapshot,
     "lose-memory": durable_world.lose_memory,
+    "appendonly-no": durable_storage_faults.appendonly_no,
+    "appendonly-yes": durable_storage_faults.appendonly_yes,
+    "appendfsync": durable_storage_faults.appendfsync,
+    "fail-command": durable_storage_faults.fail_command,
     "reshard": durable_world.reshard,
     "forget": durable_world.forget,
     "master-first": durable_world.put_master_first,

@@ -892,6 +892,23 @@ MUTATIONS = [
         "durable-blackout",
     ),
     Mutation(
+        "durable-trusts-old-file",
+        "cluster/durability/storage.py",
+        "Memory.LOST if self._folder is None else min(self._proven, _configured(shard.ctx.settings))\n"
+        "        if self._proven is not shard.storage:",
+        "_configured(shard.ctx.settings)\n        if self._proven is not shard.storage:",
+        "a member trusts its old file while the first rewrite runs",
+        "durable-storage",
+    ),
+    Mutation(
+        "durable-skips-a-command",
+        "cluster/durability/failed_commands.py",
+        "        shard.distrust_data()\n",
+        "        return []\n",
+        "a replica goes on after a failed command",
+        "durable-storage",
+    ),
+    Mutation(
         "durable-forgets-migration",
         "cluster/durability/slots.py",
         "in slots.migrating:",

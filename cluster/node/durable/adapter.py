@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.durability.engine import FOREIGN_NODE, Durability
+from cluster.durability.failed_commands import changes_data
 from cluster.durability.held import HeldMessages, Publication
-from cluster.durability.records import parse_number
+from cluster.durability.records import Memory, parse_number
 from cluster.errors import CommandError, ConfigError
 from cluster.node.durable.held_output import HeldReplies
 from cluster.persistence.aof_adapter import AofState
@@ -123,6 +124,12 @@ class DurableMode:
             except ValueError:
                 self._server.log.warning("Ignoring an invalid mark in the master's stream.")
 
+    def command_failed(self, name: bytes) -> None:
+        """End the link to the master if this failed command of its stream leaves a gap in a member's data."""
+        if self.engine.shard.is_active and changes_data(name):
+            self._server.replication.perform(self.engine.failed_commands.in_stream(name, clock.monotonic_ms()))
+            self.wake()
+
     def takes_ack(self, replica: Replica, argv: list[bytes]) -> bool:
         """Process a replica's request if it acknowledges a mark. That is frequent, and needs none of the checks."""
         if len(argv) != 5 or argv[3] != b"DURABLE" or argv[:2] != [b"REPLCONF", b"ACK"]:
@@ -150,6 +157,8 @@ class DurableMode:
             "members": ",".join(shard.ctx.state.durable_members),
             "storage": ("memory", "written", "synced")[shard.storage],
         }
+        if self.engine.failed_commands.name:
+            fields["failed_command"] = self.engine.failed_commands.name
         return "".join([f"durable_{name}:{value}\r\n" for name, value in fields.items()])
 
     # The end of a pass --------------------------------------------------------------------------------------
@@ -177,10 +186,20 @@ class DurableMode:
         server, aof = self._server, self._server.aof
         if aof.wants_effects:
             self.write_file()
-        if server.settings.appendonly:
-            is_stored = is_stored and aof.state is AofState.ON and aof.last_write_ok
+        is_stored = self.engine.storage.note_file(self._state_of_file()) and is_stored
         self.engine.after_saving(now_ms, is_stored=is_stored)
         server.replication.perform(server.replication.engine.before_sleep(clock.monotonic_ms()))
+
+    def _state_of_file(self) -> Memory:
+        aof = self._server.aof
+        if aof.state is not AofState.ON or not aof.last_write_ok:
+            return Memory.LOST
+        return Memory.INTACT if aof.has_synced(aof.position) else Memory.WRITTEN
+
+    def file_switched(self) -> None:
+        """Count as a member without a file, because CONFIG SET has changed ``appendonly``."""
+        self.engine.storage.file_switched()
+        self.wake()
 
     def _publish(self, messages: list[Publication], now_ms: int) -> None:
         assert self._server.engine is not None
@@ -227,9 +246,18 @@ class DurableMode:
     def data_loaded(self) -> None:
         """Give the engine the position of the loaded data. Call this before the bus starts."""
         self._is_loaded = True
+        aof, shard = self._server.aof, self.engine.shard
+        if aof.was_truncated:
+            self.engine.storage.file_truncated()
+        if aof.failed_command and shard.is_active:
+            self._bookmark = ""
+            self.engine.failed_commands.in_file(aof.failed_command)
         files, replication = self.engine.files, self._server.replication
         files.data_loaded(self._bookmark, self._snapshot_name, clock.monotonic_ms(), is_exact=self.is_bookmark_exact)
         replication.perform(replication.engine.take())
+        if shard.is_active and aof.wants_effects:
+            self.write_file()
+            aof.make_durable()  # No power failure may bring back a bookmark that promises more.
         if self.engine.is_wanted:
             self.wake()
 

@@ -118,6 +118,8 @@ class ServerAofAdapter:
             self._server.aof.stop()
         elif wanted and self._server.aof.state is AofState.OFF and not self._server.aof.start():
             raise ConfigError("Unable to turn on AOF. Check server logs.")
+        if self._server.durable_mode is not None:
+            self._server.durable_mode.file_switched()
 
     def load_now(self, client: Client) -> bool:
         """Replace the data set by that of the AOF, within this call (DEBUG LOADAOF); return False if that fails.

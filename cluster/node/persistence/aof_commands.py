@@ -132,6 +132,7 @@ class LoggedCommands:
         name = _shown(row.name)
         text = _shown(message[:SHOWN_ERROR_BYTES])
         server.statistics.internal_errors += 1
+        server.aof.failed_command = row.name
         server.log.warning(
             f"== CRITICAL == This server is sending an error to its AOF-loading-client: '{text}' after processing the "
             f"command '{name}'"

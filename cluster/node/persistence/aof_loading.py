@@ -237,6 +237,7 @@ class AofLoader:
             else:
                 log.warning(f"AOF {name} loaded anyway because aof-load-truncated is enabled")
                 self.result = LoadResult.TRUNCATED
+                self._server.aof.was_truncated = True
                 return
         else:
             log.warning(f"The last complete command of {name} ends at offset {self._logged.valid_up_to}")

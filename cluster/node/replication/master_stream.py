@@ -1,7 +1,7 @@
 """The master's command stream: the part of the link that parses and runs its commands.
 
 Invariants  Exactly the bytes that were run are passed on: whole commands and whole transactions. A command that fails
-            here counts as applied, as in Redis, because the master has run it.
+            here counts as applied, as in Redis, because the master has run it. In a durable shard it ends the link.
 Source      networking.c (commandProcessed for CLIENT_MASTER).
 """
 
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from cluster import clock
 from cluster.node.monitoring.log import panic
-from cluster.replication.stream import StreamParser
+from cluster.replication.stream import StreamError, StreamParser
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
@@ -69,7 +69,10 @@ class MasterStream:
         try:
             while True:
                 if runs_batches and self._held is None:
-                    if self._run_batch(deadline_ns):
+                    is_time_over = self._run_batch(deadline_ns)
+                    if self._session.closed:
+                        return False
+                    if is_time_over:
                         break
                 argv, self._held = self._held or parser.take(), None
                 if argv is None:
@@ -85,6 +88,11 @@ class MasterStream:
                 count += 1
                 if count % _LOOK_AT_CLOCK_EVERY == 0 and time.perf_counter_ns() > deadline_ns:
                     break
+        except StreamError:
+            raise
+        except Exception:
+            self._note_gap(b"unknown")  # Commands have run that do not count as applied.
+            raise
         finally:
             server.fast_path.obey_master(False)
         if self._session.transaction is None:
@@ -105,7 +113,7 @@ class MasterStream:
                 if reply[:1] == b"-":
                     self._report(argv, reply)
             session.out.clear()
-            if time.perf_counter_ns() > deadline_ns:
+            if session.closed or time.perf_counter_ns() > deadline_ns:
                 return True
             if done < len(batch):
                 break
@@ -132,10 +140,14 @@ class MasterStream:
                 if server.durable_mode is not None and len(argv) == 3 and argv[1] == b"GETACK" and argv[2] != b"*":
                     server.durable_mode.on_mark(argv[2])  # Marks are frequent, and need none of the checks.
                     return
+        statistics = server.statistics
+        failures = statistics.error_replies + statistics.internal_errors
         server.dispatcher.process(session, argv)
         for reply in session.out:
             if reply[:1] == b"-":
                 self._report(argv, reply)
+        if session.last_command == b"exec" and failures != statistics.error_replies + statistics.internal_errors:
+            self._note_gap(b"exec")  # The errors of its commands are inside its reply.
         session.out.clear()
 
     def _report(self, argv: list[bytes], reply: bytes) -> None:
@@ -156,6 +168,12 @@ class MasterStream:
             # The operator prefers no replica to one whose data differs.
             text = f"This replica panicked sending an error to its master after processing the command '{name}'"
             panic(self._server.log, text)
+        self._note_gap(argv[0])
+
+    def _note_gap(self, name: bytes) -> None:
+        durable = self._server.durable_mode
+        if durable is not None and not self._session.closed:
+            durable.command_failed(name)
 
     def _log_latest_stream(self) -> None:
         backlog = self._server.replication.feed.backlog

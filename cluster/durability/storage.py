@@ -1,0 +1,61 @@
+"""The promise of a member's append-only file: the memory that the member has after a restart.
+
+Invariants  The promise falls with the settings at once, and nodes.conf has it before the next acknowledgement.
+            The promise rises only after a complete file has a bookmark of this process. So an outdated file never
+            stands beside a nodes.conf that trusts it.
+            A member acknowledges only what its file has, unless it promises nothing. A full synchronisation leaves the
+            promise as it is, so the member waits for its new file.
+"""
+
+from __future__ import annotations
+
+from cluster.durability.records import Memory
+from cluster.durability.shard import Shard
+from cluster.settings import Settings
+
+
+def _configured(settings: Settings) -> Memory:
+    if not settings.appendonly:
+        return Memory.LOST
+    is_synced = settings.appendfsync == "always" and not settings.no_appendfsync_on_rewrite
+    return Memory.INTACT if is_synced else Memory.WRITTEN
+
+
+class Storage:
+    """The keeper of ``shard.storage``. Create it after the shard has read nodes.conf."""
+
+    def __init__(self, shard: Shard) -> None:
+        self._shard = shard
+        self._proven = shard.storage if shard.is_active else Memory.INTACT
+        """The most that this member may promise, whatever its settings say."""
+        self._folder: str | None = shard.ctx.settings.dir
+        """The ``dir`` of the start. None after a change, because the file then leaves nodes.conf behind."""
+
+    def follow_settings(self) -> None:
+        """Promise what both the settings and the file allow."""
+        shard = self._shard
+        if self._folder not in (None, shard.ctx.settings.dir):
+            self._folder = None
+            shard.log("dir has changed. This node counts as one without an append-only file until its next start.")
+        self._proven = Memory.LOST if self._folder is None else min(self._proven, _configured(shard.ctx.settings))
+        if self._proven is not shard.storage:
+            shard.storage = self._proven
+            shard.save()
+
+    def file_switched(self) -> None:
+        """Promise nothing, because an operator has changed ``appendonly``. The file on the disk is outdated."""
+        self._proven = Memory.LOST
+
+    def file_truncated(self) -> None:
+        """Trust the loaded file like one that was not synced. Its lost end may have had acknowledged writes."""
+        if self._shard.is_active and self._proven is Memory.INTACT:
+            self._proven = self._shard.storage = Memory.WRITTEN
+            self._shard.save()
+
+    def note_file(self, file: Memory) -> bool:
+        """Take the state of the file after the write of a pass. Return whether it allows an acknowledgement.
+
+        ``file`` is LOST if the file is off, incomplete or behind, and INTACT if all of it is synced.
+        """
+        self._proven = max(self._proven, file)
+        return file is not Memory.LOST or self._shard.storage is Memory.LOST

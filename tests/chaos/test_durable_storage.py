@@ -1,0 +1,64 @@
+"""Members of real processes whose files are new, cut off or wrong, or that cannot run a command of their master."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.clusters import NOT_YET
+from tests.support.durable import DurableCluster
+from tests.support.servers import Server
+from tests.support.waiting import eventually
+from tests.support.wire import encode
+
+
+def wait_for_field(node: Server, name: str, value: str) -> None:
+    eventually(lambda: node.cluster_info().get(name) == value, ignore=NOT_YET, message=node.log_text)
+
+
+def restart_with(node: Server, tail: bytes) -> None:
+    """Kill a node, append bytes to its append-only file, and start it."""
+    folder = Path(node.call("CONFIG", "GET", "dir")[1].decode(), "appendonlydir")
+    node.kill9()
+    with max(folder.glob("*.incr.aof"), key=lambda path: path.stat().st_mtime_ns).open("ab") as file:
+        file.write(tail)
+    node.restart()
+
+
+@pytest.mark.slow
+def test_files_and_commands_that_fail_cost_no_write() -> None:
+    with DurableCluster(appendonly="yes", appendfsync="always") as cluster:
+        master, first, second = cluster.nodes
+        master.call("MSET", "{k}text", "a", "{k}other", "b")
+        for node in cluster.nodes:
+            node.call("CONFIG", "SET", "appendonly", "no", "rdb-key-save-delay", "30000000")
+            node.call("CONFIG", "SET", "appendonly", "yes")
+        assert master.call("INCR", "{k}count") == 1
+        for node in cluster.nodes:
+            assert node.cluster_info()["durable_storage"] == "memory"
+            node.call("CONFIG", "SET", "appendonly", "no", "rdb-key-save-delay", "0")
+            node.call("CONFIG", "SET", "appendonly", "yes")
+            wait_for_field(node, "durable_storage", "synced")
+
+        # The replicas never get the hidden write, so RENAME fails there: alone, and then inside MULTI.
+        hide = "redis.set_repl(redis.REPL_NONE) redis.call('SET', KEYS[1], 'hidden')"
+        rename = "redis.call('RENAME', KEYS[1], KEYS[2])"
+        for script, name in ((rename, "rename"), (f"{rename} redis.call('APPEND', KEYS[2], '')", "exec")):
+            master.call("EVAL", hide, "1", "{k}hidden")
+            with master.raw() as writer:
+                writer.sendall(encode("EVAL", script, "2", "{k}hidden", f"{{k}}{name}"))
+                for node in (first, second):
+                    eventually(lambda node=node, name=name: f"command '{name}' of my master" in node.log_text())  # type: ignore[misc]
+            cluster.wait_in_sync()
+            assert first.call("DBSIZE") == second.call("DBSIZE") == master.call("DBSIZE")
+
+        for node in (master, second):
+            node.pause()
+        restart_with(first, encode("INCR", "{k}text"))
+        wait_for_field(first, "durable_failed_command", "incr")
+        assert first.cluster_info()["durable_position"] == "none"
+        for node in (master, second):
+            node.resume()
+        cluster.wait_in_sync()
+        assert "durable_failed_command" not in first.cluster_info()
