@@ -53,6 +53,7 @@ COMPILED_MODULES = {
         "cluster/node/clients/connection.py",
         "cluster/node/durable/held_output.py",
         "cluster/durability/commits.py",
+        "cluster/durability/held.py",
         "cluster/node/clients/monitor.py",
         "cluster/node/clients/pauses.py",
         "cluster/node/clients/reactor.py",

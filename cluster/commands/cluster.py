@@ -89,7 +89,7 @@ def asking(client: Session, argv: list[bytes]) -> bytes:
 
 @command("cluster|info")
 def cluster_info(client: Session, argv: list[bytes]) -> bytes:
-    mode = client.server.durable_mode
+    mode = client.server.durable
     return _reporter(client).info("" if mode is None else mode.info())
 
 

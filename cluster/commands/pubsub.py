@@ -112,7 +112,7 @@ def spublish(client: Session, argv: list[bytes]) -> bytes:
 
 
 def _pass_on(client: Session, argv: list[bytes], *, is_sharded: bool) -> None:
-    engine, mode = client.server.engine, client.server.durable_mode
+    engine, mode = client.server.engine, client.server.durable
     if engine is None:
         client.db.keyspace.propagate(client.db.index, ReplicasOnly(argv))
     elif mode is None or not mode.holds_message(client, argv[1], argv[2], is_sharded=is_sharded):

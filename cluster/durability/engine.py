@@ -5,7 +5,7 @@ Usage       While ``is_wanted``, each pass ends with these steps:
             2. ``before_sleep`` of the cluster engine, which saves nodes.conf and returns this engine's effects too.
             3. Append :meth:`Durability.bookmark` to the append-only file if it has changed, and write the file.
             4. :meth:`Durability.after_saving`, then ``before_sleep`` of the replication engine.
-            5. ``commits.ticket`` for the new replies, and ``commits.verdict`` for all that wait.
+            5. Put the new replies into a queue of held.py, and send those that it releases.
             While ``is_gathering``, steps 3 and 4 may be left to a later pass.
             Ask :meth:`Durability.refusal` before a command uses data.
 Invariants  Without ``durable-writes`` in its shard, this engine sends nothing, saves nothing, and draws no random
@@ -65,8 +65,6 @@ class Durability:
         self._foreign_id = ""
         self.is_gathering = False
         """True if the writes of this pass wait for the next mark, and with them all replies that show data."""
-        self.is_in_command = False
-        """Set by the adapter while it reads the bus in the middle of a command. The role must not change then."""
         if ctx.state.durable_record:
             try:
                 self.shard.load(ctx.state.durable_record)
@@ -217,7 +215,7 @@ class Durability:
     def _on_message(self, _link: Link, sender: Node | None, message: Message) -> None:
         body = message.body
         assert isinstance(body, Module)
-        if sender is None or sender.is_myself or body.module_id != MODULE_ID or self.is_in_command:
+        if sender is None or sender.is_myself or body.module_id != MODULE_ID or self._ctx.state.is_in_command:
             return
         try:
             note = decode_note(body.payload)

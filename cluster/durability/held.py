@@ -1,15 +1,66 @@
-"""The messages of PUBLISH that wait for a majority of a durable shard before they go to other nodes.
+"""The replies and messages that wait for a majority of a durable shard. A node and the simulator run the same queues.
 
-Reason      A message often announces a write. No subscriber may hear of a write that can still be lost.
-Invariants  Messages keep their order. A message gets its ticket when its unit of execution is in the stream.
+Reason      No client may see a write that can still be lost. A message of PUBLISH often announces a write, so it waits
+            too before it goes to other nodes.
+Invariants  Items leave a queue in the order in which they came. An item gets its ticket (commits.py) when its unit of
+            execution is in the stream.
+Units       Monotonic milliseconds.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from typing import NamedTuple
+from typing import Generic, NamedTuple, TypeVar
 
-from cluster.durability.commits import SEND, WAIT, Commits, Ticket
+from cluster.durability.commits import DROP, SEND, WAIT, Commits, Ticket
+
+Item = TypeVar("Item")
+
+
+class HeldQueue(Generic[Item]):
+    """A queue of items that wait for the writes before them. The caller decides what an item is."""
+
+    def __init__(self, commits: Commits) -> None:
+        self._commits = commits
+        self._batches: deque[tuple[Ticket | None, list[Item]]] = deque()
+
+    def is_empty(self) -> bool:
+        return not self._batches
+
+    def is_safe(self, now_ms: int) -> bool:
+        """Return whether a reply may show the present data set at once."""
+        return self._commits.verdict(self._commits.ticket(now_ms), now_ms) == SEND
+
+    def hold(self, items: list[Item], now_ms: int) -> None:
+        """Let items wait until a majority has all that is in the stream now."""
+        if items:
+            self._batches.append((self._commits.ticket(now_ms), items))
+
+    def line_up(self, item: Item) -> None:
+        """Let an item wait only for the items before it."""
+        self._batches.append((None, [item]))
+
+    def release(self, now_ms: int) -> tuple[list[Item], list[Item]]:
+        """End the waits that are over. Return the items to send, and the items whose writes may be lost."""
+        released: list[Item] = []
+        dropped: list[Item] = []
+        while self._batches:
+            ticket, items = self._batches[0]
+            verdict = SEND if ticket is None else self._commits.verdict(ticket, now_ms)
+            if verdict == WAIT:
+                break
+            self._batches.popleft()
+            (dropped if verdict == DROP else released).extend(items)
+        return released, dropped
+
+    def end(self) -> tuple[list[Item], list[Item]]:
+        """End all waits, because the shard is no longer durable. Return the same as :meth:`release`."""
+        released: list[Item] = []
+        dropped: list[Item] = []
+        for ticket, items in self._batches:
+            (released if ticket is None else dropped).extend(items)
+        self._batches.clear()
+        return released, dropped
 
 
 class Publication(NamedTuple):
@@ -21,37 +72,38 @@ class Publication(NamedTuple):
 
 
 class HeldMessages:
-    """The held messages of one server."""
+    """The messages for other nodes that one node holds."""
 
     def __init__(self, commits: Commits) -> None:
-        self._commits = commits
+        self._queue: HeldQueue[Publication] = HeldQueue(commits)
         self.new: list[tuple[Publication, bool]] = []
         """The messages of this pass, and whether each needs a majority. The others wait only for their turn."""
-        self.waiting: deque[tuple[Publication, Ticket | None]] = deque()
 
-    def issue_tickets(self, now_ms: int) -> None:
-        """Let the new messages wait for all that is in the stream now."""
-        ticket = self._commits.ticket(now_ms)
-        self.waiting += [(message, ticket if needs_majority else None) for message, needs_majority in self.new]
-        self.new.clear()
+    def is_empty(self) -> bool:
+        return not self.new and self._queue.is_empty()
 
-    def release(self, now_ms: int) -> list[Publication]:
-        """Return the messages whose wait is over. Drop those whose writes may be lost."""
-        released = []
-        while self.waiting:
-            message, ticket = self.waiting[0]
-            verdict = SEND if ticket is None else self._commits.verdict(ticket, now_ms)
-            if verdict == WAIT:
-                break
-            self.waiting.popleft()
-            if verdict == SEND:
-                released.append(message)
-        return released
+    def take(self, message: Publication, *, needs_majority: bool) -> bool:
+        """Keep a message if it must wait for a majority, or for earlier messages. Otherwise return False."""
+        if not needs_majority and self.is_empty():
+            return False
+        self.new.append((message, needs_majority))
+        return True
 
-    def drop_all(self) -> list[Publication]:
+    def release(self, now_ms: int, *, is_in_unit: bool) -> list[Publication]:
+        """Return the messages whose wait is over. ``is_in_unit``: a script has writes that are not in the stream."""
+        if not is_in_unit:
+            self._issue_tickets(now_ms)
+        return self._queue.release(now_ms)[0]
+
+    def end(self, now_ms: int) -> list[Publication]:
         """Drop the messages that need a majority, because the shard is no longer durable. Return the others."""
-        others = [message for message, ticket in self.waiting if ticket is None]
-        others += [message for message, needs_majority in self.new if not needs_majority]
-        self.waiting.clear()
+        self._issue_tickets(now_ms)
+        return self._queue.end()[0]
+
+    def _issue_tickets(self, now_ms: int) -> None:
+        for message, needs_majority in self.new:
+            if needs_majority:
+                self._queue.hold([message], now_ms)
+            else:
+                self._queue.line_up(message)
         self.new.clear()
-        return others

@@ -454,6 +454,13 @@ class ClusterBus:
         """
         if self._nursery is None or not self._loaded.is_set():
             return
+        self._engine.state.is_in_command = True
+        try:
+            self._read_all_links()
+        finally:
+            self._engine.state.is_in_command = False
+
+    def _read_all_links(self) -> None:
         for listener in self._listeners:
             self._accept_ready(listener)
         for connection in list(self._connections.values()):

@@ -421,6 +421,8 @@ class ClusterState:
     """The time of this node's stop and digests of its data files, as one word for nodes.conf."""
     durable_members: tuple[str, ...] = ()
     """The members of this node's durable shard, which elect its master. Emptying this makes the node leave it."""
+    is_in_command: bool = False
+    """True while a busy script reads the bus. A durable shard does not change this node's role then."""
     durable_record: str = ""
     """The state of cluster.durability, as one word for nodes.conf."""
     health_clock: HealthClock = attrs.field(factory=HealthClock)

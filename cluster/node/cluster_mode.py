@@ -53,6 +53,8 @@ class ClusterAdapter(ReplicationFacts):
     def __init__(self, server: Server) -> None:
         super().__init__(server.replication.engine)
         self._server = server
+        self.durable: DurableMode | None = None
+        """The adapter for durable writes, also while they are off."""
 
     # Facts, in addition to those of replication -------------------------------------------------------------
 
@@ -112,8 +114,8 @@ class ClusterAdapter(ReplicationFacts):
         self._server.keyspace.flush_all()
 
     def finish_pass(self) -> None:
-        assert self._server.durable_mode is not None
-        self._server.durable_mode.wake()
+        assert self.durable is not None
+        self.durable.wake()
 
     def refuse_replicas(self, everyone: bool, addresses: frozenset[tuple[str, int]]) -> None:
         self._server.replication.engine.refuse_replicas(everyone, addresses)
@@ -152,7 +154,7 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
     engine = ClusterEngine(state, settings, host, server.rng, now_ms, clock.unix_ms(), server.report_exception)
     server.cluster = state
     server.engine = engine
-    server.durable_mode = DurableMode(server, Durability(engine.context, server.replication.engine))
+    host.durable = DurableMode(server, Durability(engine.context, server.replication.engine))
     server.bus = ClusterBus(engine, settings, nodes_conf, host, listeners, partial(encrypt_link, server))
     if loaded is None:
         try:
@@ -166,6 +168,8 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
 def join_cluster(server: Server) -> None:
     """Show the loaded data to the engine, and start the bus. Without cluster mode this does nothing."""
     if server.engine is not None and server.bus is not None:
+        if server.durable is not None:
+            server.durable.data_loaded()
         server.keyspace.was_flushed = False
         server.replication.engine.refuse_replicas(False, frozenset())
         server.saving.saver.note_own_file()

@@ -59,23 +59,30 @@ class Passes:
                 server.tracking.broadcast()
             if server.client_limit.limit_bytes:
                 server.client_limit.enforce()
-        if server.reactor.held is not None and server.durable_mode is not None:
-            server.durable_mode.finish_pass()
-        elif self.has_changes or self._keyspace.collects_effects:
-            self.has_changes = False
-            if server.bus is not None:
-                server.bus.before_sleep()
-            if server.sentinel is not None:
-                server.sentinel.before_sleep()
-            if self._aof.wants_effects:
-                self._aof.flush()
-            effects = server.replication.engine.before_sleep(clock.monotonic_ms())
-            if effects:
-                server.replication.perform(effects)
+        if self.has_changes or self._keyspace.collects_effects or server.durable is not None:
+            self._save_and_replicate()
         elif self._aof.wants_effects:
             self._aof.flush()
         if self._aof_waiters:
             server.aof_waits.answer()
+
+    def _save_and_replicate(self) -> None:
+        server = self._server
+        self.has_changes = False
+        if server.durable is not None:
+            server.durable.mark_stream()
+        if server.bus is not None:
+            server.bus.before_sleep()
+        if server.sentinel is not None:
+            server.sentinel.before_sleep()
+        if server.durable is not None:
+            if not server.durable.store_and_acknowledge():
+                return
+        elif self._aof.wants_effects:
+            self._aof.flush()
+        effects = server.replication.engine.before_sleep(clock.monotonic_ms())
+        if effects:
+            server.replication.perform(effects)
 
     def replicate(self, effects: list[tuple[int, list[bytes]]]) -> None:
         """Hand the effects of one unit of execution to the AOF and to the replicas."""

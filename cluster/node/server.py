@@ -135,8 +135,8 @@ class Server:
         self.engine: ClusterEngine | None = None
         self.bus: ClusterBus | None = None
         """The cluster bus: performs the effects of ``engine`` and saves nodes.conf."""
-        self.durable_mode: DurableMode | None = None
-        """The adapter for durable writes; None when cluster mode is off."""
+        self.durable: DurableMode | None = None
+        """The adapter for durable writes; None while they are off."""
         self.replication: ReplicationAdapter = ReplicationAdapter(self)
         self.faults = Faults(self)
         self.sentinel: Any = None

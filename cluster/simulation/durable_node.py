@@ -1,13 +1,12 @@
-"""A simulated node with the real durability engine. It holds replies as cluster.node.durable.adapter does."""
+"""A simulated node with the real durability engine. Its replies wait in the queue that a real node uses."""
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from cluster.durability.commits import SEND, WAIT, Ticket
 from cluster.durability.engine import Durability
+from cluster.durability.held import HeldQueue
 from cluster.durability.records import Memory
 from cluster.failover.engine import ClusterEngine
 from cluster.failover.operations import FailoverMode
@@ -28,7 +27,7 @@ class DurableNode(SimulatedNode):
         self.durability = Durability(engine.context, self.replication)
         self.shard = self.durability.shard
         self._new_replies: list[Callable[[], None]] = []
-        self._held: deque[tuple[Ticket, Callable[[], None]]] = deque()
+        self._held: HeldQueue[Callable[[], None]] = HeldQueue(self.durability.commits)
         self._bookmark = ""
         self.fails_next_command = False
         return engine
@@ -165,10 +164,9 @@ class DurableNode(SimulatedNode):
                 self.world.checker.fail(f"{self} acknowledges term {int(words[1])} in term {self.shard.term}")
 
     def _send_replies(self) -> None:
-        commits = self.durability.commits
-        self._held += [(commits.ticket(self.now_ms), reply) for reply in self._new_replies]
-        self._new_replies.clear()
-        while self._held and (verdict := commits.verdict(self._held[0][0], self.now_ms)) != WAIT:
-            _, reply = self._held.popleft()
-            if verdict == SEND:
-                self.world.scheduler.after(0, reply)
+        at_once, self._new_replies = self._new_replies, []
+        if not self._held.is_safe(self.now_ms):
+            self._held.hold(at_once, self.now_ms)
+            at_once = []
+        for reply in self._held.release(self.now_ms)[0] + at_once:
+            self.world.scheduler.after(0, reply)

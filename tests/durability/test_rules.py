@@ -252,11 +252,11 @@ def test_messages_wait_for_the_writes_before_them_and_keep_their_order() -> None
     shard.write(master, 1)
     messages = HeldMessages(master.durability.commits)
     first, second = Publication(b"c", b"1", False), Publication(b"c", b"2", False)
-    messages.new += [(first, True), (second, False)]
-    messages.issue_tickets(master.now_ms)
-    assert messages.release(master.now_ms) == []
+    assert messages.take(first, needs_majority=True)
+    assert messages.take(second, needs_majority=False)
+    assert messages.release(master.now_ms, is_in_unit=False) == []
     shard.ack(master, replica)
-    assert messages.release(master.now_ms) == [first, second]
+    assert messages.release(master.now_ms, is_in_unit=False) == [first, second]
 
 
 # -- the lease --------------------------------------------------------------------------------------------

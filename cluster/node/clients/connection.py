@@ -31,6 +31,7 @@ class Client(Session):
         "encryption",
         "fd",
         "held_bytes",
+        "is_set_aside",
         "large_value_bytes",
         "parser",
         "read_bytes",
@@ -62,6 +63,8 @@ class Client(Session):
         self.sent_bytes = 0
         self.held_bytes = 0
         """The size of the replies that wait for a majority of a durable shard."""
+        self.is_set_aside = False
+        """True while the socket is not polled, because the input has ended and replies are still held."""
         self.wants_write = False
         """True while the kernel's send buffer is full, and the socket is registered for writability."""
         self.write_scheduled = False

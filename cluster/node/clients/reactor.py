@@ -32,7 +32,6 @@ from cluster.native import kernel
 from cluster.node.clients.accepting import Acceptor
 from cluster.node.clients.connection import READ_BYTES_MIN, Client
 from cluster.node.clients.poller import READ, WRITE, new_poller
-from cluster.node.durable.held_output import HeldReplies
 from cluster.node.tls.socket import TlsSocket
 
 if TYPE_CHECKING:
@@ -80,8 +79,6 @@ class Reactor:
         """The functions that read the sockets of other servers, by fd: the master's stream, and answers to MIGRATE."""
         self._resting_fd = -1
         self._to_write: list[Client] = []
-        self.held: HeldReplies | None = None
-        """In a durable shard: the replies that wait for a majority."""
         self._in_pass = False
         self._in_flush = False
         self._served_fd = -1
@@ -218,7 +215,7 @@ class Reactor:
                 self.disconnect(client)
                 continue
             if not data:
-                self.disconnect(client)
+                self._end_input(client)
                 continue
             dispatcher.receive(client, data)
             if client.out and not client.write_scheduled:
@@ -293,7 +290,7 @@ class Reactor:
         if data is None:
             return 0
         if not data:
-            self.disconnect(client)
+            self._end_input(client)
             return 0
         if encryption.has_ended and isinstance(client.sock, TlsSocket):
             client.sock.end_reading()
@@ -325,7 +322,7 @@ class Reactor:
             except OSError:
                 data = b""
             if not data:
-                self.disconnect(client)
+                self._end_input(client)
                 break
             received += len(data)
             self._server.dispatcher.receive(client, data)
@@ -393,13 +390,14 @@ class Reactor:
         has_replicas = bool(self._server.replication.feed.replicas)
         unlimited_bytes = self._server.fast_path.unlimited_output_bytes
         # Repeat until nothing is left: closing a client may add output for other clients.
-        may_release = self.held is not None
+        durable = self._server.durable
+        may_release = durable is not None
         while self._to_write or may_release:
             batch = self._to_write.copy()
             self._to_write.clear()
             may_release = False
-            if self.held is not None:
-                batch = self.held.exchange(batch)
+            if durable is not None:
+                batch = durable.output.exchange(batch)
             writes += len(batch)
             for client in batch:
                 client.write_scheduled = False
@@ -468,7 +466,7 @@ class Reactor:
         client.unsent.append(memoryview(data)[sent:])
         client.unsent_bytes = len(data) - sent
         client.wants_write = True
-        self.poller.modify(client.fd, READ | WRITE)
+        self._update_events(client)
         self._check_output_limit(client)
 
     def _queue_output(self, client: Client) -> None:
@@ -547,13 +545,17 @@ class Reactor:
             client.last_active_ms = self._server.passes.now_ms  # A client that reads a long reply is not idle.
         if bool(unsent) != client.wants_write:
             client.wants_write = bool(unsent)
-            self.poller.modify(client.fd, READ | WRITE if unsent else READ)
+            self._update_events(client)
         if not unsent:
             client.soft_limit_since_ms = None
             if client.replica is not None:
                 self._server.passes.has_changes = True  # The feed now hands out more of the stream.
             if client.close_after_reply and not client.out and not client.held_bytes:
                 self.disconnect(client)
+
+    def _update_events(self, client: Client) -> None:
+        if not client.is_set_aside:
+            self.poller.modify(client.fd, READ | WRITE if client.wants_write else READ)
 
     def _count_sent(self, client: Client, size: int) -> None:
         """Count a write for INFO, which has a counter of its own for bytes sent to replicas."""
@@ -595,6 +597,20 @@ class Reactor:
         client = self._server.sessions.add(sock, address)
         (self._tls_clients if client.uses_tls else self._clients)[client.fd] = client
         return client
+
+    def _end_input(self, client: Client) -> None:
+        """Disconnect a client that has closed its sending side, but only after its held replies."""
+        if not client.held_bytes:
+            self.disconnect(client)
+        elif not client.is_set_aside:
+            self.poller.unregister(client.fd)  # The end of the input would be reported again and again.
+            client.is_set_aside = client.close_after_reply = True
+            self._server.sessions.cancel_wait(client)
+
+    def watch_again(self, client: Client) -> None:
+        """Poll the socket of a client that was set aside, because the client gets output."""
+        client.is_set_aside = False
+        self.poller.register(client.fd, READ | WRITE if client.wants_write else READ)
 
     def disconnect(self, client: Client) -> None:
         """Close a client's connection at once. Its unsent output is lost."""

@@ -61,9 +61,7 @@ class Sessions:
         self.by_id.pop(client.id, None)
         if server.client_limit.limit_bytes:
             server.client_limit.forget(client)
-        blocked, client.blocked = client.blocked, None
-        if blocked is not None:
-            blocked.cancel()
+        self.cancel_wait(client)
         if client.watching:
             unwatch_all(client)
         server.monitors.remove(client)
@@ -116,6 +114,12 @@ class Sessions:
         session.refresh_fast_path()
         if blocked.deadline_ms is not None:
             blocked.timer = self._server.timers.call_at(blocked.deadline_ms, lambda: self._time_out(session, blocked))
+
+    def cancel_wait(self, session: Session) -> None:
+        """End the wait of a client that leaves, without a reply."""
+        blocked, session.blocked = session.blocked, None
+        if blocked is not None:
+            blocked.cancel()
 
     def shorten_wait(self, session: Session, by_ms: int) -> None:
         """Let the timeout of a blocked client come earlier."""

@@ -22,7 +22,7 @@ from cluster.node.clients.listening import (
     listen_on_tls,
     raise_descriptor_limit,
 )
-from cluster.node.durable.adapter import check_setting
+from cluster.node.config.checks import check_durable_writes
 from cluster.node.process.proc_title import set_title
 from cluster.node.tls.context import contexts_for
 
@@ -112,7 +112,7 @@ class SettingsListeners:
         on_change("appendonly", server.aof_adapter.appendonly_changed)
         on_change("aof-disable-auto-gc", server.aof.rewrites.remove_history)
         on_change("notify-keyspace-events", server.keyspace_events.settings_changed)
-        on_change("durable-writes", lambda: check_setting(server))
+        on_change("durable-writes", lambda: check_durable_writes(server.settings))
         on_change("requirepass", server.access.password_changed)
         on_change("repl-backlog-size", server.replication.feed.resize_backlog)
         for name in ("min-replicas-to-write", "min-replicas-max-lag"):

@@ -118,11 +118,16 @@ def check_whole(settings: Settings, config_path: str) -> None:
     """Refuse directives that cannot work together. ``config_path`` is the file that has them, or empty."""
     if settings.cluster_enabled and settings.replicaof:
         raise ConfigError("replicaof directive not allowed in cluster mode")
-    if settings.durable_writes != "no" and not settings.cluster_enabled:
-        raise ConfigError("durable-writes needs cluster-enabled yes")
+    check_durable_writes(settings)
     if max(settings.databases, settings.cluster_databases) > DATABASES_MAX:
         raise ConfigError(f"more than {DATABASES_MAX} databases")
     _check_files_differ(settings, config_path)
+
+
+def check_durable_writes(settings: Settings) -> None:
+    """Refuse durable writes outside cluster mode, at the start and in CONFIG SET."""
+    if settings.durable_writes != "no" and not settings.cluster_enabled:
+        raise ConfigError("durable-writes needs cluster-enabled yes")
 
 
 def _check_files_differ(settings: Settings, config_path: str) -> None:

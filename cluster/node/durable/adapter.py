@@ -1,13 +1,12 @@
 """The adapter of the durability engine: connects it with the passes, the checks, the clients and the files of a node.
 
-Invariants  While the shard is not durable, ``Reactor.held`` is None, and no request or pass calls this module.
+Invariants  ``server.durable`` is this adapter while the shard is durable or is meant to be, and otherwise None. The
+            rest of the node asks nothing else.
 Units       Monotonic milliseconds.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
@@ -16,7 +15,7 @@ from cluster.durability.failed_commands import changes_data
 from cluster.durability.held import HeldMessages, Publication
 from cluster.durability.records import Memory, parse_number
 from cluster.errors import CommandError, ConfigError
-from cluster.node.durable.held_output import HeldReplies
+from cluster.node.durable.held_output import HeldOutput
 from cluster.persistence.aof_adapter import AofState
 
 if TYPE_CHECKING:
@@ -28,29 +27,16 @@ GRACE_MS: Final = 1000
 """At the beginning of a term, requests wait for this long instead of failing. So clients miss a planned failover."""
 
 
-def check_setting(server: Server) -> None:
-    """Apply ``durable-writes``. Raises ConfigError if this node cannot keep the promise."""
-    mode = server.durable_mode
-    if server.settings.durable_writes != "no":
-        if not server.settings.cluster_enabled:
-            raise ConfigError("durable-writes needs cluster-enabled yes")
-        if mode is not None and (node_id := mode.engine.foreign_node_id()):
-            raise ConfigError(FOREIGN_NODE.format(node_id))
-    if mode is not None:
-        mode.wake()
-
-
 class DurableMode:
     """The adapter of one node in cluster mode."""
 
     def __init__(self, server: Server, engine: Durability) -> None:
         self._server = server
         self.engine = engine
-        self._held = HeldReplies(server, engine.commits)
+        self.output = HeldOutput(server, engine.commits)
         self._messages = HeldMessages(engine.commits)
         self._refusal = b""
         self._has_postponed = False
-        self._is_loaded = False
         self._bookmark = ""
         """The last bookmark in the append-only file."""
         self._bookmarked_file = -1
@@ -59,13 +45,27 @@ class DurableMode:
         """False if commands follow the last bookmark of the files that this process has loaded."""
         if not server.settings.strict_compatibility or server.settings.durable_writes != "no":
             server.commands.offer(b"client|durable")
+        server.config.on_change("durable-writes", self._apply_setting)
+        if engine.is_wanted:
+            server.durable = self
+
+    @property
+    def _is_loaded(self) -> bool:
+        return self._server.bus is not None and self._server.bus.has_started
 
     def wake(self) -> None:
-        """Let a pass end soon, because the engine has something to do."""
-        if self._is_loaded and self.engine.is_wanted:
-            self._server.reactor.held = self._held
-            self._refresh(clock.monotonic_ms())
+        """Turn durable mode on if the engine wants it, and let a pass end soon."""
+        if self.engine.is_wanted:
+            self._server.durable = self
+            if self._is_loaded:
+                self._refresh(clock.monotonic_ms())
         self._server.reactor.request_flush()
+
+    def _apply_setting(self) -> None:
+        """Apply ``durable-writes``. Raises ConfigError if this shard cannot keep the promise."""
+        if self._server.settings.durable_writes != "no" and (node_id := self.engine.foreign_node_id()):
+            raise ConfigError(FOREIGN_NODE.format(node_id))
+        self.wake()
 
     # Requests -----------------------------------------------------------------------------------------------
 
@@ -77,7 +77,7 @@ class DurableMode:
     def admit(self, client: Session) -> bool:
         """Return whether a request that uses data may run now, or else must wait. Raises CommandError."""
         server = self._server
-        is_exempt = server.replication.state.is_replica and not (self._held.covers_all or client.is_durable)
+        is_exempt = server.replication.state.is_replica and not (self.output.covers_all or client.is_durable)
         if not self._refusal or is_exempt or client.is_master_link:
             return True
         if not self._is_in_grace(clock.monotonic_ms()):
@@ -90,29 +90,14 @@ class DurableMode:
 
         Without a majority no write runs, so messages pass as they do in any cluster.
         """
-        server, messages = self._server, self._messages
-        if server.reactor.held is None:
-            return False
-        run = server.scripting.current
+        run = self._server.scripting.current
         publisher = client if run is None else run.caller
-        needs_majority = not self._refusal and (self._held.covers_all or publisher.is_durable)
-        if not (needs_majority or messages.new or messages.waiting):
-            return False
-        messages.new.append((Publication(channel, payload, is_sharded), needs_majority))
+        needs_majority = not self._refusal and (self.output.covers_all or publisher.is_durable)
         publisher.shows_data |= needs_majority  # If the message is dropped, the publisher is disconnected.
-        return True
+        return self._messages.take(Publication(channel, payload, is_sharded), needs_majority=needs_majority)
 
     def _is_in_grace(self, now_ms: int) -> bool:
         return now_ms - self.engine.shard.term_began_ms < GRACE_MS
-
-    @contextmanager
-    def in_command(self) -> Iterator[None]:
-        """Keep this node's role while a busy script reads the bus. On a replica, its writes would escape the stream."""
-        self.engine.is_in_command = True
-        try:
-            yield
-        finally:
-            self.engine.is_in_command = False
 
     def on_mark(self, text: bytes) -> None:
         """Take a mark of the master's stream, or a bookmark of the append-only file at the start."""
@@ -144,9 +129,7 @@ class DurableMode:
         return True
 
     def info(self) -> str:
-        """Return the lines for CLUSTER INFO; nothing without durable writes."""
-        if not self.engine.is_wanted:
-            return ""
+        """Return the lines for CLUSTER INFO."""
         shard = self.engine.shard
         fields = {
             "writes": shard.charter.mode if shard.is_active else self._server.settings.durable_writes,
@@ -163,32 +146,37 @@ class DurableMode:
 
     # The end of a pass --------------------------------------------------------------------------------------
 
-    def finish_pass(self) -> None:
-        """Save cluster state and append-only file, then send the stream, with the engine's steps around them."""
-        server, engine, now_ms = self._server, self.engine, clock.monotonic_ms()
-        bus = server.bus
-        assert bus is not None
-        if self._messages.new or self._held.is_needed_for(server.reactor.clients_with_output()):
-            engine.commits.hurry(now_ms)
-        engine.before_saving(now_ms)
-        if self._messages.new and not server.scripting.is_busy:
-            self._messages.issue_tickets(now_ms)
-        if self._messages.waiting:
-            self._publish(self._messages.release(now_ms), now_ms)
-        bus.before_sleep()
+    def mark_stream(self) -> None:
+        """Take the first step, before nodes.conf is saved: count acknowledgements, and mark the writes of the pass."""
+        if not self._is_loaded:
+            return
+        server, messages, now_ms = self._server, self._messages, clock.monotonic_ms()
+        if messages.new or self.output.is_needed_for(server.reactor.clients_with_output()):
+            self.engine.commits.hurry(now_ms)
+        self.engine.before_saving(now_ms)
+        if not messages.is_empty():
+            self._publish(messages.release(now_ms, is_in_unit=server.scripting.is_busy), now_ms)
+
+    def store_and_acknowledge(self) -> bool:
+        """Take the second step, after nodes.conf is saved. Return False if the stream waits for the next mark."""
+        if not self._is_loaded:
+            return True
+        engine, now_ms = self.engine, clock.monotonic_ms()
         if not engine.is_gathering:
-            self._store_and_send(now_ms, is_stored=bus.has_synced_durable_record())
+            self._store(now_ms)
         if not engine.is_wanted:
             self._end(now_ms)
         self._refresh(now_ms)
+        return not engine.is_gathering
 
-    def _store_and_send(self, now_ms: int, *, is_stored: bool) -> None:
+    def _store(self, now_ms: int) -> None:
         server, aof = self._server, self._server.aof
+        assert server.bus is not None
+        is_stored = server.bus.has_synced_durable_record()
         if aof.wants_effects:
             self.write_file()
         is_stored = self.engine.storage.note_file(self._state_of_file()) and is_stored
         self.engine.after_saving(now_ms, is_stored=is_stored)
-        server.replication.perform(server.replication.engine.before_sleep(clock.monotonic_ms()))
 
     def _state_of_file(self) -> Memory:
         aof = self._server.aof
@@ -219,8 +207,8 @@ class DurableMode:
         server, engine = self._server, self.engine
         self._refusal = engine.refusal(now_ms) if engine.is_wanted else b""
         server.fast_path.refuses_data = bool(self._refusal)
-        self._held.covers_all = engine.covers_all_clients()
-        self._held.covers_messages = not self._refusal or bool(server.settings.notify_keyspace_events)
+        self.output.covers_all = engine.covers_all_clients()
+        self.output.covers_messages = not self._refusal or bool(server.settings.notify_keyspace_events)
         if self._has_postponed and not (self._refusal and self._is_in_grace(now_ms)):
             self._has_postponed = False
             server.pauses.retry_postponed()
@@ -228,9 +216,9 @@ class DurableMode:
     def _end(self, now_ms: int) -> None:
         """Disconnect the clients that count on the promise, which has ended."""
         reactor = self._server.reactor
-        self._held.drop_all(reactor.clients_with_output())
-        reactor.held = None
-        self._publish(self._messages.drop_all(), now_ms)
+        self.output.end(reactor.clients_with_output())
+        self._server.durable = None
+        self._publish(self._messages.end(now_ms), now_ms)
         reactor.request_flush()
         for client in list(self._server.sessions.by_id.values()):
             if client.is_durable:
@@ -245,7 +233,6 @@ class DurableMode:
 
     def data_loaded(self) -> None:
         """Give the engine the position of the loaded data. Call this before the bus starts."""
-        self._is_loaded = True
         aof, shard = self._server.aof, self.engine.shard
         if aof.was_truncated:
             self.engine.storage.file_truncated()
@@ -258,8 +245,8 @@ class DurableMode:
         if shard.is_active and aof.wants_effects:
             self.write_file()
             aof.make_durable()  # No power failure may bring back a bookmark that promises more.
-        if self.engine.is_wanted:
-            self.wake()
+        self._refresh(clock.monotonic_ms())
+        self.wake()
 
     def last_snapshot_saved(self) -> None:
         """Save the position of the snapshot with which this process ends. Nothing is acknowledged afterwards."""

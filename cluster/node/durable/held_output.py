@@ -1,29 +1,30 @@
-"""The replies that wait for a majority of a durable shard (cluster/durability/commits.py has the rule).
+"""The output of clients that waits for a majority of a durable shard, in a queue of cluster/durability/held.py.
 
-Invariants  The reactor passes all output through :meth:`HeldReplies.exchange`. A client's replies keep their order.
+Invariants  The reactor passes all output through :meth:`HeldOutput.exchange`. A client's replies keep their order.
             Replies that show no data do not wait, so INFO, CLUSTER and a replica's handshake work without a majority.
+            An empty reply stands for replies that CLIENT REPLY has suppressed. It counts as one byte, so that the
+            client's later replies wait behind it.
 """
 
 from __future__ import annotations
 
-from collections import deque
 from typing import TYPE_CHECKING
 
 from cluster import clock
-from cluster.durability.commits import DROP, SEND, WAIT, Commits, Ticket
+from cluster.durability.commits import Commits
+from cluster.durability.held import HeldQueue
 from cluster.node.clients.connection import Client
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
 
-class HeldReplies:
-    """The held replies of one server."""
+class HeldOutput:
+    """The held output of one server."""
 
     def __init__(self, server: Server, commits: Commits) -> None:
         self._server = server
-        self._commits = commits
-        self._batches: deque[tuple[Ticket, list[tuple[Client, bytes]]]] = deque()
+        self._queue: HeldQueue[tuple[Client, bytes]] = HeldQueue(commits)
         self.covers_all = False
         """True if the replies of all clients wait, and not only those of clients that have asked for it."""
         self.covers_messages = False
@@ -48,50 +49,47 @@ class HeldReplies:
 
     def exchange(self, clients: list[Client]) -> list[Client]:
         """Take the output that must wait, and give back the output whose wait is over. Return the clients to serve."""
-        now_ms = clock.monotonic_ms()
-        ticket = self._commits.ticket(now_ms)
-        is_safe = self._commits.verdict(ticket, now_ms) == SEND
+        now_ms, reactor = clock.monotonic_ms(), self._server.reactor
+        is_safe = self._queue.is_safe(now_ms)
         ready: list[Client] = []
         held: list[tuple[Client, bytes]] = []
         for client in clients:
             if client.held_bytes or (not is_safe and client.out and self._needs_ticket(client)):
                 client.write_scheduled = False
-                self._hold(client, held)
+                if client.out:
+                    held.append(self._take_output(client))
             else:
                 ready.append(client)
             client.is_durable_once = False
-        if held:
-            self._batches.append((ticket, held))
-        while self._batches:
-            verdict = self._commits.verdict(self._batches[0][0], now_ms)
-            if verdict == WAIT:
-                break
-            for client, data in self._batches.popleft()[1]:
-                client.held_bytes -= len(data)
-                if verdict == DROP:
-                    self._server.reactor.disconnect(client)
-                elif not client.closed:
-                    if not client.write_scheduled:
-                        if client.out:  # An eviction or a busy script has caused a flush between its requests.
-                            self._batches.append((ticket, []))
-                            self._hold(client, self._batches[-1][1])
-                        client.write_scheduled = True
-                        ready.append(client)
-                    client.out.append(data)
+        self._queue.hold(held, now_ms)
+        released, dropped = self._queue.release(now_ms)
+        for client, _ in dropped:
+            reactor.disconnect(client)
+        for client, data in released:
+            client.held_bytes -= len(data) or 1
+            if not client.write_scheduled and not client.closed:
+                if client.out:  # An eviction or a busy script has caused a flush between its requests.
+                    self._queue.hold([self._take_output(client)], now_ms)
+                client.write_scheduled = True
+                ready.append(client)
+            if client.closed:
+                continue
+            client.out.append(data)
+            if client.is_set_aside:
+                reactor.watch_again(client)
         return ready
 
-    def _hold(self, client: Client, held: list[tuple[Client, bytes]]) -> None:
+    def _take_output(self, client: Client) -> tuple[Client, bytes]:
         data = b"".join(client.out)
         client.out.clear()
-        client.held_bytes += len(data)
-        held.append((client, data))
+        client.held_bytes += len(data) or 1
         if client.held_bytes > self._server.fast_path.unlimited_output_bytes:
             if self._server.sessions.exceeds_hard_limit(client, client.held_bytes):
                 self._server.reactor.drop_for_its_output(client)
+        return client, data
 
-    def drop_all(self, clients: list[Client]) -> None:
+    def end(self, clients: list[Client]) -> None:
         """Disconnect the clients whose replies wait, or would have to, because the shard is no longer durable."""
-        waiting = [client for _, held in self._batches for client, _ in held]
-        self._batches.clear()
+        waiting = [client for client, _ in self._queue.end()[1]]
         for client in waiting + [client for client in clients if client.shows_data and self._needs_ticket(client)]:
             self._server.reactor.disconnect(client)

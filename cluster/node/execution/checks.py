@@ -169,7 +169,7 @@ class CommandChecks:
 
     def _may_use_data(self, client: Client, row: Command) -> bool:
         """Return False if a request must wait for the master of a durable shard. Raises CommandError."""
-        mode = self._server.durable_mode
+        mode = self._server.durable
         if self._server.fast_path.refuses_data and mode is not None:
             if not row.has_keys and mode.is_outside_of_shards():
                 return True

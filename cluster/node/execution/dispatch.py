@@ -127,8 +127,8 @@ class Dispatcher:
                     return
             elif client.close_after_reply:
                 return  # The client sent QUIT in an earlier read, and its last reply is not sent yet.
-            elif client.replica is not None and server.durable_mode is not None:
-                if server.durable_mode.takes_ack(client.replica, requests[index]):
+            elif client.replica is not None and server.durable is not None:
+                if server.durable.takes_ack(client.replica, requests[index]):
                     index += 1
                     continue
             self.process(client, requests[index])

@@ -381,9 +381,8 @@ class Scripting:
         keyspace.effects = []
         try:
             server.reactor.pump(run.caller)
-            if server.bus is not None and server.durable_mode is not None:
-                with server.durable_mode.in_command():
-                    server.bus.pump()
+            if server.bus is not None:
+                server.bus.pump()
         finally:
             keyspace.effects = effects
             keyspace.now_ms = now_ms

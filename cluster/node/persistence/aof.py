@@ -98,11 +98,11 @@ class ServerAofAdapter:
         self._server.saving.watch_child()
 
     def base_bookmark(self) -> str:
-        mode = self._server.durable_mode
+        mode = self._server.durable
         return "" if mode is None else mode.engine.files.base_bookmark()
 
     def file_begun(self) -> None:
-        mode = self._server.durable_mode
+        mode = self._server.durable
         if mode is not None and mode.engine.shard.has_data and self._server.aof.wants_effects:
             mode.write_file()
 
@@ -118,8 +118,8 @@ class ServerAofAdapter:
             self._server.aof.stop()
         elif wanted and self._server.aof.state is AofState.OFF and not self._server.aof.start():
             raise ConfigError("Unable to turn on AOF. Check server logs.")
-        if self._server.durable_mode is not None:
-            self._server.durable_mode.file_switched()
+        if self._server.durable is not None:
+            self._server.durable.file_switched()
 
     def load_now(self, client: Client) -> bool:
         """Replace the data set by that of the AOF, within this call (DEBUG LOADAOF); return False if that fails.
@@ -141,7 +141,7 @@ class ServerAofAdapter:
     async def _restart(self) -> None:
         server, aof = self._server, self._server.aof
         for _attempt in range(RESTART_ATTEMPTS):
-            while server.durable_mode is not None and server.durable_mode.engine.files.keeps_old_file:
+            while server.durable is not None and server.durable.engine.files.keeps_old_file:
                 await trio.sleep(POSITION_LOOK_S)
             if not server.settings.appendonly or aof.state is not AofState.OFF or server.saving.is_loading:
                 return

@@ -105,8 +105,8 @@ class AofLoader:
                 return
             loaded_before += self._size(file.name)
             self._progress.loaded_bytes = loaded_before
-        if server.durable_mode is not None:
-            server.durable_mode.is_bookmark_exact = self._logged.ends_with_bookmark
+        if server.durable is not None:
+            server.durable.is_bookmark_exact = self._logged.ends_with_bookmark
         elapsed = max(time.perf_counter() - began, 1e-6)
         megabytes = loaded_before / (1024 * 1024)
         server.log.notice(
@@ -174,8 +174,8 @@ class AofLoader:
                 yield parser.counts.keys_loaded - keys
                 keys = parser.counts.keys_loaded
             self._logged.ends_with_bookmark = BOOKMARK_FIELD in parser.aux
-            if self._logged.ends_with_bookmark and self._server.durable_mode is not None:
-                self._server.durable_mode.on_mark(parser.aux[BOOKMARK_FIELD])
+            if self._logged.ends_with_bookmark and self._server.durable is not None:
+                self._server.durable.on_mark(parser.aux[BOOKMARK_FIELD])
             offset = parser.offset
             head = parser.leftover()
             self._logged.valid_up_to = offset

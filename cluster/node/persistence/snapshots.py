@@ -565,8 +565,8 @@ class Snapshots:
         except ValueError:
             return
         if len(replid) == 40 and offset >= 0:
-            if self._server.durable_mode is not None:
-                self._server.durable_mode.snapshot_loaded(replid, offset, aux.get(BOOKMARK_FIELD, b""))
+            if self._server.durable is not None:
+                self._server.durable.snapshot_loaded(replid, offset, aux.get(BOOKMARK_FIELD, b""))
             effects = self._server.replication.engine.restore_history(
                 replid, offset, database, clock.monotonic_ms(), as_replica=self._is_replica()
             )
@@ -587,7 +587,7 @@ class Snapshots:
         return info
 
     def _bookmark(self) -> str:
-        mode = self._server.durable_mode
+        mode = self._server.durable
         return "" if mode is None else mode.engine.files.snapshot_bookmark()
 
     def _log(self, level: str, text: str) -> None:

@@ -163,8 +163,6 @@ async def _serve(server: Server, in_background: bool) -> int:
             nursery.cancel_scope.cancel()  # Otherwise the bus would wait for the data forever.
             return 1
         if not server.exit_requested.is_set():
-            if server.durable_mode is not None:
-                server.durable_mode.data_loaded()
             join_cluster(server)
             serve()
             nursery.start_soon(cron.run)

@@ -361,8 +361,8 @@ class ReplicaLink:
     def _snapshot_loaded(self, loaded: Loaded, streamed: bool) -> None:
         self._receiver = None
         self._perform_effects(self._connection.snapshot_loaded(loaded.database, clock.monotonic_ms()))
-        if self._server.durable_mode is not None:
-            self._server.durable_mode.engine.files.snapshot_received(loaded.bookmark, clock.monotonic_ms())
+        if self._server.durable is not None:
+            self._server.durable.engine.files.snapshot_received(loaded.bookmark, clock.monotonic_ms())
         if not self._closed:  # Closed if the master was changed during the load.
             self._begin_stream()
             if streamed:

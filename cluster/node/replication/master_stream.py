@@ -137,8 +137,8 @@ class MasterStream:
             self._applied(self._parser.release_before_last())
             if row.name == b"replconf":
                 self.asked_ms = server.passes.now_ms
-                if server.durable_mode is not None and len(argv) == 3 and argv[1] == b"GETACK" and argv[2] != b"*":
-                    server.durable_mode.on_mark(argv[2])  # Marks are frequent, and need none of the checks.
+                if server.durable is not None and len(argv) == 3 and argv[1] == b"GETACK" and argv[2] != b"*":
+                    server.durable.on_mark(argv[2])  # Marks are frequent, and need none of the checks.
                     return
         statistics = server.statistics
         failures = statistics.error_replies + statistics.internal_errors
@@ -171,7 +171,7 @@ class MasterStream:
         self._note_gap(argv[0])
 
     def _note_gap(self, name: bytes) -> None:
-        durable = self._server.durable_mode
+        durable = self._server.durable
         if durable is not None and not self._session.closed:
             durable.command_failed(name)
 
