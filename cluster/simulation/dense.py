@@ -109,6 +109,12 @@ THEMES: Final[dict[str, list[Row]]] = {
         Row("set-crash-timeout", "group", (0, 100, 500)),
         Row("set-no-failover", "one", (0, 1)),
     ],
+    "files": [
+        Row("appendonly-no", "one"),
+        Row("appendonly-yes", "group", (0, 300, 1500)),
+        Row("appendfsync", "one", (0, 1)),
+    ],
+    "commands": [Row("fail-command", "replica", (100,))],
     "deletes": [Row("delete-keys", "none", (10, 50, 100))],
     "moves": [Row("reshard", "any", tuple(BUSY_SLOTS))],
 }
@@ -133,7 +139,9 @@ def plan(rng: Random, cluster: Cluster, duration_ms: int, *, may_move: bool = Fa
     faults = [Fault(0, "clock-rate", (node,), rng.choice((0, 0, 80, 160))) for node in range(cluster.nodes)]
     at_ms = 0
     while at_ms < duration_ms:
-        kind, target, values = rng.choice(rows)
+        kind, target, values = row = rng.choice(rows)
+        if kind == "fail-command":
+            rows.remove(row)  # Each further failure doubles the pause before a replica's next synchronisation.
         value = rng.randrange(cluster.masters) if kind == "change-shard" else rng.choice(values)
         shard = rng.choice((0, 0, rng.randrange(cluster.masters)))
         faults += [Fault(at_ms, "focus", (), shard), Fault(at_ms, kind, _nodes(rng, cluster, target), value)]
