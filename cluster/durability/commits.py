@@ -86,7 +86,7 @@ class Commits:
         """Return WAIT, SEND or DROP for the replies with this ticket."""
         shard = self._shard
         term, index, issued_ms, is_of_master = ticket
-        if term != shard.position[0] or not shard.has_data or (is_of_master and not shard.leads):
+        if term != shard.position[0] or not shard.has_data or (is_of_master and not shard.leads) or shard.is_halted:
             return DROP
         if index <= self.committed and (not is_of_master or issued_ms < self._lease_until_ms):
             return SEND
@@ -184,6 +184,8 @@ class Commits:
             return
         words = text.split(b" ")
         term, index, committed, marked_ms = [int(word) for word in words[:4]]
+        if term < 0 or not 0 <= committed <= index:
+            raise ValueError("invalid numbers")
         if len(words) > 4:
             charter = parse_charter(words[4].decode())
             if charter.shard_id != shard.charter.shard_id:
@@ -210,7 +212,7 @@ class Commits:
     def take_ack(self, now_ms: int, *, is_stored: bool) -> bytes:
         """Return the command that the master must get now, or nothing."""
         shard = self._shard
-        if not self._owes_ack or self._stream.replid != self._stream.required_replid:
+        if not self._owes_ack or self._stream.replid != self._stream.required_replid or shard.is_halted:
             return b""
         if not shard.is_welcome or not shard.has_data:
             text = self._greeting()

@@ -67,6 +67,8 @@ class Election:
     def advance(self) -> None:
         """Do the next step towards a master, if the shard needs one or an operator wants this node."""
         shard, ctx = self._shard, self._ctx
+        if shard.is_halted:
+            return
         is_ordered = ctx.state.manual.can_start
         if is_ordered and ctx.state.manual.accepts_loss:
             self._take_over()

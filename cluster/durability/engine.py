@@ -22,6 +22,7 @@ from cluster.durability.commits import Commits
 from cluster.durability.election import Election
 from cluster.durability.failed_commands import FailedCommands
 from cluster.durability.files import Files
+from cluster.durability.invariants import Invariants
 from cluster.durability.records import Charter, Kind, Note, decode_note
 from cluster.durability.shard import MODULE_ID, Shard
 from cluster.durability.storage import Storage
@@ -43,6 +44,7 @@ NO_MASTER: Final = b"CLUSTERDOWN The durable shard has no elected master"
 NO_MAJORITY: Final = b"CLUSTERDOWN The master does not reach a majority of its durable shard"
 NO_REPLICA: Final = b"CLUSTERDOWN A durable shard needs a synchronized replica"
 NOT_IN_STEP: Final = b"CLUSTERDOWN This replica is not in step with the master of a durable shard"
+HALTED: Final = b"CLUSTERDOWN This node has left its durable shard after an internal error"
 FOREIGN_NODE: Final = "Node {} of this shard is not Hashslot, and cannot take part in durable writes"
 
 
@@ -58,6 +60,7 @@ class Durability:
         self.files = Files(self.shard, self.commits)
         self._election = Election(self.shard, self.commits)
         self._charters = Charters(self.shard, self.commits)
+        self._invariants = Invariants(self.shard, self.commits)
         self._is_outbid = False
         """True if another node claims slots of this master under a greater config epoch."""
         self._defended_ms = 0
@@ -96,6 +99,8 @@ class Durability:
         """Return the error for commands that use data, or nothing. It spares clients a wait; safety needs tickets."""
         shard, commits, timeout_ms = self.shard, self.commits, self._ctx.node_timeout_ms
         stream = self._replication.state
+        if shard.is_halted:
+            return HALTED
         if stream.master_host is not None:
             is_fed = stream.link_up and shard.position[0] == shard.term and now_ms - shard.heard_ms <= timeout_ms
             is_known = is_fed or commits.committed >= commits.needed_index()
@@ -127,7 +132,12 @@ class Durability:
         self.is_gathering = False
         if shard.leads and stream.master_host is None:
             self.commits.count(now_ms)
+        self._invariants.check()
+        if shard.leads and stream.master_host is None:
+            members = shard.charter.members
             self._charters.review(now_ms)
+            if shard.charter.members is not members:
+                self._invariants.check_members(members)
             if self.commits.is_mark_due and shard.leads:
                 self.is_gathering = shard.charter.mode == "yes" and self.commits.expects_ack(now_ms)
                 if not self.is_gathering:
@@ -222,8 +232,9 @@ class Durability:
         except ValueError:
             return
         self._follow_orders()
-        if self._is_for_my_shard(sender, note):
+        if not self.shard.is_halted and self._is_for_my_shard(sender, note):
             self._on_note(sender, note)
+        self._invariants.check()
         self._ctx.emit(FinishPass())
 
     def _is_for_my_shard(self, sender: Node, note: Note) -> bool:

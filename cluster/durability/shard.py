@@ -64,6 +64,8 @@ class Shard:
         """True if a master has confirmed that data set since this process began."""
         self.leads = False
         """True on the elected master of ``term``."""
+        self.is_halted = False
+        """True after a violated invariant, until the process ends. See invariants.py."""
         self.heard_ms = 0
         """The last sign of life of the master of ``term``; 0: no such master is known."""
         self.term_began_ms = 0
@@ -178,7 +180,7 @@ class Shard:
     def send(self, nodes: Iterable[Node], note: Note) -> None:
         """Send a note to those of ``nodes`` to which a connection exists. Notes are repeated, so none is queued."""
         links = [node.link for node in nodes if node.link is not None and node.link.peer_ip]
-        if links:
+        if links and not self.is_halted:
             header = outgoing.build_header(self.ctx, MessageType.MODULE)
             outgoing.send(self.ctx, links, header, Module(MODULE_ID, 0, encode_note(note)))
 

@@ -1,0 +1,72 @@
+"""The facts that the rules of a durable shard keep true on each node, and the reaction if one is false.
+
+Reaction    A false fact is a defect of this program; no input causes it. The exception goes to ``report_exception``,
+            which ends a simulation. A real node logs it and halts its part in the shard until its next start: it sends
+            no reply that needs a majority, no acknowledgement and no note. To the other members it has failed.
+"""
+
+from __future__ import annotations
+
+from cluster.durability.commits import Commits
+from cluster.durability.shard import Shard
+
+
+class InvariantError(AssertionError):
+    """A state that the rules cannot lead to."""
+
+
+class Invariants:
+    """The checks of one node, with the state at the previous check."""
+
+    def __init__(self, shard: Shard, commits: Commits) -> None:
+        self._shard = shard
+        self._commits = commits
+        self._stream = shard.replication.state
+        self._shard_id = ""
+        self._term = 0
+        self._voted_for = ""
+        self._committed = 0
+        """The committed index of this node as the master of ``_term``."""
+
+    def check(self) -> None:
+        """Check the state. Call this after each note, and in each pass before a mark or a reply leaves."""
+        shard = self._shard
+        if shard.term != self._term or shard.voted_for != self._voted_for or shard.charter.shard_id != self._shard_id:
+            self._check_ballot()
+        committed = self._commits.committed
+        if shard.leads and self._stream.master_host is None:
+            if not shard.has_data:
+                self._halt("a master has no complete data")
+            if shard.position[0] != shard.term or shard.voted_for != shard.my_id:
+                self._halt("a master was not elected in its term")
+            if committed < self._committed:
+                self._halt("the committed index has fallen")
+            self._committed = committed
+        if committed > shard.position[1] and shard.has_data:
+            self._halt("the committed index is beyond the position")
+
+    def _check_ballot(self) -> None:
+        shard = self._shard
+        is_same_shard = shard.charter.shard_id == self._shard_id
+        if is_same_shard and shard.term < self._term:
+            self._halt("the term has fallen")
+        if is_same_shard and shard.term == self._term and self._voted_for:
+            self._halt("the vote of a term has changed")
+        self._shard_id, self._term, self._voted_for = shard.charter.shard_id, shard.term, shard.voted_for
+        self._committed = 0
+
+    def check_members(self, old: tuple[str, ...]) -> None:
+        """Check the members of a charter that this master has just issued. A peer's charter may skip any number."""
+        if len(set(old).symmetric_difference(self._shard.charter.members)) > 1:
+            self._halt("a charter changes more than one member")
+
+    def _halt(self, defect: str) -> None:
+        shard = self._shard
+        if shard.is_halted:
+            return
+        shard.is_halted, shard.leads = True, False
+        shard.log(f"{defect}. This node takes no part until it is restarted. Please report this defect.")
+        try:
+            raise InvariantError(f"{defect} (term {shard.term}, position {shard.position})")
+        except InvariantError:
+            shard.ctx.report_exception()
