@@ -98,6 +98,7 @@ mutations: $(VENV)/.development  ## put small errors into the engines, and look 
 chaos: $(VENV)/.development redis  ## real clusters while masters are killed, stopped and cut off, and an operator's routines; MINUTES=10 for each kind
 	$(BIN)/python -m benchmarks.chaos --minutes $(MINUTES)
 	$(BIN)/python -m benchmarks.durable_chaos $(addprefix --increments ,$(INCREMENTS))
+	$(BIN)/python -m benchmarks.durable_histories --minutes $(MINUTES) --seed $(SEED)
 	$(BIN)/python -m benchmarks.routines --minutes $(MINUTES) --seed $(SEED)
 
 fuzz: $(VENV)/.development  ## damaged input for all parsers for MINUTES=5, or INPUTS=1000000 for each; ONLY="rdb acl": for some
