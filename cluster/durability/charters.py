@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from cluster.durability import slots
 from cluster.durability.commits import Commits
+from cluster.durability.election import TAKEOVER_TERMS
 from cluster.durability.records import Charter, Kind
 from cluster.durability.shard import Shard
 from cluster.gossip.state import Node
@@ -75,6 +76,8 @@ class Charters:
         members = charter.members
         if len(members) > 1 and commits.committed < charter.position[1]:
             return members
+        if len(members) == 1 and self._has_unaware_replica():
+            return members
         for node_id, progress in commits.progress.items():
             is_there = node_id in ctx.state.nodes and ctx.age_ms(progress.received_ms) < ctx.node_timeout_ms
             if node_id not in members and is_there:
@@ -84,6 +87,14 @@ class Charters:
                 self._departed.discard(node_id)
                 return tuple(other for other in members if other != node_id)
         return members
+
+    def _has_unaware_replica(self) -> bool:
+        """Return whether a replica may not know that the shard is durable. The other masters could elect it.
+
+        With a takeover, the operator has given up the nodes that are away.
+        """
+        replicas, progress = self._shard.ctx.state.myself.replicas, self._commits.progress
+        return self._shard.term < TAKEOVER_TERMS and any(node.node_id not in progress for node in replicas)
 
     def audience(self) -> list[Node]:
         """Return the nodes that must know this master: the members, and its other replicas."""

@@ -5,6 +5,7 @@ Invariants  A member votes once in a term, for a candidate whose position and ch
             is a node of every majority that can have committed a write, with an intact memory of that write.
 Exception   If all members vote, positions from files that were not synced count too. The winner then has all that is
             left in the shard.
+            No node without complete data is a candidate, also not the only member. takeover.py has the operator's way.
 Spec        Raft (Ongaro and Ousterhout) with PreVote. Charters spread and are compared as in "Design and Analysis of a
             Logless Dynamic Reconfiguration Protocol" (Schultz and others).
 """
@@ -17,6 +18,7 @@ from cluster.durability import slots
 from cluster.durability.commits import Commits
 from cluster.durability.records import Kind, Memory, Note
 from cluster.durability.shard import Shard
+from cluster.durability.takeover import Takeover
 from cluster.failover import manual
 from cluster.gossip import health, outgoing, slot_config
 from cluster.gossip.effects import StartReplication, StopReplication
@@ -29,6 +31,8 @@ REPEAT_MS: Final = 90
 """Polls and requests are repeated with each tick."""
 PRECEDENCE_MS: Final = 2000
 """The time for which the better one of two equal candidates withholds its support. It may reach no majority itself."""
+RETIREMENT_MS: Final = 2000
+"""The time for which a master that has resigned leaves the elections to the other members."""
 COMPLAIN_MS: Final = 10_000
 TAKEOVER_TERMS: Final = 1000
 """A takeover skips this many terms for each place in the list of members, to pass terms that it has not heard of."""
@@ -41,6 +45,7 @@ class Election:
         self._shard = shard
         self._ctx = shard.ctx
         self._commits = commits
+        self.takeover = Takeover(shard)
         self._answers: dict[str, Memory] = {}
         self._asked: tuple[Kind, int] | None = None
         """The kind and the term of the answers that this node collects."""
@@ -69,13 +74,16 @@ class Election:
         shard, ctx = self._shard, self._ctx
         if shard.is_halted:
             return
-        is_ordered = ctx.state.manual.can_start
-        if is_ordered and ctx.state.manual.accepts_loss:
+        if ctx.state.manual.accepts_loss and self.takeover.decide():
             self._take_over()
+            return
+        is_ordered = ctx.state.manual.can_start
+        if shard.leads and ctx.state.manual.accepts_loss:
+            shard.tell(shard.peers(), Kind.POLL, is_urgent=True)
         elif shard.leads or not (is_ordered or self.misses_master()):
             self._asked, self._attempts, self._complain_ms, self._ballot_until_ms = None, 0, 0, 0
             self._content_ms = ctx.now_ms
-        elif shard.charter.members == (shard.my_id,):
+        elif shard.charter.members == (shard.my_id,) and self._is_eligible():
             shard.enter_term(shard.term + 1)
             self._win()
         elif ctx.age_ms(self._asked_ms) >= REPEAT_MS:
@@ -132,21 +140,17 @@ class Election:
 
     def _is_eligible(self) -> bool:
         shard, state = self._shard, self._ctx.state
-        transfer = shard.replication.state.transfer
-        if not shard.has_data or (transfer is not None and transfer.is_received):
+        if not shard.has_data or shard.is_loading:
+            return False
+        if shard.has_resigned and self._ctx.age_ms(shard.resigned_ms) < RETIREMENT_MS and not state.manual.can_start:
             return False
         is_willing = state.myself.is_master or state.manual.can_start or not state.myself.is_nofailover
         return is_willing and shard.my_id in shard.charter.members
 
     def _has_enough_answers(self) -> bool:
-        shard, charter = self._shard, self._shard.charter
+        shard = self._shard
         answers = self._answers | {shard.my_id: shard.memory}
-        memories = [answers[node_id] for node_id in charter.members if node_id in answers]
-        least = Memory.WRITTEN if len(memories) == len(charter.members) else Memory.INTACT
-        witnesses = sum(memory >= least for memory in memories)
-        # Writes from before the charter can be on fewer of its members than a majority.
-        needed = len(charter.members) - charter.quorum + 1 if shard.position >= charter.position else charter.quorum
-        return len(memories) >= charter.quorum and witnesses >= needed
+        return shard.is_enough([answers[node_id] for node_id in shard.charter.members if node_id in answers])
 
     def _await_outcome(self) -> None:
         ctx = self._ctx
@@ -172,6 +176,7 @@ class Election:
         """Begin this node's term as master. Its data set is that of the shard from now on."""
         shard = self._shard
         shard.leads, shard.voted_for, shard.term_began_ms = True, shard.my_id, self._ctx.now_ms
+        shard.has_resigned = False
         shard.confirm_data()
         shard.save()
         self._commits.begin_term()
@@ -182,8 +187,8 @@ class Election:
         shard.log(f"taking over without a majority (user request). {self._describe_loss()}")
         place = members.index(shard.my_id) if shard.my_id in members else len(members)
         shard.enter_term(shard.term + TAKEOVER_TERMS * (place + 1))
-        self._win()
         shard.charter = shard.charter._replace(members=(shard.my_id,))
+        self._win()
 
     def _complain(self) -> None:
         now_ms = self._ctx.now_ms
@@ -208,15 +213,26 @@ class Election:
     def on_poll(self, sender: Node, note: Note) -> None:
         """Tell a node whether it would get this node's vote."""
         shard, commits = self._shard, self._commits
-        if sender is self._ctx.state.myself.master and note.term == shard.term:
-            shard.heard_ms = 0  # The master has restarted.
+        if sender is self._ctx.state.myself.master and note.term == shard.term and not note.is_urgent:
+            shard.heard_ms = 0  # The master has restarted or resigned.
+        if shard.members_since <= note.position < shard.charter.position:
+            shard.send([sender], Note(Kind.MEMBERS, shard.term, shard.charter, shard.members_since))
         if note.is_urgent:
+            if not shard.leads:  # A master answers with LEAD.
+                shard.tell([sender], Kind.STATUS, is_urgent=shard.has_data)
             is_open = not shard.leads or commits.committed >= commits.needed_index()
         else:
             is_open = self.misses_master() and self._ctx.now_ms >= self._ballot_until_ms
             is_open = is_open and not self._goes_first(sender, note)
         if is_open and self._is_up_to_date(note):
             shard.tell([sender], Kind.SUPPORT)
+
+    def on_members(self, note: Note) -> None:
+        """Take over the position since which the members are the same."""
+        shard = self._shard
+        if note.charter.position == shard.charter.position and note.position < shard.members_since:
+            shard.members_since = note.position
+            shard.save()
 
     def _goes_first(self, rival: Node, note: Note) -> bool:
         """Return whether this node is the better one of two equal candidates, which would otherwise split the votes.

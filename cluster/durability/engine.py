@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.durability import slots
+from cluster.durability import resignation, slots
 from cluster.durability.charters import Charters
 from cluster.durability.commits import Commits
 from cluster.durability.election import Election
@@ -45,6 +45,7 @@ NO_MAJORITY: Final = b"CLUSTERDOWN The master does not reach a majority of its d
 NO_REPLICA: Final = b"CLUSTERDOWN A durable shard needs a synchronized replica"
 NOT_IN_STEP: Final = b"CLUSTERDOWN This replica is not in step with the master of a durable shard"
 HALTED: Final = b"CLUSTERDOWN This node has left its durable shard after an internal error"
+ABSENT_REPLICA: Final = "Replica {} is away, and could be elected with old data. Wait for it, or forget it"
 FOREIGN_NODE: Final = "Node {} of this shard is not Hashslot, and cannot take part in durable writes"
 
 
@@ -122,6 +123,13 @@ class Durability:
                 return node.node_id
         return ""
 
+    def absent_replica_id(self) -> str:
+        """Return the id of a replica that would miss the beginning of durable writes, or nothing."""
+        for node in () if self.shard.is_active else self._ctx.state.myself.replicas:
+            if node.is_suspected or node.link is None or not node.link.peer_ip:
+                return node.node_id
+        return ""
+
     # -- the end of a pass ----------------------------------------------------------------------------
 
     def before_saving(self, now_ms: int) -> None:
@@ -166,7 +174,7 @@ class Durability:
             myself = state.myself
             # A master that serves has made sure that it was not replaced while it was away.
             is_ready = myself.is_master and myself.replicas and state.health is ClusterHealth.OK
-            if not is_ready or settings.durable_writes == "no":
+            if not is_ready or settings.durable_writes == "no" or self.absent_replica_id():
                 return
             shard.log("this master begins durable writes.")
             shard_id = new_node_id(self._ctx.rng)
@@ -194,18 +202,28 @@ class Durability:
         ctx, commits = self._ctx, self.commits
         heartbeat_ms = min(ctx.node_timeout_ms // HEARTBEATS_PER_TIMEOUT, HEARTBEAT_MS_MAX)
         self._charters.is_review_due = True
+        if resignation.review(self.shard, commits):
+            self._lead(self._charters.audience())
         if ctx.age_ms(self._reminded_ms) >= heartbeat_ms:
             self._reminded_ms = ctx.now_ms
             recent = {name for name, ack in commits.progress.items() if ctx.age_ms(ack.received_ms) < 2 * heartbeat_ms}
-            self.shard.tell([node for node in self._charters.audience() if node.node_id not in recent], Kind.LEAD)
+            self._lead([node for node in self._charters.audience() if node.node_id not in recent])
         is_awaited = ctx.state.manual.end_ms or not commits.are_replicas_informed()
-        if is_awaited or ctx.age_ms(commits.marked_ms) >= heartbeat_ms:
+        if (is_awaited or ctx.age_ms(commits.marked_ms) >= heartbeat_ms) and not self.shard.has_resigned:
             commits.is_mark_due = True
+        # A predecessor can have taken an epoch of which the voters had not heard. Its claims would win.
+        self._is_outbid |= any(node.config_epoch > ctx.state.myself.config_epoch for node in self.shard.peers())
         if self._is_outbid and ctx.age_ms(commits.answered_ms) < OUTBID_MS <= ctx.age_ms(self._defended_ms):
             self._is_outbid, self._defended_ms = False, ctx.now_ms
             ctx.take_next_epoch()
             self.shard.log(f"another node claims my slots. New configEpoch set to {ctx.state.myself.config_epoch}")
             ctx.todo(Todo.ANNOUNCE)
+
+    def _lead(self, nodes: list[Node]) -> None:
+        """Name this master's stream. After a resignation a poll follows, so that the nodes miss their master."""
+        self.shard.tell(nodes, Kind.LEAD)
+        if self.shard.has_resigned:
+            self.shard.tell(nodes, Kind.POLL)
 
     def _on_todo(self, _todo: Todo) -> None:
         if self._ctx.state.durable_members and self._ctx.state.manual.can_start:
@@ -260,6 +278,7 @@ class Durability:
         shard.adopt(note.charter)
         if not shard.is_active:
             return
+        election.takeover.on_note(sender, note)
         match note.kind:
             case Kind.LEAD:
                 election.on_lead(sender, note)
@@ -269,10 +288,16 @@ class Durability:
                 election.on_request(sender, note)
             case Kind.SUPPORT | Kind.VOTE:
                 election.on_answer(sender, note)
+            case Kind.MEMBERS:
+                election.on_members(note)
+            case Kind.STATUS if self._ctx.state.manual.accepts_loss and not shard.leads:
+                election.advance()
             case Kind.LEFT:
                 self._charters.on_left(sender)
         if shard.leads:
-            if note.kind in (Kind.POLL, Kind.LEAD) and shard.position[1]:
-                shard.tell([sender], Kind.LEAD if note.kind is Kind.POLL else Kind.NEWS)
+            if note.kind is Kind.POLL and shard.position[1]:
+                self._lead([sender])
+            elif note.kind is Kind.LEAD and shard.position[1]:
+                shard.tell([sender], Kind.NEWS)
         elif note.term < shard.term or note.charter.position < shard.charter.position:
             shard.tell([sender], Kind.NEWS)

@@ -70,6 +70,10 @@ class Kind(enum.IntEnum):
     """The sender has a later term or charter than the receiver."""
     LEFT = 6
     """The sender is not in this shard."""
+    STATUS = 7
+    """The answer of any member to an urgent POLL. Earlier releases ignore this kind and the next."""
+    MEMBERS = 8
+    """The members of the charter have not changed since ``position``."""
 
 
 class Note(NamedTuple):
@@ -82,7 +86,8 @@ class Note(NamedTuple):
     memory: Memory = Memory.LOST
     is_urgent: bool = False
     """POLL: an operator has ordered the failover. REQUEST: the former master has voted for the sender.
-    LEAD: the sender has restarted, and its stream begins behind its last write."""
+    LEAD: the sender has restarted, and its stream begins behind its last write.
+    STATUS: the sender has complete data."""
     replid: str = ""
 
 

@@ -29,7 +29,7 @@ from cluster.gossip import outgoing
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.messages import MessageType, Module
-from cluster.gossip.state import Node
+from cluster.gossip.state import Node, Todo
 from cluster.replication.manager import Replication
 
 MODULE_ID: Final = int.from_bytes(b"Hashslot")
@@ -48,6 +48,8 @@ class Shard:
         self.ctx = ctx
         self.replication = replication
         self.charter = Charter()
+        self.members_since: Position = NOWHERE
+        """All charters from this position on have the present members."""
         self.is_active = False
         """True while this node is in the shard of ``charter``, and that shard is durable."""
         self.term = 0
@@ -66,6 +68,9 @@ class Shard:
         """True on the elected master of ``term``."""
         self.is_halted = False
         """True after a violated invariant, until the process ends. See invariants.py."""
+        self.has_resigned = False
+        """True on a master that asks for a successor (resignation.py)."""
+        self.resigned_ms = 0
         self.heard_ms = 0
         """The last sign of life of the master of ``term``; 0: no such master is known."""
         self.term_began_ms = 0
@@ -78,6 +83,20 @@ class Shard:
     @property
     def has_data(self) -> bool:
         return self.data_set == self.replication.state.data_set_number
+
+    @property
+    def is_loading(self) -> bool:
+        transfer = self.replication.state.transfer
+        return transfer is not None and transfer.is_received
+
+    def is_enough(self, memories: list[Memory]) -> bool:
+        """Return whether the votes of members with these memories elect this node."""
+        charter = self.charter
+        least = Memory.WRITTEN if len(memories) == len(charter.members) else Memory.INTACT
+        witnesses = sum(memory >= least for memory in memories)
+        # Writes from before a change of members can be on fewer of the present members than a majority.
+        needed = len(charter.members) - charter.quorum + 1 if self.position >= self.members_since else charter.quorum
+        return len(memories) >= charter.quorum and witnesses >= needed
 
     def confirm_data(self) -> None:
         """Note that the present data set has all that this node has ever acknowledged, or that a majority needs."""
@@ -108,6 +127,8 @@ class Shard:
             return
         if charter.mode != self.charter.mode:
             self.ctx.settings.durable_writes = charter.mode
+        if not self.leads or set(charter.members) != set(self.charter.members):
+            self.members_since = charter.position  # Only a master knows that it has missed no charter.
         self.charter = charter
         self.enter_term(charter.position[0])
         if charter.mode == "no":
@@ -131,6 +152,7 @@ class Shard:
         self._forget_data()
         self.is_active = False
         self.replication.state.required_replid = None
+        self.ctx.todo(Todo.ANNOUNCE)  # The other masters may vote for this shard's replicas again.
         self.save()
 
     def _forget_data(self) -> None:
@@ -150,14 +172,19 @@ class Shard:
         state.durable_members = self.charter.members if self.is_active else ()
         numbers = f"{int(self.is_active)};{self.term};{int(self.storage)}"
         state.durable_record = f"{numbers};{self.voted_for};{self.farewell};{format_charter(self.charter)}"
+        # With an odd number of members, `is_enough` does not depend on this position.
+        if len(self.charter.members) % 2 == 0 and self.members_since < self.charter.position:
+            state.durable_record += f";{self.members_since[0]};{self.members_since[1]}"
         self.ctx.todo(SAVE_FSYNC)
 
     def load(self, record: str) -> None:
         """Read what :meth:`save` has written. Raises ValueError."""
-        is_active, term, storage, self.voted_for, self.farewell, charter = record.split(";")
+        is_active, term, storage, self.voted_for, self.farewell, charter, *since = record.split(";")
         self.is_active = bool(parse_number(is_active))
         self.term, self.storage = parse_number(term), Memory(parse_number(storage))
         self.charter = parse_charter(charter)
+        since_term, since_index = map(parse_number, since) if since else self.charter.position
+        self.members_since = (since_term, since_index)
         if self.is_active:
             self.replication.state.required_replid = ""
             self.keep_mode()

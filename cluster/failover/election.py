@@ -201,6 +201,8 @@ def _has_reason(ctx: Context, master: Node | None, is_manual: bool) -> bool:
     """
     if ctx.state.myself.is_master or master is None or not master.slot_count or ctx.state.durable_members:
         return False
+    if Condition.IS_DURABLE in master.condition:
+        return False
     return is_manual or (is_down(ctx, master) and not ctx.settings.cluster_replica_no_failover)
 
 

@@ -13,7 +13,7 @@ from typing import Final
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
 from cluster.gossip.slot_config import set_my_master
-from cluster.gossip.state import ClusterHealth, Node, NodeFlags
+from cluster.gossip.state import ClusterHealth, Condition, Node, NodeFlags
 
 MIGRATION_DELAY_MS: Final = 5000
 """A master must have been without replicas for this long. After a failover its replicas need a moment to report."""
@@ -56,7 +56,7 @@ def _migrate_if_my_turn(ctx: Context, my_master: Node, most: int) -> None:
         working = _count_not_failed(node) if node.is_master else 0
         if node.is_master and not node.is_fail and not working and _had_replicas(node):
             node.orphaned_since_ms = node.orphaned_since_ms or ctx.now_ms
-            if target is None and node.slot_count:
+            if target is None and node.slot_count and Condition.IS_DURABLE not in node.condition:
                 target = node
         else:
             node.orphaned_since_ms = 0

@@ -133,14 +133,18 @@ class Restore:
 
     def _advance(self) -> None:
         ctx, state, myself = self._ctx, self._ctx.state, self._ctx.state.myself
-        if state.lender_id and ((lender := state.find(state.lender_id)) is None or lender.is_fail):
-            self._set_lender("")
+        if state.lender_id:
+            lender = state.find(state.lender_id)
+            if lender is None or lender.is_fail or state.durable_members:
+                self._set_lender("")
         if state.backup is Backup.NONE:
             return
         master = myself.master
         if master is None:
             if state.backup is Backup.SURE or state.health is ClusterHealth.OK:
                 self._end()
+        elif state.durable_members or Condition.IS_DURABLE in master.condition:
+            self._replicate(master)
         elif not master.repl_offset_ms:
             if state.backup is Backup.POSSIBLE and ctx.age_ms(self._began_ms) > ctx.node_timeout_ms:
                 self._replicate(master)

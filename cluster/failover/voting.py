@@ -17,7 +17,7 @@ from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.failure_detector import is_down
 from cluster.gossip.messages import EMPTY, Header, Message, MessageFlags, MessageType
 from cluster.gossip.slot_config import newer_owner
-from cluster.gossip.state import Link, Node
+from cluster.gossip.state import Condition, Link, Node
 
 VOTE_INTERVAL_FACTOR: Final = 2
 """The node timeouts between two votes for replicas of one failed master. Earlier votes for another replica could split
@@ -55,6 +55,8 @@ def _refusal(ctx: Context, candidate: Node, header: Header) -> str | None:
         return "it is a master node"
     if master is None:
         return "I don't know its master"
+    if Condition.IS_DURABLE in master.condition:
+        return "its shard is durable, and elects its master by itself"
     if not is_down(ctx, master) and MessageFlags.FORCEACK not in header.mflags:
         return "its master is up"
     interval_ms = VOTE_INTERVAL_FACTOR * ctx.node_timeout_ms

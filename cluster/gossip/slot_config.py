@@ -54,7 +54,7 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
     kept_slots = []
     news = claimed & ~held
     former = state.owners[(news & -news).bit_length() - 1] if news else None
-    is_durable = len(state.durable_members) > 1  # Then the shard decides about its roles and slots.
+    is_durable = bool(state.durable_members)  # Then the shard decides about its roles and slots.
     if is_durable and former is myself:
         former = None
     if former is not None and former.config_epoch < config_epoch and int.from_bytes(former.slots, "little") == news:

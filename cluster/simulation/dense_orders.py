@@ -82,6 +82,8 @@ def _setting(name: str, convert: Callable[[int], int] = int) -> Perform:
 
 def _set_durable_writes(world: DenseWorld, node: DurableNode, value: int) -> None:
     """Set ``durable-writes`` to ``yes`` (1) or ``no`` (0). The next start reads the configuration file again."""
+    if value and node.is_awake and node.durability.absent_replica_id():
+        return  # A real node refuses the setting.
     if not value and node.is_awake and node.state.myself.is_master:
         world.end_promise(world.team_of(node), "durable-writes no")
     _configure(node, "durable_writes", "yes" if value else "no")

@@ -867,7 +867,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-empty-witness",
-        "cluster/durability/election.py",
+        "cluster/durability/shard.py",
         "witnesses >= needed",
         "True",
         "a member that has lost its data counts as a witness",

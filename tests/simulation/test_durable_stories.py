@@ -156,6 +156,8 @@ def test_a_member_that_was_away_hears_that_durable_writes_have_ended() -> None:
     absent.start()
     world.run(3000)
     assert not any(node.durability.is_wanted for node in world.durable_nodes)
+    world.history.is_writing = False
+    world.run(100)  # The last write reaches the replicas.
     assert world.history.copies_are_equal()
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
-from cluster.durability.engine import FOREIGN_NODE, Durability
+from cluster.durability.engine import ABSENT_REPLICA, FOREIGN_NODE, Durability
 from cluster.durability.failed_commands import changes_data
 from cluster.durability.held import HeldMessages, Publication
 from cluster.durability.records import Memory, parse_number
@@ -65,6 +65,8 @@ class DurableMode:
         """Apply ``durable-writes``. Raises ConfigError if this shard cannot keep the promise."""
         if self._server.settings.durable_writes != "no" and (node_id := self.engine.foreign_node_id()):
             raise ConfigError(FOREIGN_NODE.format(node_id))
+        if self._server.settings.durable_writes != "no" and (node_id := self.engine.absent_replica_id()):
+            raise ConfigError(ABSENT_REPLICA.format(node_id))
         self.wake()
 
     # Requests -----------------------------------------------------------------------------------------------

@@ -1,0 +1,210 @@
+"""TAKEOVER, the beginning of a durable shard, the resignation of a master, and its config epoch."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+
+from cluster.durability.election import TAKEOVER_TERMS
+from cluster.durability.records import Kind
+from cluster.durability.takeover import HEARING_MS
+from cluster.failover.operations import FailoverMode
+from cluster.gossip import outgoing
+from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
+from cluster.simulation.durable_elections import close_client_port
+from cluster.simulation.durable_node import DurableNode
+from cluster.simulation.durable_world import DurableWorld
+from tests.durability.harness import TIMEOUT_MS, ShardHarness
+
+
+def restart(*nodes: DurableNode) -> None:
+    for node in nodes:
+        node.kill()
+    for node in nodes:
+        node.start()
+
+
+def in_memory(members: int = 3) -> ShardHarness:
+    shard = ShardHarness(members, appendonly=False, save="")
+    shard.write(shard.nodes[0], 1)
+    shard.settle()
+    return shard
+
+
+# -- TAKEOVER ---------------------------------------------------------------------------------------------
+
+
+def test_a_takeover_in_a_healthy_shard_is_an_ordinary_election() -> None:
+    shard = ShardHarness()
+    master, taker, _ = shard.nodes
+    reply = shard.write(master, 1)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.elected([taker])
+    shard.settle()
+    assert reply.has_left and shard.values(taker) == [1]
+    assert (taker.shard.term, len(taker.shard.charter.members)) == (2, 3)
+
+
+def test_a_replica_that_lags_does_not_take_over_while_a_majority_answers() -> None:
+    shard = ShardHarness()
+    master, taker, other = shard.nodes
+    shard.cut_between(master, taker)
+    shard.write(master, 1)
+    shard.run(10)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.run(HEARING_MS + 200)
+    assert master.shard.leads and shard.values(other) == [1]
+    assert any("no takeover" in line for line in taker.log)
+
+
+def test_an_empty_replica_does_not_take_over_from_the_only_node_with_data() -> None:
+    shard = in_memory()
+    master, taker, other = shard.nodes
+    restart(taker, other)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.run(HEARING_MS + 200)
+    shard.settle()
+    assert [shard.values(node) for node in shard.nodes] == [[1]] * 3 and master.shard.term < TAKEOVER_TERMS
+
+
+def test_a_node_takes_over_alone_when_no_majority_answers() -> None:
+    shard = ShardHarness()
+    taker = shard.nodes[1]
+    shard.cut(taker)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.run(HEARING_MS - 200)
+    assert not taker.shard.leads
+    shard.elected([taker])
+    assert taker.shard.charter.members == (taker.shard.my_id,)
+
+
+def test_the_only_member_needs_an_operator_after_it_has_lost_its_data() -> None:
+    shard = in_memory()
+    taker = shard.nodes[1]
+    shard.cut(taker)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.elected([taker])
+    restart(taker)
+    shard.run(2 * TIMEOUT_MS)
+    assert not taker.shard.leads
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.elected([taker])
+
+
+def test_the_only_member_does_not_follow_a_greater_config_epoch() -> None:
+    shard = ShardHarness()
+    master, taker, _ = shard.nodes
+    shard.cut(taker)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.elected([taker])
+    master.state.myself.config_epoch = master.state.current_epoch = 50
+    outgoing.broadcast_pong(master.engine.context)
+    shard.mend()
+    shard.until(lambda: not taker.state.myself.is_master or taker.state.myself.config_epoch > 50)
+    assert taker.state.myself.is_master
+
+
+# -- replicas that do not know that the shard is durable ----------------------------------------------------
+
+
+def plain_shard() -> DurableWorld:
+    world = DurableWorld(1, 0, durable_writes="no", cluster_node_timeout=TIMEOUT_MS)
+    world.is_serving = partial(super(DurableWorld, world).is_serving)  # type: ignore[method-assign]
+    world.start_cluster(1, 2)
+    return world
+
+
+@pytest.mark.parametrize("away_ms", [0, 2 * TIMEOUT_MS], ids=["unnoticed", "noticed"])
+def test_a_shard_commits_nothing_before_all_its_replicas_know_that_it_is_durable(away_ms: int) -> None:
+    world = plain_shard()
+    master, _, absent = world.durable_nodes
+    world.partition([absent])
+    world.run(away_ms)
+    assert master.durability.absent_replica_id() == (absent.shard.my_id if away_ms else "")
+    master.settings.durable_writes = "yes"
+    world.run(2 * TIMEOUT_MS)
+    assert not master.admits_clients() and master.shard.is_active == (not away_ms)
+    world.mend_network()
+    world.run_until(lambda: master.admits_clients() and absent.shard.is_active, 10 * TIMEOUT_MS)
+
+
+def test_other_masters_do_not_vote_for_a_replica_of_a_durable_shard() -> None:
+    shard = ShardHarness(2, shards=2)
+    master, voter = shard.nodes[:2]
+    candidate = next(node for node in shard.nodes[2:] if node.shard.my_id in master.shard.charter.members)
+    shard.run(TIMEOUT_MS)
+    candidate.state.current_epoch += 1
+    header = outgoing.build_header(candidate.engine.context, MessageType.FAILOVER_AUTH_REQUEST, MessageFlags.FORCEACK)
+    link = voter.state.nodes[candidate.shard.my_id].inbound_link
+    assert link is not None
+    voter.on_message(link, Message(header, EMPTY))
+    assert voter.state.last_vote_epoch < header.current_epoch
+    assert any("its shard is durable" in line for line in voter.log)
+
+
+# -- a master without a majority ----------------------------------------------------------------------------
+
+
+def test_a_master_whose_replicas_reach_only_its_bus_is_replaced_after_a_node_timeout() -> None:
+    shard = ShardHarness()
+    master, *replicas = shard.nodes
+    close_client_port(shard.world, [master], 10 * TIMEOUT_MS)
+    shard.write(master, 1)  # So the master has the greatest position.
+    shard.until(lambda: any(node.shard.leads and node.admits_clients() for node in replicas), 2 * TIMEOUT_MS)
+    shard.run(3 * TIMEOUT_MS)
+    assert [node.shard.term for node in shard.nodes] == [2] * 3
+
+
+def test_a_master_that_has_resigned_goes_on_when_its_replicas_return_empty() -> None:
+    shard = in_memory()
+    master, *replicas = shard.nodes
+    for node in replicas:
+        node.kill()
+    shard.until(lambda: master.shard.has_resigned)
+    restart(*replicas)
+    shard.settle()
+    assert master.shard.term == 1 and [shard.values(node) for node in replicas] == [[1], [1]]
+
+
+def test_a_master_does_not_resign_during_a_long_synchronisation() -> None:
+    shard = ShardHarness(2, appendonly=False, save="")
+    shard.world.load_ms = 3 * TIMEOUT_MS
+    master, replica = shard.nodes
+    restart(replica)
+    shard.until(lambda: master.replication.feed.replicas)
+    shard.run(2 * TIMEOUT_MS)
+    assert not replica.shard.has_data and not master.shard.has_resigned
+    shard.settle()
+
+
+# -- after an election --------------------------------------------------------------------------------------
+
+
+def test_a_master_outbids_the_config_epoch_of_its_predecessor() -> None:
+    """Only a minority has heard of that epoch. The predecessor is a replica before its claim reaches the new master."""
+    shard = ShardHarness(5)
+    former, witness, *majority = shard.nodes
+    shard.cut(former, witness)
+    former.state.myself.config_epoch = former.state.current_epoch = 50
+    master = shard.elected(majority)
+    shard.run(100)
+    assert witness.state.nodes[former.shard.my_id].config_epoch == 50
+    shard.hear(master, former, Kind.NEWS)
+    shard.hear(former, master, Kind.LEAD)
+    shard.run(TIMEOUT_MS)
+    assert master.state.myself.config_epoch > 50
+    shard.mend()
+    shard.until(lambda: witness.state.owners[0] is witness.state.nodes[master.shard.my_id])
+
+
+def test_the_last_of_two_members_with_data_is_elected_although_it_has_missed_a_change_of_slots() -> None:
+    shard = in_memory(2)
+    master, replica = shard.nodes
+    shard.cut(master)
+    master.engine.context.unassign_slot(100)
+    shard.until(lambda: master.shard.charter.position > replica.shard.charter.position)
+    restart(master)
+    shard.mend()
+    shard.elected([replica])
+    assert shard.values(replica) == [1]
