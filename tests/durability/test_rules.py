@@ -73,7 +73,7 @@ def test_a_replica_takes_marks_only_from_the_history_that_an_elected_master_has_
     master, replica, _ = shard.nodes
     term, index = replica.shard.position
     shard.hear(replica, master, Kind.LEAD, replid="f" * 40)
-    assert shard.mark(replica, term, index + 1, index) == []
+    replica.on_mark(b"%d %d %d 0" % (term, index + 1, index))  # The node has closed the link of the old history.
     assert replica.shard.position == (term, index)
 
 
@@ -373,6 +373,16 @@ def test_a_member_that_has_lost_its_data_acknowledges_nothing_and_is_no_candidat
     assert empty.shard.term == term and shard.acks_of(empty) == acks
 
 
+def test_a_member_that_drops_its_data_for_a_synchronisation_still_votes_by_its_position() -> None:
+    shard = without_promises()
+    _, voter, candidate = shard.nodes
+    term, index = voter.shard.position
+    voter.replication_adapter.perform(voter.replication.attach_to_new_history())
+    assert not voter.shard.has_data
+    assert not shard.votes(voter, candidate, term=term + 1, position=(term, index - 1))
+    assert shard.votes(voter, candidate, term=term + 1)
+
+
 def test_a_master_that_restarts_serves_only_after_it_is_elected_again() -> None:
     shard = ShardHarness(3, **ALWAYS)
     master, *replicas = shard.nodes
@@ -467,7 +477,7 @@ def test_other_shards_see_an_election_as_a_greater_config_epoch() -> None:
     assert not any(node.state.messages_sent[MessageType.FAILOVER_AUTH_REQUEST] for node in (former, heir))
 
 
-def test_without_durable_writes_the_engine_sends_and_saves_nothing() -> None:
+def test_without_durable_writes_the_engine_sends_saves_and_draws_nothing() -> None:
     world = DurableWorld(1, 0, durable_writes="no")
     for _ in range(2):
         world.add_node()
@@ -480,3 +490,6 @@ def test_without_durable_writes_the_engine_sends_and_saves_nothing() -> None:
     assert master.replication.feed.replicas
     for node in world.durable_nodes:
         assert not node.state.messages_sent[MessageType.MODULE] and "durable" not in node.disk.nodes_conf.lower()
+        chance = node.rng.getstate()
+        node.sleep()
+        assert node.rng.getstate() == chance
