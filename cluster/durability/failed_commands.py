@@ -53,6 +53,8 @@ class FailedCommands:
         shard.distrust_data()
         stream = shard.replication.state
         stream.has_complete_data = False
+        stream.change_replication_id()  # A winner becomes a master now, and would later offer the old history.
+        stream.clear_replication_id2()
         stream.connects_after_ms = now_ms + pause_ms
         return shard.replication.link_lost(now_ms, desynchronised=True)
 

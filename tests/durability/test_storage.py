@@ -73,3 +73,34 @@ def test_the_pause_before_a_full_synchronisation_grows_with_each_failure() -> No
         shard.settle()
         pauses_ms.append(replica.now_ms - failed_ms)
     assert all(later > earlier + 1000 for earlier, later in pairwise(pauses_ms))
+
+
+def test_no_history_names_a_data_set_with_a_gap() -> None:
+    shard = ShardHarness()
+    master, replica, _ = shard.nodes
+    stream = replica.replication.state
+    replica.fails_next_command = True
+    shard.write(master, 1)
+    shard.until(lambda: not replica.shard.has_data)
+    assert stream.cached_master is None
+    assert master.replication.state.replid not in (stream.replid, stream.replid2, stream.last_write.replid)
+
+
+def test_a_truncated_file_counts_as_not_synced(monkeypatch: pytest.MonkeyPatch) -> None:
+    shard = ShardHarness(appendfsync="always")
+    replica = shard.nodes[1]
+    begin_to_work = replica.begin_to_work
+
+    def begin_with_truncated_file() -> None:
+        replica.durability.storage.file_truncated()
+        begin_to_work()
+
+    shard.cut(replica)
+    for _ in range(2):
+        with monkeypatch.context() as patch:
+            if replica.shard.memory is Memory.INTACT:
+                patch.setattr(replica, "begin_to_work", begin_with_truncated_file)
+            replica.kill()
+            replica.start()
+            shard.until(lambda: not replica.is_loading)
+        assert replica.shard.memory is Memory.WRITTEN
