@@ -91,6 +91,7 @@ class Role:
         if not state.is_replica:
             return
         state.master_host, state.master_port = None, 0
+        state.failed_command = b""
         self.settings.replicaof = None
         self._cache_live_link(now_ms)
         self.cancel_link()
@@ -254,6 +255,7 @@ class Role:
     def attach_to_new_history(self) -> None:
         """Drop the history when another data set replaces the old one. No replica can continue from it."""
         self.state.data_set_number += 1
+        self.state.failed_command = b""
         self.state.has_complete_data = False
         self._discard_cached_master()
         self.feed.disconnect_replicas()

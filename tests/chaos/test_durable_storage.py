@@ -6,11 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.clusters import NOT_YET
+from tests.support.clusters import NOT_YET, ClusterFixture
 from tests.support.durable import DurableCluster
 from tests.support.servers import Server
 from tests.support.waiting import eventually
 from tests.support.wire import encode
+
+HIDE = "redis.set_repl(redis.REPL_NONE) redis.call('SET', KEYS[1], 'hidden')"
 
 
 def wait_for_field(node: Server, name: str, value: str) -> None:
@@ -42,10 +44,9 @@ def test_files_and_commands_that_fail_cost_no_write() -> None:
             wait_for_field(node, "durable_storage", "synced")
 
         # The replicas never get the hidden write, so RENAME fails there: alone, and then inside MULTI.
-        hide = "redis.set_repl(redis.REPL_NONE) redis.call('SET', KEYS[1], 'hidden')"
         rename = "redis.call('RENAME', KEYS[1], KEYS[2])"
         for script, name in ((rename, "rename"), (f"{rename} redis.call('APPEND', KEYS[2], '')", "exec")):
-            master.call("EVAL", hide, "1", "{k}hidden")
+            master.call("EVAL", HIDE, "1", "{k}hidden")
             with master.raw() as writer:
                 writer.sendall(encode("EVAL", script, "2", "{k}hidden", f"{{k}}{name}"))
                 for node in (first, second):
@@ -62,3 +63,14 @@ def test_files_and_commands_that_fail_cost_no_write() -> None:
             node.resume()
         cluster.wait_in_sync()
         assert "durable_failed_command" not in first.cluster_info()
+
+
+def test_a_replica_that_failed_a_command_earlier_joins_with_a_snapshot() -> None:
+    with ClusterFixture(1, 1, repl_diskless_sync_delay=0) as cluster:
+        master, replica = cluster.nodes
+        master.call("EVAL", HIDE, "1", "{k}hidden")
+        master.call("RENAME", "{k}hidden", "{k}shown")
+        eventually(lambda: "CRITICAL" in replica.log_text())
+        master.call("CONFIG", "SET", "durable-writes", "yes")
+        wait_for_field(replica, "durable_state", "ok")
+        assert replica.call("DBSIZE") == 1

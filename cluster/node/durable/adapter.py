@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.durability.engine import ABSENT_REPLICA, FOREIGN_NODE, Durability
-from cluster.durability.failed_commands import changes_data
 from cluster.durability.held import HeldMessages, Publication
 from cluster.durability.records import Memory, parse_number
 from cluster.errors import CommandError, ConfigError
@@ -105,17 +104,21 @@ class DurableMode:
         """Take a mark of the master's stream, or a bookmark of the append-only file at the start."""
         if not self._is_loaded:
             self._bookmark = text.decode("latin-1")
-        elif not self._server.saving.is_loading:
+        elif not self._server.saving.is_loading and not self.drops_data_with_gap():
             try:
                 self.engine.commits.on_mark(text, clock.monotonic_ms())
             except ValueError:
                 self._server.log.warning("Ignoring an invalid mark in the master's stream.")
 
-    def command_failed(self, name: bytes) -> None:
-        """End the link to the master if this failed command of its stream leaves a gap in a member's data."""
-        if self.engine.shard.is_active and changes_data(name):
-            self._server.replication.perform(self.engine.failed_commands.in_stream(name, clock.monotonic_ms()))
-            self.wake()
+    def drops_data_with_gap(self) -> bool:
+        """Give up data and link if a command of the stream has failed, also before the shard was durable."""
+        replication = self._server.replication
+        name = replication.state.failed_command
+        if not name or not self.engine.shard.is_active:
+            return False
+        replication.perform(self.engine.failed_commands.in_stream(name, clock.monotonic_ms()))
+        self.wake()
+        return True
 
     def takes_ack(self, replica: Replica, argv: list[bytes]) -> bool:
         """Process a replica's request if it acknowledges a mark. That is frequent, and needs none of the checks."""

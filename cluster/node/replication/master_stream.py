@@ -11,6 +11,7 @@ import time
 from typing import TYPE_CHECKING
 
 from cluster import clock
+from cluster.durability.failed_commands import changes_data
 from cluster.node.monitoring.log import panic
 from cluster.replication.stream import StreamError, StreamParser
 
@@ -171,9 +172,12 @@ class MasterStream:
         self._note_gap(argv[0])
 
     def _note_gap(self, name: bytes) -> None:
+        if self._session.closed or not changes_data(name):
+            return
+        self._server.replication.state.failed_command = name
         durable = self._server.durable
-        if durable is not None and not self._session.closed:
-            durable.command_failed(name)
+        if durable is not None:
+            durable.drops_data_with_gap()
 
     def _log_latest_stream(self) -> None:
         backlog = self._server.replication.feed.backlog
