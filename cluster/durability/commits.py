@@ -33,6 +33,12 @@ _ACK: Final = b"*5\r\n$8\r\nREPLCONF\r\n$3\r\nACK\r\n$%d\r\n%b\r\n$7\r\nDURABLE\
 _GREETING_BYTES_MAX: Final = 40
 
 
+def format_ack(offset: int, text: bytes) -> bytes:
+    """Return the command that brings ``text`` to the master."""
+    digits = b"%d" % offset
+    return _ACK % (len(digits), digits, len(text), text)
+
+
 class Progress:
     """The latest acknowledgement of one replica in this master's term."""
 
@@ -114,6 +120,10 @@ class Commits:
     def are_replicas_informed(self) -> bool:
         """Return whether the replicas were told that all of the stream is committed."""
         return self._told_committed == self.needed_index()
+
+    def has_majority_since(self, since_ms: int) -> bool:
+        """Return whether a majority has acknowledged a mark of this time or later."""
+        return self._lease_until_ms - LEASE_MS >= since_ms
 
     def expects_ack(self, now_ms: int) -> bool:
         """Return whether the last mark is under way, and will probably be committed in a moment."""
@@ -223,8 +233,7 @@ class Commits:
         else:
             return b""
         self._owes_ack = False
-        offset = b"%d" % self._stream.master_repl_offset
-        return _ACK % (len(offset), offset, len(text), text)
+        return format_ack(self._stream.master_repl_offset, text)
 
     def _greeting(self) -> bytes:
         if not self._process_name:

@@ -22,7 +22,9 @@ from cluster.durability.commits import Commits
 from cluster.durability.election import Election
 from cluster.durability.failed_commands import FailedCommands
 from cluster.durability.files import Files
+from cluster.durability.identities import KEY_MESSAGE, Identities
 from cluster.durability.invariants import Invariants
+from cluster.durability.orders import Orders
 from cluster.durability.records import Charter, Kind, Note, decode_note
 from cluster.durability.shard import MODULE_ID, Shard
 from cluster.durability.storage import Storage
@@ -52,12 +54,17 @@ FOREIGN_NODE: Final = "Node {} of this shard is not Hashslot, and cannot take pa
 class Durability:
     """The durability engine of one node. Adapters may read ``shard``; only the engine writes it."""
 
-    def __init__(self, ctx: Context, replication: Replication) -> None:
-        """Join the cluster engine of ``ctx``. Raises ConfigError if the shard's record in nodes.conf is damaged."""
+    def __init__(self, ctx: Context, replication: Replication, secret: str = "") -> None:
+        """Join the cluster engine of ``ctx``. Raises ConfigError if the shard's record in nodes.conf is damaged.
+
+        ``secret`` is a word that only this process knows (identities.py).
+        """
         self._ctx = ctx
         self._replication = replication
         self.shard = Shard(ctx, replication)
         self.commits = Commits(self.shard)
+        self.identities = Identities(self.shard, self.commits, secret)
+        self.orders = Orders(self.shard, self.commits)
         self.files = Files(self.shard, self.commits)
         self._election = Election(self.shard, self.commits)
         self._charters = Charters(self.shard, self.commits)
@@ -108,6 +115,11 @@ class Durability:
             return b"" if shard.has_data and shard.is_welcome and is_known else NOT_IN_STEP
         if self._foreign_id:
             return b"CLUSTERDOWN " + FOREIGN_NODE.format(self._foreign_id).encode()
+        return self.refusal_of_master(now_ms)
+
+    def refusal_of_master(self, now_ms: int) -> bytes:
+        """Return the error of a master that is not elected or has no majority, or nothing."""
+        shard, commits, timeout_ms = self.shard, self.commits, self._ctx.node_timeout_ms
         if not shard.is_active or len(shard.charter.members) == 1:
             return NO_REPLICA
         if not shard.leads:
@@ -162,7 +174,7 @@ class Durability:
         if self.shard.leads:
             if is_stored:
                 self.commits.note_stored()
-        elif ack := self.commits.take_ack(now_ms, is_stored=is_stored):
+        elif ack := self.identities.with_proof(self.commits.take_ack(now_ms, is_stored=is_stored), now_ms):
             self._replication.effects.append(SendToMaster(ack))
 
     def _follow_orders(self) -> None:
@@ -240,10 +252,14 @@ class Durability:
         self._is_outbid = self.shard.leads
         return True
 
-    def _on_message(self, _link: Link, sender: Node | None, message: Message) -> None:
+    def _on_message(self, link: Link, sender: Node | None, message: Message) -> None:
         body = message.body
         assert isinstance(body, Module)
         if sender is None or sender.is_myself or body.module_id != MODULE_ID or self._ctx.state.is_in_command:
+            return
+        if body.type == KEY_MESSAGE:
+            self.identities.on_key(sender, body.payload)
+            self._ctx.emit(FinishPass())
             return
         try:
             note = decode_note(body.payload)
@@ -252,6 +268,8 @@ class Durability:
         self._follow_orders()
         if not self.shard.is_halted and self._is_for_my_shard(sender, note):
             self._on_note(sender, note)
+            if note.kind is Kind.LEAD and sender is self._ctx.state.myself.master:
+                self.identities.answer_master(link)
         self._invariants.check()
         self._ctx.emit(FinishPass())
 

@@ -7,6 +7,7 @@ until the data is loaded. Units: monotonic ms unless the name says otherwise.
 from __future__ import annotations
 
 import os
+import secrets
 from collections.abc import Callable
 from functools import partial
 from itertools import product
@@ -154,7 +155,7 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
     engine = ClusterEngine(state, settings, host, server.rng, now_ms, clock.unix_ms(), server.report_exception)
     server.cluster = state
     server.engine = engine
-    host.durable = DurableMode(server, Durability(engine.context, server.replication.engine))
+    host.durable = DurableMode(server, Durability(engine.context, server.replication.engine, secrets.token_hex(16)))
     server.bus = ClusterBus(engine, settings, nodes_conf, host, listeners, partial(encrypt_link, server))
     if loaded is None:
         try:

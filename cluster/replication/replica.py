@@ -125,6 +125,9 @@ class Replica:
     partial_write_since_ms: int | None = None
     """For a diskless snapshot: the time since which the replica has not accepted data that delays all other
     replicas."""
+    key: bytes = b""
+    node_id: str = ""
+    """In a durable shard: the key that the link has sent, and the node with its address (durability/identities.py)."""
     leaving: bool = False
     """True if the connection is being closed."""
     is_too_slow: bool = False

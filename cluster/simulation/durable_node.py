@@ -12,6 +12,7 @@ from cluster.failover.engine import ClusterEngine
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.state import ClusterState
 from cluster.replication.effects import SendToMaster
+from cluster.replication.replica import Replica
 from cluster.simulation.data_set import Command, bookmark_of
 from cluster.simulation.node import SimulatedNode
 
@@ -24,7 +25,7 @@ class DurableNode(SimulatedNode):
 
     def _new_engine(self, state: ClusterState) -> ClusterEngine:
         engine = super()._new_engine(state)
-        self.durability = Durability(engine.context, self.replication)
+        self.durability = Durability(engine.context, self.replication, f"{self.index}x{self.incarnation}")
         self.shard = self.durability.shard
         self._new_replies: list[Callable[[], None]] = []
         self._held: HeldQueue[Callable[[], None]] = HeldQueue(self.durability.commits)
@@ -80,8 +81,8 @@ class DurableNode(SimulatedNode):
     def on_mark(self, text: bytes) -> None:
         self.durability.commits.on_mark(text, self.now_ms)
 
-    def on_durable_ack(self, text: bytes) -> None:
-        self.durability.commits.on_ack(text, self.now_ms)
+    def on_durable_ack(self, replica: Replica, text: bytes) -> None:
+        self.durability.identities.on_ack(replica, text, self.now_ms)
 
     # -- files ----------------------------------------------------------------------------------------
 

@@ -137,6 +137,11 @@ def _orphans(rng: Random, nodes: list[int]) -> list[Fault]:
     ]
 
 
+def _impostor(_rng: Random, nodes: list[int]) -> list[Fault]:
+    """Cut the master off with one replica, whose link acknowledges for all members."""
+    return [Fault(0, "partition", tuple(nodes[:2])), Fault(0, "forge-acks", tuple(nodes[:2]), 2000)]
+
+
 def _shrinking(rng: Random, nodes: list[int]) -> list[Fault]:
     """Cut two nodes off, and let them forget some of the others."""
     gone = nodes[2 : rng.randint(3, len(nodes))]
@@ -168,6 +173,9 @@ DURABLE_SCENARIOS: Final = {
     ),
     "durable-orphans": Scenario(
         "a new master is cut off with writes that no majority has", _rounds(_orphans), _SYNCED, (0,), Cluster(1, 4)
+    ),
+    "durable-impostor": Scenario(
+        "a link acknowledges in the names of other members", _rounds(_impostor), _SYNCED, (0,), Cluster(1, 4)
     ),
     "durable-members": Scenario(
         "a minority of a durable shard forgets other members", _rounds(_shrinking), _SYNCED, (0,), Cluster(1, 4)

@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import cast
 
+from cluster.durability.identities import KEY_MESSAGE
 from cluster.durability.records import Kind, decode_note
 from cluster.errors import CommandError
 from cluster.gossip.messages import Message, Module
@@ -38,7 +39,7 @@ class DurableChecker(Checker):
             self.fail(f"{node} asks the masters of other shards for votes")
 
     def on_send(self, node: SimulatedNode, links: Sequence[Link], message: Message) -> None:
-        if not isinstance(message.body, Module):
+        if not isinstance(message.body, Module) or message.body.type == KEY_MESSAGE:
             return
         note = decode_note(message.body.payload)
         if note.kind in (Kind.VOTE, Kind.REQUEST) and links[0].node is not None:

@@ -19,6 +19,7 @@ from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
 from cluster.simulation import durable_storage_faults, durable_world
 from cluster.simulation.dense_orders import DENSE_ORDERS
+from cluster.simulation.impostors import forge_acks
 from cluster.simulation.machine import Machine
 from cluster.simulation.network import Socket
 from cluster.simulation.node import SimulatedNode
@@ -411,6 +412,7 @@ KINDS: Final[dict[str, Perform]] = {
     "forget": durable_world.forget,
     "master-first": durable_world.put_master_first,
     "only-read": durable_world.only_read,
+    "forge-acks": forge_acks,
     "cut-off-heir": durable_world.cut_off_heir,
     **OPERATOR_STEPS,
     **DENSE_ORDERS,

@@ -122,7 +122,7 @@ class ReplicaConnection:
                 self.push(b"+PONG\r\n")
             case [b"REPLCONF", b"ACK", value, b"DURABLE", text] if self.replica is not None:
                 replication.feed.acknowledge(self.replica, int(value), server.now_ms)
-                server.on_durable_ack(text)
+                server.on_durable_ack(self.replica, text)
             case [b"REPLCONF", option, value] if option.lower() == b"ack":
                 if self.replica is not None:
                     replication.feed.acknowledge(self.replica, int(value), server.now_ms)

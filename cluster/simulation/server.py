@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from cluster.replication.manager import Replication
+from cluster.replication.replica import Replica
 from cluster.settings import Settings
 from cluster.simulation.data_set import Command, DataSet, Disk, SavedSnapshot
 from cluster.simulation.machine import Machine
@@ -240,7 +241,7 @@ class SimulatedServer(Machine):
         """Process REPLCONF GETACK of the master's stream."""
         self.replication_adapter.perform(self.replication.send_ack())
 
-    def on_durable_ack(self, text: bytes) -> None:
+    def on_durable_ack(self, replica: Replica, text: bytes) -> None:
         """Process the acknowledgement of a mark, in a durable shard."""
 
     def snapshot_bookmark(self) -> str:

@@ -96,8 +96,9 @@ def test_other_nodes_get_a_message_only_after_the_writes_before_it() -> None:
 
             with stopped([replica]):
                 assert_held(master, writer, ("SET", "b", "in doubt"), ("PUBLISH", "news", "in doubt"))
-                master.call("CONFIG", "SET", "durable-writes", "no")
+                master.call("CONFIG", "SET", "cluster-node-timeout", 200)
                 assert writer.recv_until_closed() == b""
+                master.call("CONFIG", "SET", "cluster-node-timeout", 20_000)
             master.call("PUBLISH", "news", "last")
             assert subscriber.reply()[2] == b"last"
 

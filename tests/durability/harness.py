@@ -19,6 +19,7 @@ from typing import Any
 
 import attrs
 
+from cluster.durability.identities import KEY_MESSAGE
 from cluster.durability.records import Kind, Note, decode_note, encode_note
 from cluster.durability.shard import MODULE_ID
 from cluster.gossip import outgoing
@@ -54,7 +55,7 @@ class _Recorder(DurableChecker):
 
     def on_send(self, node: SimulatedNode, links: Sequence[Link], message: Message) -> None:
         super().on_send(node, links, message)
-        if isinstance(message.body, Module):
+        if isinstance(message.body, Module) and message.body.type != KEY_MESSAGE:
             self.notes.append((node, decode_note(message.body.payload)))
 
 

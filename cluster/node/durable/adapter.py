@@ -19,11 +19,20 @@ from cluster.persistence.aof_adapter import AofState
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
-    from cluster.replication.replica import Replica
+    from cluster.sessions.registry import Command
     from cluster.sessions.session import Session
 
 GRACE_MS: Final = 1000
 """At the beginning of a term, requests wait for this long instead of failing. So clients miss a planned failover."""
+_SLOT_ORDERS: Final = frozenset(
+    b"cluster|" + name for name in (b"addslots", b"addslotsrange", b"delslots", b"delslotsrange", b"flushslots")
+)
+
+
+def _ordered_modes(argv: list[bytes]) -> list[str]:
+    """Return the values that a CONFIG SET gives to ``durable-writes``."""
+    pairs = zip(argv[2::2], argv[3::2], strict=False)
+    return [value.lower().decode("latin-1") for name, value in pairs if name.lower() == b"durable-writes"]
 
 
 class DurableMode:
@@ -36,6 +45,7 @@ class DurableMode:
         self._messages = HeldMessages(engine.commits)
         self._refusal = b""
         self._has_postponed = False
+        self._has_unconfirmed_order = False
         self._bookmark = ""
         """The last bookmark in the append-only file."""
         self._bookmarked_file = -1
@@ -86,6 +96,31 @@ class DurableMode:
         self._has_postponed = True
         return False
 
+    def admit_order(self, client: Session, row: Command, argv: list[bytes]) -> bool:
+        """Return whether a request may run now, as far as it changes mode or slots (orders.py). Raises CommandError."""
+        orders, transaction = self.engine.orders, client.transaction
+        requests = [(row, argv)] if transaction is None else transaction.queue
+        modes = [mode for one, words in requests if one.name == b"config|set" for mode in _ordered_modes(words)]
+        if not (modes or any(one.name in _SLOT_ORDERS for one, _ in requests)) or not orders.need_majority():
+            return True
+        now_ms = clock.monotonic_ms()
+        if refusal := self.engine.refusal_of_master(now_ms):
+            if not self._is_in_grace(now_ms):
+                raise CommandError(refusal)
+            self._has_postponed = True
+            return False
+        if any(map(orders.weakens, modes)) and not orders.is_confirmed(client.id, now_ms):
+            self._has_unconfirmed_order = True
+            return False
+        if "no" not in modes:
+            client.shows_data = client.is_durable_once = True
+        return True
+
+    def config_was_set(self, client: Session, argv: list[bytes]) -> None:
+        """Hold the reply to a CONFIG SET that begins a durable shard, until the shard has a second member."""
+        if _ordered_modes(argv) and self.engine.orders.begin_shard():
+            client.shows_data = client.is_durable_once = True
+
     def holds_message(self, client: Session, channel: bytes, payload: bytes, *, is_sharded: bool) -> bool:
         """Take a message for other nodes if it must wait for the writes before it. Otherwise return False.
 
@@ -120,13 +155,18 @@ class DurableMode:
         self.wake()
         return True
 
-    def takes_ack(self, replica: Replica, argv: list[bytes]) -> bool:
-        """Process a replica's request if it acknowledges a mark. That is frequent, and needs none of the checks."""
-        if len(argv) != 5 or argv[3] != b"DURABLE" or argv[:2] != [b"REPLCONF", b"ACK"]:
+    def takes_ack(self, client: Session, argv: list[bytes]) -> bool:
+        """Process a replica's request if it acknowledges a mark. That is frequent, and of the checks needs only ACL."""
+        replica, server = client.replica, self._server
+        if replica is None or len(argv) != 5 or argv[3] != b"DURABLE" or argv[:2] != [b"REPLCONF", b"ACK"]:
             return False
+        if not client.user.is_unrestricted:
+            row = server.commands.find(b"replconf")
+            if row is None or server.acl.check(client.user, row, argv) is not None:
+                return False  # The checks refuse the request, and log that.
         now_ms = clock.monotonic_ms()
         try:
-            self.engine.commits.on_ack(argv[4], now_ms)
+            self.engine.identities.on_ack(replica, argv[4], now_ms)
             self._server.replication.feed.acknowledge(replica, parse_number(argv[2].decode()), now_ms)
         except ValueError:
             pass  # REPLCONF ACK has no reply, not even for an invalid offset.
@@ -216,6 +256,9 @@ class DurableMode:
         self.output.covers_messages = not self._refusal or bool(server.settings.notify_keyspace_events)
         if self._has_postponed and not (self._refusal and self._is_in_grace(now_ms)):
             self._has_postponed = False
+            server.pauses.retry_postponed()
+        if self._has_unconfirmed_order and (engine.orders.are_confirmed() or engine.refusal_of_master(now_ms)):
+            self._has_unconfirmed_order = False
             server.pauses.retry_postponed()
 
     def _end(self, now_ms: int) -> None:

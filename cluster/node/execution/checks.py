@@ -92,7 +92,7 @@ class CommandChecks:
         Raises CommandError for a refused request.
         """
         server = self._server
-        client.shows_data = client.shows_data and len(client.out) > 0
+        client.shows_data = client.shows_data and (len(client.out) > 0 or client.reply_mode != b"on")
         row = self._look_up(client, argv)
         if row is None:
             return None
@@ -165,6 +165,14 @@ class CommandChecks:
         if row.uses_data and not self._may_use_data(client, row):
             self._postpone(client, argv)
             return None
+        if server.durable is not None and (is_exec or (transaction is None and flags & Flag.ADMIN)):
+            try:
+                may_run = server.durable.admit_order(client, row, argv)
+            except CommandError as refusal:
+                raise self._rejected(row, refusal.message) from None
+            if not may_run:
+                self._postpone(client, argv)
+                return None
         return row
 
     def _may_use_data(self, client: Client, row: Command) -> bool:

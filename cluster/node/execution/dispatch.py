@@ -128,7 +128,7 @@ class Dispatcher:
             elif client.close_after_reply:
                 return  # The client sent QUIT in an earlier read, and its last reply is not sent yet.
             elif client.replica is not None and server.durable is not None:
-                if server.durable.takes_ack(client.replica, requests[index]):
+                if server.durable.takes_ack(client, requests[index]):
                     index += 1
                     continue
             self.process(client, requests[index])
@@ -337,6 +337,9 @@ class Dispatcher:
             client.refresh_fast_path()
         if client.reply_mode != b"on":
             reply = self._apply_reply_mode(client, argv, reply)
+            if server.durable is not None and client.shows_data and not client.out and not client.is_master_link:
+                client.out.append(b"")  # Later replies wait behind the suppressed one.
+                server.reactor.schedule_write(client)
         if has_faults:
             reply = server.faults.of_commands.after(client, reply)
         if reply is not None:

@@ -1,0 +1,93 @@
+"""The proof that an acknowledgement comes from the member that it names.
+
+Keys        Each process has a secret key. A replica sends the key twice: on the bus as the answer to its master's
+            LEAD, and on its replication link. The link with that key is the member's link.
+            Earlier releases send no key, and ignore both messages. Their link must come from the node's address.
+Limits      The master trusts the bus. Until a member has sent its key in this term, the master trusts its address too.
+Units       Monotonic milliseconds.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.durability.commits import Commits, format_ack
+from cluster.durability.shard import MODULE_ID, Shard
+from cluster.gossip import outgoing
+from cluster.gossip.messages import MessageType, Module
+from cluster.gossip.state import Link, Node
+from cluster.replication.replica import Replica, peer_ip
+
+KEY_MESSAGE: Final = 1
+"""The type of the module's message that carries a key. Notes have the type 0."""
+_PREFIX: Final = b"key="
+_KEY_BYTES_MAX: Final = 64
+_REPEAT_MS: Final = 1000
+
+
+class Identities:
+    """The key of one node, and the keys of its replicas."""
+
+    def __init__(self, shard: Shard, commits: Commits, secret: str) -> None:
+        """Take the secret of this process. Without a secret, the node sends no key."""
+        self._shard = shard
+        self._commits = commits
+        self.key = _PREFIX + secret.encode() if secret else b""
+        self._next_proof_ms = 0
+        self._keys: dict[str, tuple[int, bytes]] = {}
+        """The term in which each replica has last sent its key, and that key, by node id."""
+
+    # -- a replica ------------------------------------------------------------------------------------
+
+    def answer_master(self, link: Link) -> None:
+        """Send the key on the link of the bus that has brought a LEAD."""
+        if self.key:
+            header = outgoing.build_header(self._shard.ctx, MessageType.MODULE)
+            outgoing.send(self._shard.ctx, [link], header, Module(MODULE_ID, KEY_MESSAGE, self.key))
+            self._next_proof_ms = 0
+
+    def with_proof(self, ack: bytes, now_ms: int) -> bytes:
+        """Return what the master gets for an acknowledgement, which may be empty. On a new link, the key is first."""
+        stream = self._shard.replication.state
+        if not stream.link_up:
+            self._next_proof_ms = 0
+        elif ack and self.key and now_ms >= self._next_proof_ms:
+            self._next_proof_ms = now_ms + _REPEAT_MS
+            return format_ack(stream.master_repl_offset, self.key) + ack
+        return ack
+
+    # -- the master -----------------------------------------------------------------------------------
+
+    def on_key(self, sender: Node, key: bytes) -> None:
+        """Take a replica's key from the bus."""
+        entry = (self._shard.term, key)
+        if self._shard.leads and len(key) <= _KEY_BYTES_MAX and self._keys.get(sender.node_id) != entry:
+            self._keys[sender.node_id] = entry
+            self._commits.is_mark_due = True  # The last acknowledgement may have come too early to count.
+
+    def on_ack(self, replica: Replica, text: bytes, now_ms: int) -> None:
+        """Process a key, a greeting or an acknowledgement of a replication link. Raises ValueError."""
+        name, space, _ = text.partition(b" ")
+        if space:
+            if self._is_link_of(replica, name.decode()):
+                self._commits.on_ack(text, now_ms)
+        elif text.startswith(_PREFIX):
+            replica.key = text[:_KEY_BYTES_MAX]
+        elif replica.key or replica.announced.listening_port:  # A greeting names no member, and commits nothing.
+            self._commits.on_ack(text, now_ms)
+
+    def _is_link_of(self, replica: Replica, node_id: str) -> bool:
+        term, key = self._keys.get(node_id, (0, b""))
+        if term == self._shard.term:
+            return replica.key == key
+        if not replica.node_id and (node := self._shard.ctx.state.find(node_id)) and self._has_address(replica, node):
+            replica.node_id = node_id
+        return replica.node_id == node_id
+
+    def _has_address(self, replica: Replica, node: Node) -> bool:
+        """Return whether a link fits a node's address. Behind NAT the ports differ, and then no link has the port."""
+        ips = {node.ip, *[link.peer_ip for link in (node.link, node.inbound_link) if link is not None]}
+        near = [one for one in self._shard.replication.feed.replicas if peer_ip(one.session.address) in ips]
+        near = [one for one in near if one.announced.listening_port]
+        exact = [one for one in near if one.announced.listening_port in (node.port, node.plain_port)]
+        return replica in (exact or near)
