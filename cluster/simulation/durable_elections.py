@@ -17,3 +17,9 @@ def close_client_port(world: AnySimulation, machines: list[Machine], value: int)
         world.scheduler.after(value, lambda: world.network.hosts.update({address: node}))
     for replica in node.replica_connections() if node.is_running else ():
         world.network.reset_link(replica.socket)
+
+
+def expect_master(world: AnySimulation, _machines: list[Machine], _value: int) -> None:
+    """Fail if no master admits clients."""
+    if not any(node.shard.leads and node.admits_clients() for node in cast(list[DurableNode], world.nodes)):
+        world.checker.fail("a healthy majority has elected no master")

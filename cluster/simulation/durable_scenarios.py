@@ -151,6 +151,20 @@ def _shrinking(rng: Random, nodes: list[int]) -> list[Fault]:
     ]
 
 
+def _deaf_master(rng: Random, nodes: list[int]) -> list[Fault]:
+    """Keep the replicas from the client port of their master, while its bus works."""
+    return [Fault(rng.randrange(300), "close-client-port", (nodes[0],), 3200), Fault(3100, "expect-master")]
+
+
+def _missed_slots(rng: Random, nodes: list[int]) -> list[Fault]:
+    """Move a slot while a replica is cut off. A master then loses its data."""
+    return [
+        Fault(0, "partition", (nodes[1],)),
+        Fault(50, "reshard", (rng.choice(nodes),), rng.choice(BUSY_SLOTS)),
+        Fault(rng.randrange(100, 600), "lose-memory", (nodes[0],), 100),
+    ]
+
+
 DURABLE_SCENARIOS: Final = {
     dense.DENSE: Scenario(
         "dense faults and an operator's commands", dense.plan, load_ms=dense.LOAD_MS, duration_ms=dense.DURATION_MS
@@ -176,6 +190,16 @@ DURABLE_SCENARIOS: Final = {
     ),
     "durable-impostor": Scenario(
         "a link acknowledges in the names of other members", _rounds(_impostor), _SYNCED, (0,), Cluster(1, 4)
+    ),
+    "durable-deaf": Scenario(
+        "replicas reach only the bus of their master",
+        _rounds(_deaf_master),
+        _SYNCED | {"cluster_node_timeout": 1000},
+        (0,),
+        Cluster(1, 2),
+    ),
+    "durable-pairs": Scenario(
+        "the last of two members has missed a change of slots", _rounds(_missed_slots), _IN_MEMORY, (0,), Cluster(2, 1)
     ),
     "durable-members": Scenario(
         "a minority of a durable shard forgets other members", _rounds(_shrinking), _SYNCED, (0,), Cluster(1, 4)

@@ -17,7 +17,7 @@ import attrs
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
-from cluster.simulation import durable_storage_faults, durable_world
+from cluster.simulation import durable_elections, durable_storage_faults, durable_world
 from cluster.simulation.dense_orders import DENSE_ORDERS
 from cluster.simulation.impostors import forge_acks
 from cluster.simulation.machine import Machine
@@ -413,6 +413,8 @@ KINDS: Final[dict[str, Perform]] = {
     "master-first": durable_world.put_master_first,
     "only-read": durable_world.only_read,
     "forge-acks": forge_acks,
+    "close-client-port": durable_elections.close_client_port,
+    "expect-master": durable_elections.expect_master,
     "cut-off-heir": durable_world.cut_off_heir,
     **OPERATOR_STEPS,
     **DENSE_ORDERS,
