@@ -1,0 +1,69 @@
+"""The scenario ``durable-dense``, its judge of the promise, and the limit of events."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.simulation.__main__ import main
+from cluster.simulation.dense_world import DenseWorld
+from cluster.simulation.faults import Fault, inject
+from cluster.simulation.runs import Run, plan_run, run
+from cluster.simulation.scenarios import Cluster
+
+
+def shard(*faults: Fault, **settings: int | bool | str) -> Run:
+    """Return a run of one durable shard of three nodes."""
+    settings = {"durable_writes": "yes", "appendfsync": "always"} | settings
+    return Run(1, Cluster(1, 2), faults, 500, 0, settings, modes=("yes",))
+
+
+@pytest.mark.parametrize("seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 11))])
+def test_durable_shards_survive_dense_faults(seed: int) -> None:
+    run(plan_run("durable-dense", seed))
+
+
+@pytest.mark.parametrize(
+    ("faults", "appendfsync", "ends"),
+    [
+        ([Fault(0, "cut-power", (0, 1, 2))], "always", False),
+        ([Fault(0, "cut-power", (0,))], "everysec", False),
+        ([Fault(0, "cut-power", (0, 1))], "everysec", True),
+        ([Fault(0, "set-durable-writes", (1,), 0)], "always", False),
+        ([Fault(0, "set-durable-writes", (0,), 0)], "always", True),
+    ],
+)
+def test_the_promise_ends_only_where_the_manual_says(faults: list[Fault], appendfsync: str, ends: bool) -> None:
+    trace: list[str] = []
+    run(shard(*faults, appendfsync=appendfsync), trace.append)
+    assert any("PROMISE ends" in line for line in trace) == ends
+
+
+def test_a_write_that_is_lost_after_the_promise_has_returned_fails_the_run() -> None:
+    world = shard().create(None)
+    assert isinstance(world, DenseWorld)
+    inject(world, [Fault(0, "set-durable-writes", (0,), 0), Fault(200, "set-durable-writes", (0,), 1)], 1500)
+    world.nodes[0].data.writes.clear()
+    with pytest.raises(AssertionError, match="clients know"):
+        world.run(500)
+
+
+def test_an_endless_loop_fails_at_the_limit_of_events() -> None:
+    world = shard().create(None)
+
+    def again() -> None:
+        world.scheduler.after(0, again)
+
+    again()
+    with pytest.raises(AssertionError, match="events"):
+        world.run(1)
+
+
+def test_jobs_name_every_seed_that_fails(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    def plan(_scenario: str, seed: int, **_options: object) -> Run:
+        return shard(*[Fault(0, "kill-all", (0, 1, 2)), Fault(0, "expect-service")] * (seed != 1))
+
+    monkeypatch.setattr("cluster.simulation.__main__.plan_run", plan)
+    assert main(["0", "3", "--jobs", "1"]) == 1
+    *failures, summary = capsys.readouterr().out.splitlines()
+    assert [line.partition(",")[0] for line in failures] == ["seed 0", "seed 2"]
+    assert summary == "3 seeds, 2 failed"
