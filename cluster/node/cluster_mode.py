@@ -111,8 +111,10 @@ class ClusterAdapter(ReplicationFacts):
         self._server.slot_usage.reset(slots)
 
     def empty_database(self) -> None:
+        """Delete all keys, also from the append-only file. With old keys, the next start would claim their slots."""
         self._server.tracking.all_keys_gone()
         self._server.keyspace.flush_all()
+        self._server.keyspace.propagate(0, Housekeeping((b"FLUSHALL",)))
 
     def finish_pass(self) -> None:
         assert self.durable is not None

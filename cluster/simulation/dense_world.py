@@ -61,6 +61,8 @@ class Team:
 
     def master(self) -> DurableNode | None:
         """Return the node to which the operator sends a master's commands, also in a shard that is not durable."""
+        if self.is_promised:
+            return self.leader()
         masters = [node for node in self.nodes if node.state.myself.slot_count and not node.shard.is_active]
         return self.leader() or max(masters, key=lambda node: node.state.myself.config_epoch, default=None)
 

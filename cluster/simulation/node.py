@@ -351,7 +351,7 @@ class SimulatedNode(SimulatedServer):
                 self.world.history.deleted(self, slots)
                 self.delete_slots(slots)
             case EmptyDatabase():
-                self.data.run((b"FLUSHALL",))
+                self._run((b"FLUSHALL",))
             case PauseClients(until_ms):
                 self.paused_until_ms = until_ms
             case UnpauseClients():

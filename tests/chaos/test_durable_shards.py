@@ -260,3 +260,13 @@ def test_a_shard_with_a_node_of_redis_refuses_the_setting() -> None:
 def test_the_setting_needs_cluster_mode(node: OurNode) -> None:
     with pytest.raises(ReplyError, match="needs cluster-enabled yes"):
         node.call("CONFIG", "SET", "durable-writes", "yes")
+
+
+def test_a_replica_that_was_reset_starts_without_its_old_keys() -> None:
+    with DurableCluster(replicas=1, appendonly="yes", appendfsync="always") as cluster:
+        master, replica = cluster.nodes
+        master.call("SET", "k", "1")
+        replica.call("CLUSTER", "RESET")
+        replica.kill9()
+        replica.restart()
+        assert (replica.call("DBSIZE"), replica.cluster_info()["cluster_slots_assigned"]) == (0, "0")
