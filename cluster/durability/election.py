@@ -35,7 +35,8 @@ RETIREMENT_MS: Final = 2000
 """The time for which a master that has resigned leaves the elections to the other members."""
 COMPLAIN_MS: Final = 10_000
 TAKEOVER_TERMS: Final = 1000
-"""A takeover skips this many terms for each place in the list of members, to pass terms that it has not heard of."""
+"""A takeover skips this many terms, to pass terms that it has not heard of. It also skips a number from the node's id,
+so that two takeovers that know nothing of each other begin different terms."""
 
 
 class Election:
@@ -183,10 +184,9 @@ class Election:
 
     def _take_over(self) -> None:
         """Become the master and the only member, without votes. The other nodes join again."""
-        shard, members = self._shard, self._shard.charter.members
+        shard = self._shard
         shard.log(f"taking over without a majority (user request). {self._describe_loss()}")
-        place = members.index(shard.my_id) if shard.my_id in members else len(members)
-        shard.enter_term(shard.term + TAKEOVER_TERMS * (place + 1))
+        shard.enter_term(shard.term + TAKEOVER_TERMS + int(shard.my_id[:5], 16))
         shard.charter = shard.charter._replace(members=(shard.my_id,))
         self._win()
 

@@ -244,6 +244,8 @@ class Durability:
     def _on_header(self, sender: Node, header: Header) -> None:
         if self.shard.leads and self._ctx.state.migrating:
             slots.follow_target(self._ctx.state, sender, header)
+        if self.shard.is_active and header.type is MessageType.PING and slots.is_rival(self.shard, sender, header):
+            self.shard.tell([sender], Kind.POLL)  # The later term wins. A master of another shard ignores the poll.
 
     def _keeps_slot(self, slot: int, claimant: Node) -> bool:
         if slots.may_give_up(self.shard, slot, claimant):

@@ -66,6 +66,14 @@ def may_give_up(shard: Shard, slot: int, claimant: Node) -> bool:
     return shard.leads and is_moved and claimant.node_id not in shard.charter.members
 
 
+def is_rival(shard: Shard, sender: Node, header: Header) -> bool:
+    """Return whether a master that is no member claims the shard's first slot, as a master does after a takeover."""
+    owned = shard.charter.slots.owned
+    if not owned or header.master_id is not None or sender.node_id in shard.charter.members:
+        return False
+    return bool(int.from_bytes(header.slots, "little") >> owned[0].start & 1)
+
+
 def follow_target(state: ClusterState, sender: Node, header: Header) -> None:
     """Let slots migrate to the successor of their target, if ``header`` shows a failover in the target's shard."""
     former: Node | None = sender.master

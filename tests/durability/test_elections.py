@@ -58,6 +58,25 @@ def test_a_replica_that_lags_does_not_take_over_while_a_majority_answers() -> No
     assert any("no takeover" in line for line in taker.log)
 
 
+def take_over_alone(shard: ShardHarness, *takers: DurableNode) -> None:
+    for taker in takers:
+        taker.fail_over(FailoverMode.TAKEOVER)
+    shard.until(lambda: all(node.shard.leads and not node.state.manual.end_ms for node in takers))
+
+
+def test_takeovers_that_know_nothing_of_each_other_end_with_one_master() -> None:
+    """Each taker is the only member of its charter, so only their claims to the slots bring them together."""
+    shard = ShardHarness()
+    master, first, second = shard.nodes
+    master.cut_power()
+    shard.cut_all()
+    take_over_alone(shard, first, second)
+    shard.run(100)
+    assert abs(first.shard.term - second.shard.term) % TAKEOVER_TERMS  # No further takeover makes the terms equal.
+    shard.mend()
+    shard.until(lambda: first.shard.leads != second.shard.leads and first.admits_clients())
+
+
 def test_an_empty_replica_does_not_take_over_from_the_only_node_with_data() -> None:
     shard = in_memory()
     master, taker, other = shard.nodes
