@@ -37,6 +37,7 @@ HUGE_PAGES: Final = "/sys/kernel/mm/transparent_hugepage/enabled"
 LONGEST_BACKLOG: Final = "/proc/sys/net/core/somaxconn"
 OVERCOMMIT: Final = "/proc/sys/vm/overcommit_memory"
 
+_STALLED_RETRANSMISSIONS: Final = 2
 _NO_FULL_SYNC: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOTTY})
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_THP_DISABLE: Final = 41
@@ -44,6 +45,20 @@ _STAT_ARG_START: Final = 45
 """The place of arg_start behind the program's name in proc_pid_stat(5). arg_end, env_start and env_end follow."""
 _TITLE_BYTES: Final = 4096
 """The most that Linux reads of a title that is longer than the original arguments."""
+
+
+def is_retransmitting(sock: socket.socket) -> bool:
+    """Return whether TCP has repeated the same bytes several times in vain. False where the system does not tell.
+
+    The kernel of a busy peer confirms bytes, or closes its window. Neither causes a retransmission.
+    """
+    if sys.platform != "linux" or not IS_LINUX:
+        return False
+    try:
+        _state, _congestion, retransmissions = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 3)
+    except (OSError, ValueError):
+        return False
+    return retransmissions >= _STALLED_RETRANSMISSIONS
 
 
 def read_setting(path: str) -> str | None:

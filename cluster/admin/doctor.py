@@ -16,6 +16,7 @@ import attrs
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import Reply, call_text, info_field, info_fields
 from cluster.admin.databases import total_keys
+from cluster.admin.durable_shards import NO_MAJORITY_ADVICE, silent_member_advice
 from cluster.admin.errors import NodeError
 from cluster.admin.node_table import ALL_SLOTS, NodeRow, ownership, slots_text
 from cluster.admin.versions import version_text
@@ -142,6 +143,20 @@ def _open_slots(facts: Sequence[Facts]) -> Iterator[Finding]:
     open_slots = {slot for fact in facts for slot in (*fact.node.migrating, *fact.node.importing)}
     if open_slots:
         yield Finding(Severity.ERROR, f"slots are left open by a migration: {slots_text(open_slots)}", "fix")
+
+
+def _durable_shards(facts: Sequence[Facts]) -> Iterator[Finding]:
+    for fact in facts:
+        if not fact.node.slots or not fact.text("durable_state"):
+            continue
+        shard = f"the durable shard of {fact.node.address}"
+        if fact.text("durable_state") != "ok":
+            advice = NO_MAJORITY_ADVICE if "," in fact.text("durable_members") else "add a replica"
+            yield Finding(Severity.ERROR, f"{shard} has no majority, and refuses queries", advice)
+            continue
+        for node_id in filter(None, fact.text("durable_silent_members").split(",")):
+            text = f"member {node_id} of {shard} does not answer, but counts for its majority"
+            yield Finding(Severity.WARNING, text, silent_member_advice(fact.node, node_id))
 
 
 def _state(facts: Sequence[Facts]) -> Iterator[Finding]:
@@ -275,6 +290,7 @@ _EXAMINATIONS = (
     _agreement,
     _open_slots,
     _state,
+    _durable_shards,
     _replicas,
     _links,
     _epochs,

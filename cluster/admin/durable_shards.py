@@ -7,11 +7,17 @@ from collections.abc import Sequence, Set
 
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call, call_text, info_field
+from cluster.admin.console import PROGRAM
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.view import ClusterNode, ClusterView
 
 _MEMBERS_TIMEOUT_MS = 60_000
+_REMOVAL_TIMEOUT_MS = 5000
 _POLL_MS = 100
+NO_MAJORITY_ADVICE = (
+    "start its members; if most are gone for good, send CLUSTER FAILOVER TAKEOVER to the node with the greatest "
+    "durable_position"
+)
 _POWER_FAILURES = {
     "memory": "A crash of most of its nodes loses writes, and needs an operator (appendonly no).",
     "written": "A power failure of most of its nodes can lose the latest writes (appendfsync is not always).",
@@ -53,7 +59,12 @@ def wait_for_members(context: Context, shards: Sequence[tuple[ClusterNode, int]]
 
 
 def require_eligible(master: ClusterNode, replica: ClusterNode) -> None:
-    """Raise Refused if the shard of ``master`` is durable, and would refuse all queries with ``replica`` in it."""
+    """Raise Refused if the shard of ``master`` is durable, and cannot take ``replica`` as a member."""
+    if len(_members(master)) > 2 and _field(master, "state") != "ok":
+        raise Refused(
+            f"[ERR] The durable shard of {master.address} has no majority, so it cannot take a new member.",
+            hint=f"To repair it, {NO_MAJORITY_ADVICE}.",
+        )
     if _field(master, "writes") is not None and not can_be_durable([replica]):
         raise Refused(
             f"[ERR] {replica.address} does not know durable-writes, and the shard of {master.address} is durable.",
@@ -76,6 +87,24 @@ def wait_for_change(context: Context, master: ClusterNode, joining: Set[str], le
         )
 
 
+def remove_member(context: Context, masters: Sequence[ClusterNode], node_id: str) -> None:
+    """Let the durable shard that has this member remove it, before any other node forgets it. Raises Refused."""
+    master = next((node for node in masters if node_id in _members(node)), None)
+    if master is None:
+        return
+    try:
+        call(master.link, "CLUSTER", "FORGET", node_id)
+    except ReplyError as error:
+        if not error.text.startswith("ERR Unknown node"):
+            raise Refused(f"[ERR] {master.address} refuses: {error.text.removeprefix('ERR ')}.") from None
+    context.wait_until(lambda: node_id not in _members(master), _REMOVAL_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None)
+
+
+def silent_member_advice(master: ClusterNode, node_id: str) -> str:
+    """Return the remedy for a member that does not answer."""
+    return f"start it, or add a new replica and run: {PROGRAM} del-node {master.address} {node_id}"
+
+
 def report(context: Context, view: ClusterView) -> list[str]:
     """Print which failures each shard survives, if any shard is durable. Return the errors among the lines."""
     masters = [node for node in view.masters if node.slots]
@@ -90,6 +119,7 @@ def report(context: Context, view: ClusterView) -> list[str]:
         elif _field(master, "state") != "ok":
             errors.append(f"[ERR] The durable shard of {master.address} has no majority, and refuses queries.")
             console.error(errors[-1])
+            console.line(f"   To repair it, {NO_MAJORITY_ADVICE if len(_members(master)) > 1 else 'add a replica'}.")
         else:
             _describe(context, view, master, mode)
     return errors
@@ -108,6 +138,9 @@ def _describe(context: Context, view: ClusterView, master: ClusterNode, mode: st
                 console.line(f"   It stops if host {host} fails, which has {count} of them.")
     else:
         console.warn(f"[WARNING] {head} It stops if one of them fails.")
+    for node_id in members:
+        if all(node.node_id != node_id for node in working):
+            console.warn(f"[WARNING] Member {node_id} does not work: {silent_member_advice(master, node_id)}")
     storages = {_field(node, "storage") for node in working}
     console.line("   " + next((text for name, text in _POWER_FAILURES.items() if name in storages), ""))
 

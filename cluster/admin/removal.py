@@ -11,6 +11,7 @@ from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call
 from cluster.admin.console import PROGRAM
+from cluster.admin.durable_shards import remove_member
 from cluster.admin.errors import NodeError, Refused, ReplyError
 from cluster.admin.node_table import NodeRow
 from cluster.admin.view import SHORTEST_ID_PREFIX, ClusterNode, load_view, read_nodes
@@ -34,6 +35,7 @@ def delete_node(context: Context, contact: Address, name: str) -> bool:
     if not masters and any(other.master_id == node_id for other in members.values()):
         raise Refused(f"[ERR] No other master answers, so the replicas of node {name} would have none.")
     console.info(">>> Sending CLUSTER FORGET messages to the cluster...")
+    remove_member(context, masters, node_id)
     outcomes = [_forget(context, other, node_id, masters) for other in members.values()]
     if node is None:
         console.warn(f"*** Node {node_id} does not answer, and was not reset. Delete its nodes.conf before it returns.")

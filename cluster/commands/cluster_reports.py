@@ -95,7 +95,11 @@ class Reporter:
     def _is_available(self, replica: Node) -> bool:
         """Return False for a replica that failed, has no address, or has not finished its first sync."""
         offset = self.my_replica_offset if replica.is_myself else replica.repl_offset
-        return not replica.is_fail and replica.has_address and offset != 0
+        return not replica.is_fail and replica.has_address and (offset != 0 or self._is_member(replica))
+
+    def _is_member(self, replica: Node) -> bool:
+        """Return whether another node is a member of this node's durable shard, and so has finished its first sync."""
+        return not replica.is_myself and replica.node_id in self.state.durable_members
 
     def _endpoint(self, node: Node) -> bytes:
         """Encode the address of a node: preferred name, port, id and other names."""
@@ -146,7 +150,7 @@ class Reporter:
         offset = self.my_offset if node.is_myself else node.repl_offset
         if node.is_fail:
             health = b"fail"
-        elif node.is_replica and offset == 0:
+        elif node.is_replica and offset == 0 and not self._is_member(node):
             health = b"loading"
         else:
             health = b"online"

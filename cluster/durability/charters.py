@@ -2,7 +2,7 @@
 
 Invariants  Members change one at a time, and only after the previous charter is committed in this master's term. So
             the majorities of two charters that can both be in use have a node in common.
-            A replica becomes a member when it acknowledges marks. A member that fails stays one until CLUSTER FORGET.
+            members.py chooses the change.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 from cluster.durability import slots
 from cluster.durability.commits import Commits
 from cluster.durability.election import TAKEOVER_TERMS
+from cluster.durability.members import Members
 from cluster.durability.records import Charter, Kind
 from cluster.durability.shard import Shard
 from cluster.gossip.state import Node
@@ -18,19 +19,18 @@ from cluster.gossip.state import Node
 class Charters:
     """The issuer of one master's charters."""
 
-    def __init__(self, shard: Shard, commits: Commits) -> None:
+    def __init__(self, shard: Shard, commits: Commits, members: Members) -> None:
         self._shard = shard
         self._commits = commits
+        self._members = members
         self._routing_version = -1
-        self._departed: set[str] = set()
-        """The members that have reported to be in another shard, or in none."""
         self._announced_replid = ""
         self.is_review_due = False
 
     def on_left(self, node: Node) -> None:
         """Note that ``node`` has left the shard."""
         if node.node_id in self._shard.charter.members:
-            self._departed.add(node.node_id)
+            self._members.departed.add(node.node_id)
         self._commits.progress.pop(node.node_id, None)
 
     def review(self, now_ms: int) -> None:
@@ -44,7 +44,7 @@ class Charters:
         has_same_slots = state.routing_version == self._routing_version and not is_first
         self._routing_version = state.routing_version
         if is_first:
-            self._departed.clear()
+            self._members.departed.clear()
             members = (shard.my_id, *[node_id for node_id in old.members if node_id != shard.my_id])
         else:
             members = self._next_members()
@@ -72,21 +72,13 @@ class Charters:
             replication.feed.create_backlog()
 
     def _next_members(self) -> tuple[str, ...]:
-        ctx, commits, charter = self._shard.ctx, self._commits, self._shard.charter
+        commits, charter = self._commits, self._shard.charter
         members = charter.members
         if len(members) > 1 and commits.committed < charter.position[1]:
             return members
         if len(members) == 1 and self._has_unaware_replica():
             return members
-        for node_id, progress in commits.progress.items():
-            is_there = node_id in ctx.state.nodes and ctx.age_ms(progress.received_ms) < ctx.node_timeout_ms
-            if node_id not in members and is_there:
-                return (*members, node_id)
-        for node_id in members[1:]:
-            if node_id in self._departed or node_id not in ctx.state.nodes:
-                self._departed.discard(node_id)
-                return tuple(other for other in members if other != node_id)
-        return members
+        return self._members.after_next_change()
 
     def _has_unaware_replica(self) -> bool:
         """Return whether a replica may not know that the shard is durable. The other masters could elect it.

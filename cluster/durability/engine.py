@@ -24,10 +24,12 @@ from cluster.durability.failed_commands import FailedCommands
 from cluster.durability.files import Files
 from cluster.durability.identities import KEY_MESSAGE, Identities
 from cluster.durability.invariants import Invariants
+from cluster.durability.members import Members
 from cluster.durability.orders import Orders
 from cluster.durability.records import Charter, Kind, Note, decode_note
 from cluster.durability.shard import MODULE_ID, Shard
 from cluster.durability.storage import Storage
+from cluster.durability.stream_watch import StreamWatch
 from cluster.errors import ConfigError
 from cluster.gossip.effects import FinishPass
 from cluster.gossip.engine_context import Context
@@ -67,8 +69,10 @@ class Durability:
         self.orders = Orders(self.shard, self.commits)
         self.files = Files(self.shard, self.commits)
         self._election = Election(self.shard, self.commits)
-        self._charters = Charters(self.shard, self.commits)
         self._invariants = Invariants(self.shard, self.commits)
+        self.members = Members(self.shard, self.commits)
+        self.stream_watch = StreamWatch(self.shard)
+        self._charters = Charters(self.shard, self.commits, self.members)
         self._is_outbid = False
         """True if another node claims slots of this master under a greater config epoch."""
         self._defended_ms = 0
@@ -88,6 +92,7 @@ class Durability:
         ctx.hooks.on_todo.append(self._on_todo)
         ctx.hooks.on_header.append(self._on_header)
         ctx.hooks.keeps_slot = self._keeps_slot
+        ctx.hooks.objection_to_removal = self.members.objection
 
     @property
     def is_wanted(self) -> bool:
@@ -218,6 +223,7 @@ class Durability:
             self._lead(self._charters.audience())
         if ctx.age_ms(self._reminded_ms) >= heartbeat_ms:
             self._reminded_ms = ctx.now_ms
+            self.members.warn()
             recent = {name for name, ack in commits.progress.items() if ctx.age_ms(ack.received_ms) < 2 * heartbeat_ms}
             self._lead([node for node in self._charters.audience() if node.node_id not in recent])
         is_awaited = ctx.state.manual.end_ms or not commits.are_replicas_informed()

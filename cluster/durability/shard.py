@@ -102,6 +102,8 @@ class Shard:
         """Note that the present data set has all that this node has ever acknowledged, or that a majority needs."""
         self.data_set = self.replication.state.data_set_number
         self.memory = Memory.INTACT
+        if not self.is_welcome and not self.leads:
+            self.ctx.todo(Todo.ANNOUNCE)  # With this node's offset, other shards list it in CLUSTER SLOTS.
         self.is_welcome = True
 
     def distrust_data(self) -> None:

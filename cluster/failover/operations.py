@@ -68,6 +68,7 @@ class ClusterOperations:
             raise CommandError(b"ERR I tried hard but I can't forget myself...")
         if myself.is_replica and myself.master is node:
             raise CommandError(b"ERR Can't forget my master!")
+        self._require_dispensable(node)
         membership.forget(ctx, node.node_id, ctx.settings.cluster_blacklist_ttl)
         membership.delete_node(ctx, node)
         return self._done()
@@ -228,6 +229,8 @@ class ClusterOperations:
             raise CommandError(b"ERR I can only replicate a master, not a replica.")
         if myself.is_master and (myself.slot_count or not ctx.facts.is_database_empty()):
             raise CommandError(b"ERR To set a master the node must be empty and without assigned slots.")
+        if master.node_id not in ctx.state.durable_members:
+            self._require_dispensable(myself)
         slot_config.set_my_master(ctx, master)
         outgoing.broadcast_pong(ctx)  # Redis announces the new role with the next pings.
         return self._done()
@@ -235,6 +238,8 @@ class ClusterOperations:
     def replicate_no_one(self, now_ms: int) -> list[LocalEffect]:
         """Execute CLUSTER REPLICATE NO ONE: a replica becomes an empty master, and stays in the cluster."""
         ctx = self._at(now_ms)
+        if ctx.state.myself.is_replica:
+            self._require_dispensable(ctx.state.myself)
         if self._leave_shard():
             ctx.state.close_slots()
             manual.reset(ctx)
@@ -304,6 +309,7 @@ class ClusterOperations:
         state, myself = ctx.state, ctx.state.myself
         if myself.is_master and not ctx.facts.is_database_empty():
             raise CommandError(b"ERR CLUSTER RESET can't be called with master nodes containing keys")
+        self._require_dispensable(myself)
         state.durable_members = ()
         self._leave_shard()
         state.close_slots()
@@ -324,6 +330,11 @@ class ClusterOperations:
         return ctx.take_local()
 
     # -- helpers ----------------------------------------------------------------------------------
+
+    def _require_dispensable(self, node: Node) -> None:
+        """Raise CommandError if this node's durable shard cannot remove ``node``."""
+        if objection := self._ctx.hooks.objection_to_removal(node):
+            raise CommandError(objection.encode())
 
     def _at(self, now_ms: int) -> Context:
         self._ctx.now_ms = now_ms

@@ -22,7 +22,7 @@ from typing import Final, Protocol, TypeVar
 
 import trio
 
-from cluster import clock
+from cluster import clock, system
 from cluster.errors import BusError, reason_of
 from cluster.gossip.actions import NodeActions, perform_local
 from cluster.gossip.checkpoint import Checkpoint, Scope
@@ -554,7 +554,8 @@ class ClusterBus:
             try:
                 if port in self.refused_ports:
                     raise OSError(errno.EHOSTUNREACH, os.strerror(errno.EHOSTUNREACH))
-                sock = await open_connection(host, port, self._settings.bind_source_addr)
+                is_urgent = bool(self._engine.state.durable_members)
+                sock = await open_connection(host, port, self._settings.bind_source_addr, is_urgent=is_urgent)
                 if self._settings.tls_cluster:
                     sock = await self._encrypted(sock, is_server=False)
                 connection.sock = sock
@@ -600,7 +601,17 @@ class ClusterBus:
     def _has_unsynced_save(self) -> bool:
         return self._is_failing or self._written is not self._durable
 
+    def _close_stalled_links(self) -> None:
+        """Close the links whose bytes do not arrive. A new link works as soon as a partition ends."""
+        for connection in list(self._connections.values()):
+            link, sock = connection.link, connection.sock
+            if sock is not None and not link.inbound and system.is_retransmitting(sock):
+                self._close(link)
+                self.perform(self._engine.link_closed(link, clock.monotonic_ms()))
+
     def _tick(self) -> None:
+        if self._engine.state.durable_members:
+            self._close_stalled_links()
         for connection in self._connections.values():
             if connection.chunks or connection.unsent or connection.link.send_buffer_bytes:
                 connection.note_buffer()

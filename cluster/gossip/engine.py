@@ -69,6 +69,8 @@ RETRY_MS_MAX: Final = 1000
 """After a failed attempt to connect, the next one waits for a quarter of the time since the node fell silent, and for
 RETRY_MS_MAX at most. Redis tries with every tick, so each node of a large cluster would call a dead one ten times a
 second. A node that returns sends a PING, and gets a connection at once."""
+MEMBER_RETRY_MS_MAX: Final = 200
+"""The same limit for the members of this node's durable shard, whose writes may wait for the link."""
 REPORTS_PER_TIMEOUT: Final = 8
 """A suspicion that no majority has confirmed is reported to further masters, so often in a node timeout."""
 RANDOM_PING_CANDIDATES: Final = 5
@@ -437,7 +439,8 @@ class GossipEngine:
             return node.connecting_ms
         if node.connecting_ms < node.refused_since_ms + self.ctx.settings.cluster_crash_timeout:
             return node.connecting_ms  # Each tick tries, until it is clear whether the node has crashed.
-        return node.connecting_ms + min((node.connecting_ms - node.ping_sent_ms) // RETRY_SHARE, RETRY_MS_MAX)
+        longest_ms = MEMBER_RETRY_MS_MAX if node.node_id in self.ctx.state.durable_members else RETRY_MS_MAX
+        return node.connecting_ms + min((node.connecting_ms - node.ping_sent_ms) // RETRY_SHARE, longest_ms)
 
     def _has_young_view(self) -> bool:
         """Return whether a node was added a moment ago. Nodes in nodes.conf do not count, because all know them."""

@@ -47,6 +47,8 @@ class Hooks:
     """Called by ``before_sleep`` with the flags it found, before it evaluates the health and saves."""
     keeps_slot: Callable[[int, Node], bool] = lambda _slot, _claimant: False
     """Asked in a durable shard before this master gives up a slot that a node claims under a greater epoch."""
+    objection_to_removal: Callable[[Node], str] = lambda _node: ""
+    """Asked before a node is forgotten, or this node leaves its shard. A durable shard that needs it gives an error."""
 
 
 @attrs.define(eq=False)

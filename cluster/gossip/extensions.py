@@ -62,7 +62,9 @@ def process(ctx: Context, sender: Node, header: Header, gossip: Gossip) -> None:
             state.has_unsaved_news = True
     for node_id, seconds in gossip.forgotten:
         node = state.find(node_id)
-        if node is not None and node not in (sender, state.myself, state.myself.master):
+        if node is None or node in (sender, state.myself, state.myself.master):
+            continue
+        if not ctx.hooks.objection_to_removal(node):
             membership.forget(ctx, node_id, seconds)
             membership.delete_node(ctx, node)
             ctx.todo(SAVE_UPDATE)

@@ -118,6 +118,7 @@ class ClusterAdapter(ReplicationFacts):
 
     def finish_pass(self) -> None:
         assert self.durable is not None
+        self.durable.watch_stream()
         self.durable.wake()
 
     def refuse_replicas(self, everyone: bool, addresses: frozenset[tuple[str, int]]) -> None:

@@ -45,6 +45,17 @@ def test_nothing_is_found_in_a_healthy_cluster() -> None:
     assert examine(facts_of(healthy())) == []
 
 
+@pytest.mark.parametrize(
+    ("state", "severity", "remedy"),
+    [("ok", Severity.WARNING, "del-node 10.0.0.1:7000 c"), ("fail", Severity.ERROR, "TAKEOVER")],
+)
+def test_silent_members_of_a_durable_shard_are_found(state: str, severity: Severity, remedy: str) -> None:
+    first, *others = facts_of(healthy())
+    first = with_info(first, f"durable_state:{state}", "durable_members:a,b,c", "durable_silent_members:c")
+    (finding,) = examine([first, *others])
+    assert finding.severity is severity and remedy in finding.advice
+
+
 def uncovered(cluster: ModelCluster) -> None:
     for node in cluster.nodes:
         del node.owners[7], node.owners[8]

@@ -46,6 +46,7 @@ def assert_silent(node: Server, connection: RawConnection) -> None:
 def test_replies_wait_for_a_majority() -> None:
     with DurableCluster(notify_keyspace_events="E$") as cluster:
         master, *replicas = cluster.nodes
+        assert len(master.call("CLUSTER", "SLOTS")[0][2:]) == len(cluster.nodes)
         assert b"client|durable" in master.call("COMMAND", "LIST")
         assert master.call("COMMAND", "DOCS", "CLIENT")
         with master.raw() as writer, master.raw() as reader, master.raw() as blocked, master.raw() as subscriber:

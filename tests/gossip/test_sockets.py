@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 import trio
 
+from cluster.gossip import sockets
 from cluster.gossip.sockets import listen_everywhere, listen_on, open_connection, prepare_connection
 
 BOTH = {socket.AF_INET6: "::1", socket.AF_INET: "127.0.0.1"}
@@ -97,6 +98,29 @@ def test_a_node_can_listen_on_a_port_from_which_another_one_has_connected() -> N
     """The kernel chooses the ports of connections from a range that often includes those of the cluster bus."""
     with listen_on("127.0.0.1", 0, 32) as peer:
         assert any(_can_listen_on_port_of_connection(peer.getsockname()[1]) for _ in range(32))
+
+
+def test_an_urgent_connection_does_not_wait_for_an_unanswered_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
+    connect, attempts = sockets._connected, list[object]()
+
+    async def lose_three(family: int, address: object, source_ip: str) -> socket.socket:
+        attempts.append(address)
+        if len(attempts) <= 3:
+            await trio.sleep_forever()
+        return await connect(family, address, source_ip)
+
+    async def connect_urgently(port: int) -> socket.socket:
+        with trio.fail_after(30):
+            return await open_connection("127.0.0.1", port, "", is_urgent=True)
+
+    monkeypatch.setattr(sockets, "_connected", lose_three)
+    monkeypatch.setattr(sockets, "ATTEMPT_SECONDS", 0.001)
+    with listen_on("127.0.0.1", 0, 32) as peer:
+        port = peer.getsockname()[1]
+        with trio.run(connect_urgently, port) as connection:
+            assert connection.getpeername()[1] == port
+    with pytest.raises(ConnectionRefusedError):
+        trio.run(connect_urgently, port)
 
 
 def _can_listen_on_port_of_connection(peer_port: int) -> bool:

@@ -78,6 +78,14 @@ class DurableMode:
             raise ConfigError(ABSENT_REPLICA.format(node_id))
         self.wake()
 
+    def watch_stream(self) -> None:
+        """Connect to the master anew if a partition has left the link waiting for TCP."""
+        replication = self._server.replication
+        is_occupied = self._server.saving.is_loading or self.engine.shard.ctx.state.is_in_command
+        if replication.state.is_replica and not is_occupied:
+            self.engine.stream_watch.tend(clock.monotonic_ms(), is_retransmitting=replication.is_link_retransmitting())
+            replication.perform(replication.engine.take())
+
     # Requests -----------------------------------------------------------------------------------------------
 
     def is_outside_of_shards(self) -> bool:
@@ -183,6 +191,7 @@ class DurableMode:
             "position": f"{shard.position[0]}:{shard.position[1]}" if shard.has_data else "none",
             "committed": str(self.engine.commits.committed),
             "members": ",".join(shard.ctx.state.durable_members),
+            "silent_members": ",".join(self.engine.members.silent() if shard.is_active else ()),
             "storage": ("memory", "written", "synced")[shard.storage],
         }
         if self.engine.failed_commands.name:

@@ -219,6 +219,10 @@ class ReplicationAdapter:
         if self._link is not None:
             self._link.finish_stream()
 
+    def is_link_retransmitting(self) -> bool:
+        """Return whether the bytes that this replica sends to its master do not arrive."""
+        return self._link is not None and bool(self._link.is_retransmitting())
+
     def notice_end_of_link(self) -> None:
         """Check now whether the master has closed the connection, because the result is needed at once."""
         if self._link is not None:

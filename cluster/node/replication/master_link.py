@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, assert_never
 
 import trio
 
-from cluster import clock
+from cluster import clock, system
 from cluster.errors import reason_of
 from cluster.gossip.sockets import open_connection
 from cluster.node.replication.lost_writes import LostWrites
@@ -142,6 +142,10 @@ class ReplicaLink:
         statistics.net_repl_input_bytes += len(data)
         return data
 
+    def is_retransmitting(self) -> bool:
+        """Return whether the bytes that this replica sends do not arrive."""
+        return self._socket is not None and system.is_retransmitting(self._socket)
+
     def notice_end(self) -> None:
         """Close the link now if the master has closed the connection, instead of waiting for the link's task.
 
@@ -245,7 +249,8 @@ class ReplicaLink:
         try:
             if port in faults.refused_ports:
                 raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))
-            sock = await open_connection(host, port, self._server.settings.bind_source_addr)
+            is_urgent = self._replication.state.required_replid is not None
+            sock = await open_connection(host, port, self._server.settings.bind_source_addr, is_urgent=is_urgent)
             if self._server.settings.tls_replication:
                 sock = await encrypt_link(self._server, sock, is_server=False)
             return sock

@@ -1,0 +1,130 @@
+"""Changes of members: only those that the answering nodes can commit, and the orders that a shard refuses."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+import pytest
+
+from cluster.errors import CommandError
+from cluster.simulation.data_set import Disk
+from cluster.simulation.durable_node import DurableNode
+from tests.durability.harness import TIMEOUT_MS, ShardHarness
+
+
+def ids(*nodes: DurableNode) -> set[str]:
+    return {node.shard.my_id for node in nodes}
+
+
+def members(node: DurableNode) -> set[str]:
+    return set(node.shard.charter.members)
+
+
+def with_spare(size: int) -> tuple[ShardHarness, DurableNode]:
+    """Return a shard of ``size`` members, and an empty master that all of them know."""
+    shard = ShardHarness(size + 1)
+    master, *_, spare = shard.nodes
+    spare.order(spare.engine.operations.replicate_no_one)
+    shard.until(lambda: len(members(master)) == size)
+    shard.run(200)
+    return shard, spare
+
+
+def join(node: DurableNode, master: DurableNode) -> None:
+    node.order(partial(node.engine.operations.replicate, master.shard.my_id))
+
+
+def test_a_new_replica_waits_for_a_silent_member_and_then_takes_its_place() -> None:
+    shard, spare = with_spare(3)
+    master, replica, dead, _ = shard.nodes
+    dead.kill()
+    join(spare, master)
+    shard.until(lambda: spare.shard.my_id in master.durability.commits.progress)
+    shard.run(200)
+    assert members(master) == ids(master, replica, dead)
+    shard.until(lambda: members(master) == ids(master, replica, spare))
+    dead.start()
+    shard.until(lambda: members(master) == ids(*shard.nodes))
+
+
+def test_a_new_replica_joins_at_once_if_the_majority_does_not_grow() -> None:
+    shard, spare = with_spare(4)
+    master, dead, *_ = shard.nodes
+    dead.kill()
+    join(spare, master)
+    shard.until(lambda: members(master) == ids(*shard.nodes))
+
+
+def test_a_silent_member_stays_without_a_new_replica_and_the_log_names_the_remedy_once() -> None:
+    shard = ShardHarness(3)
+    master, _, dead = shard.nodes
+    dead.kill()
+    shard.run(3 * TIMEOUT_MS)
+    assert members(master) == ids(*shard.nodes)
+    assert master.durability.members.silent() == [dead.shard.my_id]
+    (line,) = [line for line in master.log if "del-node" in line]
+    assert dead.shard.my_id in line and "failure of 0 more" in line
+
+
+def test_a_member_that_has_left_is_removed_only_when_the_others_can_commit_that() -> None:
+    shard = ShardHarness(3)
+    master, leaving, away = shard.nodes
+    away.kill()
+    shard.run(300)
+    master.durability.members.departed.add(leaving.shard.my_id)
+    shard.run(TIMEOUT_MS)
+    assert members(master) == ids(*shard.nodes)
+    away.start()
+    shard.until(lambda: members(master) == ids(master, away))
+
+
+ORDERS: dict[str, Callable[[ShardHarness, DurableNode], object]] = {
+    "forget": lambda shard, node: shard.forget(shard.nodes[0], node),
+    "reset": lambda _shard, node: node.order(partial(node.engine.operations.reset, False)),
+    "no one": lambda _shard, node: node.order(node.engine.operations.replicate_no_one),
+    "replicate": lambda shard, node: join(node, shard.nodes[-1]),
+}
+
+
+def test_no_order_takes_away_a_member_that_the_majority_needs() -> None:
+    shard, _ = with_spare(3)
+    master, needed, dead, _ = shard.nodes
+    dead.kill()
+    shard.run(300)
+    for order in ORDERS.values():
+        with pytest.raises(CommandError, match="1 of the 2 that are needed"):
+            order(shard, needed)
+    shard.forget(master, dead)
+    shard.run(300)
+    assert members(master) == ids(master, needed)
+    for order in ORDERS.values():
+        with pytest.raises(CommandError, match="last two members"):
+            order(shard, needed)
+    reply = shard.write(master, 1)
+    shard.until(lambda: reply.has_left)
+
+
+def test_without_a_majority_forget_names_the_remedy_and_a_replica_can_be_reset() -> None:
+    shard = ShardHarness(5)
+    master, replica, *dead = shard.nodes
+    for node in dead:
+        node.kill()
+    shard.run(300)
+    for node in (master, replica):
+        with pytest.raises(CommandError, match=r"only 2 of its 5 members answer.*TAKEOVER"):
+            shard.forget(node, dead[0])
+    ORDERS["reset"](shard, replica)
+    assert not replica.shard.is_active
+
+
+def test_forget_gives_half_of_a_shard_its_majority_back() -> None:
+    shard = ShardHarness(4)
+    master, _, *dead = shard.nodes
+    for node in dead:
+        node.kill()
+        node.disk = Disk()
+    shard.run(300)
+    reply = shard.write(master, 1)
+    shard.forget(master, dead[0])
+    shard.until(lambda: reply.has_left)
