@@ -165,6 +165,19 @@ def _missed_slots(rng: Random, nodes: list[int]) -> list[Fault]:
     ]
 
 
+def _replacements(rng: Random, _cluster: Cluster, _duration_ms: int) -> list[Fault]:
+    """Replace a dead replica by a node that dies too. An operator also tries to forget the only healthy replica."""
+    healthy, dead, spare = rng.sample((1, 2, 3), 3)
+    return [
+        Fault(0, "leave-shard", (spare,)),
+        Fault(1000, "kill", (dead,)),
+        *[Fault(1500, "forget", (0, healthy))] * rng.randrange(2),
+        Fault(rng.randrange(1600, 2500), "join-shard", (spare, 0)),
+        Fault(4500, "kill", (spare,)),
+        Fault(6500, "expect-majority", (0, healthy)),
+    ]
+
+
 DURABLE_SCENARIOS: Final = {
     dense.DENSE: Scenario(
         "dense faults and an operator's commands", dense.plan, load_ms=dense.LOAD_MS, duration_ms=dense.DURATION_MS
@@ -200,6 +213,9 @@ DURABLE_SCENARIOS: Final = {
     ),
     "durable-pairs": Scenario(
         "the last of two members has missed a change of slots", _rounds(_missed_slots), _IN_MEMORY, (0,), Cluster(2, 1)
+    ),
+    "durable-replacements": Scenario(
+        "dead replicas are replaced, and not forgotten", _replacements, _SYNCED, (0,), Cluster(1, 3)
     ),
     "durable-members": Scenario(
         "a minority of a durable shard forgets other members", _rounds(_shrinking), _SYNCED, (0,), Cluster(1, 4)

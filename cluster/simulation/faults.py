@@ -17,7 +17,7 @@ import attrs
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
-from cluster.simulation import durable_elections, durable_storage_faults, durable_world
+from cluster.simulation import durable_elections, durable_member_faults, durable_storage_faults, durable_world
 from cluster.simulation.dense_orders import DENSE_ORDERS
 from cluster.simulation.impostors import forge_acks
 from cluster.simulation.machine import Machine
@@ -410,6 +410,9 @@ KINDS: Final[dict[str, Perform]] = {
     "fail-command": durable_storage_faults.fail_command,
     "reshard": durable_world.reshard,
     "forget": durable_world.forget,
+    "leave-shard": durable_member_faults.leave_shard,
+    "join-shard": durable_member_faults.join_shard,
+    "expect-majority": durable_member_faults.expect_majority,
     "master-first": durable_world.put_master_first,
     "only-read": durable_world.only_read,
     "forge-acks": forge_acks,

@@ -914,6 +914,22 @@ MUTATIONS = [
         "durable-pairs",
     ),
     Mutation(
+        "durable-dead-members-pile-up",
+        "cluster/durability/members.py",
+        "if len(members) % 2 == 0 or not self.silent():",
+        "if True:",
+        "a new replica raises the majority although a member is dead",
+        "durable-replacements",
+    ),
+    Mutation(
+        "durable-forgets-needed-member",
+        "cluster/durability/members.py",
+        "if others >= needed:",
+        "if True:",
+        "CLUSTER FORGET takes away a member that the majority needs",
+        "durable-replacements",
+    ),
+    Mutation(
         "durable-empty-witness",
         "cluster/durability/shard.py",
         "witnesses >= needed",
