@@ -40,10 +40,10 @@ class StreamWatch:
             self._suspected_ms = now_ms
         elif now_ms - self._suspected_ms >= CONFIRM_MS:
             self._suspected_ms = 0
-            self._shard.log("my master answers on the cluster bus, but not on my link to it. Connecting anew.")
             if replication.state.master is None:
                 replication.role.retry_link(now_ms)
             else:
+                self._shard.log("my master answers on the cluster bus, but not on my link to it. Connecting anew.")
                 replication.role.link_lost(now_ms)
 
     def _is_stuck(self, now_ms: int, is_retransmitting: bool) -> bool:
@@ -53,7 +53,8 @@ class StreamWatch:
             return False
         is_heard = now_ms - max(master.data_received_ms, self._shard.heard_ms) <= HEARD_MS
         if link is None:
-            is_bus_newer = master.link is not None and master.link.created_ms > stream.link_last_io_ms
+            bus = master.link
+            is_bus_newer = bus is not None and bool(bus.peer_ip) and bus.created_ms > stream.link_last_io_ms
             return is_heard and (is_bus_newer if stream.link is LinkState.CONNECT else is_retransmitting)
         has_moved, self._applied_offset = link.applied_offset != self._applied_offset, link.applied_offset
         if not is_heard or master.repl_offset - link.applied_offset > ctx.settings.repl_backlog_size:
