@@ -305,7 +305,8 @@ def _delay_ms(ctx: Context) -> int:
 def _siblings(ctx: Context, master: Node) -> list[Node]:
     """Return the other replicas of ``master`` that may be elected."""
     siblings = [node for node in master.replicas if not node.is_myself and not node.is_nofailover]
-    if ctx.has_just_crashed(master) and ctx.state.in_step_ms == master.crashed_ms:
+    # The marks of the siblings end when the master returns. Then each replica would take itself for the only one.
+    if master.refused_since_ms and ctx.has_just_crashed(master) and ctx.state.in_step_ms == master.crashed_ms:
         return [node for node in siblings if Condition.WAS_IN_STEP in node.condition]
     return siblings
 
@@ -316,8 +317,10 @@ def _is_first_replica(ctx: Context, master: Node) -> bool:
     if siblings and ctx.facts.is_in_sync():
         return False  # The master may still send, so offsets that nodes report at different times say nothing.
     mine = (-ctx.facts.replication_offset(), ctx.state.myself.node_id)
+    # A sibling that reports the crash has its last offset, also if it does so before this node hears of FAIL.
     return all(
-        node.repl_offset_ms >= max(master.fail_since_ms, 1) and mine < (-node.repl_offset, node.node_id)
+        (node.repl_offset_ms >= max(master.fail_since_ms, 1) or Condition.WAS_IN_STEP in node.condition)
+        and mine < (-node.repl_offset, node.node_id)
         for node in siblings
     )
 
