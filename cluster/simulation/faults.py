@@ -314,6 +314,12 @@ def _expect_service(world: AnySimulation, _machines: list[Machine], value: int) 
         world.checker.fail(f"slot {value} has no master")
 
 
+def _expect_owner(world: AnySimulation, machines: list[Machine], value: int) -> None:
+    """Fail unless this node serves a slot."""
+    if world.owner_of(value) is not machines[0]:
+        world.checker.fail(f"{machines[0]} does not serve slot {value}")
+
+
 def _expect_writes(world: AnySimulation, _machines: list[Machine], value: int) -> None:
     """Fail if a master lacks a write that was acknowledged at least ``value`` milliseconds ago."""
     for slot, writes in world.history.writes.items():
@@ -398,6 +404,7 @@ KINDS: Final[dict[str, Perform]] = {
     "move-slot-now": _move_slot_now,
     "open-slot": _open_slot,
     "expect-service": _expect_service,
+    "expect-owner": _expect_owner,
     "expect-writes": _expect_writes,
     "bump-epoch": _bump_epoch,
     "replicate": _replicate,

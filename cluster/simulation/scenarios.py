@@ -189,15 +189,30 @@ def _crashes(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     return faults
 
 
+def _crashes_with_rivals(rng: Random, cluster: Cluster, _duration_ms: int) -> list[Fault]:
+    """Crash the master of a shard three times. One replica is away at first, and the first successor at last."""
+    master = rng.randrange(cluster.masters)
+    first, second = cluster.replicas_of(master)[:2]
+    faults = [Fault(500, "stop", (second,), 9000), Fault(13_000, "stop", (first,), 4000)]
+    for at_ms in (1000, 6000, 14_000):
+        faults.append(Fault(at_ms, "crash", (master, first), 2000))
+        faults.append(Fault(at_ms + CRASH_OUTAGE_MS, "expect-service", (), master * SLOT_COUNT // cluster.masters + 1))
+    return faults
+
+
 def _crashes_without_heir(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     """Crash a master while its replica is stopped. When it is back, it serves, and so do the others."""
     faults = []
     for at_ms in range(1000, duration_ms - 7000, 10_000):
         master, back_ms = rng.randrange(cluster.masters), rng.randint(600, 4000)
-        faults.append(Fault(at_ms - 100, "stop", tuple(cluster.replicas_of(master)), 7000))
         faults.append(Fault(at_ms, "crash", (master,), back_ms))
+        # In the last round the replica first reports that it was in step, so the master is marked as FAIL. The replica
+        # starts an election when it goes on, and a master that restarts after a lost election waits longer.
+        delay_ms = 350 if at_ms + 10_000 >= duration_ms - 7000 else -100
+        faults.append(Fault(at_ms + delay_ms, "stop", tuple(cluster.replicas_of(master)), 7000))
         for slot in SLOTS_WITH_KEYS:
             faults.append(Fault(at_ms + back_ms + CRASH_OUTAGE_MS, "expect-service", (), slot))
+        faults.append(Fault(at_ms + 7900, "expect-owner", (master,), master * SLOT_COUNT // cluster.masters + 1))
     return faults
 
 
@@ -706,6 +721,13 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         {"cluster_node_timeout": 15_000},
         load_ms=(0,),
         cluster=Cluster(3, 1),
+    ),
+    "crashes-with-rivals": Scenario(
+        "a master crashes, gets its role back, and crashes again; another replica must succeed it then",
+        _crashes_with_rivals,
+        {"cluster_node_timeout": 15_000},
+        load_ms=(0,),
+        cluster=Cluster(3, 2),
     ),
     "crashes-without-heir": Scenario(
         "a master crashes and returns, and its replica cannot replace it",

@@ -470,7 +470,7 @@ MUTATIONS = [
         "        node.voted_ms = 0  # The vote",
         "        pass  # The vote",
         "a master that was replaced, and has become master again, cannot be replaced for two node timeouts",
-        "crashes",
+        "crashes-with-rivals",
     ),
     Mutation(
         "old-fail-message-counts",
