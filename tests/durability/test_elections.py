@@ -223,7 +223,9 @@ def test_the_last_of_two_members_with_data_is_elected_although_it_has_missed_a_c
     shard.cut(master)
     master.engine.context.unassign_slot(100)
     shard.until(lambda: master.shard.charter.position > replica.shard.charter.position)
-    restart(master)
+    shard.world.network.reset_link(master.replica_connections()[0].socket)  # The stream's end never arrives.
+    master.cut_power()
+    master.start()
     shard.mend()
     shard.elected([replica])
     assert shard.values(replica) == [1]
