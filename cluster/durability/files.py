@@ -67,8 +67,11 @@ class Files:
         replid, offset, database = stream.places.later(info.offset) or present
         return f"{head}:{first.replid}:{first.offset}:{replid}:{offset}:{database}"
 
-    def snapshot_saved(self, name: str) -> None:
-        """Note the position of the snapshot with which this process ends. ``name`` is its history and its offset."""
+    def process_ends(self, name: str) -> None:
+        """Note the position of the files with which this process ends, so that the next start recognises a backup.
+
+        ``name`` is the history and the offset of the last snapshot, or empty without one.
+        """
         if self._shard.has_data:
             self._shard.farewell = f"{name}={self._format(Memory.WRITTEN)}"
             self._shard.save()
@@ -98,6 +101,9 @@ class Files:
         if (found := self._parse(bookmark.partition(" ")[0])) is None:
             return
         position, memory, places = found
+        if (last := self._parse(last_bookmark)) is not None and position < last[0]:
+            shard.log("my files are older than my last shutdown, so I may lack writes that I have acknowledged.")
+            storage = Memory.LOST
         shard.memory = min(memory, storage)
         self._take_position(position)
         if places is not None and is_exact:

@@ -57,7 +57,7 @@ class Shard:
         self.storage = Memory.LOST
         """The memory that this node has after a restart, according to its settings for the append-only file."""
         self.farewell = ""
-        """After a shutdown: the name of the last snapshot, and its position."""
+        """After a shutdown: the name of the last snapshot, if any, and the position of the files."""
         self.position: Position = NOWHERE
         self.memory = Memory.LOST
         self.data_set = _NO_DATA_SET

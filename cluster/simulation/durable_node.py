@@ -105,6 +105,17 @@ class DurableNode(SimulatedNode):
             if self.settings.appendfsync == "always":
                 self.disk.sync_log()
 
+    def note_exit(self, *, has_saved: bool) -> None:
+        snapshot = self.disk.snapshot if has_saved else None
+        if not self.disk.is_failing and (snapshot is not None or self._state_of_file() is Memory.INTACT):
+            self.durability.files.process_ends("" if snapshot is None else f"{snapshot.replid}@{snapshot.offset}")
+        super().note_exit(has_saved=has_saved)
+
+    def save_and_exit(self, save: bool | None) -> None:
+        if self.is_running and self.durability.is_gathering:
+            self._store_and_send()
+        super().save_and_exit(save)
+
     def _settle_data_later(self) -> None:
         if not self.is_loading:
             self.data_is_settled()

@@ -142,6 +142,18 @@ def _impostor(_rng: Random, nodes: list[int]) -> list[Fault]:
     return [Fault(0, "partition", tuple(nodes[:2])), Fault(0, "forge-acks", tuple(nodes[:2]), 2000)]
 
 
+def _copies(rng: Random, nodes: list[int]) -> list[Fault]:
+    """Cut the power of the master while its replicas load a snapshot, or while it writes what they do not get."""
+    master, *replicas = nodes
+    if rng.random() < 0.5:
+        return [Fault(0, "partition", (master,)), Fault(rng.randrange(50, 300), "tear-write", tuple(nodes))]
+    return [
+        Fault(0, "new-history", (master,)),
+        Fault(rng.randrange(700), "cut-power", (master,)),
+        Fault(3400, "expect-election", tuple(replicas)),
+    ]
+
+
 def _shrinking(rng: Random, nodes: list[int]) -> list[Fault]:
     """Cut two nodes off, and let them forget some of the others."""
     gone = nodes[2 : rng.randint(3, len(nodes))]
@@ -216,6 +228,9 @@ DURABLE_SCENARIOS: Final = {
     ),
     "durable-replacements": Scenario(
         "dead replicas are replaced, and not forgotten", _replacements, _SYNCED, (0,), Cluster(1, 3)
+    ),
+    "durable-copies": Scenario(
+        "a master loses power during full synchronisations and writes", _rounds(_copies), _SYNCED, (300,), Cluster(1, 2)
     ),
     "durable-members": Scenario(
         "a minority of a durable shard forgets other members", _rounds(_shrinking), _SYNCED, (0,), Cluster(1, 4)

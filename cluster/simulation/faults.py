@@ -17,7 +17,13 @@ import attrs
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
-from cluster.simulation import durable_elections, durable_member_faults, durable_storage_faults, durable_world
+from cluster.simulation import (
+    durable_copies,
+    durable_elections,
+    durable_member_faults,
+    durable_storage_faults,
+    durable_world,
+)
 from cluster.simulation.dense_orders import DENSE_ORDERS
 from cluster.simulation.impostors import forge_acks
 from cluster.simulation.machine import Machine
@@ -415,6 +421,8 @@ KINDS: Final[dict[str, Perform]] = {
     "appendonly-yes": durable_storage_faults.appendonly_yes,
     "appendfsync": durable_storage_faults.appendfsync,
     "fail-command": durable_storage_faults.fail_command,
+    "expect-election": durable_copies.expect_election,
+    "tear-write": durable_copies.tear_write,
     "reshard": durable_world.reshard,
     "forget": durable_world.forget,
     "leave-shard": durable_member_faults.leave_shard,

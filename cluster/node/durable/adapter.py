@@ -305,9 +305,13 @@ class DurableMode:
         self._refresh(clock.monotonic_ms())
         self.wake()
 
-    def last_snapshot_saved(self) -> None:
-        """Save the position of the snapshot with which this process ends. Nothing is acknowledged afterwards."""
-        stream, bus = self._server.replication.state, self._server.bus
+    def process_ends(self, *, has_saved: bool) -> None:
+        """Save the position of the files with which this process ends. Nothing is acknowledged afterwards."""
+        stream, bus, aof = self._server.replication.state, self._server.bus, self._server.aof
         assert bus is not None
-        self.engine.files.snapshot_saved(f"{stream.replid}@{stream.master_repl_offset}")
+        if aof.state is AofState.ON:
+            self.write_file()
+            aof.make_durable()
+        if has_saved or (aof.state is AofState.ON and aof.last_write_ok):
+            self.engine.files.process_ends(f"{stream.replid}@{stream.master_repl_offset}" if has_saved else "")
         bus.before_sleep()

@@ -259,8 +259,8 @@ class Stopping:
                     self._fail()
                     return False
                 server.log.warning("Error trying to save the DB. Exit anyway.")
-            elif server.durable is not None:
-                server.durable.last_snapshot_saved()
+        if server.durable is not None:
+            server.durable.process_ends(has_saved=self.has_saved)
         self.remove_pid_file()
         return True
 

@@ -1,0 +1,194 @@
+"""Data and position travel together, and a restarted member continues the stream."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from cluster.durability.records import Memory
+from cluster.replication.places import WITHOUT_WRITES, Place
+from cluster.simulation.durable_node import DurableNode
+from tests.durability.harness import ShardHarness
+from tests.support.wire import encode
+
+
+def written_shard(**settings: int | bool | str) -> ShardHarness:
+    shard = ShardHarness(3, shards=1, **{"appendfsync": "always"} | settings)
+    shard.write(shard.nodes[0], 1)
+    shard.run(1200)  # Heartbeats move the offset.
+    return shard
+
+
+def copies(shard: ShardHarness) -> int:
+    return sum("Full resync from master" in line for line in shard.logs())
+
+
+def force_copies(master: DurableNode) -> None:
+    master.replication.state.change_replication_id()
+    master.replication.state.clear_replication_id2()
+    master.disconnect_replicas()
+
+
+def restart(shard: ShardHarness) -> None:
+    for node in shard.nodes:
+        if not node.is_running:
+            node.start()
+    shard.settle()
+
+
+def test_a_replica_is_elected_with_a_snapshot_whose_master_has_failed_during_the_load() -> None:
+    shard = written_shard()
+    master, *replicas = shard.nodes
+    shard.world.load_ms = 300
+    force_copies(master)
+    shard.until(lambda: any(node.is_loading for node in replicas))
+    master.cut_power()
+    shard.until(lambda: not any(node.is_loading for node in replicas))
+    assert all(node.shard.has_data and node.shard.memory is Memory.INTACT for node in replicas)
+    for node in replicas:
+        node.cut_power()
+        node.start()
+    assert shard.values(shard.elected(replicas)) == [1]
+
+
+@pytest.mark.parametrize("bookmark", ["", "stale", "none {charter}", "{id}:9:9:0 damaged"])
+def test_a_member_keeps_its_old_file_until_its_new_data_has_a_position(
+    bookmark: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shard = written_shard()
+    master, *replicas = shard.nodes
+    stale = master.snapshot_bookmark()
+    shard.write(master, 2)
+    shard.settle()
+    text = stale if bookmark == "stale" else bookmark.format(id=stale.split(":")[0], charter=stale.split()[1])
+    monkeypatch.setattr(master, "snapshot_bookmark", lambda: text)
+    shard.world.load_ms = 300
+    force_copies(master)
+    shard.until(lambda: any(node.is_loading for node in replicas))
+    replica = next(node for node in replicas if node.is_loading)
+    position = replica.shard.position
+    shard.cut(replica)
+    shard.until(lambda: not replica.is_loading)
+    assert (replica.shard.has_data, replica.shard.position) == (False, position)
+    replica.cut_power()
+    replica.start()
+    shard.until(lambda: replica.shard.has_data)
+    assert (replica.shard.position, replica.shard.memory) == (position, Memory.INTACT)
+
+
+def cut_power_of_all(shard: ShardHarness) -> None:
+    for node in shard.nodes:
+        node.cut_power()
+
+
+def stop_one_after_the_other(shard: ShardHarness) -> None:
+    master, *replicas = shard.nodes
+    master.shut_down()
+    shard.elected(replicas)
+    shard.run(1200)
+    for node in replicas:
+        node.shut_down()
+
+
+def stop_the_master_for_an_election(shard: ShardHarness) -> None:
+    shard.nodes[0].shut_down()
+    shard.write(shard.elected(shard.nodes), 2)
+
+
+def stop_the_replicas(shard: ShardHarness) -> None:
+    for node in shard.nodes[1:]:
+        node.shut_down()
+
+
+@pytest.mark.parametrize(
+    ("stop", "has_file"),
+    [(cut_power_of_all, True)]
+    + [
+        (stop, has_file)
+        for stop in (stop_one_after_the_other, stop_the_master_for_an_election, stop_the_replicas)
+        for has_file in (True, False)
+    ],
+)
+def test_restarted_members_continue_the_stream(stop: Callable[[ShardHarness], None], has_file: bool) -> None:
+    shard = written_shard(appendonly=has_file)
+    before = copies(shard)
+    assert before
+    stop(shard)
+    restart(shard)
+    assert copies(shard) == before
+    assert [shard.values(node) for node in shard.nodes] == [shard.values(shard.nodes[1])] * 3
+
+
+@pytest.mark.parametrize("is_torn", [False, True])
+def test_a_former_master_with_an_uncommitted_write_gets_a_copy(is_torn: bool) -> None:
+    shard = written_shard()
+    master, *replicas = shard.nodes
+    shard.cut(master)
+    shard.write(master, 2)
+    master.cut_power()
+    if is_torn:
+        assert master.disk.log.pop()[0] == b"BOOKMARK"
+    shard.elected(replicas)
+    shard.mend()
+    restart(shard)
+    assert shard.values(master) == [1]
+
+
+def test_a_copy_does_not_wait_while_the_shard_cannot_serve() -> None:
+    shard = written_shard()
+    master = shard.nodes[0]
+    master.settings.repl_diskless_sync_delay = 60
+    force_copies(master)
+    shard.until(lambda: not master.admits_clients())
+    reply = shard.write(master, 2)
+    shard.until(lambda: reply.has_left, limit_ms=1000)
+
+
+@pytest.mark.parametrize("has_file", [True, False])
+def test_a_restored_backup_is_not_intact(has_file: bool) -> None:
+    shard = written_shard(appendonly=has_file)
+    master, replica, _ = shard.nodes
+    replica.save()
+    backup = replica.disk.copy()
+    shard.write(master, 2)
+    shard.settle()
+    replica.shut_down()
+    replica.disk.log, replica.disk.snapshot = backup.log, backup.snapshot
+    shard.cut(replica)
+    replica.start()
+    shard.until(lambda: replica.shard.has_data)
+    assert replica.shard.memory is Memory.LOST
+
+
+def test_the_bookmark_of_an_earlier_release_gives_a_position_but_no_history() -> None:
+    shard = written_shard()
+    before = copies(shard)
+    cut_power_of_all(shard)
+    for node in shard.nodes:
+        node.disk.log[-1] = (b"BOOKMARK", b":".join(node.disk.log[-1][1].split(b":")[:4]))
+    restart(shard)
+    assert copies(shard) == before + 2
+    assert [shard.values(node) for node in shard.nodes] == [[1]] * 3
+
+
+def test_a_replica_continues_in_the_database_that_its_bookmark_names() -> None:
+    shard = written_shard()
+    replica = shard.nodes[1]
+    replica.cut_power()
+    head = replica.disk.log[-1][1].rpartition(b":")[0]
+    replica.disk.log[-1] = (b"BOOKMARK", head + b":3")
+    replica.start()
+    state = replica.replication.state
+    shard.until(lambda: state.link.is_handshake)
+    assert state.cached_master is not None
+    replid, offset = head.decode().split(":")[-2:]
+    cached = state.cached_master
+    assert Place(cached.replid, cached.applied_offset, cached.database) == (replid, int(offset), 3)
+
+
+def test_only_pings_and_marks_count_as_no_write() -> None:
+    idle = encode("REPLCONF", "GETACK", "1 2 2 99") + encode("PING") + encode("REPLCONF", "GETACK", "*")
+    assert WITHOUT_WRITES.fullmatch(idle)
+    for write in (encode("FLUSHALL"), encode("SET", "k", idle)):
+        assert not WITHOUT_WRITES.fullmatch(idle + write + idle)
