@@ -86,7 +86,7 @@ class Note(NamedTuple):
     memory: Memory = Memory.LOST
     is_urgent: bool = False
     """POLL: an operator has ordered the failover. REQUEST: the former master has voted for the sender.
-    LEAD: the sender has restarted, and its stream begins behind its last write.
+    LEAD: the sender's stream begins behind its last write, as after a restart.
     STATUS: the sender has complete data."""
     replid: str = ""
 

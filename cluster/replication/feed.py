@@ -186,7 +186,7 @@ class ReplicationFeed:
             self._kept_offset, self._kept_until_ms = offset, until_ms
 
     def begins_with_own_history(self) -> bool:
-        """Return True if the backlog has nothing of the former history, as after a restart."""
+        """Return True if the backlog has nothing of the former history, as after a restart or a snapshot."""
         return self.backlog is not None and self.backlog.first_byte_offset == self.state.second_repl_offset
 
     def keep_no_more(self) -> None:

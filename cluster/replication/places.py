@@ -33,7 +33,7 @@ class Places:
         """The offset up to which no write has followed ``_last_write``."""
         self._later: Place | None = None
         self.master_is_restarted = False
-        """True if the elected master has restarted, so that its stream begins behind its last write."""
+        """True if the elected master's stream begins behind its last write, as after a restart."""
 
     def note_idle(self, replid: str, offset: int, size_bytes: int) -> None:
         """Note that bytes without a write follow ``offset``."""

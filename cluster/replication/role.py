@@ -96,6 +96,9 @@ class Role:
         self._cache_live_link(now_ms)
         self.cancel_link()
         self.feed.settle()
+        if state.required_replid is not None and self.feed.backlog is not None and not self.feed.backlog.histlen:
+            # The other members of the durable shard expect a stream without a past to begin behind the last write.
+            self._move_to(state.last_write, state.last_write, None, now_ms)
         self._discard_cached_master()
         self._log("warning", state.shift_replication_id())
         # The replicas can continue at once, but must get the new id.
@@ -141,18 +144,19 @@ class Role:
             state.shift_replication_id()  # The previous process may have sent further bytes under its id.
 
     def _choose_place(self, now_ms: int) -> None:
-        """Go to the place from which the elected master of a durable shard can probably continue."""
+        """Go to the place from which the master can probably continue. Only a durable shard leaves a choice."""
         state, places = self.state, self.state.places
         cached = state.cached_master
         if cached is None or state.has_own_writes:
             return
         present = Place(cached.replid, cached.applied_offset, cached.database)
         latest = places.later(state.master_repl_offset) or present
-        place = state.last_write if places.master_is_restarted and latest.replid != state.required_replid else latest
+        goes_back = places.master_is_restarted and state.required_replid not in (None, latest.replid)
+        place = state.last_write if goes_back else latest
         if place != present:
             self._move_to(place, state.last_write, latest, now_ms)
 
-    def _move_to(self, place: Place, last_write: Place, latest: Place, now_ms: int) -> None:
+    def _move_to(self, place: Place, last_write: Place, latest: Place | None, now_ms: int) -> None:
         """Name the present data set by another of its places. The stored stream does not lead there."""
         state, feed = self.state, self.feed
         feed.disconnect_replicas()
@@ -187,8 +191,7 @@ class Role:
             return
         if state.required_replid == "":
             return  # The durable shard's master is not known, and its answer would be refused.
-        if state.required_replid is not None:
-            self._choose_place(now_ms)
+        self._choose_place(now_ms)
         self._log("notice", f"{doing} MASTER {state.master_host}:{state.master_port}{why}")
         state.link_last_io_ms = now_ms
         state.link = LinkState.CONNECTING

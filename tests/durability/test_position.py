@@ -52,6 +52,19 @@ def test_a_replica_is_elected_with_a_snapshot_whose_master_has_failed_during_the
     assert shard.values(shard.elected(replicas)) == [1]
 
 
+def test_replicas_that_have_loaded_a_snapshot_need_no_second_one() -> None:
+    shard = written_shard()
+    master, *replicas = shard.nodes
+    shard.world.load_ms = 1000
+    force_copies(master)
+    master.durability.commits.mark(master.now_ms)
+    shard.until(lambda: all(node.is_loading for node in replicas))
+    master.cut_power()
+    before = copies(shard)
+    shard.until(shard.elected(replicas).admits_clients)
+    assert copies(shard) == before
+
+
 @pytest.mark.parametrize("bookmark", ["", "stale", "none {charter}", "{id}:9:9:0 damaged"])
 def test_a_member_keeps_its_old_file_until_its_new_data_has_a_position(
     bookmark: str, monkeypatch: pytest.MonkeyPatch
@@ -172,12 +185,15 @@ def test_the_bookmark_of_an_earlier_release_gives_a_position_but_no_history() ->
     assert [shard.values(node) for node in shard.nodes] == [[1]] * 3
 
 
-def test_a_replica_continues_in_the_database_that_its_bookmark_names() -> None:
+@pytest.mark.parametrize("mode", ["yes", "no"])
+def test_a_replica_continues_in_the_database_that_its_bookmark_names(mode: str) -> None:
     shard = written_shard()
     replica = shard.nodes[1]
     replica.cut_power()
     head = replica.disk.log[-1][1].rpartition(b":")[0]
     replica.disk.log[-1] = (b"BOOKMARK", head + b":3")
+    shard.nodes[0].settings.durable_writes = mode
+    shard.run(500)
     replica.start()
     state = replica.replication.state
     shard.until(lambda: state.link.is_handshake)

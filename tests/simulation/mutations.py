@@ -991,8 +991,8 @@ MUTATIONS = [
     Mutation(
         "durable-overlooks-writes",
         "cluster/replication/places.py",
-        "return self._last_write if offset == self._idle_until else Place(replid, offset)",
-        "return self._last_write if self._idle_until >= 0 else Place(replid, offset)",
+        "if offset != self._idle_until:",
+        "if self._idle_until < 0:",
         "a member names its data by a place before its last write",
         "durable-blackout",
     ),
