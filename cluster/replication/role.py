@@ -99,6 +99,7 @@ class Role:
         if state.required_replid is not None and self.feed.backlog is not None and not self.feed.backlog.histlen:
             # The other members of the durable shard expect a stream without a past to begin behind the last write.
             self._move_to(state.last_write, state.last_write, None, now_ms)
+        state.places.restore(state.last_write, state.master_repl_offset, None)
         self._discard_cached_master()
         self._log("warning", state.shift_replication_id())
         # The replicas can continue at once, but must get the new id.

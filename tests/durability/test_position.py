@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 import pytest
 
@@ -172,6 +173,15 @@ def test_a_restored_backup_is_not_intact(has_file: bool) -> None:
     replica.start()
     shard.until(lambda: replica.shard.has_data)
     assert replica.shard.memory is Memory.LOST
+
+
+def test_a_member_that_was_reset_does_not_name_its_data_by_the_last_write_of_the_shard() -> None:
+    shard = written_shard()
+    master, replica, _ = shard.nodes
+    assert replica.replication.state.last_write == master.replication.state.last_write
+    replica.order(partial(replica.engine.operations.reset, False))
+    replica.shard.join(master.shard.charter)
+    assert replica.replication.state.last_write != master.replication.state.last_write
 
 
 def test_the_bookmark_of_an_earlier_release_gives_a_position_but_no_history() -> None:
