@@ -185,7 +185,7 @@ def _replacements(rng: Random, _cluster: Cluster, _duration_ms: int) -> list[Fau
         Fault(1000, "kill", (dead,)),
         *[Fault(1500, "forget", (0, healthy))] * rng.randrange(2),
         Fault(rng.randrange(1600, 2500), "join-shard", (spare, 0)),
-        Fault(4500, "kill", (spare,)),
+        Fault(4500, "kill-all", (spare,)),
         Fault(6500, "expect-majority", (0, healthy)),
     ]
 
