@@ -264,8 +264,8 @@ def test_the_setting_needs_cluster_mode(node: OurNode) -> None:
 
 
 def test_a_replica_that_was_reset_starts_without_its_old_keys() -> None:
-    with DurableCluster(replicas=1, appendonly="yes", appendfsync="always") as cluster:
-        master, replica = cluster.nodes
+    with DurableCluster(appendonly="yes", appendfsync="always") as cluster:
+        master, replica, _ = cluster.nodes
         master.call("SET", "k", "1")
         replica.call("CLUSTER", "RESET")
         replica.kill9()
