@@ -14,7 +14,7 @@ from cluster.simulation.faults import Fault
 from cluster.simulation.scenarios import Cluster, Settings
 
 DENSE: Final = "durable-dense"
-DURATION_MS: Final = 6000
+DURATION_MS: Final = 5000
 LOAD_MS: Final = (0, 100, 300, 600)
 GAPS_MS: Final = (5, 5, 20, 50, 50, 200, 200, 400, 800)
 

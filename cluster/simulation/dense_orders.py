@@ -28,8 +28,10 @@ Order: TypeAlias = Callable[[DenseWorld, DurableNode, int], None]
 
 REPAIR_MS: Final = 500
 """The time between two rounds of repairs after the faults."""
-PATIENCE_MS: Final = 8000
+PATIENCE_MS: Final = 3000
 """The time for which a shard that has lost a majority may try to return by itself."""
+TAKEOVER_MS: Final = 8000
+"""The time after which the operator repeats a TAKEOVER."""
 
 
 def _send(node: DurableNode, command: Callable[[int], Sequence[Effect]]) -> bool:
@@ -230,9 +232,9 @@ def repair(world: DenseWorld, began_ms: int) -> None:
                     _configure(node, name, value)
             for order in (_forget_dead, _join, _add_slots):
                 order(world, node, 0)
-        waited_ms = world.now_ms - max(began_ms, team.takeover_ms)
+        is_due = world.now_ms >= max(began_ms + PATIENCE_MS, team.takeover_ms + TAKEOVER_MS)
         members = [node for node in team.nodes if node.shard.is_active]
-        if team.has_lost_majority and waited_ms >= PATIENCE_MS and members:
+        if team.has_lost_majority and is_due and members:
             best = max(members, key=lambda node: (node.shard.has_data, node.shard.position))
             world.trace("world", f"FAULT take-over {best.name}")
             _take_over(world, best, 0)
