@@ -114,9 +114,12 @@ class SnapshotScheduler:
 
     # Taking snapshots -------------------------------------------------------------------------------------------
 
-    def save(self) -> bool:
-        """Write a snapshot while clients wait (SAVE). On an error, log it and return False."""
-        options = self.options(self.place())
+    def save(self, *, has_place: bool = True) -> bool:
+        """Write a snapshot while clients wait (SAVE). On an error, log it and return False.
+
+        Without ``has_place``, the snapshot names no position in the replication stream or in a durable shard.
+        """
+        options = self.options(self.place()) if has_place else self.options(None, bookmark="")
         unix_s = clock.unix_ms() // 1000
         is_saved = save_file(self.keyspace, self.folder, self.settings.dbfilename, options, unix_s, self.log)
         self.note_own_file()  # A save can fail after it has replaced the file.

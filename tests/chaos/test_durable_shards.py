@@ -227,6 +227,23 @@ def test_a_shard_returns_from_the_snapshots_of_its_shutdown() -> None:
         assert cluster.elected().call("GET", "k") == b"kept"
 
 
+@pytest.mark.slow
+def test_the_snapshot_of_an_uncommitted_flushall_does_not_continue_the_stream() -> None:
+    with DurableCluster(save="3600 1") as cluster:
+        master, *replicas = cluster.nodes
+        master.call("SET", "k", "kept")
+        snapshot = master.directory / "dump.rdb"
+        snapshot.unlink(missing_ok=True)
+        with master.raw() as writer:
+            writer.sendall(encode("MULTI") + encode("FLUSHALL") + encode("DEBUG", "SLEEP", 100) + encode("EXEC"))
+            eventually(snapshot.exists)
+            master.kill9()
+        cluster.elected(replicas)
+        master.restart()
+        cluster.wait_in_sync()
+        assert [node.call("DBSIZE") for node in cluster.nodes] == [1, 1, 1]
+
+
 def test_the_move_of_a_slot_survives_the_masters_of_both_shards() -> None:
     slot = key_slot(b"b")
     with DurableCluster(masters=2, cluster_require_full_coverage="no") as cluster:

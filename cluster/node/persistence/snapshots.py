@@ -124,7 +124,8 @@ class Snapshots:
         if self._server.settings.save:
             if self.disk_snapshot_is_running():
                 self.kill_child()  # Waits for the child's end, so that its file cannot replace the new one.
-            saver.save()
+            # The stream does not have the FLUSHALL yet, and a durable shard may never commit it.
+            saver.save(has_place=self._server.durable is None)
 
     # SAVE and BGSAVE ----------------------------------------------------------------------------------------
 
