@@ -40,7 +40,7 @@ class FailedCommands:
         return "" if self._shard.has_data else self._name
 
     def in_file(self, name: bytes) -> None:
-        """Report a failed command of the append-only file. The caller gives the engine no bookmark of that file."""
+        """Report a failed command of the append-only file. The caller tells files.py of the gap."""
         self._report(name, "my append-only file", 0)
 
     def in_stream(self, name: bytes, now_ms: int) -> list[Effect]:

@@ -32,6 +32,8 @@ class Files:
         self._stream = shard.replication.state
         self._bookmark = ""
         self._bookmarked: tuple[object, ...] = ()
+        self.spare_bookmark = ""
+        """The position of a file whose load has failed a command. A start with other settings may load it whole."""
 
     # -- writing --------------------------------------------------------------------------------------
 
@@ -83,10 +85,13 @@ class Files:
 
     # -- reading --------------------------------------------------------------------------------------
 
-    def data_loaded(self, bookmark: str, snapshot_name: str, now_ms: int, *, is_exact: bool) -> None:
+    def data_loaded(
+        self, bookmark: str, snapshot_name: str, now_ms: int, *, is_exact: bool, has_gap: bool = False
+    ) -> None:
         """Take position and history from the last bookmark of the files that this process has loaded.
 
-        ``is_exact``: no command has followed the bookmark. The effects wait in the replication engine.
+        ``is_exact``: no command has followed the bookmark. ``has_gap``: a command has failed, so the data set gets no
+        position. The effects wait in the replication engine.
         """
         shard, storage = self._shard, self._shard.storage
         if not shard.is_active:
@@ -104,6 +109,9 @@ class Files:
         if (last := self._parse(last_bookmark)) is not None and position < last[0]:
             shard.log("my files are older than my last shutdown, so I may lack writes that I have acknowledged.")
             storage = Memory.LOST
+        if has_gap:
+            self.spare_bookmark = f"{shard.charter.shard_id}:{position[0]}:{position[1]}:{int(min(memory, storage))}"
+            return
         shard.memory = min(memory, storage)
         self._take_position(position)
         if places is not None and is_exact:

@@ -65,6 +65,29 @@ def test_files_and_commands_that_fail_cost_no_write() -> None:
         assert "durable_failed_command" not in first.cluster_info()
 
 
+def test_a_start_with_a_wrong_setting_leaves_the_position_in_the_file() -> None:
+    directives = {"appendonly": "yes", "appendfsync": "always", "compatible_with": "valkey-9.1"}
+    with DurableCluster(1, 1, cluster_databases=2, **directives) as cluster:
+        master, replica = cluster.nodes
+        master.call("SET", "k", "1")
+        master.call("COPY", "k", "k", "DB", 1)
+        for node in (replica, master):
+            node.kill9()
+        for node in cluster.nodes:
+            node.directives["cluster-databases"] = 1
+            node.restart()
+            wait_for_field(node, "durable_failed_command", "copy")
+            assert node.cluster_info()["durable_position"] == "none"
+            node.kill9()
+            node.directives["cluster-databases"] = 2
+        for node in cluster.nodes:
+            node.restart()
+            assert node.cluster_info()["durable_position"] != "none"
+        with cluster.elected().raw() as client:
+            client.call("SELECT", 1)
+            assert client.call("GET", "k") == b"1"
+
+
 def test_a_replica_that_failed_a_command_earlier_joins_with_a_snapshot() -> None:
     with ClusterFixture(1, 1, repl_diskless_sync_delay=0) as cluster:
         master, replica = cluster.nodes

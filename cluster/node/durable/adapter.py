@@ -49,6 +49,8 @@ class DurableMode:
         self._bookmark = ""
         """The last bookmark in the append-only file."""
         self._bookmarked_file = -1
+        self._unchanged_file = (-1, -1)
+        """The number and the position of the append-only file, while it has only the commands of the start."""
         self._snapshot_name = ""
         self.is_bookmark_exact = True
         """False if commands follow the last bookmark of the files that this process has loaded."""
@@ -250,10 +252,15 @@ class DurableMode:
 
     def write_file(self) -> None:
         """Write the append-only file. Each new position, and each new file, gets a bookmark."""
-        aof, bookmark = self._server.aof, self.engine.files.bookmark() or "none"
+        aof, files = self._server.aof, self.engine.files
+        if files.spare_bookmark and self._unchanged_file != (aof.file_number, aof.position):
+            files.spare_bookmark = ""
+        bookmark = files.bookmark() or files.spare_bookmark or "none"
         if bookmark != self._bookmark or aof.file_number != self._bookmarked_file:
             self._bookmark, self._bookmarked_file = bookmark, aof.file_number
             aof.feed([(0, [b"REPLCONF", b"GETACK", bookmark.encode()])])
+            if bookmark == files.spare_bookmark:
+                self._unchanged_file = aof.file_number, aof.position
         aof.flush(force=True)
 
     def _refresh(self, now_ms: int) -> None:
@@ -294,10 +301,11 @@ class DurableMode:
         if aof.was_truncated:
             self.engine.storage.file_truncated()
         if aof.failed_command and shard.is_active:
-            self._bookmark = ""
+            self._unchanged_file = aof.file_number, aof.position
             self.engine.failed_commands.in_file(aof.failed_command)
         files, replication = self.engine.files, self._server.replication
-        files.data_loaded(self._bookmark, self._snapshot_name, clock.monotonic_ms(), is_exact=self.is_bookmark_exact)
+        now_ms, has_gap = clock.monotonic_ms(), bool(aof.failed_command)
+        files.data_loaded(self._bookmark, self._snapshot_name, now_ms, is_exact=self.is_bookmark_exact, has_gap=has_gap)
         replication.perform(replication.engine.take())
         if shard.is_active and aof.wants_effects:
             self.write_file()
