@@ -219,7 +219,7 @@ class Election:
             shard.send([sender], Note(Kind.MEMBERS, shard.term, shard.charter, shard.members_since))
         if note.is_urgent:
             if not shard.leads:  # A master answers with LEAD.
-                shard.tell([sender], Kind.STATUS, is_urgent=shard.has_data)
+                shard.tell([sender], Kind.STATUS, is_urgent=shard.has_data or shard.is_loading)
             is_open = not shard.leads or commits.committed >= commits.needed_index()
         else:
             is_open = self.misses_master() and self._ctx.now_ms >= self._ballot_until_ms

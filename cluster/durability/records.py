@@ -87,7 +87,7 @@ class Note(NamedTuple):
     is_urgent: bool = False
     """POLL: an operator has ordered the failover. REQUEST: the former master has voted for the sender.
     LEAD: the sender's stream begins behind its last write, as after a restart.
-    STATUS: the sender has complete data."""
+    STATUS: the sender has complete data, or loads a snapshot."""
     replid: str = ""
 
 

@@ -20,7 +20,7 @@ from cluster.gossip import membership, open_slots, outgoing, slot_config
 from cluster.gossip.effects import EmptyDatabase, LocalEffect, LogLevel, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detector import count_failure_reports, is_down
-from cluster.gossip.state import BUS_PORT_INCREMENT, Node, Todo, new_node_id
+from cluster.gossip.state import BUS_PORT_INCREMENT, Condition, Node, Todo, new_node_id
 from cluster.slots.hashing import SLOT_COUNT
 
 PORT_MAX: Final = 65535
@@ -279,6 +279,8 @@ class ClusterOperations:
             raise CommandError(b"ERR I'm a replica but my master is unknown to me")
         if mode is FailoverMode.NORMAL and (master.is_fail or master.link is None):
             raise CommandError(b"ERR Master is down or failed, please use CLUSTER FAILOVER FORCE")
+        if mode is FailoverMode.TAKEOVER and Condition.IS_DURABLE in master.condition and not master.is_suspected:
+            raise CommandError(b"ERR I have not yet joined the durable shard of my master, which is up")
         has_data = election.has_data_of_shard(ctx)
         if not has_data and mode is not FailoverMode.TAKEOVER and not is_down(ctx, master):
             raise CommandError(

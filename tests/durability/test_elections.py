@@ -9,12 +9,14 @@ import pytest
 from cluster.durability.election import TAKEOVER_TERMS
 from cluster.durability.records import Kind
 from cluster.durability.takeover import HEARING_MS
+from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip import outgoing
 from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
 from cluster.simulation.durable_elections import close_client_port
 from cluster.simulation.durable_node import DurableNode
 from cluster.simulation.durable_world import DurableWorld
+from cluster.simulation.faults import KINDS
 from tests.durability.harness import TIMEOUT_MS, ShardHarness
 
 
@@ -85,6 +87,37 @@ def test_an_empty_replica_does_not_take_over_from_the_only_node_with_data() -> N
     shard.run(HEARING_MS + 200)
     shard.settle()
     assert [shard.values(node) for node in shard.nodes] == [[1]] * 3 and master.shard.term < TAKEOVER_TERMS
+
+
+def test_a_replica_that_lags_does_not_take_over_while_the_other_one_loads_the_last_writes() -> None:
+    shard = ShardHarness()
+    master, taker, other = shard.nodes
+    shard.cut_between(master, taker)
+    reply = shard.write(master, 1)
+    shard.until(lambda: reply.has_left)
+    shard.world.load_ms = 2 * HEARING_MS
+    KINDS["new-history"](shard.world, [master], 0)
+    shard.until(lambda: other.shard.is_loading and not other.shard.has_data)
+    master.cut_power()
+    taker.fail_over(FailoverMode.TAKEOVER)
+    assert shard.values(shard.elected([taker, other])) == [1]
+
+
+def test_a_new_replica_takes_over_before_it_is_in_the_shard_only_if_its_master_is_down() -> None:
+    shard = ShardHarness(4)
+    master, *others, taker = shard.nodes
+    taker.order(partial(taker.engine.operations.reset, False))
+    shard.world.meet(taker, master)
+    shard.until(lambda: master.shard.my_id in taker.state.nodes)
+    shard.run(TIMEOUT_MS)
+    taker.order(partial(taker.engine.operations.replicate, master.shard.my_id))
+    with pytest.raises(CommandError, match="not yet joined"):
+        taker.fail_over(FailoverMode.TAKEOVER)
+    for node in (master, *others):
+        node.cut_power()
+    shard.run(3 * TIMEOUT_MS)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    assert taker.state.myself.is_master
 
 
 def test_a_node_takes_over_alone_when_no_majority_answers() -> None:
