@@ -168,6 +168,25 @@ def _deaf_master(rng: Random, nodes: list[int]) -> list[Fault]:
     return [Fault(rng.randrange(300), "close-client-port", (nodes[0],), 3200), Fault(3100, "expect-master")]
 
 
+def _absent_replica(rng: Random, _cluster: Cluster, _duration_ms: int) -> list[Fault]:
+    """End durable writes, and begin them again just after a replica was cut off."""
+    return [
+        Fault(0, "end-durable-writes", (0,)),
+        Fault(1000, "partition", (rng.choice((1, 2)),)),
+        Fault(1000 + rng.randrange(1500), "begin-durable-writes", (0,)),
+        Fault(3500, "expect-no-master"),
+    ]
+
+
+def _lonely_order(rng: Random, nodes: list[int]) -> list[Fault]:
+    """Order the end of durable writes on a master that has not yet noticed that it is cut off."""
+    return [
+        Fault(0, "partition", (nodes[0],)),
+        Fault(rng.randrange(50, 500), "end-durable-writes", (nodes[0],)),
+        Fault(3400, "expect-durable", (nodes[0],)),
+    ]
+
+
 def _missed_slots(rng: Random, nodes: list[int]) -> list[Fault]:
     """Move a slot while a replica is cut off. A master then loses its data."""
     return [
@@ -222,6 +241,12 @@ DURABLE_SCENARIOS: Final = {
         _SYNCED | {"cluster_node_timeout": 1000},
         (0,),
         Cluster(1, 2),
+    ),
+    "durable-absent": Scenario(
+        "a replica misses the beginning of durable writes", _absent_replica, _SYNCED, (0,), Cluster(1, 2)
+    ),
+    "durable-orders": Scenario(
+        "a cut-off master is told to end durable writes", _rounds(_lonely_order), _SYNCED, (0,), Cluster(1, 2)
     ),
     "durable-pairs": Scenario(
         "the last of two members has missed a change of slots", _rounds(_missed_slots), _IN_MEMORY, (0,), Cluster(2, 1)

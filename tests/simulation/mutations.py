@@ -906,6 +906,22 @@ MUTATIONS = [
         "durable-deaf",
     ),
     Mutation(
+        "durable-overlooks-absent-replica",
+        "cluster/durability/charters.py",
+        " and self._has_unaware_replica():",
+        " and False:",
+        "a shard serves although a replica has missed the beginning of durable writes",
+        "durable-absent",
+    ),
+    Mutation(
+        "durable-ends-without-majority",
+        "cluster/durability/commits.py",
+        "return self._lease_until_ms - LEASE_MS >= since_ms",
+        "return self._lease_until_ms >= since_ms",
+        "the lease is enough to end durable writes",
+        "durable-orders",
+    ),
+    Mutation(
         "durable-slots-need-witnesses",
         "cluster/durability/shard.py",
         "self.position >= self.members_since",
