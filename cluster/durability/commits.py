@@ -199,6 +199,7 @@ class Commits:
         if len(words) > 4:
             charter = parse_charter(words[4].decode())
             if charter.shard_id != shard.charter.shard_id:
+                self._stream.required_replid = ""  # The next marks are another shard's. The master's LEAD settles it.
                 return
             shard.ctx.now_ms = now_ms
             shard.adopt(charter)

@@ -67,3 +67,14 @@ def test_jobs_name_every_seed_that_fails(monkeypatch: pytest.MonkeyPatch, capsys
     *failures, summary = capsys.readouterr().out.splitlines()
     assert [line.partition(",")[0] for line in failures] == ["seed 0", "seed 2"]
     assert summary == "3 seeds, 2 failed"
+
+
+def test_a_replica_that_missed_the_end_of_its_shard_joins_the_next_one() -> None:
+    """Both shards are in term 1, and share a stream. So the marks of the second look like those of the first."""
+    faults = [Fault(0, "forget", (0, 2)), Fault(50, "set-durable-writes", (0,), 0)]
+    world = shard().create(None)
+    assert isinstance(world, DenseWorld)
+    inject(world, [*faults, Fault(100, "set-durable-writes", (0,), 1), Fault(200, "meet", (0,), 2)], 500)
+    master, _, replica = world.durable_nodes
+    world.run_until(lambda: replica.shard.my_id in master.shard.charter.members, 5000)
+    world.run_until(lambda: replica.shard.charter == master.shard.charter, 2000)
