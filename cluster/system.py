@@ -52,12 +52,10 @@ def is_retransmitting(sock: socket.socket) -> bool:
 
     The kernel of a busy peer confirms bytes, or closes its window. Neither causes a retransmission.
     """
-    if sys.platform != "linux" or not IS_LINUX:
-        return False
-    try:
-        _state, _congestion, retransmissions = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 3)
-    except (OSError, ValueError):
-        return False
+    retransmissions = 0
+    if sys.platform == "linux" and IS_LINUX:
+        with contextlib.suppress(OSError, ValueError):
+            _state, _congestion, retransmissions = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 3)
     return retransmissions >= _STALLED_RETRANSMISSIONS
 
 
