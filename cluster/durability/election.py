@@ -96,6 +96,8 @@ class Election:
                 shard.tell(shard.peers(), Kind.POLL, is_urgent=is_ordered)
             elif self._asked == (Kind.VOTE, shard.term):
                 self._request_votes()
+            if ctx.now_ms < self._ballot_until_ms and ctx.state.manual.accepts_loss:
+                shard.tell(shard.peers(), Kind.POLL, is_urgent=True)  # Members that are not asked seem to be gone.
 
     def _collect(self, kind: Kind) -> None:
         if self._asked != (kind, self._shard.term):

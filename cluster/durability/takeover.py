@@ -16,6 +16,8 @@ from cluster.gossip.state import ManualFailoverState, Node
 
 HEARING_MS: Final = 2000
 """The time for the members to answer, at most half of ``cluster-manual-failover-timeout``."""
+STALL_MS: Final = 1100
+"""A longer time without a tick does not count for the hearing, because this node has neither asked nor listened."""
 
 
 class _Answer(NamedTuple):
@@ -32,6 +34,7 @@ class Takeover:
         self._shard = shard
         self._order: ManualFailoverState | None = None
         self._until_ms = 0
+        self._decided_ms = 0
         self._answers: dict[str, _Answer] = {}
 
     def on_note(self, sender: Node, note: Note) -> None:
@@ -53,6 +56,9 @@ class Takeover:
         if self._order is not ctx.state.manual:
             self._order, self._answers = ctx.state.manual, {}
             self._until_ms = ctx.now_ms + min(HEARING_MS, ctx.settings.cluster_manual_failover_timeout // 2)
+        elif ctx.age_ms(self._decided_ms) > STALL_MS:
+            self._until_ms += ctx.age_ms(self._decided_ms)
+        self._decided_ms = ctx.now_ms
         mine = _Answer(shard.position, shard.memory, shard.has_data, shard.leads)
         known = self._answers | {shard.my_id: mine}
         answers = {node_id: known[node_id] for node_id in shard.charter.members if node_id in known}

@@ -48,6 +48,22 @@ def test_a_takeover_in_a_healthy_shard_is_an_ordinary_election() -> None:
     assert (taker.shard.term, len(taker.shard.charter.members)) == (2, 3)
 
 
+def test_a_taker_that_stands_still_during_the_hearing_does_not_go_on_alone() -> None:
+    shard = ShardHarness(cluster_node_timeout=15_000)
+    master, taker, other = shard.nodes
+    shard.cut(taker)
+    shard.write(master, 1)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.run(100)
+    taker.stop()
+    shard.run(HEARING_MS)
+    taker.resume()
+    shard.run(200)
+    shard.mend()
+    shard.run(HEARING_MS)
+    assert taker.shard.term < TAKEOVER_TERMS and shard.values(other) == [1]
+
+
 def test_a_replica_that_lags_does_not_take_over_while_a_majority_answers() -> None:
     shard = ShardHarness()
     master, taker, other = shard.nodes
