@@ -39,6 +39,11 @@ TAKEOVER_TERMS: Final = 1000
 so that two takeovers that know nothing of each other begin different terms."""
 
 
+def term_without_votes(shard: Shard) -> int:
+    """Return the term for a node that becomes master alone. Other nodes that do so choose other terms."""
+    return shard.term + TAKEOVER_TERMS + int(shard.my_id[:5], 16)
+
+
 class Election:
     """The part of one node in the elections of its shard."""
 
@@ -188,7 +193,7 @@ class Election:
         """Become the master and the only member, without votes. The other nodes join again."""
         shard = self._shard
         shard.log(f"taking over without a majority (user request). {self._describe_loss()}")
-        shard.enter_term(shard.term + TAKEOVER_TERMS + int(shard.my_id[:5], 16))
+        shard.enter_term(term_without_votes(shard))
         shard.charter = shard.charter._replace(members=(shard.my_id,))
         self._win()
 

@@ -19,7 +19,7 @@ from typing import Final
 from cluster.durability import resignation, slots
 from cluster.durability.charters import Charters
 from cluster.durability.commits import Commits
-from cluster.durability.election import Election
+from cluster.durability.election import Election, term_without_votes
 from cluster.durability.failed_commands import FailedCommands
 from cluster.durability.files import Files
 from cluster.durability.identities import KEY_MESSAGE, Identities
@@ -194,12 +194,25 @@ class Durability:
             if not is_ready or settings.durable_writes == "no" or self.absent_replica_id():
                 return
             shard.log("this master begins durable writes.")
-            shard_id = new_node_id(self._ctx.rng)
-            shard.join(Charter(shard_id, (1, 0), settings.durable_writes, (shard.my_id,), slots.describe(state)))
+            shard.join(self._first_charter())
             self._election.lead()
         self.storage.follow_settings()
         if settings.durable_writes != shard.charter.mode:
             self._charters.is_review_due = True
+
+    def _first_charter(self) -> Charter:
+        """Return the charter with which this master begins durable writes.
+
+        An ended shard goes on under its id if it still has its first slot. So members that missed the end follow.
+        """
+        shard, described = self.shard, slots.describe(self._ctx.state)
+        former = shard.charter
+        owned = former.slots.owned
+        if former.mode == "no" and owned and self._ctx.state.owners[owned[0].start] is self._ctx.state.myself:
+            shard_id, term = former.shard_id, term_without_votes(shard)
+        else:
+            shard_id, term = new_node_id(self._ctx.rng), 1
+        return Charter(shard_id, (term, 0), self._ctx.settings.durable_writes, (shard.my_id,), described)
 
     # -- steps of the cluster engine --------------------------------------------------------------------
 
