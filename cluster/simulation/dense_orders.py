@@ -186,8 +186,9 @@ def _add_slots(world: DenseWorld, node: DurableNode, _value: int) -> None:
 
 
 def _flush_slots(world: DenseWorld, node: DurableNode, _value: int) -> None:
-    if world.team_of(node).is_promised:  # A plain shard without slots has no master to which the repairs could go.
-        _send(node, node.engine.operations.flush_slots)
+    team = world.team_of(node)
+    if team.is_promised:  # A plain shard without slots has no master to which the repairs could go.
+        team.was_flushed |= _send(node, node.engine.operations.flush_slots)
 
 
 def _set_config_epoch(_world: DenseWorld, node: DurableNode, value: int) -> None:

@@ -48,6 +48,8 @@ class Team:
     """The last time at which the shard was not healthy."""
     takeover_ms: int = 0
     """The time of the last order to take over."""
+    was_flushed: bool = False
+    """True if a node has accepted CLUSTER FLUSHSLOTS."""
 
     def charter(self) -> Charter | None:
         """Return the latest charter that a node of the shard follows."""
@@ -98,6 +100,16 @@ class DenseChecker(DurableChecker):
             if team.troubled_ms < team.takeover_ms - CALM_MS:
                 self.fail(f"{node} takes over without a majority in a healthy shard")
             self.world.end_promise(team, "a takeover without a majority")
+
+    def _may_have_keys(self, node: DurableNode, slot: int) -> bool:
+        """Allow for a FLUSHSLOTS that holds without the deletions before it, if neither was acknowledged.
+
+        The keys stay. The history finds them when the operator has added the slots again.
+        """
+        assert isinstance(self.world, DenseWorld)
+        owner = node.state.owners[slot]
+        is_foreign = owner is not None and owner.node_id not in node.shard.charter.members
+        return (self.world.team_of(node).was_flushed and not is_foreign) or super()._may_have_keys(node, slot)
 
 
 class DenseHistory(DurableHistory):

@@ -58,8 +58,11 @@ class DurableChecker(Checker):
         if shard.leads and self._masters.setdefault((shard.charter.shard_id, shard.term), node) is not node:
             self.fail(f"{node} is the second master of term {shard.term}")
         for slot in node.data.slots_with_keys if shard.leads else ():
-            if node.state.owners[slot] is not node.state.myself and slot not in node.state.importing:
+            if not self._may_have_keys(node, slot):
                 self.fail(f"{node} has given up slot {slot}, of which it has the keys")
+
+    def _may_have_keys(self, node: DurableNode, slot: int) -> bool:
+        return node.state.owners[slot] is node.state.myself or slot in node.state.importing
 
 
 class DurableWorld(World):
