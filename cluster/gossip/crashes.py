@@ -92,7 +92,9 @@ def report_for_replicas(ctx: Context) -> None:
     )
     if feeds_all != state.feeds_all:
         state.feeds_all = feeds_all
-        ctx.todo(Todo.ANNOUNCE)
+        # A replaced master stays quiet. If Redis 7.0 hears it before its successor, the slots have no owner there.
+        if state.myself.is_master:
+            ctx.todo(Todo.ANNOUNCE)
 
 
 def can_be_replaced(master: Node) -> bool:

@@ -150,6 +150,17 @@ def test_a_master_reports_for_a_replica_of_redis(end: str) -> None:
     assert not sent(cluster.run(1500 if end == "silence" else 100), MessageType.PONG)[0].header.condition
 
 
+def test_a_replaced_master_does_not_announce_the_end_of_its_reports() -> None:
+    cluster = Cluster()
+    bench, heir = cluster.bench, cluster.replicas[0]
+    heir.risk, bench.data.acknowledgements_ms = risks.UNKNOWN, (bench.now_ms,)
+    cluster.run(100)
+    bench.hear(heir, MessageType.PONG, master_id=None, flags=NodeFlags.MASTER, slots=third(0), config_epoch=9)
+
+    assert bench.myself.master is heir
+    assert not sent(cluster.run(100), MessageType.PONG)
+
+
 @pytest.mark.parametrize("flaw", ["", "link was down", "link hangs", "behind", "saves less", "stop"])
 def test_only_a_replica_that_was_in_step_reports_it_and_requests_votes_before_the_node_timeout(flaw: str) -> None:
     cluster = Cluster()
