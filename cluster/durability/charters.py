@@ -85,8 +85,9 @@ class Charters:
 
         With a takeover, the operator has given up the nodes that are away.
         """
-        replicas, progress = self._shard.ctx.state.myself.replicas, self._commits.progress
-        return self._shard.term < TAKEOVER_TERMS and any(node.node_id not in progress for node in replicas)
+        shard, progress = self._shard, self._commits.progress
+        is_taken_over = shard.term - shard.first_term >= TAKEOVER_TERMS
+        return not is_taken_over and any(node.node_id not in progress for node in shard.ctx.state.myself.replicas)
 
     def audience(self) -> list[Node]:
         """Return the nodes that must know this master: the members, and its other replicas."""

@@ -195,6 +195,7 @@ class Durability:
                 return
             shard.log("this master begins durable writes.")
             shard.join(self._first_charter())
+            shard.first_term = shard.term
             self._election.lead()
         self.storage.follow_settings()
         if settings.durable_writes != shard.charter.mode:

@@ -53,6 +53,8 @@ class Shard:
         self.is_active = False
         """True while this node is in the shard of ``charter``, and that shard is durable."""
         self.term = 0
+        self.first_term = 0
+        """The term in which this process has begun durable writes as a master; 0 if it has not."""
         self.voted_for = ""
         self.storage = Memory.LOST
         """The memory that this node has after a restart, according to its settings for the append-only file."""
@@ -142,6 +144,7 @@ class Shard:
         """Enter the shard of ``charter`` without a position. A node that returns to its shard keeps term and vote."""
         self._forget_data()
         self.replication.state.places.forget()  # CLUSTER RESET empties the data set without a write in the stream.
+        self.first_term = 0
         if charter.shard_id != self.charter.shard_id:
             self.charter, self.term, self.voted_for = Charter(), 0, ""
         self.is_active = True
