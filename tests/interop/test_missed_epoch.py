@@ -26,6 +26,9 @@ def test_a_replica_that_missed_an_epoch_is_elected(voters: Kind, candidate: Kind
         eventually(lambda: heir.call("CLUSTER", "REPLICATE", master_id), ignore=(ReplyError,))
         eventually(lambda: heir.info()["master_link_status"] == "up" and heir.cluster_info()["cluster_state"] == "ok")
         eventually(lambda: all(nodes_seen_by(node)[heir_id].master_id for node in others), ignore=(KeyError,))
+        # A replica that restarts is elected only if its nodes.conf has the master's slots and the synchronisation.
+        eventually(lambda: "foreignData" not in (heir.directory / "nodes.conf").read_text())
+        heir.call("CLUSTER", "SAVECONFIG")
         heir.call("SAVE")
         heir.kill9()
         epoch = int(master.call("CLUSTER", "BUMPEPOCH").removeprefix(b"BUMPED "))

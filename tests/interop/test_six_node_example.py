@@ -26,9 +26,8 @@ class Example:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        lease = lease_ports(len(PORTS), "127.0.0.1")
-        self.ports = [lease[index] for index in range(len(PORTS))]
-        lease.release()  # For the servers, which take them at once.
+        self.lease = lease_ports(len(PORTS), "127.0.0.1")
+        self.ports = [self.lease[index] for index in range(len(PORTS))]
         shutil.copytree(EXAMPLE, directory, ignore=shutil.ignore_patterns("data", "__pycache__"))
         for path in directory.iterdir():
             text = path.read_text()
@@ -43,6 +42,7 @@ class Example:
 
     def start(self, script: str, *words: str) -> subprocess.Popen[str]:
         environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(REPOSITORY), str(REPOSITORY / "tools")])}
+        environment["TMPDIR"] = str(self.directory.parent)  # The example locks its ports there, beside this test.
         return subprocess.Popen(
             [sys.executable, str(self.directory / script), *words],
             stdout=subprocess.PIPE,
@@ -61,6 +61,7 @@ def example(tmp_path: Path) -> Iterator[Example]:
         one.run("six_node.py", "clean")
         for pid_file in one.directory.glob("data/*/node.pid"):  # There are files only if clean has failed.
             os.kill(int(pid_file.read_text()), 9)
+        one.lease.release()
 
 
 def test_the_example_from_start_to_clean(example: Example) -> None:
