@@ -55,7 +55,7 @@ class Review:
 
     content: LostWritesFile
     states: dict[Key, str]
-    """What has happened to each key until now. The words are those of the file."""
+    """The present state of each key, in the words of the file."""
     groups: list[Group]
     writable: dict[Group, Successor] = attrs.field(factory=dict)
     """The groups without a doubt, and their masters."""
