@@ -1,0 +1,86 @@
+"""Mutations of stops, restarts and restores in a cluster."""
+
+from tests.simulation.mutations.mutation import Mutation
+
+MUTATIONS = [
+    Mutation(
+        "stale-replica-in-step",
+        "cluster/gossip/crashes.py",
+        "    is_old = master.crashed_ms - master.repl_offset_ms >= IN_STEP_MS\n    return (\n",
+        "    is_old = master.crashed_ms - master.repl_offset_ms >= IN_STEP_MS\n    return True or (\n",
+        "a replica whose link was down replaces a master that restarts",
+        "restart-stale-replica",
+    ),
+    Mutation(
+        "announced-stop-is-crash",
+        "cluster/gossip/crashes.py",
+        "    if master.is_stopping:\n",
+        "    if False:\n",
+        "a master that stops without a successor is replaced after the crash timeout",
+        "restart-backup-now",
+    ),
+    Mutation(
+        "crash-successor-saves-less",
+        "cluster/gossip/crashes.py",
+        "    if not risks.keeps_as_well(",
+        "    if False and not risks.keeps_as_well(",
+        "a replica without persistence replaces a master that restarts",
+        "restart-killed-pair",
+    ),
+    Mutation(
+        "successor-saves-less",
+        "cluster/gossip/risks.py",
+        "    return master_risk == UNKNOWN or replica_risk <= master_risk",
+        "    return True",
+        "the role passes at a stop to a replica that saves less",
+        "restart-stopped-pair",
+    ),
+    Mutation(
+        "stale-replica-elected-early",
+        "cluster/failover/election.py",
+        "    if master.crashed_ms and ctx.state.in_step_ms != master.crashed_ms:",
+        "    if False:",
+        "a stale replica is elected early, because another one was in step",
+        "restart-stale-sibling",
+    ),
+    Mutation(
+        "backup-dropped",
+        "cluster/failover/restore.py",
+        " and is_replaced and ",
+        " and False and ",
+        "a master that starts with a backup stays a replica",
+        "restart-backup",
+    ),
+    Mutation(
+        "any-file-is-backup",
+        "cluster/failover/restore.py",
+        " and is_replaced and ",
+        " and ",
+        "a master takes its role back with the files of its stop",
+        "restart-planned",
+    ),
+    Mutation(
+        "empty-master-serves",
+        "cluster/gossip/health.py",
+        "    has_right_data = not state.lacks_data and",
+        "    has_right_data = True and",
+        "a master that has lost its data accepts writes",
+        "restart-empty",
+    ),
+    Mutation(
+        "empty-master-wipes",
+        "cluster/replication/requests.py",
+        "    if state.refuses_replicas or address in state.refused_replicas:",
+        "    if False:",
+        "replicas copy a master that has lost its data",
+        "restart-empty",
+    ),
+    Mutation(
+        "lender-is-wiped",
+        "cluster/failover/restore.py",
+        " or node.node_id == state.lender_id]",
+        "]",
+        "a successor that returns with an old snapshot replaces the newer one of the former master",
+        "restart-old-snapshot",
+    ),
+]
