@@ -89,6 +89,9 @@ class Role:
         """Become a master whose history continues that of the former master."""
         state = self.state
         if not state.is_replica:
+            if state.cached_master is not None:  # It has started as a replica, but knew no address of a master.
+                self._discard_cached_master()
+                self._log("warning", state.shift_replication_id())
             return
         state.master_host, state.master_port = None, 0
         state.failed_command = b""
