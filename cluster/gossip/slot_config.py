@@ -300,12 +300,14 @@ def learn_role(ctx: Context, node: Node, header: Header) -> None:
             release_slots(ctx, node)
         state.turn_into_replica(node)
         ctx.todo(SAVE_UPDATE)
-    if master is not None and master is not node and node.master is not master:
+    if master is None or master is node:
+        return
+    if node.master is not master:
         state.set_replica_of(node, master)
         ctx.todo(SAVE_UPDATE)
-        is_sub_replica = node is state.myself.master and master is not state.myself and not state.durable_members
-        if is_sub_replica:
-            _leave_sub_replica_position(ctx, node)
+    # Not only at the change: this node may have been in a durable shard then, which chooses its master by itself.
+    if node is state.myself.master and master is not state.myself and not state.durable_members:
+        _leave_sub_replica_position(ctx, node)
 
 
 def _hand_over_slots(ctx: Context, node: Node, successor: Node, header: Header) -> None:

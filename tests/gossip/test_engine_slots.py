@@ -316,6 +316,18 @@ def test_a_replica_of_a_replica_moves_up() -> None:
     assert expected in logged(effects)
 
 
+def test_a_replica_of_a_replica_moves_up_when_its_shard_is_no_longer_durable() -> None:
+    bench = EngineHarness()
+    grandmaster = bench.peer("g", slots=[1], epoch=3)
+    master = bench.peer("a", slots=[2], epoch=1)
+    bench.replicate(master)
+
+    for members, expected in (((master.node_id,), master), ((), grandmaster)):
+        bench.state.durable_members = members
+        bench.hear(master, MessageType.PING, master_id=grandmaster.node_id, slots=[1], config_epoch=3)
+        assert bench.myself.master is expected
+
+
 def test_a_replica_of_my_own_replica_is_left_alone() -> None:
     bench = EngineHarness(slots=[1], epoch=1)
     a = bench.peer("a", slots=[2], epoch=2)
