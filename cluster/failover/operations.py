@@ -279,8 +279,11 @@ class ClusterOperations:
             raise CommandError(b"ERR I'm a replica but my master is unknown to me")
         if mode is FailoverMode.NORMAL and (master.is_fail or master.link is None):
             raise CommandError(b"ERR Master is down or failed, please use CLUSTER FAILOVER FORCE")
-        if mode is FailoverMode.TAKEOVER and Condition.IS_DURABLE in master.condition and not master.is_suspected:
-            raise CommandError(b"ERR I have not yet joined the durable shard of my master, which is up")
+        for node in (master, *master.replicas) if mode is FailoverMode.TAKEOVER else ():
+            if Condition.IS_DURABLE in node.condition and not node.is_suspected:
+                raise CommandError(
+                    f"ERR I have not yet joined the durable shard of {node.node_id}, which is up".encode()
+                )
         has_data = election.has_data_of_shard(ctx)
         if not has_data and mode is not FailoverMode.TAKEOVER and not is_down(ctx, master):
             raise CommandError(

@@ -104,9 +104,9 @@ def short_id(node_id: str) -> int:
 def _my_condition(ctx: Context) -> Condition:
     state, master = ctx.state, ctx.state.myself.master
     condition = NO_CONDITION if state.backup is Backup.NONE else Condition.HOLDS_BACKUP
+    if state.durable_members:
+        condition |= Condition.IS_DURABLE
     if master is None:
-        if state.durable_members:
-            condition |= Condition.IS_DURABLE
         if state.feeds_all and not state.myself.is_stopping:
             condition |= Condition.FEEDS_ALL
         return condition | Condition.LACKS_DATA if state.lacks_data else condition

@@ -61,7 +61,7 @@ class Condition(enum.IntFlag):
     LACKS_DATA = 4  # A master that has started without its data (failover/empty_master.py).
     HOLDS_BACKUP = 8  # A node that may have started with a backup (failover/restore.py).
     FEEDS_ALL = 16  # A master whose replicas are in step, although some cannot report that (crashes.py).
-    IS_DURABLE = 32  # A master whose shard elects its successor by itself (cluster/durability).
+    IS_DURABLE = 32  # A node whose shard elects its master by itself (cluster/durability).
 
 
 class Backup(enum.Enum):

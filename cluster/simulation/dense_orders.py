@@ -200,12 +200,14 @@ def _save_config(_world: DenseWorld, node: DurableNode, _value: int) -> None:
 
 
 def _join(world: DenseWorld, node: DurableNode, _value: int) -> None:
-    """Introduce a node to those that it does not know. Make it a replica of its shard's master if it is in no shard."""
+    """Introduce a node to those that it does not know. If it is in no shard with slots, let it join its own."""
     for other in world.durable_nodes:
         if other.shard.my_id not in node.state.nodes:
             _meet(world, node, other.index)
     master, myself = world.team_of(node).master(), node.state.myself
-    if master is not None and master is not node and not node.shard.is_active and not myself.slot_count:
+    if master is None or master is node or myself.slot_count:
+        return
+    if not node.shard.is_active or (myself.is_master and not node.shard.charter.slots.owned):
         if master.shard.my_id in node.state.nodes and myself.master is not node.state.nodes[master.shard.my_id]:
             _replicate(node, master)
 

@@ -119,7 +119,7 @@ def test_a_replica_that_lags_does_not_take_over_while_the_other_one_loads_the_la
     assert shard.values(shard.elected([taker, other])) == [1]
 
 
-def test_a_new_replica_takes_over_before_it_is_in_the_shard_only_if_its_master_is_down() -> None:
+def test_a_new_replica_takes_over_before_it_is_in_the_shard_only_if_all_members_are_down() -> None:
     shard = ShardHarness(4)
     master, *others, taker = shard.nodes
     taker.order(partial(taker.engine.operations.reset, False))
@@ -129,8 +129,12 @@ def test_a_new_replica_takes_over_before_it_is_in_the_shard_only_if_its_master_i
     taker.order(partial(taker.engine.operations.replicate, master.shard.my_id))
     with pytest.raises(CommandError, match="not yet joined"):
         taker.fail_over(FailoverMode.TAKEOVER)
-    for node in (master, *others):
+    for node in (master, others[0]):
         node.cut_power()
+    shard.run(3 * TIMEOUT_MS)
+    with pytest.raises(CommandError, match=f"not yet joined the durable shard of {others[1].shard.my_id}"):
+        taker.fail_over(FailoverMode.TAKEOVER)
+    others[1].cut_power()
     shard.run(3 * TIMEOUT_MS)
     taker.fail_over(FailoverMode.TAKEOVER)
     assert taker.state.myself.is_master
