@@ -65,7 +65,10 @@ class Team:
         """Return the node to which the operator sends a master's commands, also in a shard that is not durable."""
         if self.is_promised:
             return self.leader()
-        masters = [node for node in self.nodes if node.state.myself.slot_count and not node.shard.is_active]
+        plain = [node for node in self.nodes if not node.shard.is_active]
+        masters = [node for node in plain if node.state.myself.slot_count]
+        if not masters and self.was_flushed:
+            masters = [node for node in plain if node.state.myself.is_master and node.state.myself.replicas]
         return self.leader() or max(masters, key=lambda node: node.state.myself.config_epoch, default=None)
 
     def keepers(self, charter: Charter) -> list[DurableNode]:
