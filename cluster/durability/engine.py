@@ -207,10 +207,8 @@ class Durability:
         An ended shard goes on under its id if it still has its first slot. So members that missed the end follow.
         """
         shard, described = self.shard, slots.describe(self._ctx.state)
-        former = shard.charter
-        owned = former.slots.owned
-        if former.mode == "no" and owned and self._ctx.state.owners[owned[0].start] is self._ctx.state.myself:
-            shard_id, term = former.shard_id, term_without_votes(shard)
+        if shard.charter.mode == "no" and slots.has_first_slot(shard):
+            shard_id, term = shard.charter.shard_id, term_without_votes(shard)
         else:
             shard_id, term = new_node_id(self._ctx.rng), 1
         return Charter(shard_id, (term, 0), self._ctx.settings.durable_writes, (shard.my_id,), described)
@@ -218,6 +216,7 @@ class Durability:
     # -- steps of the cluster engine --------------------------------------------------------------------
 
     def _tick(self) -> None:
+        slots.disown_ended_shard(self.shard)
         if not self.is_wanted:
             return
         self._follow_orders()

@@ -83,3 +83,20 @@ def follow_target(state: ClusterState, sender: Node, header: Header) -> None:
     if former is not None and successor is not None and not successor.is_myself:
         for slot in [slot for slot, target in state.migrating.items() if target is former]:
             state.set_migrating(slot, successor)
+
+
+def has_first_slot(shard: Shard) -> bool:
+    """Return whether this node, or its master, owns the first slot of the charter."""
+    owned, master = shard.charter.slots.owned, shard.ctx.state.myself.shard_master
+    return bool(owned) and master is not None and master.owns(owned[0].start)
+
+
+def disown_ended_shard(shard: Shard) -> None:
+    """Drop the slots of an ended charter if this node has parted from its first slot.
+
+    The node may get that slot later, in another shard. Two shards would then have one id, and one would lose its data.
+    """
+    charter = shard.charter
+    if charter.mode == "no" and charter.slots.owned and not has_first_slot(shard):
+        shard.charter = charter._replace(slots=Slots())
+        shard.save()
