@@ -283,6 +283,8 @@ class Election:
         shard.heard_ms = ctx.now_ms
         is_new_history = note.replid != stream.required_replid
         stream.required_replid = note.replid
+        if stream.master is not None and stream.master.replid == note.replid:
+            stream.replid = note.replid  # DEBUG CHANGE-REPL-ID on this replica has only renamed the master's history.
         stream.places.master_is_restarted = note.is_urgent
         if ctx.state.myself.master is not master:
             ctx.state.turn_into_master(master)

@@ -69,7 +69,8 @@ class Identities:
         """Process a key, a greeting or an acknowledgement of a replication link. Raises ValueError."""
         name, space, _ = text.partition(b" ")
         if space:
-            if self._is_link_of(replica, name.decode()):
+            replica.named_id = name.decode()
+            if self._is_link_of(replica, replica.named_id):
                 self._commits.on_ack(text, now_ms)
         elif text.startswith(_PREFIX):
             replica.key = text[:_KEY_BYTES_MAX]

@@ -22,7 +22,7 @@ def review(shard: Shard, commits: Commits) -> bool:
     """Resign, or go on as the master. Return True if that has changed."""
     ctx = shard.ctx
     is_late = ctx.age_ms(max(commits.answered_ms, shard.term_began_ms)) > ctx.node_timeout_ms
-    has_resigned = is_late and _count_fed_members(shard, commits) + 1 < shard.charter.quorum
+    has_resigned = is_late and _count_fed_members(shard) + 1 < shard.charter.quorum
     if has_resigned:
         shard.resigned_ms = ctx.now_ms
     if has_resigned == shard.has_resigned:
@@ -32,14 +32,17 @@ def review(shard: Shard, commits: Commits) -> bool:
     return True
 
 
-def _count_fed_members(shard: Shard, commits: Commits) -> int:
-    """Count the members that take the stream or a snapshot. A slow synchronisation is no reason for an election."""
+def _count_fed_members(shard: Shard) -> int:
+    """Count the members that take the stream or a snapshot. A slow synchronisation is no reason for an election.
+
+    A link names its node only after the synchronisation. Until then, the link counts as that of a member.
+    """
     ctx = shard.ctx
     limit_ms = max(ctx.node_timeout_ms, SILENCE_MS_MIN)
-    fed = sum(
+    names = {"", *[node.node_id for node in shard.peers()]}
+    return sum(
         replica.state is not ReplicaState.ONLINE
         or ctx.age_ms(max(replica.ack_ms, replica.session.last_active_ms)) <= limit_ms
         for replica in shard.replication.feed.replicas
+        if replica.named_id in names
     )
-    guests = [ack for node_id, ack in commits.progress.items() if node_id not in shard.charter.members]
-    return max(fed - sum(ctx.age_ms(ack.received_ms) <= limit_ms for ack in guests), 0)

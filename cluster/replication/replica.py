@@ -128,6 +128,8 @@ class Replica:
     key: bytes = b""
     node_id: str = ""
     """In a durable shard: the key that the link has sent, and the node with its address (durability/identities.py)."""
+    named_id: str = ""
+    """In a durable shard: the node that the link's last acknowledgement has named, without a proof."""
     leaving: bool = False
     """True if the connection is being closed."""
     is_too_slow: bool = False

@@ -201,6 +201,42 @@ def test_a_shard_commits_nothing_before_all_its_replicas_know_that_it_is_durable
     world.run_until(lambda: master.admits_clients() and absent.shard.is_active, 10 * TIMEOUT_MS)
 
 
+def test_a_node_that_has_left_an_ended_shard_begins_its_own_under_a_new_id() -> None:
+    """Under one id, the members of the shard with the earlier term would follow the other master, and lose all data."""
+    shard = in_memory(4)
+    master, _, second, first = shard.nodes
+    shard_id = master.shard.charter.shard_id
+    master.settings.durable_writes = "no"
+    shard.until(lambda: not any(node.shard.is_active for node in shard.nodes))
+    first.order(first.engine.operations.replicate_no_one)
+    shard.run(TIMEOUT_MS)
+    second.order(partial(second.engine.operations.replicate, first.shard.my_id))
+    shard.run(TIMEOUT_MS)
+    master.settings.durable_writes = "yes"
+    shard.until(master.admits_clients)
+    for node in shard.nodes:
+        node.state.assign_slot(0, node.state.nodes[first.shard.my_id])
+    first.settings.durable_writes = "yes"
+    shard.until(lambda: first.shard.leads)
+    assert master.shard.charter.shard_id == shard_id != first.shard.charter.shard_id
+
+
+def test_takeover_replaces_a_master_that_died_before_other_shards_heard_of_the_end() -> None:
+    shard = ShardHarness(2, shards=3)
+    master, voter = shard.nodes[:2]
+    replica = next(node for node in shard.nodes[3:] if node.shard.my_id in master.shard.charter.members)
+    shard.run(TIMEOUT_MS)
+    for node in shard.nodes[1:]:
+        if node is not replica:
+            shard.cut_between(master, node)
+    master.settings.durable_writes = "no"
+    shard.until(lambda: not replica.shard.is_active)
+    master.cut_power()
+    shard.until(lambda: any("its shard is durable" in line for line in voter.log))
+    replica.fail_over(FailoverMode.TAKEOVER)
+    shard.until(lambda: voter.state.owners[0] is voter.state.nodes[replica.shard.my_id])
+
+
 def test_other_masters_do_not_vote_for_a_replica_of_a_durable_shard() -> None:
     shard = ShardHarness(2, shards=2)
     master, voter = shard.nodes[:2]
@@ -237,6 +273,18 @@ def test_a_master_that_has_resigned_goes_on_when_its_replicas_return_empty() -> 
     restart(*replicas)
     shard.settle()
     assert master.shard.term == 1 and [shard.values(node) for node in replicas] == [[1], [1]]
+
+
+def test_a_forgotten_replica_does_not_keep_its_master_from_resigning() -> None:
+    shard = ShardHarness(4)
+    master, *members, forgotten = shard.nodes
+    shard.forget(master, forgotten)
+    shard.run(TIMEOUT_MS)
+    assert len(master.shard.charter.members) == 3
+    for node in members:
+        node.kill()
+    shard.until(lambda: master.shard.has_resigned, 3 * TIMEOUT_MS)
+    assert forgotten.replication.state.link_up
 
 
 def test_a_master_does_not_resign_during_a_long_synchronisation() -> None:
@@ -282,3 +330,13 @@ def test_the_last_of_two_members_with_data_is_elected_although_it_has_missed_a_c
     shard.mend()
     shard.elected([replica])
     assert shard.values(replica) == [1]
+
+
+def test_a_replica_that_has_changed_its_replication_id_counts_again() -> None:
+    shard = in_memory(2)
+    master, replica = shard.nodes
+    replica.replication.state.change_replication_id()
+    replica.replication.state.clear_replication_id2()
+    reply = shard.write(master, 2)
+    shard.until(lambda: reply.has_left, TIMEOUT_MS)
+    assert shard.values(replica) == [1, 2]
