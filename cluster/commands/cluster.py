@@ -9,7 +9,7 @@ Source: clusterCommand in cluster.c of Redis 7.0.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
@@ -200,28 +200,36 @@ def cluster_getkeysinslot(client: Session, argv: list[bytes]) -> bytes:
     return bulk_array(table.slot_keys(slot, limit))
 
 
+def _set_slots(client: Session, order: Callable[[], list[LocalEffect]]) -> bytes:
+    """Add or delete slots. In a durable shard, the reply waits for a majority."""
+    reply = carry_out(client, order)
+    if client.server.durable is not None:
+        client.server.durable.slots_were_set()
+    return reply
+
+
 @command("cluster|addslots")
 def cluster_addslots(client: Session, argv: list[bytes]) -> bytes:
     operations = cluster_operations(client)
     slots = [parse_slot(text) for text in argv[2:]]
-    return carry_out(client, lambda: operations.add_slots([(slot, slot) for slot in slots], clock.monotonic_ms()))
+    return _set_slots(client, lambda: operations.add_slots([(slot, slot) for slot in slots], clock.monotonic_ms()))
 
 
 @command("cluster|delslots")
 def cluster_delslots(client: Session, argv: list[bytes]) -> bytes:
     operations = cluster_operations(client)
     slots = [parse_slot(text) for text in argv[2:]]
-    return carry_out(client, lambda: operations.delete_slots([(slot, slot) for slot in slots], clock.monotonic_ms()))
+    return _set_slots(client, lambda: operations.delete_slots([(slot, slot) for slot in slots], clock.monotonic_ms()))
 
 
 @command("cluster|addslotsrange")
 def cluster_addslotsrange(client: Session, argv: list[bytes]) -> bytes:
-    return carry_out(client, lambda: cluster_operations(client).add_slots(_ranges(argv), clock.monotonic_ms()))
+    return _set_slots(client, lambda: cluster_operations(client).add_slots(_ranges(argv), clock.monotonic_ms()))
 
 
 @command("cluster|delslotsrange")
 def cluster_delslotsrange(client: Session, argv: list[bytes]) -> bytes:
-    return carry_out(client, lambda: cluster_operations(client).delete_slots(_ranges(argv), clock.monotonic_ms()))
+    return _set_slots(client, lambda: cluster_operations(client).delete_slots(_ranges(argv), clock.monotonic_ms()))
 
 
 def _ranges(argv: list[bytes]) -> Iterator[tuple[int, int]]:
@@ -240,7 +248,7 @@ def _ranges(argv: list[bytes]) -> Iterator[tuple[int, int]]:
 
 @command("cluster|flushslots")
 def cluster_flushslots(client: Session, argv: list[bytes]) -> bytes:
-    return carry_out(client, lambda: cluster_operations(client).flush_slots(clock.monotonic_ms()))
+    return _set_slots(client, lambda: cluster_operations(client).flush_slots(clock.monotonic_ms()))
 
 
 @command("cluster|flushslot")

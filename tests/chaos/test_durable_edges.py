@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
+from cluster.persistence.snapshot import BOOKMARK_FIELD
 from tests.chaos.test_durable_shards import assert_held, assert_silent, stopped
 from tests.support.clusters import ClusterFixture
 from tests.support.durable import DurableCluster
@@ -62,6 +64,39 @@ def test_changes_of_slots_and_of_the_mode_wait_for_a_majority(cluster: DurableCl
                 assert master.cluster_info()["durable_writes"] == "yes"
             assert operator.reply() == b"OK"
     cluster.wait_in_sync()
+
+
+def test_changes_of_slots_in_a_script_or_a_transaction_wait_for_a_majority(cluster: DurableCluster) -> None:
+    master, replica = cluster.nodes
+    master.call("CONFIG", "SET", "durable-writes", "on-request")
+    with master.raw() as operator:
+        with stopped([replica]):
+            operator.send("EVAL", "return redis.call('CLUSTER', 'DELSLOTS', 1)", 0)
+            eventually(lambda: master.cluster_info()["cluster_slots_assigned"] == "16383")
+            assert_silent(master, operator)
+        assert operator.reply() == b"OK"
+        operator.call("MULTI")
+        operator.call("CLUSTER", "ADDSLOTS", 1)
+        with stopped([replica]):
+            operator.send("EXEC")
+            eventually(lambda: master.cluster_info()["cluster_slots_assigned"] == "16384")
+            assert_silent(master, operator)
+        assert operator.reply() == [b"OK"]
+    master.call("CONFIG", "SET", "durable-writes", "yes")
+    cluster.wait_in_sync()
+
+
+def test_a_snapshot_from_inside_a_transaction_names_no_position(cluster: DurableCluster) -> None:
+    """The stream lacks the transaction's writes. A member that continued from that place would run them twice."""
+    master = cluster.nodes[0]
+    snapshot = Path(master.call("CONFIG", "GET", "dir")[1].decode()) / "dump.rdb"
+    master.call("DEBUG", "RELOAD")
+    assert b"repl-offset" in snapshot.read_bytes() and BOOKMARK_FIELD in snapshot.read_bytes()
+    with master.raw() as client:
+        for request in (("MULTI",), ("INCR", "reloaded"), ("DEBUG", "RELOAD")):
+            client.call(*request)
+        assert client.call("EXEC") == [1, b"OK"]
+    assert b"repl-offset" not in snapshot.read_bytes() and BOOKMARK_FIELD not in snapshot.read_bytes()
 
 
 def test_a_link_that_is_no_member_acknowledges_nothing(cluster: DurableCluster) -> None:

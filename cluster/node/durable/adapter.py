@@ -131,6 +131,12 @@ class DurableMode:
         if _ordered_modes(argv) and self.engine.orders.begin_shard():
             client.shows_data = client.is_durable_once = True
 
+    def slots_were_set(self) -> None:
+        """Hold the reply to a script that has added or deleted slots. :meth:`admit_order` does not see its commands."""
+        run = self._server.scripting.current
+        if run is not None and self.engine.orders.need_majority():
+            run.caller.shows_data = run.caller.is_durable_once = True
+
     def holds_message(self, client: Session, channel: bytes, payload: bytes, *, is_sharded: bool) -> bool:
         """Take a message for other nodes if it must wait for the writes before it. Otherwise return False.
 

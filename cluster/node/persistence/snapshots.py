@@ -129,9 +129,12 @@ class Snapshots:
 
     # SAVE and BGSAVE ----------------------------------------------------------------------------------------
 
-    def save(self) -> bool:
-        """Write the snapshot file within this call, while no client is served; return whether that succeeded."""
-        saved = self.saver.save()
+    def save(self, *, is_in_transaction: bool = False) -> bool:
+        """Write the snapshot file within this call, while no client is served; return whether that succeeded.
+
+        The stream lacks the writes of a running transaction, so a durable shard has no position for that data set.
+        """
+        saved = self.saver.save(has_place=not is_in_transaction or self._server.durable is None)
         self._server.fast_path.refresh()
         return saved
 
