@@ -91,6 +91,7 @@ class Durability:
         ctx.hooks.on_tick.append(self._tick)
         ctx.hooks.on_todo.append(self._on_todo)
         ctx.hooks.on_header.append(self._on_header)
+        ctx.hooks.wants_durability = lambda: self.is_wanted
         ctx.hooks.keeps_slot = self._keeps_slot
         ctx.hooks.objection_to_removal = self.members.objection
 

@@ -251,7 +251,7 @@ class ClusterEngine:
         """
         ctx, state = self._ctx, self.state
         ctx.now_ms = now_ms
-        if not state.durable_members and ctx.settings.durable_writes == "no":
+        if not ctx.hooks.wants_durability():
             rivals = self._restore.note_start(self.loaded_files)
             self._empty_master.begin(has_loaded_writes=self.loaded_files.has_writes, rivals=rivals)
         if state.myself.is_replica:

@@ -45,6 +45,8 @@ class Hooks:
     """Called by each tick, after links, pings and suspicions, and before the cluster's health is evaluated."""
     on_todo: list[Callable[[Todo], None]] = attrs.field(factory=list)
     """Called by ``before_sleep`` with the flags it found, before it evaluates the health and saves."""
+    wants_durability: Callable[[], bool] = lambda: False
+    """Returns whether this node's shard is durable, or is meant to be."""
     keeps_slot: Callable[[int, Node], bool] = lambda _slot, _claimant: False
     """Asked in a durable shard before this master gives up a slot that a node claims under a greater epoch."""
     objection_to_removal: Callable[[Node], str] = lambda _node: ""

@@ -105,9 +105,9 @@ def _exceeds_backlog_size(replication: Replication, replid: str, offset: int) ->
     exceptions. The former master reads the kept part, and asks with the former id. In a durable shard, a replica that
     loads a snapshot would be missing from the majority.
     """
-    feed = replication.feed
-    is_exception = replid.lower() == replication.state.replid2.lower() or feed.settings.durable_writes != "no"
-    return not is_exception and feed.is_only_kept(offset)
+    state = replication.state
+    is_exception = replid.lower() == state.replid2.lower() or state.is_durable
+    return not is_exception and replication.feed.is_only_kept(offset)
 
 
 def synchronise_fully(

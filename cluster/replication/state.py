@@ -203,6 +203,11 @@ class ReplicationState:
         """The earliest known place in a stream that has the present data set."""
         return self.places.last_write(self.replid, self.master_repl_offset)
 
+    @property
+    def is_durable(self) -> bool:
+        """True while this server takes part in a durable shard."""
+        return self.required_replid is not None
+
     # --- histories ---------------------------------------------------------------------------------------------------
 
     def change_replication_id(self) -> None:

@@ -68,7 +68,7 @@ def test_a_master_that_has_lost_nothing_keeps_its_role(proof: str) -> None:
     bench.data.slots_with_keys = {1} if proof == "keys" else set()
     bench.engine.loaded_files = Files(has_writes=proof == "append-only file")
     bench.data.offset = 50 if proof == "offset" else 0
-    bench.settings.durable_writes = "yes" if proof == "durable" else "no"
+    bench.engine.context.hooks.wants_durability = lambda: proof == "durable"
     bench.start()
     bench.data.is_flushed = proof == "flush"
 

@@ -63,14 +63,14 @@ def test_the_backlog_keeps_what_no_replica_has() -> None:
 
 
 @pytest.mark.parametrize(
-    ("megabytes", "durable_writes", "continues"), [(0, "no", True), (3, "no", False), (3, "yes", True)]
+    ("megabytes", "is_durable", "continues"), [(0, False, True), (3, False, False), (3, True, True)]
 )
 def test_the_configured_size_decides_whether_a_replica_continues(
-    megabytes: int, durable_writes: str, continues: bool
+    megabytes: int, is_durable: bool, continues: bool
 ) -> None:
     world, shared = given_cut_off_master()
     replication = world.replication
-    replication.feed.settings.durable_writes = durable_writes
+    replication.state.required_replid = "" if is_durable else None
     world.write(b"SET", b"k", bytes(megabytes << 20))
     world.sleep()
 

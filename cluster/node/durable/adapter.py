@@ -64,6 +64,11 @@ class DurableMode:
     def _is_loaded(self) -> bool:
         return self._server.bus is not None and self._server.bus.has_started
 
+    @property
+    def is_member(self) -> bool:
+        """True if this node has joined its durable shard."""
+        return self.engine.shard.is_active
+
     def wake(self) -> None:
         """Turn durable mode on if the engine wants it, and let a pass end soon."""
         if self.engine.is_wanted:
@@ -236,7 +241,7 @@ class DurableMode:
         assert server.bus is not None
         is_stored = server.bus.has_synced_durable_record()
         if aof.wants_effects:
-            self.write_file()
+            self._write_file()
         is_stored = self.engine.storage.note_file(self._state_of_file()) and is_stored
         self.engine.after_saving(now_ms, is_stored=is_stored)
 
@@ -246,17 +251,12 @@ class DurableMode:
             return Memory.LOST
         return Memory.INTACT if aof.has_synced(aof.position) else Memory.WRITTEN
 
-    def file_switched(self) -> None:
-        """Count as a member without a file, because CONFIG SET has changed ``appendonly``."""
-        self.engine.storage.file_switched()
-        self.wake()
-
     def _publish(self, messages: list[Publication], now_ms: int) -> None:
         assert self._server.engine is not None
         for channel, payload, is_sharded in messages:
             self._server.engine.publish(channel, payload, is_sharded, now_ms)
 
-    def write_file(self) -> None:
+    def _write_file(self) -> None:
         """Write the append-only file. Each new position, and each new file, gets a bookmark."""
         aof, files = self._server.aof, self.engine.files
         if files.spare_bookmark and self._unchanged_file != (aof.file_number, aof.position):
@@ -294,6 +294,35 @@ class DurableMode:
             if client.is_durable:
                 reactor.end_after_output(client)
 
+    # Files and snapshots -----------------------------------------------------------------------------------
+
+    @property
+    def keeps_old_file(self) -> bool:
+        """True while no new append-only file may replace the old one, because the data set has no position."""
+        return self.engine.files.keeps_old_file
+
+    def file_switched(self) -> None:
+        """Count as a member without a file, because CONFIG SET has changed ``appendonly``."""
+        self.engine.storage.file_switched()
+        self.wake()
+
+    def file_begun(self) -> None:
+        """Write the position into a new append-only file."""
+        if self.engine.shard.has_data and self._server.aof.wants_effects:
+            self._write_file()
+
+    def base_bookmark(self) -> str:
+        """Return the position for the base of an append-only file, or nothing."""
+        return self.engine.files.base_bookmark()
+
+    def snapshot_bookmark(self) -> str:
+        """Return the position and the charter for a snapshot, or nothing."""
+        return self.engine.files.snapshot_bookmark()
+
+    def snapshot_received(self, bookmark: str) -> None:
+        """Take the position from the master's snapshot, directly after its load."""
+        self.engine.files.snapshot_received(bookmark, clock.monotonic_ms())
+
     # Start and end ------------------------------------------------------------------------------------------
 
     def snapshot_loaded(self, replid: str, offset: int, bookmark: bytes) -> None:
@@ -314,7 +343,7 @@ class DurableMode:
         files.data_loaded(self._bookmark, self._snapshot_name, now_ms, is_exact=self.is_bookmark_exact, has_gap=has_gap)
         replication.perform(replication.engine.take())
         if shard.is_active and aof.wants_effects:
-            self.write_file()
+            self._write_file()
             aof.make_durable()  # No power failure may bring back a bookmark that promises more.
         self._refresh(clock.monotonic_ms())
         self.wake()
@@ -324,7 +353,7 @@ class DurableMode:
         stream, bus, aof = self._server.replication.state, self._server.bus, self._server.aof
         assert bus is not None
         if aof.state is AofState.ON:
-            self.write_file()
+            self._write_file()
             aof.make_durable()
         if has_saved or (aof.state is AofState.ON and aof.last_write_ok):
             self.engine.files.process_ends(f"{stream.replid}@{stream.master_repl_offset}" if has_saved else "")

@@ -99,12 +99,11 @@ class ServerAofAdapter:
 
     def base_bookmark(self) -> str:
         mode = self._server.durable
-        return "" if mode is None else mode.engine.files.base_bookmark()
+        return "" if mode is None else mode.base_bookmark()
 
     def file_begun(self) -> None:
-        mode = self._server.durable
-        if mode is not None and mode.engine.shard.has_data and self._server.aof.wants_effects:
-            mode.write_file()
+        if self._server.durable is not None:
+            self._server.durable.file_begun()
 
     def die(self) -> NoReturn:
         os._exit(1)
@@ -141,7 +140,7 @@ class ServerAofAdapter:
     async def _restart(self) -> None:
         server, aof = self._server, self._server.aof
         for _attempt in range(RESTART_ATTEMPTS):
-            while server.durable is not None and server.durable.engine.files.keeps_old_file:
+            while server.durable is not None and server.durable.keeps_old_file:
                 await trio.sleep(POSITION_LOOK_S)
             if not server.settings.appendonly or aof.state is not AofState.OFF or server.saving.is_loading:
                 return

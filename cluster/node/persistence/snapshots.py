@@ -479,7 +479,7 @@ class Snapshots:
         began = time.perf_counter()
         progress = self.begin_loading(os.path.getsize(path))
         # A member of a durable shard is no master before it is elected.
-        keeps_expired = self._is_replica() or (server.cluster is not None and bool(server.cluster.durable_members))
+        keeps_expired = self._is_replica() or (server.durable is not None and server.durable.is_member)
         policy = LoadPolicy(
             verify_checksum=settings.rdbchecksum,
             drop_expired_before_ms=None if keeps_expired else clock.unix_ms(),
@@ -592,7 +592,7 @@ class Snapshots:
 
     def _bookmark(self) -> str:
         mode = self._server.durable
-        return "" if mode is None else mode.engine.files.snapshot_bookmark()
+        return "" if mode is None else mode.snapshot_bookmark()
 
     def _log(self, level: str, text: str) -> None:
         getattr(self._server.log, level)(text)
