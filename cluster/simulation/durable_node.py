@@ -23,6 +23,11 @@ POSITION_LOOK_MS: Final = 20
 class DurableNode(SimulatedNode):
     """A node of a durable shard."""
 
+    has_truncated_file = False
+    """True if the next start finds a part of a command at the end of the append-only file."""
+    sends_position = True
+    """False for a master of an earlier release, whose snapshots have no bookmark."""
+
     def _new_engine(self, state: ClusterState) -> ClusterEngine:
         engine = super()._new_engine(state)
         self.durability = Durability(engine.context, self.replication, f"{self.index}x{self.incarnation}")
@@ -39,6 +44,9 @@ class DurableNode(SimulatedNode):
         if snapshot is not None and not self.disk.log and not self.settings.appendonly:
             bookmark, name = bookmark_of(snapshot.data), f"{snapshot.replid}@{snapshot.offset}"
         is_exact = not self.disk.log or self.disk.log[-1][0] == b"BOOKMARK"
+        if self.has_truncated_file:
+            self.has_truncated_file = False
+            self.durability.storage.file_truncated()
         self.durability.files.data_loaded(bookmark, name, self.now_ms, is_exact=is_exact)
         self.replication_adapter.perform(self.replication.take())
         super().begin_to_work()
@@ -87,7 +95,7 @@ class DurableNode(SimulatedNode):
     # -- files ----------------------------------------------------------------------------------------
 
     def snapshot_bookmark(self) -> str:
-        return self.durability.files.snapshot_bookmark()
+        return self.durability.files.snapshot_bookmark() if self.sends_position else ""
 
     def snapshot_received(self, bookmark: str) -> None:
         self.durability.files.snapshot_received(bookmark, self.now_ms)

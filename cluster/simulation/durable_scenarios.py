@@ -10,6 +10,7 @@ import attrs
 
 from cluster.simulation import dense
 from cluster.simulation.durable_clients import BUSY_SLOTS
+from cluster.simulation.durable_stories import STORIES
 from cluster.simulation.faults import Fault
 from cluster.simulation.scenarios import SCENARIOS, Cluster, Planner, Scenario, Settings
 
@@ -197,15 +198,16 @@ def _missed_slots(rng: Random, nodes: list[int]) -> list[Fault]:
 
 
 def _replacements(rng: Random, _cluster: Cluster, _duration_ms: int) -> list[Fault]:
-    """Replace a dead replica by a node that dies too. An operator also tries to forget the only healthy replica."""
+    """Replace a dead replica, and let another one die. An operator also tries to forget the only healthy replica."""
     healthy, dead, spare = rng.sample((1, 2, 3), 3)
+    victim, survivor = rng.sample((healthy, spare), 2)
     return [
         Fault(0, "leave-shard", (spare,)),
         Fault(1000, "kill", (dead,)),
         *[Fault(1500, "forget", (0, healthy))] * rng.randrange(2),
         Fault(rng.randrange(1600, 2500), "join-shard", (spare, 0)),
-        Fault(4500, "kill-all", (spare,)),
-        Fault(6500, "expect-majority", (0, healthy)),
+        Fault(5000, "kill-all", (victim,)),
+        Fault(7000, "expect-majority", (0, survivor)),
     ]
 
 
@@ -260,4 +262,5 @@ DURABLE_SCENARIOS: Final = {
     "durable-members": Scenario(
         "a minority of a durable shard forgets other members", _rounds(_shrinking), _SYNCED, (0,), Cluster(1, 4)
     ),
+    **STORIES,
 }

@@ -25,6 +25,7 @@ from cluster.simulation import (
     durable_world,
 )
 from cluster.simulation.dense_orders import DENSE_ORDERS
+from cluster.simulation.durable_steps import DURABLE_STEPS
 from cluster.simulation.impostors import forge_acks
 from cluster.simulation.machine import Machine
 from cluster.simulation.network import Socket
@@ -439,6 +440,7 @@ KINDS: Final[dict[str, Perform]] = {
     "end-durable-writes": durable_elections.end_durable_writes,
     "cut-off-heir": durable_world.cut_off_heir,
     **OPERATOR_STEPS,
+    **DURABLE_STEPS,
     **DENSE_ORDERS,
 }
 """The function for each kind of fault. It gets the simulation, the machines and the value of the fault."""

@@ -130,6 +130,7 @@ class _Stream:
     """It is short, and a large cluster has millions of these. An empty deque takes ten times the memory."""
     late_ms: int = 0
     """An additional delay of everything in this direction."""
+    stalled_until_ms: int = 0
     is_pumping: bool = False
     is_ended: bool = False
     is_reset: bool = False
@@ -248,6 +249,11 @@ class Network:
             if isinstance(end, Link):
                 stream.late_ms = self.rng.randint(0, late_ms_max)
 
+    def stall(self, end: End, late_ms: int) -> None:
+        """Hold back all that ``end`` sends in the next ``late_ms``, as TCP does between two retransmissions."""
+        if (stream := self._streams.get(end)) is not None:
+            stream.stalled_until_ms = self.scheduler.now_ms + late_ms
+
     def passes(self, source: Host, target: Host) -> bool:
         """Return whether packets pass in this direction."""
         pair = (source.ip, target.ip)
@@ -299,7 +305,7 @@ class Network:
         self._streams[end] = back
 
     def _push(self, stream: _Stream, item: Data | None, late_ms: int = 0) -> None:
-        ready_ms = self.scheduler.now_ms + self._delay() + stream.late_ms + late_ms
+        ready_ms = max(self.scheduler.now_ms, stream.stalled_until_ms) + self._delay() + stream.late_ms + late_ms
         if stream.queue:
             ready_ms = max(ready_ms, stream.queue[-1][0])
         stream.queue.append((ready_ms, item))

@@ -114,7 +114,7 @@ MUTATIONS = [
         " and self.takeover.decide():",
         ":",
         "TAKEOVER does not ask the other members",
-        "durable-dense",
+        "durable-takeovers",
     ),
     Mutation(
         "durable-never-resigns",

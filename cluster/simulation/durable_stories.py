@@ -1,0 +1,334 @@
+"""Short stories of durable shards. Each one fails without a certain rule, and names the rule in its docstring.
+
+A story begins in a healthy cluster whose node 0 is a master. The seed chooses one story of a scenario, and its times.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+from typing import Final, TypeAlias
+
+from cluster.simulation.faults import Fault
+from cluster.simulation.scenarios import Cluster, Scenario, Settings
+from cluster.slots.hashing import SLOT_COUNT
+
+Story: TypeAlias = Callable[[Random], list[Fault]]
+
+_SETTINGS: Final[Settings] = {
+    "durable_writes": "yes",
+    "appendfsync": "always",
+    "cluster_node_timeout": 1000,
+    "repl_diskless_load": "disabled",
+}
+_ALL: Final = (0, 1, 2)
+_SHORT_HEARING: Final = Fault(0, "set-failover-timeout", _ALL, 600)
+
+# -- takeovers ------------------------------------------------------------------------------------------
+
+
+def _lagging_taker(rng: Random) -> list[Fault]:
+    """A replica does not take over while a member with more data answers."""
+    return [
+        Fault(0, "cut-link", (0, 1)),
+        Fault(rng.randrange(200, 500), "failover-takeover", (1,)),
+        Fault(3000, "expect-no-takeover", _ALL),
+    ]
+
+
+def _stopped_taker(rng: Random) -> list[Fault]:
+    """The time in which a taker stands still does not count for the hearing."""
+    return [
+        Fault(0, "partition", (1,)),
+        Fault(100, "failover-takeover", (1,)),
+        Fault(rng.randrange(200, 300), "stop", (1,), 2000),
+        Fault(2500, "mend"),
+        Fault(4500, "expect-no-takeover", _ALL),
+    ]
+
+
+def _voting_taker(_rng: Random) -> list[Fault]:
+    """A taker asks the members also while it waits for the outcome of a vote."""
+    return [
+        _SHORT_HEARING,
+        Fault(0, "only-read", _ALL),
+        Fault(400, "failover-force", (2,)),
+        Fault(400, "cut-off-heir", (2,)),
+        Fault(400, "failover-takeover", (1,)),
+        Fault(2000, "expect-no-takeover", _ALL),
+    ]
+
+
+def _loading_rival(_rng: Random) -> list[Fault]:
+    """A member that loads a snapshot answers a taker as a node with data."""
+    return [
+        _SHORT_HEARING,
+        Fault(0, "cut-link", (0, 1)),
+        Fault(300, "new-history", (0,)),
+        Fault(300, "await-load", (2,)),
+        Fault(300, "cut-power", (0,)),
+        Fault(300, "failover-takeover", (1,)),
+        Fault(3500, "expect-no-takeover", _ALL),
+    ]
+
+
+def _loading_taker(_rng: Random) -> list[Fault]:
+    """A node does not take over during a load."""
+    return [
+        _SHORT_HEARING,
+        Fault(0, "new-history", (0,)),
+        Fault(0, "await-load", (1,)),
+        Fault(0, "partition", (1,)),
+        Fault(0, "failover-takeover", (1,)),
+        Fault(3000, "expect-no-takeover", _ALL),
+    ]
+
+
+def _two_takers(rng: Random) -> list[Fault]:
+    """Takers that know nothing of each other begin different terms, and find each other by their claims."""
+    return [
+        Fault(0, "only-read", _ALL),
+        Fault(300, "cut-power", (0,)),
+        Fault(300, "partition", (1,)),
+        Fault(rng.randrange(300, 600), "failover-takeover", (1, 2)),
+        Fault(3000, "mend"),
+        Fault(6000, "expect-one-master"),
+    ]
+
+
+def _empty_only_member(_rng: Random) -> list[Fault]:
+    """The only member does not elect itself after a start without its data."""
+    return [
+        _SHORT_HEARING,
+        Fault(0, "only-read", _ALL),
+        Fault(300, "partition", (1,)),
+        Fault(300, "failover-takeover", (1,)),
+        *[Fault(1000, kind, (1,)) for kind in ("kill-all", "back-up", "remove-files", "start")],
+        *[Fault(3000, kind, (1,)) for kind in ("expect-not-elected", "kill-all", "restore")],
+    ]
+
+
+# -- files ----------------------------------------------------------------------------------------------
+
+
+def _witness(before: list[Fault], after: list[Fault]) -> list[Fault]:
+    """Let only node 1 get the last writes of the master. It restarts with the faults ``after``."""
+    return [
+        *before,
+        Fault(100, "cut-link", (0, 2)),
+        Fault(600, "partition", (0,)),
+        *after,
+        Fault(600, "start", (1,)),
+    ]
+
+
+def _restored_file(_rng: Random) -> list[Fault]:
+    """A member whose files are older than its last shutdown is no witness."""
+    return _witness([Fault(0, "back-up", (1,))], [Fault(600, "shut-down", (1,)), Fault(600, "put-back-files", (1,))])
+
+
+def _truncated_file(rng: Random) -> list[Fault]:
+    """A member whose file has lost its end is no witness."""
+    return _witness([], [Fault(600, "cut-power", (1,)), Fault(600, "truncate-file", (1,), rng.randrange(4, 12))])
+
+
+def _changed_dir(_rng: Random) -> list[Fault]:
+    """A member that starts from the file in its former ``dir`` is no witness."""
+    return _witness(
+        [Fault(0, "back-up", (1,)), Fault(0, "set-dir", (1,), 1)],
+        [Fault(600, kind, (1,)) for kind in ("kill-all", "put-back-files", "set-dir")],
+    )
+
+
+def _snapshot_without_position(_rng: Random) -> list[Fault]:
+    """A member keeps its old file until its new data has a position."""
+    return [
+        Fault(0, "send-old-snapshots", (0,)),
+        Fault(0, "new-history", (0,)),
+        Fault(0, "await-load", (1,)),
+        Fault(0, "cut-power", (0,)),
+        Fault(2000, "cut-power", (1, 2)),
+        Fault(2000, "start", (1, 2)),
+        Fault(6000, "expect-master"),
+    ]
+
+
+# -- the return of a majority ---------------------------------------------------------------------------
+
+
+def _restarted_replicas(rng: Random) -> list[Fault]:
+    """Restarted members continue the stream."""
+    return [
+        Fault(rng.randrange(100, 500), rng.choice(("shut-down", "kill-all", "cut-power")), (1, 2)),
+        Fault(600, "start", (1, 2)),
+        Fault(2100, "expect-commits"),
+        Fault(2100, "expect-no-copy", (1, 2)),
+    ]
+
+
+def _urgent_copies(rng: Random) -> list[Fault]:
+    """A shard that cannot serve does not wait for ``repl-diskless-sync-delay``."""
+    return [
+        Fault(0, "set-sync-delay", _ALL, 5),
+        Fault(rng.randrange(300), "new-history", (0,)),
+        Fault(3000, "expect-commits"),
+    ]
+
+
+def _first_rewrite(_rng: Random) -> list[Fault]:
+    """A member acknowledges during the rewrite that follows ``appendonly yes``."""
+    return [
+        Fault(0, "appendonly-no", (1,)),
+        Fault(100, "partition", (2,)),
+        Fault(100, "appendonly-yes", (1,), 2000),
+        Fault(1500, "expect-commits"),
+    ]
+
+
+def _stalled_streams(rng: Random) -> list[Fault]:
+    """A replica connects anew if its master is heard on the bus, and not on the link."""
+    return [
+        Fault(0, "watch-stream", (1, 2), 3000),
+        Fault(rng.randrange(300), "stall-streams", (0,), 6000),
+        Fault(3000, "expect-commits"),
+    ]
+
+
+def _returning_member(_rng: Random) -> list[Fault]:
+    """A master removes a member that has left only if the other members can commit that."""
+    return [
+        Fault(0, "cut-link", (0, 2)),
+        Fault(1600, "leave-shard", (1,)),
+        Fault(3500, "join-shard", (1, 0)),
+        Fault(6500, "expect-commits"),
+    ]
+
+
+def _reset_member(_rng: Random) -> list[Fault]:
+    """A member that CLUSTER RESET has emptied does not continue from the last write of the shard."""
+    return [
+        Fault(300, "only-read", _ALL),
+        Fault(300, "set-sync-delay", _ALL, 2),
+        Fault(500, "reset-and-meet", (2,)),
+        Fault(1000, "kill-all", (0, 1)),
+        Fault(1000, "start", (0, 1)),
+        Fault(3000, "master-first"),
+        Fault(3000, "join-shard", (2, 0)),
+    ]
+
+
+# -- the end of durable writes, and a new beginning -----------------------------------------------------
+# In a cluster of three shards, nodes 4 and 7 are the replicas of node 1.
+
+
+def _unaware_candidate(_rng: Random) -> list[Fault]:
+    """The other masters do not elect a replica that has missed the beginning of durable writes."""
+    return [
+        Fault(0, "end-durable-writes", (1,)),
+        Fault(1000, "cut-link", (1, 4)),
+        Fault(1000, "begin-durable-writes", (1,)),
+        Fault(1800, "partition", (1,)),
+        Fault(5500, "expect-replica", (4,)),
+    ]
+
+
+def _suspected_replica(_rng: Random) -> list[Fault]:
+    """Durable writes do not begin while a replica is away."""
+    return [
+        Fault(0, "end-durable-writes", (1,)),
+        Fault(500, "partition", (4,)),
+        Fault(2500, "begin-durable-writes", (1,)),
+        Fault(3000, "expect-plain", (1,)),
+    ]
+
+
+def _taker_in_former_shard(_rng: Random) -> list[Fault]:
+    """A shard keeps its id, so a member that has missed the end and takes over leaves one master."""
+    return [
+        Fault(0, "only-read", _ALL),
+        Fault(300, "partition", (2,)),
+        Fault(300, "forget", (0, 2)),
+        Fault(400, "end-durable-writes", (0,)),
+        Fault(800, "begin-durable-writes", (0,)),
+        Fault(1200, "failover-takeover", (2,)),
+    ]
+
+
+def _early_taker(_rng: Random) -> list[Fault]:
+    """A new replica does not take over by the rules of Redis before it has joined the shard."""
+    return [
+        Fault(0, "leave-shard", (1,)),
+        Fault(1000, "join-shard", (1, 0)),
+        Fault(1000, "failover-takeover", (1,)),
+        Fault(1000, "expect-replica", (1,)),
+    ]
+
+
+def _marks_of_next_shard(_rng: Random) -> list[Fault]:
+    """A member of an ended shard acknowledges no marks of the next one, which has another id."""
+    first_slot = SLOT_COUNT // 3
+    return [
+        Fault(0, "forget", (1, 4)),
+        Fault(100, "end-durable-writes", (1,)),
+        Fault(300, "give-up-slot", (1,), first_slot),
+        Fault(300, "begin-durable-writes", (1,)),
+        Fault(600, "claim-slot", (1,), first_slot),
+    ]
+
+
+# -- epochs ---------------------------------------------------------------------------------------------
+
+
+def _unheard_epoch(rng: Random) -> list[Fault]:
+    """A master outbids the config epoch of its predecessor, of which its voters had not heard."""
+    return [
+        Fault(0, "partition", (0, 1)),
+        Fault(0, "take-epochs", (0,), 5),
+        Fault(rng.randrange(20, 100), "failover-force", (2,)),
+        Fault(rng.randrange(600, 1500), "mend"),
+    ]
+
+
+def _scenario(text: str, stories: list[Story], cluster: Cluster, load_ms: int = 0, **settings: int | bool) -> Scenario:
+    def plan(rng: Random, _cluster: Cluster, _duration_ms: int) -> list[Fault]:
+        return rng.choice(stories)(rng)
+
+    return Scenario(text, plan, _SETTINGS | settings, (load_ms,), cluster, duration_ms=4000)
+
+
+STORIES: Final = {
+    "durable-takeovers": _scenario(
+        "TAKEOVER reaches a node that lags, loads, votes or stands still",
+        [_lagging_taker, _stopped_taker, _voting_taker, _loading_rival, _loading_taker, _early_taker],
+        Cluster(1, 2),
+        1000,
+        cluster_node_timeout=15_000,
+    ),
+    "durable-splits": _scenario(
+        "members take over alone", [_two_takers, _empty_only_member, _taker_in_former_shard], Cluster(1, 2)
+    ),
+    "durable-files": _scenario(
+        "members start from files that are outdated or cut off",
+        [_restored_file, _truncated_file, _changed_dir, _snapshot_without_position],
+        Cluster(1, 2),
+        300,
+    ),
+    "durable-returns": _scenario(
+        "writes go on soon after a majority is back",
+        [_restarted_replicas, _urgent_copies, _first_rewrite, _stalled_streams, _returning_member, _reset_member],
+        Cluster(1, 2),
+        cluster_node_timeout=15_000,
+    ),
+    "durable-beginnings": _scenario(
+        "a replica misses the end of durable writes, or their new beginning",
+        [_unaware_candidate, _suspected_replica, _marks_of_next_shard],
+        Cluster(3, 2),
+        cluster_require_full_coverage=False,
+    ),
+    "durable-epochs": _scenario(
+        "only a minority has heard of a master's last epoch",
+        [_unheard_epoch],
+        Cluster(1, 4),
+        cluster_node_timeout=15_000,
+    ),
+}
