@@ -79,8 +79,8 @@ MUTATIONS = [
     Mutation(
         "durable-shard-changes-its-id",
         "cluster/durability/engine.py",
-        'if former.mode == "no" and owned and',
-        "if False and owned and",
+        "slots.has_first_slot(shard):",
+        "False:",
         "a shard that becomes durable again leaves an absent member in the former one",
         "durable-splits",
     ),
