@@ -35,7 +35,7 @@ from cluster.gossip.effects import FinishPass
 from cluster.gossip.engine_context import Context
 from cluster.gossip.messages import Header, Message, MessageType, Module
 from cluster.gossip.nodes_conf import CORRUPTED
-from cluster.gossip.state import ClusterHealth, Link, Node, Todo, new_node_id
+from cluster.gossip.state import ClusterHealth, Condition, Link, Node, Todo, new_node_id
 from cluster.replication.effects import SendToMaster
 from cluster.replication.manager import Replication
 
@@ -169,7 +169,8 @@ class Durability:
                 if not self.is_gathering:
                     self.commits.mark(now_ms)
         stream.awaits_election = shard.is_active and not shard.leads and stream.master_host is None
-        needed = max(shard.charter.quorum - 1, 1) if self.commits.committed else len(shard.charter.members)
+        is_answered = self.commits.committed and now_ms - self.commits.answered_ms <= 2 * HEARTBEAT_MS_MAX
+        needed = max(shard.charter.quorum - 1, 1) if is_answered else len(shard.charter.members)
         stream.replicas_needed = needed if shard.leads else 0
         if stream.has_own_writes and shard.is_active and shard.charter.mode == "yes":
             stream.has_own_writes = False  # No client got a reply for them, so they are no lost writes.
@@ -194,6 +195,8 @@ class Durability:
             is_ready = myself.is_master and myself.replicas and state.health is ClusterHealth.OK
             if not is_ready or settings.durable_writes == "no" or self.absent_replica_id():
                 return
+            if not myself.slot_count and any(Condition.IS_DURABLE in node.condition for node in myself.replicas):
+                return  # This master was reset. The members of its former shard must elect another one.
             shard.log("this master begins durable writes.")
             shard.join(self._first_charter())
             shard.first_term = shard.term

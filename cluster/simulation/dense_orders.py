@@ -209,7 +209,8 @@ def _join(world: DenseWorld, node: DurableNode, _value: int) -> None:
     master, myself = world.team_of(node).master(), node.state.myself
     if master is None or master is node or myself.slot_count:
         return
-    if not node.shard.is_active or (myself.is_master and not node.shard.charter.slots.owned):
+    charter = node.shard.charter
+    if not node.shard.is_active or (charter.shard_id != master.shard.charter.shard_id and not charter.slots.owned):
         if master.shard.my_id in node.state.nodes and myself.master is not node.state.nodes[master.shard.my_id]:
             _replicate(node, master)
 

@@ -340,3 +340,24 @@ def test_a_replica_that_has_changed_its_replication_id_counts_again() -> None:
     reply = shard.write(master, 2)
     shard.until(lambda: reply.has_left, TIMEOUT_MS)
     assert shard.values(replica) == [1, 2]
+
+
+def test_a_master_that_was_reset_draws_no_member_into_a_new_shard() -> None:
+    shard = ShardHarness(shards=2, cluster_require_full_coverage=False, cluster_node_timeout=5 * TIMEOUT_MS)
+    master, *others = shard.nodes[::2]
+    shard_id = master.shard.charter.shard_id
+    master.order(partial(master.engine.operations.reset, False))
+    for node in shard.nodes[1:]:
+        shard.world.meet(master, node)
+    shard.run(12 * TIMEOUT_MS)
+    assert [node.shard.charter.shard_id for node in others] == [shard_id, shard_id]
+    assert shard.elected(others).state.myself.slot_count
+
+
+def test_a_master_whose_online_replica_is_silent_sends_a_snapshot_without_delay() -> None:
+    shard = ShardHarness(cluster_node_timeout=10 * TIMEOUT_MS, repl_diskless_sync_delay=5)
+    master, replica, silent = shard.nodes
+    replica.kill()
+    shard.cut(silent)
+    shard.run(1500)
+    assert master.replication.state.replicas_needed > len(master.replication.feed.replicas)
