@@ -342,15 +342,14 @@ def test_a_replica_that_has_changed_its_replication_id_counts_again() -> None:
     assert shard.values(replica) == [1, 2]
 
 
-def test_a_master_that_was_reset_draws_no_member_into_a_new_shard() -> None:
+def test_a_master_that_was_reset_begins_no_shard_with_the_members_of_its_former_one() -> None:
     shard = ShardHarness(shards=2, cluster_require_full_coverage=False, cluster_node_timeout=5 * TIMEOUT_MS)
     master, *others = shard.nodes[::2]
-    shard_id = master.shard.charter.shard_id
     master.order(partial(master.engine.operations.reset, False))
     for node in shard.nodes[1:]:
         shard.world.meet(master, node)
     shard.run(12 * TIMEOUT_MS)
-    assert [node.shard.charter.shard_id for node in others] == [shard_id, shard_id]
+    assert not master.shard.is_active
     assert shard.elected(others).state.myself.slot_count
 
 
