@@ -81,7 +81,8 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
         if myself.is_replica and state.migrating.get(slot) is claimant:
             state.set_migrating(slot, None)
         has_changes = True
-    if taken_from_my_master or slots_with_my_keys:
+    # A replica whose nodes.conf has a master without slots would never replace it after a restart.
+    if taken_from_my_master or slots_with_my_keys or (has_changes and claimant is my_master and not held):
         ctx.todo(SAVE_UPDATE)
     elif has_changes:
         # A new epoch causes a save with fsync by itself. Slots that move under a known epoch, as in a resharding, need

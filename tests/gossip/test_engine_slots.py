@@ -62,6 +62,17 @@ def test_slots_that_were_mine_are_saved_before_anything_else_is_said() -> None:
     assert of_kind(bench.hear(b, MessageType.PONG, slots=[1]), SaveConfig) == [SaveConfig(fsync=False)]
 
 
+def test_a_replica_saves_the_first_slots_of_its_master_at_once() -> None:
+    bench = EngineHarness()
+    master = bench.peer("a", epoch=1)
+    bench.state.turn_into_replica(bench.myself)
+    bench.state.set_replica_of(bench.myself, master)
+    bench.tick()
+
+    assert of_kind(bench.hear(master, MessageType.PONG, slots=[5]), SaveConfig) == [SaveConfig(fsync=False)]
+    assert of_kind(bench.hear(master, MessageType.PONG, slots=[5, 6]), SaveConfig) == []
+
+
 def test_a_claim_under_a_new_epoch_is_synced_at_once() -> None:
     bench = EngineHarness(slots=[1, 2], epoch=1)
     a, b = bench.peer("a", slots=[5], epoch=2), bench.peer("b", epoch=3)
