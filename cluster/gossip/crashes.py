@@ -92,6 +92,7 @@ def report_for_replicas(ctx: Context) -> None:
     )
     if feeds_all != state.feeds_all:
         state.feeds_all = feeds_all
+        ctx.log(LogLevel.VERBOSE, f"Reporting that all my replicas are in step: {'yes' if feeds_all else 'no'}")
         # A replaced master stays quiet. If Redis 7.0 hears it before its successor, the slots have no owner there.
         if state.myself.is_master:
             ctx.todo(Todo.ANNOUNCE)

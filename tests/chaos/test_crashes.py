@@ -2,24 +2,39 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.support.clusters import ClusterFixture, key_slot, nodes_seen_by
 from tests.support.sentinels import NAME, SentinelGroup
-from tests.support.servers import Kind
+from tests.support.servers import Kind, Server
 from tests.support.waiting import eventually
 from tests.support.writers import ContinuousWriter
 
 DEFAULTS = {"cluster-node-timeout": 15_000}
 """Other tests use a shorter time."""
+MASTERS = 5
+"""If a killed master has not read a PONG, the sender sees no crash. The other three masters are still a majority."""
+
+
+def rule_out_the_node_timeout(cluster: ClusterFixture) -> None:
+    """Make the node timeout longer than a test may take."""
+    for node in cluster.nodes:
+        node.call("CONFIG", "SET", "cluster-node-timeout", 600_000)
+
+
+def has_reported_for_replicas(master: Server) -> bool:
+    """Return whether the master's last report to the other nodes says that its replicas are in step."""
+    reports = re.findall(r"all my replicas are in step: (\w+)", master.log_text())
+    master.call("PING")  # The tick that has logged the report has sent it then.
+    return reports[-1:] == ["yes"]
 
 
 def test_writes_go_on_before_the_node_timeout_after_a_master_was_killed() -> None:
-    """The node timeout is longer than the test may take. `python -m benchmarks outage` measures the time."""
-    with ClusterFixture(masters=5, replicas=1, **DEFAULTS) as cluster:
-        cluster.wait_in_sync()
-        for node in cluster.nodes:
-            node.call("CONFIG", "SET", "cluster-node-timeout", 600_000)
+    """`python -m benchmarks outage` measures the time."""
+    with ClusterFixture(masters=MASTERS, replicas=1, **DEFAULTS) as cluster:
+        rule_out_the_node_timeout(cluster)
         master, *others = cluster.nodes
         slots = cluster.view_of(master, on=master).slots
         keys = [key for key in (f"key:{number}" for number in range(1000)) if key_slot(key.encode()) in slots][:50]
@@ -27,18 +42,20 @@ def test_writes_go_on_before_the_node_timeout_after_a_master_was_killed() -> Non
             writer.wait_for_writes(200)
             master.kill9()
             writer.wait_for_writes(200)
-        assert cluster.is_master(cluster.nodes[5])
+        assert cluster.is_master(cluster.nodes[MASTERS])
 
 
 @pytest.mark.real_redis
 def test_a_replica_of_redis_replaces_a_killed_master_long_before_the_node_timeout() -> None:
     """It does not notice the crash itself. The others send it a FAIL message."""
-    kinds: list[Kind] = ["ours", "ours", "ours", "real", "ours", "ours"]
-    with ClusterFixture(masters=3, replicas=1, kind=kinds, **DEFAULTS) as cluster:
-        cluster.wait_in_sync()
-        master, replica = cluster.nodes[0], cluster.nodes[3]
+    kinds: list[Kind] = ["real" if index == MASTERS else "ours" for index in range(2 * MASTERS)]
+    # Redis needs long to join a cluster with the default node timeout.
+    with ClusterFixture(MASTERS, 1, kinds, loglevel="verbose", cluster_node_timeout=4000) as cluster:
+        rule_out_the_node_timeout(cluster)
+        master, replica = cluster.nodes[0], cluster.nodes[MASTERS]
+        eventually(lambda: has_reported_for_replicas(master), message=master.log_text)
         master.kill9()
-        eventually(lambda: replica.call("ROLE")[0] == b"master", timeout=10, message=cluster.describe)
+        eventually(lambda: cluster.is_master(replica), message=cluster.describe)
 
 
 def test_sentinels_replace_a_killed_master_before_it_counts_as_silent() -> None:
