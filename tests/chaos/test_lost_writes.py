@@ -20,7 +20,7 @@ from cluster.replication.lost_writes import LostStream
 from hashslot import Cluster
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.people import person_at
-from tests.support.sentinels import SentinelGroup
+from tests.support.sentinels import NAME, SentinelGroup
 from tests.support.servers import KINDS, Kind, OurNode, Server, hashslot_cli
 from tests.support.waiting import eventually
 
@@ -199,6 +199,8 @@ def test_a_master_that_sentinels_have_replaced_keeps_an_account() -> None:
         old = group.master
         group.relays[old].cut()
         group.await_new_master(old)
+        # A busy machine must not cause a second failover, which would elect the old master.
+        group.sentinels[0].call("SENTINEL", "SET", NAME, "down-after-milliseconds", 10_000)
         old.call("SET", "key", "lost")
         group.relays[old].mend()
 

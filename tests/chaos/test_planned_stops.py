@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.clusters import ClusterFixture, key_slot, slot_ranges
+from tests.support.clusters import CALM_NODE_TIMEOUT, ClusterFixture, key_slot, slot_ranges
 from tests.support.servers import Server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
@@ -170,4 +170,5 @@ def test_a_replica_of_redis_takes_over_too() -> None:
         master.call("CONFIG", "SET", "masterauth", "secret")
         replica.call("CONFIG", "SET", "requirepass", "secret")
         assert master.stop() == 0
-        assert cluster.view_of(replica, on=cluster.nodes[1]).is_master
+        # The wait is shorter than the node timeout, after which the replica would be elected anyway.
+        eventually(lambda: cluster.view_of(replica, on=cluster.nodes[1]).is_master, CALM_NODE_TIMEOUT / 2000)

@@ -56,6 +56,10 @@ class NodeView:
         return "master" in self.flags
 
     @property
+    def is_myself(self) -> bool:
+        return "myself" in self.flags
+
+    @property
     def failed(self) -> bool:
         return bool(self.flags & {"fail", "fail?"})
 
@@ -268,9 +272,16 @@ class ClusterFixture:
         )
 
     def wait_in_sync(self, timeout: float = PATIENCE) -> None:
-        """Wait until all running replicas are connected and have processed their master's whole stream."""
+        """Wait until all running replicas are connected and have processed their master's whole stream.
+
+        A replaced master counts as a replica, although it may not know that yet. Masters must list their replicas as
+        online too, because a master that stops passes its role to no other.
+        """
 
         def in_sync() -> bool:
+            own = [view.slots for node in self.running for view in nodes_seen_by(node).values() if view.is_myself]
+            if not all(one.isdisjoint(other) for one, other in itertools.combinations(filter(None, own), 2)):
+                return False
             for node in self.running:
                 info = node.info("replication")
                 if info["role"] != "slave":
@@ -281,8 +292,10 @@ class ClusterFixture:
                 if master is None:
                     return False
                 # The master is asked first. Otherwise a client that writes all the time keeps it ahead.
-                wanted = int(master.info("replication")["master_repl_offset"])
-                if int(node.info("replication").get("slave_repl_offset", -1)) < wanted:
+                source = master.info("replication")
+                if not any(f"port={node.port},state=online" in value for value in source.values()):
+                    return False
+                if int(node.info("replication").get("slave_repl_offset", -1)) < int(source["master_repl_offset"]):
                     return False
             return True
 

@@ -124,6 +124,16 @@ def test_eventually_returns_the_value_and_fails_with_what_it_saw() -> None:
         eventually(_raise_os_error, 0.05)
 
 
+def test_eventually_waits_for_a_load_but_not_after_other_error_replies() -> None:
+    errors = [ReplyError("ERR syntax error"), ReplyError("LOADING Redis is loading the dataset in memory")]
+
+    def ask() -> bool:
+        raise errors.pop()
+
+    with pytest.raises(ReplyError, match="syntax error"):
+        eventually(ask)
+
+
 def _raise_os_error() -> bool:
     raise OSError("not yet")
 

@@ -31,7 +31,8 @@ def eventually(
     """Poll `predicate` until it returns a true value, and return that. Raises `Timeout` after `timeout` seconds.
 
     The exceptions in `ignore` count as "not yet". For example, a starting node refuses connections, and the predicate
-    may contain assertions. The last exception is chained to the Timeout.
+    may contain assertions. So does the reply LOADING, which a replica gives during every full synchronisation.
+    The last exception is chained to the Timeout.
     """
     deadline = time.monotonic() + timeout
     last_error: Exception | None = None
@@ -43,6 +44,10 @@ def eventually(
             if last_value:
                 return last_value
         except ignore as error:
+            last_error = error
+        except Exception as error:
+            if not str(error).startswith("LOADING "):
+                raise
             last_error = error
         if time.monotonic() >= deadline:
             text = message() if callable(message) else message
