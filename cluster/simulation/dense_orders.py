@@ -212,6 +212,8 @@ def _join(world: DenseWorld, node: DurableNode, _value: int) -> None:
     charter = node.shard.charter
     if not node.shard.is_active or (charter.shard_id != master.shard.charter.shard_id and not charter.slots.owned):
         if master.shard.my_id in node.state.nodes and myself.master is not node.state.nodes[master.shard.my_id]:
+            if myself.is_master and node.data.writes and node.is_awake and not node.refuses_writes():
+                node.execute((b"FLUSHALL",))  # An outdated file has brought back keys after a reset.
             _replicate(node, master)
 
 
