@@ -103,6 +103,12 @@ def _reset(node: DurableNode, _value: int) -> None:
             node.order(partial(node.engine.operations.meet, other.ip, other.settings.port, None))
 
 
+def _rename_history(node: DurableNode, _value: int) -> None:
+    """Send DEBUG CHANGE-REPL-ID."""
+    node.replication.state.change_replication_id()
+    node.replication.state.clear_replication_id2()
+
+
 # -- links ----------------------------------------------------------------------------------------------
 
 
@@ -147,6 +153,13 @@ def _expect_one_master(world: AnySimulation, _machines: list[Machine], _value: i
         world.checker.fail("two masters reach each other, and both stay")
 
 
+def _has_own_shard(master: DurableNode) -> bool:
+    """Return whether this node is the only master with the id of its shard."""
+    shard_id = master.shard.charter.shard_id
+    masters = [node for node in master.world.nodes if node.shard.leads and node.shard.charter.shard_id == shard_id]
+    return masters == [master]
+
+
 def _has_continued(node: DurableNode) -> bool:
     """Return whether this process has begun no full synchronisation."""
     return not any("Full resync from master" in line and int(line.split()[0]) >= node.started_ms for line in node.log)
@@ -165,12 +178,15 @@ DURABLE_STEPS: Final[dict[str, Perform]] = {
     "give-up-slot": _for_each(_give_up_slot),
     "claim-slot": _for_each(_claim_slot),
     "reset-and-meet": _for_each(_reset),
+    "rename-history": _for_each(_rename_history),
     "stall-streams": _for_each(_stall_streams),
     "watch-stream": _for_each(_watch_stream),
     "expect-commits": _expect_commits,
     "expect-one-master": _expect_one_master,
     "expect-no-copy": _expect(_has_continued, "needs a full copy after its restart"),
     "expect-replica": _expect(lambda node: node.state.myself.is_replica, "is a master without an election"),
+    "expect-resigned": _expect(lambda node: node.shard.has_resigned, "does not step down without a majority"),
+    "expect-own-shard": _expect(_has_own_shard, "has no shard with an id of its own"),
     "expect-plain": _expect(lambda node: not node.shard.is_active, "begins durable writes without a replica"),
     "expect-not-elected": _expect(lambda node: not node.shard.leads, "is elected without complete data"),
     "expect-no-takeover": _expect(lambda node: node.shard.term < TAKEOVER_TERMS, "has taken over alone"),

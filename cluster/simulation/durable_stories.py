@@ -22,6 +22,8 @@ _SETTINGS: Final[Settings] = {
     "repl_diskless_load": "disabled",
 }
 _ALL: Final = (0, 1, 2)
+_FIRST_SLOT: Final = SLOT_COUNT // 3
+"""The first slot of the second of three shards. It has no keys."""
 _SHORT_HEARING: Final = Fault(0, "set-failover-timeout", _ALL, 600)
 
 # -- takeovers ------------------------------------------------------------------------------------------
@@ -217,6 +219,16 @@ def _reset_member(_rng: Random) -> list[Fault]:
     ]
 
 
+def _renamed_replicas(rng: Random) -> list[Fault]:
+    """A replica that has changed its replication id counts again."""
+    return [Fault(rng.randrange(300), "rename-history", (1, 2)), Fault(3000, "expect-commits")]
+
+
+def _forgotten_replica(_rng: Random) -> list[Fault]:
+    """The link of a forgotten replica does not keep a master from stepping down."""
+    return [Fault(0, "forget", (0, 2)), Fault(500, "kill-all", (1,)), Fault(3000, "expect-resigned", (0,))]
+
+
 # -- the end of durable writes, and a new beginning -----------------------------------------------------
 # In a cluster of three shards, nodes 4 and 7 are the replicas of node 1.
 
@@ -266,13 +278,26 @@ def _early_taker(_rng: Random) -> list[Fault]:
 
 def _marks_of_next_shard(_rng: Random) -> list[Fault]:
     """A member of an ended shard acknowledges no marks of the next one, which has another id."""
-    first_slot = SLOT_COUNT // 3
     return [
         Fault(0, "forget", (1, 4)),
         Fault(100, "end-durable-writes", (1,)),
-        Fault(300, "give-up-slot", (1,), first_slot),
+        Fault(300, "give-up-slot", (1,), _FIRST_SLOT),
         Fault(300, "begin-durable-writes", (1,)),
-        Fault(600, "claim-slot", (1,), first_slot),
+        Fault(600, "claim-slot", (1,), _FIRST_SLOT),
+    ]
+
+
+def _second_shard(_rng: Random) -> list[Fault]:
+    """A node that has left an ended shard, and gets its first slot later, begins a shard with another id."""
+    return [
+        Fault(0, "end-durable-writes", (1,)),
+        Fault(300, "leave-shard", (4,)),
+        Fault(1000, "begin-durable-writes", (1,)),
+        Fault(1500, "join-shard", (5, 4)),
+        Fault(2000, "give-up-slot", (1, 4), _FIRST_SLOT),
+        Fault(2000, "claim-slot", (4,), _FIRST_SLOT),
+        Fault(2500, "begin-durable-writes", (4,)),
+        Fault(4000, "expect-own-shard", (4,)),
     ]
 
 
@@ -305,7 +330,9 @@ STORIES: Final = {
         cluster_node_timeout=15_000,
     ),
     "durable-splits": _scenario(
-        "members take over alone", [_two_takers, _empty_only_member, _taker_in_former_shard], Cluster(1, 2)
+        "members take over alone, or are forgotten",
+        [_two_takers, _empty_only_member, _taker_in_former_shard, _forgotten_replica],
+        Cluster(1, 2),
     ),
     "durable-files": _scenario(
         "members start from files that are outdated or cut off",
@@ -315,13 +342,21 @@ STORIES: Final = {
     ),
     "durable-returns": _scenario(
         "writes go on soon after a majority is back",
-        [_restarted_replicas, _urgent_copies, _first_rewrite, _stalled_streams, _returning_member, _reset_member],
+        [
+            _restarted_replicas,
+            _urgent_copies,
+            _first_rewrite,
+            _stalled_streams,
+            _returning_member,
+            _reset_member,
+            _renamed_replicas,
+        ],
         Cluster(1, 2),
         cluster_node_timeout=15_000,
     ),
     "durable-beginnings": _scenario(
         "a replica misses the end of durable writes, or their new beginning",
-        [_unaware_candidate, _suspected_replica, _marks_of_next_shard],
+        [_unaware_candidate, _suspected_replica, _marks_of_next_shard, _second_shard],
         Cluster(3, 2),
         cluster_require_full_coverage=False,
     ),

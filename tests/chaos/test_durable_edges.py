@@ -12,6 +12,7 @@ from cluster.persistence.snapshot import BOOKMARK_FIELD
 from tests.chaos.test_durable_shards import assert_held, assert_silent, stopped
 from tests.support.clusters import ClusterFixture
 from tests.support.durable import DurableCluster
+from tests.support.relay import Relay
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError, encode
 
@@ -149,3 +150,15 @@ def test_a_shard_begins_with_a_majority_and_refuses_orders_without_one() -> None
                 master.call(*order)
         info = master.cluster_info()
         assert (info["durable_writes"], info["cluster_slots_assigned"]) == ("yes", "16384")
+
+
+@pytest.mark.slow
+def test_a_replica_connects_anew_if_only_its_link_to_the_master_is_stalled() -> None:
+    with DurableCluster(replicas=1) as pair, Relay(pair.nodes[0].port) as relay:
+        master, replica = pair.nodes
+        master.call("CONFIG", "SET", "cluster-announce-port", relay.port)
+        eventually(lambda: replica.info("replication")["master_port"] == str(relay.port))
+        pair.wait_in_sync()
+        relay.stall()
+        assert master.call("SET", "k", "1") == b"OK"
+        assert "Connecting anew" in replica.log_text()

@@ -65,6 +65,11 @@ class TestSlots:
         replica.flags |= NodeFlags.FAIL
         assert len(parse(reporter(state).slots())[1]) == 3
 
+    def test_a_member_of_a_durable_shard_is_listed_before_its_offset_is_known(self, state: ClusterState) -> None:
+        state.nodes[REPLICA].repl_offset = 0
+        state.durable_members = (OTHER, REPLICA)
+        assert [node[2] for node in parse(reporter(state).slots())[1][2:]] == [OTHER, REPLICA]
+
     def test_of_itself_a_replica_knows_the_offset_better(self, state: ClusterState) -> None:
         state.myself.flags |= NodeFlags.MYSELF
         for slot in [*range(10), 20]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from cluster.durability.records import Kind
 from cluster.durability.stream_watch import CONFIRM_MS, SILENCE_MS
+from cluster.replication.state import LinkState
 from tests.durability.harness import ShardHarness
 
 
@@ -49,3 +50,19 @@ def test_a_master_that_was_busy_keeps_its_link_unless_acknowledgements_do_not_ar
     replica.state.nodes[master.shard.my_id].repl_offset = link.read_offset
     assert keeps_link(shard)
     assert not keeps_link(shard, is_retransmitting=True)
+
+
+def test_a_replica_without_a_link_tries_early_only_after_the_bus_has_connected_anew() -> None:
+    shard = ShardHarness(3, cluster_node_timeout=15_000)
+    master, replica, _ = shard.nodes
+    stream, bus = replica.replication.state, replica.state.nodes[master.shard.my_id].link
+    assert bus is not None
+    shard.hear(replica, master, Kind.LEAD)
+    stream.master, stream.link, stream.link_last_io_ms = None, LinkState.CONNECT, replica.now_ms
+    states = []
+    for later_ms in (-1, 1):
+        bus.created_ms = replica.now_ms + later_ms
+        for now_ms in (replica.now_ms, replica.now_ms + CONFIRM_MS):
+            replica.durability.stream_watch.tend(now_ms, is_retransmitting=False)
+        states.append(stream.link)
+    assert [state is LinkState.CONNECT for state in states] == [True, False]

@@ -180,6 +180,24 @@ class TestOutboundLinks:
             assert bench.engine.of("closed in order") == [("closed in order", link)]
 
     @in_trio
+    async def test_only_a_durable_node_closes_a_link_whose_bytes_do_not_arrive(
+        self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        monkeypatch.setattr("cluster.system.is_retransmitting", lambda _sock: True)
+        async with running(tmp_path) as bench:
+            with socket.create_server(("127.0.0.1", 0)) as listener:
+                link = bench.engine.outbound()
+                bench.say(OpenLink(link, "127.0.0.1", listener.getsockname()[1]))
+                await until(lambda: bench.engine.of("connected"))
+                ticks = len(bench.engine.ticks)
+                await until(lambda: len(bench.engine.ticks) > ticks)
+                assert bench.engine.of("closed") == []
+
+                bench.engine.state.durable_members = (ME, PEER)
+
+                await until(lambda: bench.engine.of("closed") == [("closed", link)])
+
+    @in_trio
     async def test_a_refused_connection_is_reported(self, tmp_path: Path) -> None:
         async with running(tmp_path) as bench:
             link = bench.engine.outbound()

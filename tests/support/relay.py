@@ -21,6 +21,7 @@ class Relay:
         self._lease: PortLease = lease_port()
         self._is_cut = False
         self._sockets: set[socket.socket] = set()
+        self._stalled: set[socket.socket] = set()
         self._listener = socket.create_server(("127.0.0.1", self.port))
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -31,6 +32,10 @@ class Relay:
     def cut(self) -> None:
         """Stop passing data. Connections stay open and new ones are accepted, but get no answers."""
         self._is_cut = True
+
+    def stall(self) -> None:
+        """Stop passing data on the present connections, which stay open. New ones work."""
+        self._stalled = self._sockets.copy()
 
     def mend(self) -> None:
         """Pass data again, on new connections. Close the old ones."""
@@ -77,7 +82,7 @@ class Relay:
     def _pass_on(self, source: socket.socket, target: socket.socket) -> None:
         with contextlib.suppress(OSError):
             while data := source.recv(_READ_BYTES):
-                if not self._is_cut:
+                if not self._is_cut and source not in self._stalled:
                     target.sendall(data)
         with contextlib.suppress(OSError):
             target.shutdown(socket.SHUT_RDWR)

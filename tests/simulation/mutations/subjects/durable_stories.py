@@ -223,4 +223,28 @@ MUTATIONS = [
         "a new replica never takes the place of a dead member",
         "durable-replacements",
     ),
+    Mutation(
+        "durable-renamed-replica-is-deaf",
+        "cluster/durability/election.py",
+        "stream.replid = note.replid  #",
+        "pass  #",
+        "a replica that has changed its replication id ignores all marks",
+        "durable-returns",
+    ),
+    Mutation(
+        "durable-forgotten-replica-counts",
+        "cluster/durability/resignation.py",
+        "if replica.named_id in names",
+        "if True",
+        "a forgotten replica keeps its master from stepping down",
+        "durable-splits",
+    ),
+    Mutation(
+        "durable-shards-share-an-id",
+        "cluster/durability/engine.py",
+        "slots.disown_ended_shard(self.shard)",
+        "pass",
+        "a node that has left an ended shard uses its id for another one",
+        "durable-beginnings",
+    ),
 ]
