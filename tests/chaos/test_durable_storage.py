@@ -10,7 +10,7 @@ from tests.support.clusters import NOT_YET, ClusterFixture
 from tests.support.durable import DurableCluster
 from tests.support.servers import Server
 from tests.support.waiting import eventually
-from tests.support.wire import encode
+from tests.support.wire import ReplyError, encode
 
 HIDE = "redis.set_repl(redis.REPL_NONE) redis.call('SET', KEYS[1], 'hidden')"
 
@@ -97,3 +97,15 @@ def test_a_replica_that_failed_a_command_earlier_joins_with_a_snapshot() -> None
         master.call("CONFIG", "SET", "durable-writes", "yes")
         wait_for_field(replica, "durable_state", "ok")
         assert replica.call("DBSIZE") == 1
+
+
+def test_a_member_without_a_position_does_not_replace_its_old_file() -> None:
+    with DurableCluster(1, 1, appendonly="yes", appendfsync="always") as cluster:
+        master, replica = cluster.nodes
+        master.call("EVAL", HIDE, "1", "{k}hidden")
+        master.call("CONFIG", "SET", "rdb-key-save-delay", "30000000")  # The next snapshot does not arrive.
+        with master.raw() as writer:
+            writer.send("RENAME", "{k}hidden", "{k}shown")
+            wait_for_field(replica, "durable_failed_command", "rename")
+            with pytest.raises(ReplyError, match="keeps its append only file"):
+                replica.call("BGREWRITEAOF")
