@@ -303,11 +303,13 @@ def learn_role(ctx: Context, node: Node, header: Header) -> None:
         ctx.todo(SAVE_UPDATE)
     if master is None or master is node:
         return
-    if node.master is not master:
+    is_new = node.master is not master
+    if is_new:
         state.set_replica_of(node, master)
         ctx.todo(SAVE_UPDATE)
-    # Not only at the change: this node may have been in a durable shard then, which chooses its master by itself.
-    if node is state.myself.master and master is not state.myself and not state.durable_members:
+    # At the change, this node may have been in a durable shard. Replicas that follow each other in a circle stay so.
+    is_due = (is_new or master.is_master) and not state.durable_members
+    if is_due and node is state.myself.master and master is not state.myself:
         _leave_sub_replica_position(ctx, node)
 
 

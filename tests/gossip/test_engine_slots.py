@@ -339,6 +339,18 @@ def test_a_replica_of_a_replica_moves_up_when_its_shard_is_no_longer_durable() -
         assert bench.myself.master is expected
 
 
+def test_a_replica_does_not_go_round_a_circle_of_replicas() -> None:
+    bench = EngineHarness()
+    one = bench.peer("a")
+    other = bench.peer("b", of=one)
+    bench.replicate(one)
+    bench.hear(one, MessageType.PING, master_id=other.node_id)
+
+    effects = bench.hear(other, MessageType.PING, master_id=one.node_id)
+
+    assert not of_kind(effects, StartReplication)
+
+
 def test_a_replica_of_my_own_replica_is_left_alone() -> None:
     bench = EngineHarness(slots=[1], epoch=1)
     a = bench.peer("a", slots=[2], epoch=2)
