@@ -195,8 +195,8 @@ class Durability:
             is_ready = myself.is_master and myself.replicas and state.health is ClusterHealth.OK
             if not is_ready or settings.durable_writes == "no" or self.absent_replica_id():
                 return
-            if not myself.slot_count and any(Condition.IS_DURABLE in node.condition for node in myself.replicas):
-                return  # This master was reset. The members of its former shard must elect another one.
+            if any(Condition.IS_DURABLE in node.condition for node in myself.replicas):
+                return  # After a reset of this master, the members of its former shard must elect another one.
             shard.log("this master begins durable writes.")
             shard.join(self._first_charter())
             shard.first_term = shard.term

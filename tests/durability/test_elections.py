@@ -342,14 +342,16 @@ def test_a_replica_that_has_changed_its_replication_id_counts_again() -> None:
     assert shard.values(replica) == [1, 2]
 
 
-def test_a_master_that_was_reset_begins_no_shard_with_the_members_of_its_former_one() -> None:
+@pytest.mark.parametrize("ranges", [[], [(0, 8191)]])
+def test_a_master_that_was_reset_begins_no_shard_with_its_former_members(ranges: list[tuple[int, int]]) -> None:
     shard = ShardHarness(shards=2, cluster_require_full_coverage=False, cluster_node_timeout=5 * TIMEOUT_MS)
     master, *others = shard.nodes[::2]
     master.order(partial(master.engine.operations.reset, False))
+    master.order(partial(master.engine.operations.add_slots, ranges))
     for node in shard.nodes[1:]:
         shard.world.meet(master, node)
     shard.run(12 * TIMEOUT_MS)
-    assert not master.shard.is_active
+    assert sum("begins durable writes" in line for line in master.log) == 1
     assert shard.elected(others).state.myself.slot_count
 
 
