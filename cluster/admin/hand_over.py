@@ -216,6 +216,7 @@ class HandOver:
         durable_shards.wait_for_change(self.context, master, {node.node_id for node in new_nodes}, set())
         if shard.successor_id is not None:
             successor = self.node(shard.successor_id)
+            self._wait_for_voters(successor, master)
             self._fail_over(successor, master)
             self._wait_for_agreement()
             self._wait_for_sync(successor, [node for node in new_nodes if node is not successor])
@@ -241,6 +242,23 @@ class HandOver:
                 return done == len(replicas)
 
             self.context.wait_until(are_in_sync, _SYNC_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None)
+
+    def _wait_for_voters(self, successor: ClusterNode, master: ClusterNode) -> None:
+        """Wait until ``master`` and most voters know the role of ``successor``, or the time is up.
+
+        They ignore its requests until then. Redis announces a new role only with its next pings.
+        """
+        owners = {line.node_id for line in read_nodes(master.link) if line.slots}
+        voters = [node for node in self.nodes if node.node_id in owners]
+
+        def knows_role(voter: ClusterNode) -> bool:
+            masters = {line.node_id: line.master_id for line in read_nodes(voter.link)}
+            return masters.get(successor.node_id) == master.node_id
+
+        def can_win() -> bool:
+            return knows_role(master) and sum(map(knows_role, voters)) > len(voters) // 2
+
+        self.context.wait_until(can_win, _AGREEMENT_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None)
 
     def _fail_over(self, successor: ClusterNode, master: ClusterNode) -> None:
         """Make ``successor`` take over the slots of ``master``, which holds back writes meanwhile."""

@@ -107,6 +107,26 @@ def test_stopped_after_any_step_it_can_be_repeated(steps: int) -> None:
     assert all(set(node.known) == {one.node_id for one in new} for node in new)
 
 
+def test_the_failover_waits_until_the_voters_know_the_new_replica(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, list_nodes = six_nodes(), ModelNode.do_cluster_nodes
+    voters, successor = cluster.nodes[1:3], cluster.nodes[6]
+    orders_while_unknown: list[int] = []
+
+    def list_late(node: ModelNode, command: list[bytes]) -> object:
+        master_id = successor.master_id
+        if all(node is not voter for voter in voters) or not master_id or len(orders_while_unknown) == 4:
+            return list_nodes(node, command)
+        orders_while_unknown.append(sum(words[1:2] == [b"FAILOVER"] for _, words in cluster.trace))
+        with monkeypatch.context() as patch:
+            patch.setattr(successor, "master_id", None)
+            return list_nodes(node, command)
+
+    monkeypatch.setattr(ModelNode, "do_cluster_nodes", list_late)
+    done, _ = run(cluster, f"{OLD[0]}={NEW[0]}")
+
+    assert done and orders_while_unknown == [0, 0, 0, 0]
+
+
 @pytest.mark.slow
 def test_a_lost_election_is_repeated_when_the_masters_vote_again() -> None:
     cluster = six_nodes()
