@@ -83,8 +83,11 @@ class Team:
         ]
 
     def _has_synced_data(self, node: DurableNode, charter: Charter) -> bool:
-        bookmarks = (command[1] for command in node.disk.log if command[0] == b"BOOKMARK")
-        return self.is_synced and any(text.startswith(charter.shard_id.encode()) for text in bookmarks)
+        """A copy that no master has confirmed does not count: the node may have acknowledged more before it."""
+        if not self.is_synced:
+            return False
+        bookmarks = (command[1].decode().split(":") for command in reversed(node.disk.log) if command[0] == b"BOOKMARK")
+        return any(words[0] == charter.shard_id and int(words[3]) != Memory.LOST for words in bookmarks)
 
 
 def _has_intact_data(node: DurableNode) -> bool:
