@@ -561,7 +561,9 @@ class GossipEngine:
             return False
         timeout_ms = ctx.node_timeout_ms
         link = node.link
-        silent_ms = min(ctx.age_ms(node.ping_sent_ms), ctx.age_ms(node.data_received_ms))
+        silent_ms = ctx.age_ms(node.ping_sent_ms)
+        if not node.is_fail:  # Only a PONG clears FAIL. After a power failure, the peer may use just the other link.
+            silent_ms = min(silent_ms, ctx.age_ms(node.data_received_ms))
         if (
             link is not None
             and node.ping_sent_ms
