@@ -64,6 +64,7 @@ def test_a_link_without_a_pong_is_replaced_for_a_failed_node_that_uses_the_other
     bench.ticks(TIMEOUT_MS, answering=[peer])
     link = peer.link
     peer.set_flag(NodeFlags.FAIL, is_fail)
+    bench.state.watch(peer)
 
     for _ in range(2 * TIMEOUT_MS // 100):
         bench.hear(peer, MessageType.PING)
