@@ -60,7 +60,7 @@ def test_a_silent_link_is_replaced_after_half_the_node_timeout() -> None:
 def test_a_link_without_a_pong_is_replaced_for_a_failed_node_that_uses_the_other_link(is_fail: bool) -> None:
     """The peer has lost the ping in a power failure, and would stay FAIL for ever."""
     bench = EngineHarness()
-    peer = bench.peer("a")
+    peer = bench.peer("a", of=bench.myself)
     bench.ticks(TIMEOUT_MS, answering=[peer])
     link = peer.link
     peer.set_flag(NodeFlags.FAIL, is_fail)
