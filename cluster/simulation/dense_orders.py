@@ -174,8 +174,8 @@ def _forget_dead(world: DenseWorld, node: DurableNode, _value: int) -> None:
 def _delete_slot(world: DenseWorld, node: DurableNode, _value: int) -> None:
     """Send CLUSTER DELSLOTS with the last slot of the node's shard, which has no keys."""
     slot = world.team_of(node).slots[-1]
-    # As in Redis, a plain replica would be elected without the slot, and its master would stay a master.
-    if node.shard.is_active or node.state.myself.is_master:
+    # In a plain shard, as in Redis, a replaced master would keep the slot and stay a master.
+    if node.shard.is_active:
         _send(node, partial(node.engine.operations.delete_slots, [(slot, slot)]))
 
 
