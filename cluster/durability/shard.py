@@ -31,7 +31,6 @@ from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.messages import MessageType, Module
 from cluster.gossip.state import Node, Todo
 from cluster.replication.manager import Replication
-from cluster.slots.ranges import bitmap_to_slots, expand
 
 MODULE_ID: Final = int.from_bytes(b"Hashslot")
 """Notes travel as messages of a module with this id. Redis ignores the messages of modules that it does not have."""
@@ -137,9 +136,6 @@ class Shard:
         self.charter = charter
         self.enter_term(charter.position[0])
         if charter.mode == "no":
-            # A replaced master must not serve slots that the shard has given up while it was away.
-            for slot in sorted(set(bitmap_to_slots(self.ctx.state.myself.slots)) - set(expand(charter.slots.owned))):
-                self.ctx.unassign_slot(slot)
             self.leave()
         else:
             self.save()

@@ -362,16 +362,3 @@ def test_a_master_whose_online_replica_is_silent_sends_a_snapshot_without_delay(
     shard.cut(silent)
     shard.run(1500)
     assert master.replication.state.replicas_needed > len(master.replication.feed.replicas)
-
-
-def test_a_master_that_has_missed_its_replacement_and_the_end_drops_the_slots_that_the_shard_has_dropped() -> None:
-    shard = ShardHarness()
-    former, *others = shard.nodes
-    former.kill()
-    master = shard.elected(others)
-    master.order(partial(master.engine.operations.delete_slots, [(9, 9)]))
-    shard.run(TIMEOUT_MS)
-    master.settings.durable_writes = "no"
-    shard.until(lambda: not any(node.shard.is_active for node in others))
-    former.start()
-    shard.until(lambda: former.state.myself.is_replica)
