@@ -67,9 +67,12 @@ class Team:
             return self.leader()
         plain = [node for node in self.nodes if not node.shard.is_active]
         masters = [node for node in plain if node.state.myself.slot_count]
+        leader = self.leader()
+        if leader is not None and (leader.state.myself.slot_count or not masters):
+            return leader
         if not masters and self.was_flushed:
             masters = [node for node in plain if node.state.myself.is_master and node.state.myself.replicas]
-        return self.leader() or max(masters, key=lambda node: node.state.myself.config_epoch, default=None)
+        return max(masters, key=lambda node: node.state.myself.config_epoch, default=None)
 
     def keepers(self, charter: Charter) -> list[DurableNode]:
         """Return the members that keep their data: on a synced disk, or in a process that has lost nothing."""
