@@ -265,10 +265,23 @@ class Durability:
             self._election.advance()
 
     def _on_header(self, sender: Node, header: Header) -> None:
+        if self.shard.leads and self.shard.term == self.shard.first_term and not self.commits.committed:
+            self._end_if_replaced(header)
         if self.shard.leads and self._ctx.state.migrating:
             slots.follow_target(self._ctx.state, sender, header)
         if self.shard.is_active and header.type is MessageType.PING and slots.is_rival(self.shard, sender, header):
             self.shard.tell([sender], Kind.POLL)  # The later term wins. A master of another shard ignores the poll.
+
+    def _end_if_replaced(self, header: Header) -> None:
+        """End a shard that has promised nothing yet, if its master was replaced before the shard began."""
+        shard, myself, settings = self.shard, self._ctx.state.myself, self._ctx.settings
+        is_claim = header.type in (MessageType.PING, MessageType.PONG) and header.master_id is None
+        is_newer = is_claim and header.config_epoch > myself.config_epoch and len(shard.charter.members) == 1
+        if is_newer and int.from_bytes(header.slots, "little") & int.from_bytes(myself.slots, "little"):
+            mode, audience = settings.durable_writes, self._charters.audience()
+            shard.adopt(shard.charter._replace(mode="no", position=(shard.term, shard.position[1] + 1)))
+            shard.tell(audience, Kind.NEWS)
+            settings.durable_writes = mode
 
     def _keeps_slot(self, slot: int, claimant: Node) -> bool:
         if slots.may_give_up(self.shard, slot, claimant):

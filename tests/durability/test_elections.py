@@ -362,3 +362,18 @@ def test_a_master_whose_online_replica_is_silent_sends_a_snapshot_without_delay(
     shard.cut(silent)
     shard.run(1500)
     assert master.replication.state.replicas_needed > len(master.replication.feed.replicas)
+
+
+def test_a_master_that_begins_durable_writes_before_it_hears_of_its_replacement_follows_its_successor() -> None:
+    shard = ShardHarness()
+    former, successor, _other = shard.nodes
+    former.settings.durable_writes = "no"
+    shard.until(lambda: not any(node.shard.is_active for node in shard.nodes))
+    shard.run(TIMEOUT_MS)
+    shard.cut(former)
+    successor.fail_over(FailoverMode.TAKEOVER)
+    former.settings.durable_writes = "yes"
+    shard.until(lambda: former.shard.leads)
+    shard.mend()
+    shard.until(lambda: former.state.myself.is_replica)
+    assert successor.state.myself.is_master
