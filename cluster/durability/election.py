@@ -176,6 +176,8 @@ class Election:
         slots.inherit(shard)
         manual.reset(ctx)
         ctx.take_next_epoch()
+        for hook in ctx.hooks.on_promotion:
+            hook()
         health.trust_configuration(ctx)
         ctx.todo(SAVE_UPDATE_FSYNC)
         outgoing.broadcast_pong(ctx)

@@ -143,6 +143,8 @@ def replace_my_master(ctx: Context) -> None:
     if not ctx.hand_over_slots(old_master, myself):
         for slot in bitmap_to_slots(old_master.slots):
             ctx.assign_slot(slot, myself)
+    for hook in ctx.hooks.on_promotion:
+        hook()
     # The election, or the operator, is proof enough that this node may serve now; see health.py.
     state.health_clock.evidence_since_ms = 0
     health.update_health(ctx)

@@ -23,7 +23,7 @@ from cluster.gossip.profiles import is_word
 from cluster.gossip.state import FOREVER_MS, ClusterState, Link, Node, Todo
 from cluster.housekeeping import ReportException, reraise
 from cluster.settings import Settings
-from cluster.slots.ranges import bitmap_to_slots
+from cluster.slots.ranges import bitmap_to_slots, bits_to_slots
 
 _LOGS_NAMES: Final = IN_NEWER
 
@@ -41,6 +41,8 @@ class Hooks:
     """Called after a PING, PONG or MEET of a known sender has updated its role and slots here."""
     on_new_master: list[Callable[[], None]] = attrs.field(factory=list)
     """Called when this node becomes a replica, or turns to another master."""
+    on_promotion: list[Callable[[], None]] = attrs.field(factory=list)
+    """Called when this node has become its shard's master and has the slots, before it tells the other nodes."""
     on_tick: list[Callable[[], None]] = attrs.field(factory=list)
     """Called by each tick, after links, pings and suspicions, and before the cluster's health is evaluated."""
     on_todo: list[Callable[[Todo], None]] = attrs.field(factory=list)
@@ -124,6 +126,13 @@ class Context:
         if self.state.owners[slot] is not node:
             self.unassign_slot(slot)
             self.state.assign_slot(slot, node)
+
+    def assign_slots(self, bits: int, node: Node | None) -> None:
+        """Give many slots to ``node``, or to no node."""
+        master = self.state.myself.shard_master
+        if master is not None and master is not node:
+            self.freed_slots.extend(bits_to_slots(bits & master.slot_bits))
+        self.state.assign_slots(bits, node)
 
     def hand_over_slots(self, owner: Node, heir: Node) -> bool:
         """Give all slots of ``owner`` to ``heir``, which has none. Return False if one of them is being moved.

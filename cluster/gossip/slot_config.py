@@ -20,6 +20,7 @@ Spec        Redis Cluster specification, "Hash slots configuration propagation" 
 
 from __future__ import annotations
 
+from itertools import takewhile
 from typing import Final
 
 from cluster.dialects import IN_VALKEY, changed_in_valkey
@@ -62,6 +63,11 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
         if ctx.hand_over_slots(former, claimant):  # The usual failover.
             has_changes, news = True, 0
             taken_from_my_master = count if former is my_master else 0
+    if news and _is_whole_move(ctx, former, news, config_epoch):
+        assert former is not None
+        taken_from_my_master = news.bit_count() if former is my_master else 0
+        ctx.assign_slots(news, claimant)
+        has_changes, news = True, 0
     for slot in bits_to_slots(news):
         owner = state.owners[slot]
         if owner is not None and not state.not_claimed >> slot & 1 and owner.config_epoch >= config_epoch:
@@ -96,7 +102,13 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
     if is_durable:
         return
 
-    lost_all = taken_from_my_master and my_master is not None and not my_master.slot_count
+    # A shard that gives its last slots away in a whole move stays together until the move has ended.
+    lost_all = (
+        taken_from_my_master
+        and my_master is not None
+        and not my_master.slot_count
+        and not claimed & ~held & state.leaving
+    )
     # If the claimant has only slots of this shard, it is the successor of the master. Otherwise it is another shard to
     # which the slots were moved, and cluster-allow-replica-migration decides whether to follow it.
     is_successor = claimed.bit_count() == taken_from_my_master
@@ -109,6 +121,14 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
         ctx.emit(DeleteKeysInSlots(tuple(slots_with_my_keys)))
     if lost_all and myself.is_master:
         log_last_slot_gone(ctx, claimant)
+
+
+def _is_whole_move(ctx: Context, former: Node | None, slots: int, config_epoch: int) -> bool:
+    """Return whether a claim wins all these slots of one other node, so that no slot needs a look of its own."""
+    state = ctx.state
+    if former is None or former is state.myself or state.importing or state.migrating:
+        return False
+    return former.config_epoch < config_epoch and not slots & ~former.slot_bits
 
 
 def log_last_slot_gone(ctx: Context, heir: Node) -> None:
@@ -130,13 +150,21 @@ def apply_reported_claims(ctx: Context, owner: Node, config_epoch: int, claimed_
 def finish_import(ctx: Context, slot: int) -> None:
     """End the import of ``slot``, which this node owns now, and remember the move for a node timeout."""
     state = ctx.state
-    while state.imported:
-        oldest = next(iter(state.imported))
-        if _was_moved_here_lately(ctx, oldest):
-            break
-        del state.imported[oldest]
+    _forget_old_imports(ctx)
     state.imported[slot] = (state.importing[slot], ctx.now_ms)
     state.set_importing(slot, None)
+
+
+def note_whole_import(ctx: Context, slots: int, source: Node) -> None:
+    """Remember for a node timeout that these slots have come from ``source``."""
+    _forget_old_imports(ctx)
+    ctx.state.imported.update(dict.fromkeys(bits_to_slots(slots), (source, ctx.now_ms)))
+
+
+def _forget_old_imports(ctx: Context) -> None:
+    imported = ctx.state.imported
+    for slot in list(takewhile(lambda one: not _was_moved_here_lately(ctx, one), imported)):
+        del imported[slot]
 
 
 def _was_moved_here_lately(ctx: Context, slot: int) -> bool:

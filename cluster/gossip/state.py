@@ -21,7 +21,7 @@ import attrs
 from cluster.gossip.pong_table import PongTable, members_of
 from cluster.gossip.profiles import NO_PROFILE, Profile
 from cluster.slots.hashing import SLOT_COUNT
-from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots
+from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_ranges, bits_to_slots
 
 BUS_PORT_INCREMENT: Final = 10000
 MESSAGE_TYPE_COUNT: Final = 11
@@ -297,6 +297,11 @@ class Node:
         head = self.master or self
         return head.own_shard_id or head.node_id[::-1]
 
+    @property
+    def slot_bits(self) -> int:
+        """Its slots as a number."""
+        return int.from_bytes(self.slots, "little")
+
     def owns(self, slot: int) -> bool:
         """Return whether this node owns ``slot``."""
         return bool(self.slots[slot >> 3] & (1 << (slot & 7)))
@@ -393,6 +398,10 @@ class ClusterState:
     slot_config.py uses them."""
     not_claimed: int = attrs.field(default=0, repr=False)
     """Bit set of slots that their owner no longer claims. UPDATE messages leave them out."""
+    leaving: int = attrs.field(default=0, repr=False)
+    """Bit set of the slots that this node's shard has granted in a whole move that is still open."""
+    has_open_move: bool = False
+    """True while this node's shard has an open whole move, in either direction."""
     current_epoch: int = 0
     last_vote_epoch: int = 0
     size: int = 1
@@ -605,6 +614,32 @@ class ClusterState:
         node.slot_count += count
         node.slot_edges ^= {first, last + 1}
         self.routing_version += 1
+
+    def assign_slots(self, bits: int, node: Node | None) -> None:
+        """Give many slots to ``node`` or to no node, in place of their owners. It takes a step for each range."""
+        bits &= ~(0 if node is None else node.slot_bits)
+        if not bits:
+            return
+        for owner in self.nodes.values():
+            if owner.slot_count and owner.slot_bits & bits:
+                self._set_slots(owner, owner.slot_bits & ~bits)
+        for first, last in bits_to_ranges(bits):
+            self.owners[first : last + 1] = [node] * (last - first + 1)
+        if node is not None:
+            if not node.slot_count and self._masters_have_replicas():
+                node.flags |= NodeFlags.MIGRATE_TO
+            self._set_slots(node, node.slot_bits | bits)
+        if self.imported:
+            for slot in bits_to_slots(bits):
+                self.imported.pop(slot, None)
+        self.not_claimed &= ~bits
+        self.routing_version += 1
+
+    @staticmethod
+    def _set_slots(node: Node, bits: int) -> None:
+        node.slots, node.slot_count = bytearray(bits.to_bytes(BITMAP_BYTES, "little")), bits.bit_count()
+        node.slot_edges = {edge for first, last in bits_to_ranges(bits) for edge in (first, last + 1)}
+        node.slots_text = None
 
     def hand_over_slots(self, owner: Node, heir: Node) -> bool:
         """Give all slots of ``owner`` to ``heir``, which has none. Return False if one of them is being moved."""

@@ -100,6 +100,24 @@ def bits_to_slots(bits: int) -> list[int]:
     return bitmap_to_slots(bits.to_bytes(BITMAP_BYTES, "little"))
 
 
+def bits_to_ranges(bits: int) -> list[SlotRange]:
+    """Return the ranges of slots that are set in a number."""
+    return bitmap_to_ranges(bits.to_bytes(BITMAP_BYTES, "little"))
+
+
+def ranges_to_bits(ranges: Iterable[tuple[int, int]]) -> int:
+    """Return the number in which exactly the slots of these ranges are set."""
+    bits = 0
+    for start, end in ranges:
+        bits |= (2 << end) - (1 << start)
+    return bits
+
+
+def lowest_slot(bits: int) -> int:
+    """Return the first slot that is set in a number."""
+    return (bits & -bits).bit_length() - 1
+
+
 def parse_slot(text: str) -> int:
     """Parse one slot number. Raises SlotRangeError."""
     # isdecimal() alone would accept digits of other scripts, which int() reads too.

@@ -1,0 +1,116 @@
+"""The owners of slots in a whole move: the answers and the changes that cluster.slots.moves needs of cluster state.
+
+Invariants  Slots that this node has given away count as not claimed until their new owner claims them.
+Units       Sets of slots are numbers with one bit for each slot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from cluster.gossip import slot_config
+from cluster.gossip.engine_context import SAVE_UPDATE, Context
+from cluster.gossip.state import Condition, Node, Todo
+from cluster.slots.ledger import Peer
+from cluster.slots.move_context import Master
+
+
+class SlotOwners:
+    """The implementation of ``Owners`` for one cluster engine. Its effects leave with the next ``before_sleep``."""
+
+    def __init__(self, ctx: Context) -> None:
+        self._ctx = ctx
+
+    def my_id(self) -> str:
+        return self._ctx.state.myself.node_id
+
+    def is_master(self) -> bool:
+        state = self._ctx.state
+        return state.myself.is_master and not state.lacks_data
+
+    def on_promotion(self, function: Callable[[], None]) -> None:
+        self._ctx.hooks.on_promotion.append(function)
+
+    def open_slots_error(self) -> bytes:
+        if self._ctx.state.importing:
+            return b"ERR Slots are being manually imported"
+        return b"ERR Slots are being manually migrated" if self._ctx.state.migrating else b""
+
+    def mine(self) -> int:
+        master = self._ctx.state.myself.shard_master
+        return 0 if master is None else master.slot_bits
+
+    def is_owner(self, node_id: str, slots: int) -> bool:
+        node = self._ctx.state.find(node_id)
+        return node is not None and not slots & ~node.slot_bits
+
+    def claimed(self, slots: int, by: Peer | None = None) -> int:
+        state, bits = self._ctx.state, 0
+        target = None if by is None else self._master(by)
+        for node in state.nodes.values():
+            if node.slot_count and not self._is_of_my_shard(node):
+                if by is None or node is target or node.node_id == by.node_id or node.shard_id == by.shard_id:
+                    bits |= node.slot_bits
+        return slots & bits & ~state.not_claimed
+
+    def _is_of_my_shard(self, node: Node) -> bool:
+        """A former master of this shard counts unless it has a greater epoch, because then it has replaced this one."""
+        myself = self._ctx.state.myself
+        is_former = node.shard_id == myself.shard_id and node.config_epoch <= myself.config_epoch
+        return node is myself.shard_master or is_former
+
+    def peer(self, node_id: str) -> Peer | None:
+        node = self._ctx.state.find(node_id)
+        return None if node is None or node.in_handshake else Peer(node_id, node.shard_id)
+
+    def master_of(self, peer: Peer) -> Master | None:
+        node = self._master(peer)
+        if node is None:
+            return None
+        is_working = node.is_master and node.has_address and not node.is_suspected
+        return Master(node.node_id, is_working, node.members != 0, Condition.IS_DURABLE in node.condition)
+
+    def _master(self, peer: Peer) -> Node | None:
+        """Return the latest master of the peer's shard. Without one, return a node that may become its master."""
+        state = self._ctx.state
+        nodes = [node for node in state.nodes.values() if node.shard_id == peer.shard_id and not node.is_myself]
+        if not nodes and (node := state.find(peer.node_id)) is not None:
+            nodes = [node.master or node]  # The shard's id can be unknown after a start.
+        nodes = [node for node in nodes if not node.is_myself]
+        return max(nodes, key=lambda one: (one.is_master, one.config_epoch, not one.is_suspected), default=None)
+
+    def give(self, slots: int, peer: Peer) -> None:
+        ctx, target = self._ctx, self._master(peer)
+        slots &= ~self.claimed(slots)
+        if not slots:
+            return
+        ctx.assign_slots(slots, target if target is not None and target.is_master else None)
+        if target is not None and target.is_master:
+            ctx.state.not_claimed |= slots
+        # The target's claim follows at once, and the entry in the ledger keeps the grant. So no sync delays it.
+        ctx.todo(SAVE_UPDATE)
+
+    def take(self, slots: int, former: Peer | None) -> None:
+        ctx, master = self._ctx, self._ctx.state.myself.shard_master
+        if master is None:
+            return
+        ctx.assign_slots(slots, master)
+        ctx.state.not_claimed &= ~slots
+        ctx.todo(SAVE_UPDATE)
+        if master.is_myself:
+            ctx.take_next_epoch()
+            ctx.todo(Todo.ANNOUNCE)
+            if former is not None and (source := self._master(former)) is not None:
+                slot_config.note_whole_import(ctx, slots, source)
+
+    def note_moves(self, leaving: int, *, is_open: bool) -> None:
+        self._ctx.state.leaving, self._ctx.state.has_open_move = leaving, is_open
+
+    def last_slot_may_be_gone(self, peer: Peer) -> None:
+        ctx, state, heir = self._ctx, self._ctx.state, self._master(peer)
+        if state.myself.slot_count or state.importing or heir is None or not heir.is_master:
+            return
+        if ctx.settings.cluster_allow_replica_migration and not state.durable_members:
+            slot_config.reconfigure_as_replica_of(ctx, heir, is_successor=False)
+        else:
+            slot_config.log_last_slot_gone(ctx, heir)

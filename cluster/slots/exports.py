@@ -1,0 +1,323 @@
+"""The source's part of a whole move.
+
+Steps       The source sends a snapshot of the slots and their later writes, and pauses these writes at the target's
+            request. It records the grant, and sends it when every successor has that entry. It deletes the keys when
+            the target's shard has answered DONE.
+Invariants  After the grant, the source serves the slots again only if the target's shard has answered UNKNOWN, or has
+            left the cluster. Each attempt has a name of its own, so a late message belongs to no later attempt.
+Valkey      Valkey answers neither. Its claim on the bus counts as DONE, and GRANT_MS without one as UNKNOWN.
+Units       Monotonic milliseconds.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable
+from typing import Final
+
+from cluster.slots import move_effects as wire
+from cluster.slots.ledger import Entry, Phase
+from cluster.slots.move_context import Job, MoveContext
+from cluster.slots.move_effects import Connect, Link, SendSnapshot
+from cluster.slots.ranges import bits_to_ranges
+
+RETRY_MS: Final = 100
+CONNECT_MS: Final = 5000
+PAUSE_MS: Final = 5000
+"""The longest pause of writes before the grant. Then the attempt is given up."""
+GRANT_MS: Final = 10_000
+COPIES_MAX: Final = 10
+"""The number of snapshots that one master sends for a move."""
+UNSENT_BYTES_MAX: Final = 65536
+"""Writes are paused only when no more than this waits for the socket."""
+CANCELLED: Final = "Cancelled by the operator"
+_PASSING_ERRORS: Final = (
+    b"-LOADING",
+    b"-BUSY",
+    b"-TRYAGAIN",
+    b"-CLUSTERDOWN",
+    b"-MASTERDOWN",
+    b"-ERR max number of clients",
+    b"-ERR Slot migration can only be used on primary nodes",
+    b"-ERR Target node does not ",
+    b"-ERR Slot is already being imported",
+    b"-ERR Requested slots span multiple shards",
+)
+"""The replies of a target that starts, fails over, or has not yet heard of the source's failover."""
+
+
+class State(enum.Enum):
+    """The states of an export. The first word of a value is the state in CLUSTER GETSLOTMIGRATIONS."""
+
+    CONNECTING = "connecting"
+    SNAPSHOTTING = "snapshotting"
+    REPLICATING = "replicating"
+    WAITING_TO_PAUSE = "waiting-to-pause"
+    PAUSED = "failover-paused"
+    RECORDING_GRANT = "failover-paused (recording)"
+    GRANTED = "failover-granted"
+    RESUMING = "failover-granted (resuming)"
+    TAKING_BACK = "failover-granted (taking back)"
+    DELETING = "cleaning-up"
+
+
+_BEFORE_GRANT: Final = tuple(State)[: tuple(State).index(State.GRANTED)]
+
+
+class Export(Job):
+    """The move of some slots to another shard."""
+
+    def __init__(self, ctx: MoveContext, entry: Entry) -> None:
+        """Begin a move, or take up one from the ledger."""
+        super().__init__(ctx, entry)
+        self.state = State.CONNECTING
+        self.copies = 0
+        self.problem = ""
+        """The cause for which the last link has ended."""
+        self._connect_ms = 0
+        self._paused_ms = self._granted_ms = ctx.now_ms
+        self._goes_by_claims = False
+        self._taken_back = 0
+        if entry.name not in ctx.ledger.open:
+            self._record(entry)
+            self._log("begins.")
+        elif entry.phase is Phase.RELEASED:
+            self.state = State.DELETING
+        elif entry.phase is Phase.GRANTED and entry.slots & ~ctx.owners.mine():
+            self.state = State.RESUMING
+        else:  # A master that has restarted with the slots in its nodes.conf has sent no grant.
+            self._try_again("This master has taken up the move")
+
+    @property
+    def paused(self) -> int:
+        """The slots whose writes must wait."""
+        return self.entry.slots if self.state in (State.PAUSED, State.RECORDING_GRANT) else 0
+
+    @property
+    def closed(self) -> int:
+        """The slots whose requests must wait. The target would send a client back before its claim."""
+        ctx, slots = self._ctx, self.entry.slots
+        if self.state in _BEFORE_GRANT:
+            return 0
+        if self.state is State.DELETING or ctx.now_ms - self._granted_ms > ctx.doubt_ms:
+            return slots & ctx.owners.mine()
+        return slots & ~ctx.owners.claimed(slots)
+
+    def advance(self) -> None:
+        """Take the next step, if it is due."""
+        if self.state in _BEFORE_GRANT and self._is_disturbed():
+            return
+        _STEPS[self.state](self)
+        if self.link is not None and self.link.reply:
+            self._keep_alive()
+
+    def _enter(self, state: State) -> None:
+        self.state = state
+        self._entered()
+
+    # -- before the grant -------------------------------------------------------------------------------
+
+    def _is_disturbed(self) -> bool:
+        """End the move or the attempt if it cannot go on. Return whether that has happened."""
+        ctx, link = self._ctx, self.link
+        failure = self.failure or (link.failure if link is not None else "")
+        if self.entry.slots & ~ctx.owners.mine():
+            failure = "Slots are no longer owned by this node"
+        if failure:
+            self._fail(failure)
+        elif self.state is State.CONNECTING:
+            return False
+        elif loss := self._loss_of_link():
+            self._try_again(loss)
+        elif self.paused and ctx.now_ms - self._paused_ms > PAUSE_MS:
+            self._try_again("Writes were paused for too long, because the target or a replica is slow")
+        else:
+            return False
+        return True
+
+    def _fail(self, cause: str) -> None:
+        self.close_link(cause)
+        is_cancelled = cause == CANCELLED
+        phase = Phase.CANCELLED if is_cancelled else Phase.FAILED
+        self._record(self.entry._replace(phase=phase, message="" if is_cancelled else cause))
+        self._log(f"has ended, and the slots have not moved. {cause}.", is_warning=not is_cancelled)
+        self.is_over = True
+
+    def _try_again(self, cause: str) -> None:
+        if self.copies >= COPIES_MAX:
+            self._fail(f"Gave up after {COPIES_MAX} attempts. {cause}")
+            return
+        self.close_link(cause)
+        attempt = f"{self.entry.name[:28]}{self._ctx.rng.getrandbits(48):012x}"
+        self._record(self.entry._replace(phase=Phase.EXPORTING, attempt=attempt))
+        self._log(f"begins again. {cause}.")
+        self.problem, self._connect_ms = cause, self._ctx.now_ms + RETRY_MS * self.copies
+        self._goes_by_claims = False
+        self._enter(State.CONNECTING)
+
+    def _connecting(self) -> None:
+        ctx = self._ctx
+        reply = self._greet(wire.ESTABLISH)
+        if reply == b"+OK":
+            assert self.link is not None
+            self.link.takes_data = True
+            self._send(wire.ACK)
+            ctx.effects.append(SendSnapshot(self.link))
+            self.copies, self.began_ms, self.problem = self.copies + 1, ctx.now_ms, ""
+            self._enter(State.SNAPSHOTTING)
+        elif reply and not reply.startswith(_PASSING_ERRORS):
+            self._fail(self.problem)
+        elif ctx.owners.master_of(self.entry.peer) is None:
+            self._fail("The target has left the cluster")
+        elif self._age_ms() > ctx.doubt_ms:
+            self._fail(self.problem or "The target's shard has no working master")
+
+    def _greet(self, word: bytes) -> bytes:
+        """Connect to the target's master, and send ESTABLISH or RESUME. Return the reply, or nothing so far."""
+        ctx, link, entry = self._ctx, self.link, self.entry
+        if link is None:
+            master = ctx.owners.master_of(entry.peer)
+            if master is not None and master.is_working and ctx.now_ms >= self._connect_ms:
+                self.link = Link(entry.attempt, entry.slots, master.node_id, master.is_hashslot, heard_ms=ctx.now_ms)
+                ctx.effects.append(Connect(self.link))
+            return b""
+        if link.reply == b"+OK":
+            return link.reply
+        is_late = ctx.now_ms - link.heard_ms > CONNECT_MS
+        problem = link.failure or self._loss_of_link() or ("The target does not answer" if is_late else "")
+        if link.reply:
+            problem = f"The target refuses: {link.reply[1:300].decode('utf-8', 'replace')}"
+        if problem:
+            self.problem, self._connect_ms = problem, ctx.now_ms + RETRY_MS
+            self.close_link()
+        elif link.is_connected and not link.sent_ms:
+            self._send(word, *self._greeting(link))
+        return link.reply
+
+    def _greeting(self, link: Link) -> list[bytes]:
+        ctx = self._ctx
+        self.size = size = ctx.data.size_of(link.slots)
+        words = [b"SOURCE", ctx.owners.my_id().encode(), b"NAME", link.name.encode(), b"SLOTSRANGE"]
+        words += [b"%d" % slot for one in bits_to_ranges(link.slots) for slot in one]
+        if link.is_extended:
+            words += [b"KEYS", b"%d" % size.keys, b"BYTES", b"%d" % size.memory_bytes]
+            words += [b"DATABASES", b"%d" % size.databases]
+        return words
+
+    def _snapshotting(self) -> None:
+        if self.link is not None and self.link.is_snapshot_sent:
+            self._send(wire.SNAPSHOT_EOF)
+            self._enter(State.REPLICATING)
+
+    def _replicating(self) -> None:
+        if self._has_heard(wire.REQUEST_PAUSE):
+            self._enter(State.WAITING_TO_PAUSE)
+            self._waiting_to_pause()
+
+    def _waiting_to_pause(self) -> None:
+        """Pause when link and replicas have caught up, so that the pause is short."""
+        assert self.link is not None
+        if self._is_safe() and self.link.unsent_bytes <= UNSENT_BYTES_MAX:
+            self._send(wire.PAUSED)
+            self.link.takes_data, self._paused_ms = False, self._ctx.now_ms
+            self._enter(State.PAUSED)
+        elif self._age_ms() > self._ctx.silence_ms:
+            self._fail("The target, or a replica of the source, does not catch up with the writes")
+
+    def _paused(self) -> None:
+        if self._has_heard(wire.REQUEST_FAILOVER):
+            self._record(self.entry._replace(phase=Phase.GRANTED))
+            self._enter(State.RECORDING_GRANT)
+
+    def _recording_grant(self) -> None:
+        assert self.link is not None
+        if self._is_safe():
+            self._ctx.owners.give(self.entry.slots, self.entry.peer)
+            self._send(wire.FAILOVER_GRANTED)
+            self._granted_ms, self._goes_by_claims = self._ctx.now_ms, not self.link.is_extended
+            self._enter(State.GRANTED)
+
+    # -- after the grant --------------------------------------------------------------------------------
+
+    def _granted(self) -> None:
+        link = self.link
+        if self._has_heard(wire.DONE):
+            self._release(self.entry.slots)
+        elif self._has_heard(wire.UNKNOWN):
+            self._take_back("The target's shard has lost the keys")
+        elif self._goes_by_claims:
+            self._follow_claims()
+        elif link is None or link.failure or self._loss_of_link():
+            self.close_link()
+            self._connect_ms = self._ctx.now_ms + RETRY_MS
+            self._enter(State.RESUMING)
+
+    def _resuming(self) -> None:
+        """Ask the target's shard for the outcome. A successor first makes sure that the grant is final."""
+        ctx = self._ctx
+        master = ctx.owners.master_of(self.entry.peer)
+        if not self._is_safe():
+            return
+        if master is None:
+            if self._age_ms() > ctx.settings.cluster_node_timeout:
+                self.failure = "The target has left the cluster"
+                self._take_back(self.failure)
+            return
+        is_foreign = master.is_working and not master.is_hashslot
+        reply = b"" if is_foreign else self._greet(wire.RESUME)
+        if is_foreign or reply == b"+OK" or reply.startswith(b"-ERR unknown subcommand"):
+            self._goes_by_claims = reply != b"+OK"
+            self._enter(State.GRANTED)
+
+    def _follow_claims(self) -> None:
+        entry = self.entry
+        if self._ctx.owners.claimed(entry.slots, entry.peer) == entry.slots:
+            self._release(entry.slots)
+        elif self._age_ms() > GRANT_MS:
+            self._take_back("The target has not claimed the slots")
+
+    def _take_back(self, cause: str) -> None:
+        """Claim the slots again, except for those that a third master has meanwhile."""
+        owners, entry = self._ctx.owners, self.entry
+        self.close_link()
+        moved_on = owners.claimed(entry.slots) & ~owners.claimed(entry.slots, entry.peer)
+        self._taken_back, self.problem = entry.slots & ~moved_on, cause
+        if self._taken_back:
+            owners.take(self._taken_back, None)
+        self._enter(State.TAKING_BACK)
+
+    def _taking_back(self) -> None:
+        """Leave the phase GRANTED only when every successor has the slots again."""
+        if not self._is_safe():
+            return
+        moved_on = self.entry.slots & ~self._taken_back
+        if moved_on:
+            self._release(moved_on, "Some slots have gone to a third node" if self._taken_back else "")
+        else:
+            self._try_again(self.problem)
+
+    def _release(self, slots: int, message: str = "") -> None:
+        self.close_link()
+        self._record(self.entry._replace(phase=Phase.RELEASED, slots=slots, message=message))
+        self._enter(State.DELETING)
+
+    def _deleting(self) -> None:
+        ctx, entry = self._ctx, self.entry
+        if not entry.slots & ~ctx.deleted:
+            self._record(entry._replace(phase=Phase.FAILED if entry.message else Phase.SUCCESS))
+            self._log(f"has ended. {entry.message or 'The target has the slots'}.")
+            self.is_over = True
+
+
+_STEPS: Final[dict[State, Callable[[Export], None]]] = {
+    State.CONNECTING: Export._connecting,
+    State.SNAPSHOTTING: Export._snapshotting,
+    State.REPLICATING: Export._replicating,
+    State.WAITING_TO_PAUSE: Export._waiting_to_pause,
+    State.PAUSED: Export._paused,
+    State.RECORDING_GRANT: Export._recording_grant,
+    State.GRANTED: Export._granted,
+    State.RESUMING: Export._resuming,
+    State.TAKING_BACK: Export._taking_back,
+    State.DELETING: Export._deleting,
+}

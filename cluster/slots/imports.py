@@ -1,0 +1,243 @@
+"""The target's part of a whole move.
+
+Steps       The target runs the source's commands, and keeps the keys hidden. It asks for the grant when every successor
+            has the keys and the entry COMPLETE. It claims the slots at the grant, and answers DONE when every successor
+            knows that.
+Invariants  The target may discard a move at any time before its claim, because the source still has the keys. It
+            answers UNKNOWN only when no successor can take the slots.
+Doubt       A master that finds the entry COMPLETE does not know whether the source has granted the slots. It waits for
+            RESUME. A source of Valkey never sends that, and a plain shard can lose its ledger. For these, slots that no
+            master claims count as granted.
+Units       Monotonic milliseconds.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable
+from typing import Final
+
+from cluster.slots import move_effects as wire
+from cluster.slots.ledger import Entry, Phase
+from cluster.slots.move_context import Job, MoveContext
+from cluster.slots.move_effects import Link
+
+UNCLAIMED_MS: Final = 500
+"""The time for which no master may claim the slots of a source of Valkey, before they count as granted."""
+
+
+class State(enum.Enum):
+    """The states of an import. The first word of a value is the state in CLUSTER GETSLOTMIGRATIONS."""
+
+    RECEIVING = "receiving-snapshot"
+    CATCHING_UP = "waiting-for-replicas"
+    WAITING_FOR_PAUSED = "waiting-for-paused"
+    RECORDING_KEYS = "waiting-for-replicas (complete)"
+    REQUESTED = "failover-requested"
+    IN_DOUBT = "failover-requested (in doubt)"
+    CLAIMED = "failover-granted"
+    CONFIRMING = "success"
+    DELETING = "cleaning-up"
+    DENYING = "failed"
+
+
+_LINKED: Final = tuple(State)[: tuple(State).index(State.IN_DOUBT)]
+"""The states that need the link on which the move began."""
+
+
+class Import(Job):
+    """The move of some slots from another shard."""
+
+    def __init__(self, ctx: MoveContext, entry: Entry, link: Link | None = None) -> None:
+        """Begin a move with its link, or take up one from the ledger."""
+        super().__init__(ctx, entry)
+        self.state = State.RECEIVING
+        self._is_synced: Callable[[], bool] | None = None
+        self._is_granted = False
+        self._was_claimed = True
+        if link is not None:
+            self.link, link.takes_data = link, True
+            self._record(entry)
+            self._log("begins.")
+        elif entry.phase is Phase.IMPORTING:
+            self._discard("The target's master has changed or restarted")
+        else:
+            self.state = _STATE_OF_PHASE.get(entry.phase, State.DENYING)
+
+    def resume(self, link: Link) -> None:
+        """Take a link on which the source has sent RESUME."""
+        self.close_link()
+        self.link, self._is_granted = link, True
+        if self.state is State.REQUESTED:
+            self._enter(State.IN_DOUBT)
+        elif self.state in _LINKED:
+            self.failure = "The source has lost its link"
+        elif self.state in (State.CONFIRMING, State.DENYING):
+            self._entered()  # The answer must be later than the question: this master may have been replaced.
+
+    def lose_keys(self) -> None:
+        """Note that the keys are gone, so that the source gets no DONE for them."""
+        self._record(self.entry._replace(phase=Phase.FAILED, message="Another master has taken the slots"))
+        self.close_link()
+        self._enter(State.DENYING)
+
+    def advance(self) -> None:
+        """Take the next step, if it is due."""
+        if self.state in _LINKED:
+            if self._is_disturbed():
+                return
+        elif self._loss_of_link():
+            self.close_link()
+        _STEPS[self.state](self)
+        self._keep_alive()
+
+    def _enter(self, state: State) -> None:
+        self.state, self._is_synced = state, None
+        self._entered()
+
+    # -- before the claim -------------------------------------------------------------------------------
+
+    def _is_disturbed(self) -> bool:
+        """End the move, or begin to doubt, if it cannot go on with its link. Return whether that has happened."""
+        link = self.link
+        assert link is not None
+        if failure := self.failure or link.failure:
+            self._discard(failure)
+        elif self.state is State.REQUESTED and self._has_heard(wire.FAILOVER_GRANTED):
+            return False
+        elif self.entry.slots & self._ctx.owners.mine():
+            self._discard("Slots were unexpectedly assigned to myself during import")
+        elif loss := self._loss_of_link():
+            self.close_link()
+            if self.state is State.REQUESTED and link.is_extended:
+                self._enter(State.IN_DOUBT)
+            else:
+                self._discard(loss)
+        else:
+            return False
+        return True
+
+    def _discard(self, cause: str) -> None:
+        if not self._is_granted:
+            self.close_link(cause)
+        self._record(self.entry._replace(phase=Phase.DISCARDED, message=cause))
+        self._log(f"has ended, and its keys are dropped. {cause}.", is_warning=True)
+        self._enter(State.DELETING)
+
+    def _receiving(self) -> None:
+        if self._has_heard(wire.SNAPSHOT_EOF):
+            self._enter(State.CATCHING_UP)
+            self._catching_up()
+
+    def _catching_up(self) -> None:
+        """Let the replicas catch up before the source pauses its writes."""
+        if self._is_safe():
+            self._send(wire.REQUEST_PAUSE)
+            self._enter(State.WAITING_FOR_PAUSED)
+        elif self._age_ms() > self._ctx.silence_ms:
+            self._discard("A replica of the target does not acknowledge the keys")
+
+    def _waiting_for_paused(self) -> None:
+        assert self.link is not None
+        if self._has_heard(wire.PAUSED):
+            self.link.takes_data = False
+            self._record(self.entry._replace(phase=Phase.COMPLETE))
+            self._enter(State.RECORDING_KEYS)
+
+    def _recording_keys(self) -> None:
+        if self._is_safe():
+            self._send(wire.REQUEST_FAILOVER)
+            self._enter(State.REQUESTED)
+
+    def _requested(self) -> None:
+        if self._has_heard(wire.FAILOVER_GRANTED):
+            self._claim()
+
+    def _in_doubt(self) -> None:
+        ctx, entry = self._ctx, self.entry
+        is_claimed = bool(ctx.owners.claimed(entry.slots))
+        if is_claimed != self._was_claimed:
+            self._was_claimed = is_claimed
+            self._entered()
+        source = ctx.owners.master_of(entry.peer)
+        is_foreign = source is None or not source.is_hashslot
+        if not entry.slots & ~ctx.owners.mine():
+            self._enter(State.CLAIMED)
+        elif self.failure:
+            self._discard(self.failure)
+        elif self._is_granted:
+            self._claim()
+        elif source is not None and not source.is_working:
+            self._entered()
+        elif is_claimed:
+            if self._age_ms() > ctx.doubt_ms:
+                self._discard("The source has kept the slots")
+        elif not (source and source.is_durable) and self._age_ms() > (UNCLAIMED_MS if is_foreign else ctx.doubt_ms):
+            self._claim()
+
+    def _claim(self) -> None:
+        self._ctx.owners.take(self.entry.slots, self.entry.peer)
+        self._enter(State.CLAIMED)
+
+    # -- the outcome ------------------------------------------------------------------------------------
+
+    def _claimed(self) -> None:
+        if self.entry.slots & ~self._ctx.owners.mine():
+            self._enter(State.IN_DOUBT)
+            self._is_granted = False
+            self.close_link()  # The source asks again, if it still wants to give the slots.
+        elif self._is_safe():
+            self._record(self.entry._replace(phase=Phase.SUCCESS))
+            self._log("has ended. This shard has the slots.")
+            self._enter(State.CONFIRMING)
+
+    def _confirming(self) -> None:
+        if self.link is not None and self.link.is_extended:
+            if not self._is_safe():
+                return
+            self._is_synced = self._is_synced or self._ctx.data.ask_for_sync()
+            if not self._is_synced():
+                return
+            self._send(wire.DONE)
+        elif self.link is not None and self._age_ms() < self._ctx.settings.cluster_node_timeout:
+            return  # Valkey takes a link that ends before the claim arrives for a failure. It closes the link itself.
+        self._end()
+
+    def _deleting(self) -> None:
+        if not self.entry.slots & ~self._ctx.deleted:
+            self._record(self.entry._replace(phase=Phase.FAILED))
+            self._enter(State.DENYING)
+
+    def _denying(self) -> None:
+        ctx, entry = self._ctx, self.entry
+        if self.link is not None:
+            if entry.slots & ctx.owners.mine():  # A successor can have the slots without the keys.
+                ctx.owners.give(entry.slots & ctx.owners.mine(), entry.peer)
+                self._entered()
+            if not self._is_safe():
+                return
+            self._send(wire.UNKNOWN)
+        self._end()
+
+    def _end(self) -> None:
+        self.close_link()
+        self.is_over = True
+
+
+_STATE_OF_PHASE: Final = {
+    Phase.COMPLETE: State.IN_DOUBT,
+    Phase.DISCARDED: State.DELETING,
+    Phase.SUCCESS: State.CONFIRMING,
+}
+_STEPS: Final[dict[State, Callable[[Import], None]]] = {
+    State.RECEIVING: Import._receiving,
+    State.CATCHING_UP: Import._catching_up,
+    State.WAITING_FOR_PAUSED: Import._waiting_for_paused,
+    State.RECORDING_KEYS: Import._recording_keys,
+    State.REQUESTED: Import._requested,
+    State.IN_DOUBT: Import._in_doubt,
+    State.CLAIMED: Import._claimed,
+    State.CONFIRMING: Import._confirming,
+    State.DELETING: Import._deleting,
+    State.DENYING: Import._denying,
+}

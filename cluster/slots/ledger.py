@@ -1,0 +1,125 @@
+"""The ledger of a shard: one entry for each whole move of slots, with the phase that the move has reached.
+
+Role        The ledger belongs to the data. A master appends each changed entry to its stream and its append-only file,
+            and snapshots carry the entries. So a successor knows the phase that fits its keys.
+Invariants  The text of an entry is ASCII, and one line. Parsers raise ValueError and nothing else.
+Units       Sets of slots are numbers with one bit for each slot.
+"""
+
+from __future__ import annotations
+
+import enum
+from typing import Final, NamedTuple
+from urllib.parse import quote, unquote
+
+from cluster.slots.ranges import bits_to_ranges, is_node_id, parse_range, ranges_to_bits
+
+ENDED_MAX: Final = 1000
+"""The number of ended moves that a ledger keeps."""
+
+
+class Phase(enum.Enum):
+    """The phases of a move. The values stand in the stream and in files."""
+
+    EXPORTING = "exporting"
+    """The source serves the slots, and copies their keys."""
+    GRANTED = "granted"
+    """The source has given the slots away. It keeps the keys until the target's shard has answered."""
+    RELEASED = "released"
+    """The source deletes the keys."""
+    IMPORTING = "importing"
+    """The target has a part of the keys."""
+    COMPLETE = "complete"
+    """The target has all keys, and takes the slots if the source grants them."""
+    DISCARDED = "discarded"
+    """The target deletes the keys, and will never take the slots in this move."""
+    SUCCESS = "success"
+    FAILED = "failed"
+    CANCELLED = "cancelled"
+
+
+ENDS: Final = frozenset({Phase.SUCCESS, Phase.FAILED, Phase.CANCELLED})
+
+
+class Peer(NamedTuple):
+    """The other end of a move: its master at the beginning, and its shard. Empty in entries of Valkey's masters."""
+
+    node_id: str = ""
+    shard_id: str = ""
+
+
+class Entry(NamedTuple):
+    """One move, as one of its two shards knows it."""
+
+    name: str
+    is_export: bool
+    phase: Phase
+    slots: int
+    peer: Peer
+    created_s: int
+    """Unix time."""
+    attempt: str = ""
+    """At the source: the name under which the target knows the present attempt. Only this attempt can be granted."""
+    message: str = ""
+    """The cause of a failure."""
+
+
+def format_entry(entry: Entry) -> str:
+    """Return the entry as one line."""
+    ranges = ",".join(map(str, bits_to_ranges(entry.slots)))
+    side = "export" if entry.is_export else "import"
+    words = (entry.name, side, entry.phase.value, ranges, *entry.peer, str(entry.created_s), entry.attempt)
+    return " ".join([*words, quote(entry.message)])
+
+
+def parse_entry(text: str) -> Entry:
+    """Read the result of :func:`format_entry`. Further words are ignored, so that a later release can add some."""
+    name, side, phase, ranges, node_id, shard_id, created_s, attempt, message, *_ = text.split(" ")
+    if len(name) != 40 or not all(is_node_id(word) for word in (node_id, shard_id, attempt) if word):
+        raise ValueError("invalid name")
+    slots = ranges_to_bits(map(parse_range, ranges.split(",")))
+    peer = Peer(node_id, shard_id)
+    return Entry(name, side == "export", Phase(phase), slots, peer, int(created_s), attempt, unquote(message))
+
+
+class Ledger:
+    """The entries of one node, by name."""
+
+    def __init__(self) -> None:
+        self.open: dict[str, Entry] = {}
+        self.ended: dict[str, Entry] = {}
+        """The oldest is first."""
+
+    def find(self, name: str) -> Entry | None:
+        return self.open.get(name) or self.ended.get(name)
+
+    def put(self, entry: Entry) -> None:
+        """Add an entry, or replace the one with its name."""
+        self.ended.pop(entry.name, None)
+        if entry.phase not in ENDS:
+            self.open[entry.name] = entry
+            return
+        self.open.pop(entry.name, None)
+        self.ended[entry.name] = entry
+        if len(self.ended) > ENDED_MAX:
+            del self.ended[next(iter(self.ended))]
+
+    def slots_in(self, *phases: Phase) -> int:
+        """Return the slots of the open moves in these phases; without a phase, of all open moves."""
+        slots = 0
+        for entry in self.open.values():
+            if not phases or entry.phase in phases:
+                slots |= entry.slots
+        return slots
+
+    def to_save(self) -> list[Entry]:
+        """Return the entries for a snapshot. A source that was away may still ask about a finished import."""
+        return [*(entry for entry in self.ended.values() if entry.phase is Phase.SUCCESS), *self.open.values()]
+
+    def imported(self) -> int:
+        """Return the slots whose last finished move has brought them here."""
+        slots = 0
+        for entry in self.ended.values():
+            if entry.phase is Phase.SUCCESS:
+                slots = slots & ~entry.slots if entry.is_export else slots | entry.slots
+        return slots
