@@ -177,7 +177,7 @@ def cluster_countkeysinslot(client: Session, argv: list[bytes]) -> bytes:
     slot = parse_integer(argv[2])
     if not 0 <= slot < SLOT_COUNT:
         raise CommandError(b"ERR Invalid slot")
-    return integer(client.db.table.slot_size(slot))
+    return integer(client.db.visible_slot_size(slot))
 
 
 @command("cluster|getkeysinslot")
@@ -187,17 +187,17 @@ def cluster_getkeysinslot(client: Session, argv: list[bytes]) -> bytes:
     Unlike in Redis, there may be several slots, as in ``0-99,120``. ``count`` then limits the keys of all together.
     """
     cluster_state(client)
-    table = client.db.table
+    db = client.db
     if _names_several(argv[2]):
         limit = parse_integer(argv[3])
         if limit < 0:
             raise CommandError(b"ERR Invalid slot or number of keys")
-        several = chain.from_iterable(table.slot_keys(slot, limit) for slot in parse_slots(argv[2]))
+        several = chain.from_iterable(db.visible_slot_keys(slot, limit) for slot in parse_slots(argv[2]))
         return bulk_array(list(islice(several, limit)))
     slot, limit = parse_integer(argv[2]), parse_integer(argv[3])
     if not 0 <= slot < SLOT_COUNT or limit < 0:
         raise CommandError(b"ERR Invalid slot or number of keys")
-    return bulk_array(table.slot_keys(slot, limit))
+    return bulk_array(db.visible_slot_keys(slot, limit))
 
 
 def _set_slots(client: Session, order: Callable[[], list[LocalEffect]]) -> bytes:

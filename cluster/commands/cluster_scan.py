@@ -80,9 +80,9 @@ def clusterscan(client: Session, argv: list[bytes]) -> bytes:
 
 def _scan_slot(db: Database, slot: int, position: int, count: int) -> tuple[int, list[bytes]]:
     """Return the next position in a slot, or 0 at its end, and some of its keys."""
-    size = db.table.slot_size(slot)
+    size = db.visible_slot_size(slot)
     if size <= _WHOLE_SLOT_KEYS or size <= max(count, len(db) // _WHOLE_SLOT_SHARE):
-        keys = db.table.slot_keys(slot, -1)
+        keys = db.visible_slot_keys(slot, -1)
         return 0, [key for key in keys if position_of(key) >= position] if position else keys
     position, keys = db.table.scan(position, count * len(db) // size)
     return position, [key for key in keys if key_slot(key) == slot]

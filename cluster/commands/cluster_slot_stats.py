@@ -47,9 +47,9 @@ def cluster_slot_stats(client: Session, argv: list[bytes]) -> bytes:
 def _metrics(client: Session) -> dict[bytes, Callable[[int], int]]:
     """Return the function of each metric that the settings allow."""
     server = client.server
-    tables = [database.table for database in server.keyspace.databases if len(database)]
+    databases = [database for database in server.keyspace.databases if len(database)]
     metrics: dict[bytes, Callable[[int], int]] = {
-        b"key-count": lambda slot: sum(table.slot_size(slot) for table in tables)
+        b"key-count": lambda slot: sum(database.visible_slot_size(slot) for database in databases)
     }
     if server.settings.cluster_slot_stats_enabled:
         usage = server.slot_usage

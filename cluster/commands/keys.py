@@ -276,7 +276,8 @@ def move(client: Session, argv: list[bytes]) -> bytes:
 def keys(client: Session, argv: list[bytes]) -> bytes:
     db = client.db
     matches = compile_glob(argv[1])
-    return bulk_array([key for key, _value in db.items() if matches(key) and not db.is_expired(key)])
+    found = [key for key, _value in db.items() if matches(key) and not db.is_expired(key)]
+    return bulk_array(db.keyspace.hidden.visible(found))
 
 
 @command("scan", Flag.TOUCHES_ARBITRARY_KEYS)
@@ -286,6 +287,8 @@ def scan(client: Session, argv: list[bytes]) -> bytes:
     wanted_type = options.wanted_type
     db = client.db
     cursor, found = db.table.scan(cursor, options.count)
+    if db.keyspace.hides_slots:
+        found = db.keyspace.hidden.visible(found)
     if options.matches is not None:
         found = list(filter(options.matches, found))
     if wanted_type is not None and _SCAN_PEEKS_AT_TYPE.of(client.server.settings):
@@ -306,7 +309,7 @@ def scan(client: Session, argv: list[bytes]) -> bytes:
 
 @command("dbsize")
 def dbsize(client: Session, argv: list[bytes]) -> bytes:
-    return integer(len(client.db))
+    return integer(client.db.count_visible())
 
 
 _FLUSH_NOW_US = 5000

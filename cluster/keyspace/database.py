@@ -22,13 +22,17 @@ from cluster.keyspace.digest import EMPTY_DIGEST, mix, xor
 from cluster.keyspace.effects import FileOnly, Housekeeping
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.expiry_policy import ExpiryPolicy
+from cluster.keyspace.hidden_slots import HiddenSlots
 from cluster.keyspace.packed import pack, unpack
 from cluster.keyspace.reclaim import LAZY_EFFORT, RECLAIMER
+from cluster.keyspace.slot_sizes import measure
 from cluster.keyspace.values import effort, memory_bytes, mix_value
 from cluster.native.kernel import IS_COMPILED
 from cluster.native.members import RankedTable, ranked
 from cluster.native.table import EXPIRED, KEY_CLOCK, TABLE, KeyClock, PackedValue, Table
 from cluster.slots.hashing import key_slot
+from cluster.slots.move_context import Size
+from cluster.slots.ranges import bits_to_slots
 
 Value = Any
 """A string (bytes, int, bytearray: see keyspace.strings) or an instance of a value class. The compiled build stores
@@ -67,6 +71,9 @@ class Keyspace:
         """False while a child process shares the memory; see :meth:`share_with_child`."""
         self.has_slots = has_slots
         """True in cluster mode: database 0 can tell the keys of a slot."""
+        self.hidden = HiddenSlots(random.Random())
+        self.hides_slots = False
+        """True while a slot is hidden; see :meth:`hide`."""
         self.was_flushed = False
         """True after FLUSHALL or FLUSHDB, even if there was no key."""
         self.dirty = 0
@@ -134,6 +141,25 @@ class Keyspace:
             if type(argv) is FileOnly:
                 self.has_file_only_effects = True
 
+    def hide(self, slots: int) -> None:
+        """Hide exactly these slots in all databases: commands that name no key, expiry and eviction skip their keys."""
+        if slots != self.hidden.bits:
+            self.hidden.replace(slots)
+            self.hides_slots = slots != 0
+            for database in self.databases:
+                database.table.count_by_slot(self.hides_slots)
+
+    def size_of(self, slots: int) -> Size:
+        """Return the size of the data in these slots, hidden or not. Call it between commands."""
+        keys = size_bytes = databases = 0
+        numbers = bits_to_slots(slots)
+        for database in self.used.values():
+            database.memory_bytes()
+            count, memory = measure(database.table, numbers)
+            if count:
+                keys, size_bytes, databases = keys + count, size_bytes + memory, max(databases, database.index + 1)
+        return Size(keys, size_bytes, databases)
+
     def table_bytes(self) -> int:
         """Return the memory of all keys and values. Call it between commands: it counts what they have changed."""
         size = self.databases[0].memory_bytes()
@@ -198,7 +224,10 @@ class Database:
         """True if ``announces_new`` is set or the database is not in ``Keyspace.used``: a write checks one flag."""
 
     def _new_table(self) -> Table:
-        return TABLE(self.keyspace.clock, self.keyspace.has_slots)
+        table = TABLE(self.keyspace.clock, self.keyspace.has_slots)
+        if self.keyspace.hides_slots:
+            table.count_by_slot(True)
+        return table
 
     def memory_bytes(self) -> int:
         """Return the memory of the keys and values. A value that fails to tell its size keeps the last one."""
@@ -443,6 +472,8 @@ class Database:
         self.field_schedule, other.field_schedule = other.field_schedule, self.field_schedule
         for database in (self, other):
             database.keyspace.used[database.index] = database
+            if database.keyspace.has_slots:
+                database.table.count_by_slot(database.keyspace.hides_slots)
 
     def set_use(self, key: bytes, idle_s: int | None, frequency: int | None) -> None:
         """Set the last use of a key as RESTORE or a file gives it."""
@@ -458,6 +489,20 @@ class Database:
 
     def __len__(self) -> int:
         return len(self.table)
+
+    def count_visible(self) -> int:
+        """Return the number of keys outside the hidden slots."""
+        return self.keyspace.hidden.count_visible(self.table) if self.keyspace.hides_slots else len(self.table)
+
+    def visible_slot_size(self, slot: int) -> int:
+        """Return the number of keys in a slot, or 0 if the slot is hidden."""
+        return 0 if self.keyspace.hides_slots and self.keyspace.hidden.has_slot(slot) else self.table.slot_size(slot)
+
+    def visible_slot_keys(self, slot: int, count: int) -> list[bytes]:
+        """Return up to ``count`` keys of a slot (all if it is negative), or none if the slot is hidden."""
+        if self.keyspace.hides_slots and self.keyspace.hidden.has_slot(slot):
+            return []
+        return self.table.slot_keys(slot, count)
 
     def parts(self) -> Iterator[tuple[dict[bytes, Value], dict[bytes, int]]]:
         """Yield the values and the expiry times of all keys, some keys at a time, expired ones included.
@@ -478,12 +523,16 @@ class Database:
         return at_ms is not None and at_ms <= self.keyspace.now_ms
 
     def random_key(self) -> bytes | None:
-        """Return a random key, or None. It may be expired if most keys are, and none may be deleted."""
+        """Return a random visible key, or None. It may be expired if most keys are, and none may be deleted."""
         attempts = 0
-        while (key := self.table.random_key(False)) is not None:
+        while (key := self._any_key()) is not None:
             if not (self.is_expired(key) and self._hide_expired(key, key_slot(key))):
                 return key
             attempts += 1
             if attempts >= _RANDOM_KEY_ATTEMPTS and key in self.table:
                 return key
         return None
+
+    def _any_key(self) -> bytes | None:
+        keyspace = self.keyspace
+        return keyspace.hidden.random_key(self.table, False) if keyspace.hides_slots else self.table.random_key(False)

@@ -2,7 +2,7 @@
 
 Role        :class:`Evictor` returns one victim after another. The tables approximate LRU and LFU as Redis does: they
             look at a few random keys, and remember the best candidates. They also know the key that expires first.
-            Nothing is deleted here.
+            Nothing is deleted here. While slots are hidden, this module takes the samples, to leave their keys out.
 Spec        evict.c (evictionPoolPopulate, performEvictions).
 """
 
@@ -13,10 +13,12 @@ from collections.abc import Callable
 from typing import Final
 
 from cluster.keyspace.database import Database, Keyspace
+from cluster.native.table import MOST_COUNT, Table
 
 Victim = tuple[Database, bytes]
 MOST_MS: Final = 1 << 62
 """More than any usual expiry time."""
+_UNPARKED_AT_ONCE: Final = 256
 
 
 class Policy(enum.Enum):
@@ -72,13 +74,19 @@ class Evictor:
         """Return the next victim, or None if the policy allows none."""
         if not self._evicts:
             return None
+        keyspace = self._keyspace
+        if keyspace.hidden.must_unpark and self._must_expire:
+            for database in keyspace.used.values():
+                database.table.unpark(_UNPARKED_AT_ONCE)
         if self._is_random:
             return self._choose_random()
         best_score = -1
         best = None
-        for database in self._keyspace.used.values():
+        for database in keyspace.used.values():
             table = database.table
-            if self._takes_soonest:
+            if keyspace.hides_slots:
+                found = self._visible_victim(table, samples)
+            elif self._takes_soonest:
                 at_ms, key = table.soonest_ms, table.soonest()
                 found = None if at_ms is None or key is None else (MOST_MS - at_ms, key)
             else:
@@ -88,13 +96,31 @@ class Evictor:
                 best = database, found[1]
         return best
 
+    def _visible_victim(self, table: Table, samples: int) -> tuple[int, bytes] | None:
+        """Return the best victim outside the hidden slots, with its score, or None if there is none."""
+        hidden = self._keyspace.hidden
+        if self._takes_soonest:
+            key = hidden.soonest(table)
+            return None if key is None else (MOST_MS - (table.expire_at(key) or 0), key)
+        scored = []
+        for _ in range(max(samples, 1)):
+            key = hidden.random_key(table, self._must_expire)
+            if key is None:
+                return None
+            score = MOST_COUNT - (table.frequency(key) or 0) if self._keyspace.counts_uses else table.idle_ms(key) or 0
+            scored.append((score, key))
+        return max(scored)
+
     def _choose_random(self) -> Victim | None:
         """Return a random key of the next database that has one."""
         databases = list(self._keyspace.used.values())
         for _ in databases:
             self._next_database = (self._next_database + 1) % len(databases)
             database = databases[self._next_database]
-            key = database.table.random_key(self._must_expire)
+            if self._keyspace.hides_slots:
+                key = self._keyspace.hidden.random_key(database.table, self._must_expire)
+            else:
+                key = database.table.random_key(self._must_expire)
             if key is not None:
                 return database, key
         return None

@@ -7,6 +7,8 @@ With lazyfree-lazy-expire off, a large value must be freed before its key disapp
 leaves the key with an empty string. The caller frees the value in steps (keyspace.reclaim), and the next sweep deletes
 the key. Clients see no difference, because an expired key is hidden.
 
+The sweep parks the due keys of hidden slots (keyspace.hidden_slots).
+
 If a key raises an unexpected exception, the sweep reports it and continues with the next key.
 
 Units: Unix ms; µs of budget.
@@ -20,7 +22,7 @@ import heapq
 from cluster.clock import monotonic_us
 from cluster.keyspace.database import Keyspace
 from cluster.keyspace.expiry_policy import ExpiryPolicy
-from cluster.keyspace.field_expiry import expire_due_fields, has_field_due_before
+from cluster.keyspace.field_expiry import expire_due_fields, has_field_due_before, unpark_hashes
 from cluster.keyspace.reclaim import LARGE
 from cluster.keyspace.values import effort
 from cluster.slots.hashing import key_slot
@@ -48,6 +50,10 @@ def expire_due(keyspace: Keyspace, budget_us: int) -> Left:
         _expire_own(keyspace)
         return Left.NOTHING
     deadline_us = monotonic_us() + budget_us
+    while keyspace.hidden.must_unpark:
+        unpark_some(keyspace)
+        if monotonic_us() > deadline_us:
+            return Left.KEYS
     has_fields_left = expire_due_fields(keyspace, deadline_us - budget_us // 2)  # Keys get at least half of the time.
     is_lazy = keyspace.deletion_word == b"UNLINK"
     expired = 0
@@ -56,10 +62,13 @@ def expire_due(keyspace: Keyspace, budget_us: int) -> Left:
         while (key := table.due()) is not None:
             try:
                 value = table.peek(key)
-                if not is_lazy and not isinstance(value, (bytes, int)) and effort(value) > LARGE:
+                if keyspace.hides_slots and keyspace.hidden.has_key(key):
+                    table.park(key)
+                elif not is_lazy and not isinstance(value, (bytes, int)) and effort(value) > LARGE:
                     table.replace(key, b"")  # The value must be freed first. The next sweep deletes the key.
                     return Left.LARGE_VALUES
-                database.expire_now(key, key_slot(key))
+                else:
+                    database.expire_now(key, key_slot(key))
             except Exception:
                 keyspace.report_exception()
                 table.remove(key)  # Otherwise it would be the next one again.
@@ -69,10 +78,19 @@ def expire_due(keyspace: Keyspace, budget_us: int) -> Left:
     return Left.KEYS if has_fields_left else Left.NOTHING
 
 
+def unpark_some(keyspace: Keyspace) -> None:
+    """Return some parked keys or hashes to the sweep. Reset ``must_unpark`` if none is left."""
+    keyspace.hidden.must_unpark = any(
+        database.table.unpark(BATCH) or unpark_hashes(database, BATCH) for database in keyspace.used.values()
+    )
+
+
 def is_due_before(keyspace: Keyspace, unix_ms: int) -> bool:
     """Return whether :func:`expire_due` will have a key to delete before this time."""
     if keyspace.expiry_policy is not ExpiryPolicy.DELETE:
         return bool(keyspace.own_expiries) and keyspace.own_expiries[0][0] < unix_ms
+    if keyspace.hidden.must_unpark:
+        return True
     if any(has_field_due_before(database, unix_ms) for database in keyspace.used.values()):
         return True
     earliest = (database.table.soonest_ms for database in keyspace.used.values())

@@ -7,19 +7,23 @@ Units: Unix ms; monotonic µs for the deadline.
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import Final
 
 from cluster.clock import monotonic_us
 from cluster.keyspace.database import Database, Keyspace
 from cluster.keyspace.effects import Housekeeping
-from cluster.keyspace.expiring_hashes import ExpiringHash
+from cluster.keyspace.expiring_hashes import LATEST_MS, ExpiringHash
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.keyspace.field_schedule import key_of
 from cluster.keyspace.hashes import HashValue
+from cluster.keyspace.hidden_slots import KEYS_TO_COUNT
 from cluster.slots.hashing import key_slot
 
 FIELDS_AT_ONCE: Final = 256
 """The most fields that the sweep deletes between two checks of the time."""
+_PARKED: Final = float(2 * LATEST_MS)
+"""The time in the schedule for a hash in a hidden slot whose fields are due."""
 
 
 def is_expired(keyspace: Keyspace, value: ExpiringHash, field: bytes) -> bool:
@@ -95,8 +99,33 @@ def has_expiring_fields(keyspace: Keyspace) -> bool:
 
 
 def expiring_hashes(db: Database) -> int:
-    """Return the number of hashes with expiring fields, including those that wait to be freed."""
-    return 0 if db.field_schedule is None else len(db.field_schedule)
+    """Return the number of visible hashes with expiring fields, including those that wait to be freed.
+
+    While slots are hidden, a large number is an estimate.
+    """
+    schedule = db.field_schedule
+    if schedule is None:
+        return 0
+    if not (db.keyspace.hides_slots and len(schedule)):
+        return len(schedule)
+    sample = [key_of(name) for name in islice(schedule, KEYS_TO_COUNT // 5)]
+    return len(schedule) * len(db.keyspace.hidden.visible(sample)) // len(sample)
+
+
+def unpark_hashes(db: Database, count: int) -> bool:
+    """Give up to ``count`` parked hashes their times in the schedule again. Return False if there was none."""
+    schedule = db.field_schedule
+    if schedule is None:
+        return False
+    first = schedule.below_score(_PARKED, False)
+    if first == len(schedule):
+        return False
+    for name in schedule.window(first, min(first + count, len(schedule)))[0]:
+        schedule.discard(name)
+        value = _scheduled_hash(db, name)
+        if value is not None:
+            value.reschedule()
+    return True
 
 
 def has_field_due_before(db: Database, unix_ms: int) -> bool:
@@ -112,7 +141,9 @@ def expire_due_fields(keyspace: Keyspace, deadline_us: int) -> bool:
             name = schedule.window(0, 1)[0][0]
             schedule.discard(name)
             value = _scheduled_hash(db, name)
-            if value is not None:
+            if value is not None and keyspace.hidden.has_key(key_of(name)):
+                schedule.set(name, _PARKED)
+            elif value is not None:
                 try:
                     delete_expired(db, key_of(name), value, value.due(keyspace.now_ms, FIELDS_AT_ONCE))
                 except Exception:

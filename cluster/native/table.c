@@ -5,7 +5,7 @@
  *             need not see them.
  * Finding     index.h finds, lists and scans entries.
  * Expiry      `expiries` is a heap with the key that expires first at its top. Each parent has four children, because they
- *             share a line of the processor's cache.
+ *             share a line of the processor's cache. The times of parked keys follow the heap, in no order.
  * Slots       In cluster mode, a `Link` before each entry connects the keys of a slot.
  * Memory      An entry with an object has that object's size behind it. `lent` has the keys whose objects may have changed.
  * Invariants  An entry knows its place in the index and in `expiries`. Values are released when the table is consistent
@@ -24,6 +24,8 @@
 #define MINUTE_MS 60000
 #define FIRST_COUNT 5 /* LFU_INIT_VAL */
 #define MOST_COUNT 255
+#define LARGE_BYTES (1 << 18)
+#define UNCOUNTED UINT32_MAX
 
 enum { TEXT, NUMBER, PACKED, OBJECT, KIND = 3, IS_COUNTER = 4, IS_CANDIDATE = 8 };
 
@@ -66,10 +68,11 @@ typedef struct {
     Clock *clock;
     Index index;
     Array expiries;
-    size_t expiring;
+    size_t expiring, in_heap; /* The difference is the number of parked keys. */
     Item **slots; /* the first entry of each, or NULL without cluster mode */
     uint32_t *slot_counts;
-    PyObject *lent;      /* a set of keys */
+    uint32_t *slot_expiring; /* NULL unless they are counted */
+    PyObject *lent, *large;  /* sets of keys */
     struct {
         uint32_t score;
         Item *entry;
@@ -233,9 +236,9 @@ static void settle_expiry(const Table *table, size_t place, Expiry expiry)
         put_expiry(expiries, place, expiries[(place - 1) / 4]);
         place = (place - 1) / 4;
     }
-    for (size_t first; (first = 4 * place + 1) < table->expiring; ) {
+    for (size_t first; (first = 4 * place + 1) < table->in_heap; ) {
         size_t soonest = first;
-        for (size_t child = first + 1; child < first + 4 && child < table->expiring; child++)
+        for (size_t child = first + 1; child < first + 4 && child < table->in_heap; child++)
             if (expiries[child].at_ms < expiries[soonest].at_ms)
                 soonest = child;
         if (expiries[soonest].at_ms >= expiry.at_ms)
@@ -246,13 +249,35 @@ static void settle_expiry(const Table *table, size_t place, Expiry expiry)
     put_expiry(expiries, place, expiry);
 }
 
+static unsigned slot_of_entry(const Item *entry)
+{
+    return slot_of(entry->bytes, entry->key_size);
+}
+
+static inline void count_expiry(Table *table, const Item *entry, int change)
+{
+    uint32_t *count = table->slot_expiring ? &table->slot_expiring[slot_of_entry(entry)] : NULL;
+    if (count && *count != UNCOUNTED)
+        *count += (uint32_t)change;
+}
+
+/* Take a place out of the heap. Return the place that becomes free, which is the first behind the heap. */
+static inline size_t leave_heap(Table *table, size_t place)
+{
+    if (place < --table->in_heap)
+        settle_expiry(table, place, EXPIRIES(table)[table->in_heap]);
+    return table->in_heap;
+}
+
 static void drop_expiry(Table *table, Item *entry)
 {
     size_t place = entry->expiry - 1;
-    Expiry last = EXPIRIES(table)[--table->expiring];
     entry->expiry = 0;
-    if (place < table->expiring)
-        settle_expiry(table, place, last);
+    if (place < table->in_heap)
+        place = leave_heap(table, place);
+    if (place < --table->expiring)
+        put_expiry(EXPIRIES(table), place, EXPIRIES(table)[table->expiring]);
+    count_expiry(table, entry, -1);
     fit(&table->expiries, table->expiring, sizeof(Expiry));
 }
 
@@ -273,11 +298,6 @@ static Item **find(const Table *table, PyObject *key)
             if ((*at)->hash == hash && (*at)->key_size == size && !memcmp((*at)->bytes, PyBytes_AS_STRING(key), size))
                 return at;
     return NULL;
-}
-
-static unsigned slot_of_entry(const Item *entry)
-{
-    return slot_of(entry->bytes, entry->key_size);
 }
 
 static void join_slot(Table *table, Item *entry)
@@ -338,6 +358,12 @@ static inline PyObject *lent_value(Table *table, PyObject *key, const Item *entr
     return lend(table, key, held_by(entry).object) ? value_of(entry) : NULL;
 }
 
+/* Note a key if its value is large. Return 0 if there is no memory. */
+static inline int note_size(Table *table, PyObject *key, const Held *held)
+{
+    return !held->object || held->bytes < LARGE_BYTES || !PySet_Add(table->large, key);
+}
+
 /* Count the present size of a key's object. Return 0 with an exception set if that fails. */
 static int count_again(Table *table, PyObject *key)
 {
@@ -354,6 +380,7 @@ static int count_again(Table *table, PyObject *key)
     if (held.bytes != (size_t)-1 && (at = find(table, key)) && held_by(*at).object == held.object) { /* Python has run. */
         table->index.bytes += held.bytes - held_by(*at).bytes;
         memcpy((*at)->bytes + (*at)->key_size, &held, sizeof held);
+        note_size(table, key, &held);
     }
     Py_DECREF(held.object);
     return !PyErr_Occurred();
@@ -534,7 +561,7 @@ static PyObject *put(Table *table, PyObject *const *args, Py_ssize_t nargs)
     int keeps_expiry = nargs == 3 && args[2] == Py_True, was_due = 0;
     Value value;
     read_value(args[1], &value);
-    if (!lend(table, args[0], value.held.object))
+    if (!lend(table, args[0], value.held.object) || !note_size(table, args[0], &value.held))
         return NULL;
     Item **at = find(table, args[0]);
     if (at) {
@@ -561,7 +588,7 @@ static PyObject *replace(Table *table, PyObject *const *args, Py_ssize_t nargs)
         return NULL;
     Value value;
     read_value(args[1], &value);
-    if (!lend(table, args[0], value.held.object))
+    if (!lend(table, args[0], value.held.object) || !note_size(table, args[0], &value.held))
         return NULL;
     Item **at = find(table, args[0]);
     if (at && !change_value(table, at, &value))
@@ -574,6 +601,8 @@ static PyObject *remove_key(Table *table, PyObject *key)
     if (!is_key(key))
         return NULL;
     if (PySet_GET_SIZE(table->lent) && PySet_Discard(table->lent, key) < 0)
+        return NULL;
+    if (PySet_GET_SIZE(table->large) && PySet_Discard(table->large, key) < 0)
         return NULL;
     Item **at = find(table, key);
     if (at)
@@ -853,11 +882,46 @@ static PyObject *set_expiry(Table *table, PyObject *const *args, Py_ssize_t narg
     if (at_ms == -1 && PyErr_Occurred())
         return NULL;
     Item **at = find(table, args[0]);
-    if (at && !(*at)->expiry && !fit(&table->expiries, table->expiring + 1, sizeof(Expiry)))
-        return PyErr_NoMemory();
-    if (at)
-        settle_expiry(table, (*at)->expiry ? (*at)->expiry - 1 : table->expiring++, (Expiry){at_ms, *at});
-    return PyBool_FromLong(at != NULL);
+    if (!at)
+        Py_RETURN_FALSE;
+    if ((*at)->expiry > table->in_heap) {
+        EXPIRIES(table)[(*at)->expiry - 1].at_ms = at_ms;
+    } else if ((*at)->expiry) {
+        settle_expiry(table, (*at)->expiry - 1, (Expiry){at_ms, *at});
+    } else {
+        if (!fit(&table->expiries, table->expiring + 1, sizeof(Expiry)))
+            return PyErr_NoMemory();
+        if (table->in_heap < table->expiring) /* The first parked key makes room for the heap. */
+            put_expiry(EXPIRIES(table), table->expiring, EXPIRIES(table)[table->in_heap]);
+        table->expiring++;
+        settle_expiry(table, table->in_heap++, (Expiry){at_ms, *at});
+        count_expiry(table, *at, 1);
+    }
+    Py_RETURN_TRUE;
+}
+
+static PyObject *park(Table *table, PyObject *key)
+{
+    if (!is_key(key))
+        return NULL;
+    Item **at = find(table, key);
+    if (at && (*at)->expiry && (*at)->expiry <= table->in_heap) {
+        Expiry expiry = EXPIRIES(table)[(*at)->expiry - 1];
+        put_expiry(EXPIRIES(table), leave_heap(table, (*at)->expiry - 1), expiry);
+    }
+    Py_RETURN_NONE;
+}
+
+static PyObject *unpark(Table *table, PyObject *limit)
+{
+    Py_ssize_t count = PyLong_AsSsize_t(limit);
+    if (count == -1 && PyErr_Occurred())
+        return NULL;
+    for (; count > 0 && table->in_heap < table->expiring; count--) {
+        size_t place = table->in_heap++;
+        settle_expiry(table, place, EXPIRIES(table)[place]);
+    }
+    return PyBool_FromLong(table->in_heap < table->expiring);
 }
 
 static PyObject *persist(Table *table, PyObject *key)
@@ -873,18 +937,18 @@ static PyObject *persist(Table *table, PyObject *key)
 
 static PyObject *soonest(Table *table, PyObject *Py_UNUSED(unused))
 {
-    return table->expiring ? key_of(EXPIRIES(table)[0].entry) : Py_NewRef(Py_None);
+    return table->in_heap ? key_of(EXPIRIES(table)[0].entry) : Py_NewRef(Py_None);
 }
 
 static PyObject *due(Table *table, PyObject *Py_UNUSED(unused))
 {
-    int is_there = table->expiring && EXPIRIES(table)[0].at_ms <= table->clock->now_ms;
+    int is_there = table->in_heap && EXPIRIES(table)[0].at_ms <= table->clock->now_ms;
     return is_there ? key_of(EXPIRIES(table)[0].entry) : Py_NewRef(Py_None);
 }
 
 static PyObject *soonest_ms(Table *table, void *Py_UNUSED(unused))
 {
-    return table->expiring ? PyLong_FromLongLong(EXPIRIES(table)[0].at_ms) : Py_NewRef(Py_None);
+    return table->in_heap ? PyLong_FromLongLong(EXPIRIES(table)[0].at_ms) : Py_NewRef(Py_None);
 }
 
 /* Methods: eviction -------------------------------------------------------------------------------------------------- */
@@ -893,7 +957,7 @@ static PyObject *soonest_ms(Table *table, void *Py_UNUSED(unused))
 static Item *random_entry(const Table *table, int expiring)
 {
     if (expiring)
-        return table->expiring ? EXPIRIES(table)[random_below(table->clock, table->expiring)].entry : NULL;
+        return table->in_heap ? EXPIRIES(table)[random_below(table->clock, table->in_heap)].entry : NULL;
     return table->index.count ? ENTRIES(&table->index)[random_below(table->clock, table->index.count)] : NULL;
 }
 
@@ -913,7 +977,7 @@ static PyObject *victim(Table *table, PyObject *const *args, Py_ssize_t nargs)
     }
     Item *sampled[SAMPLES_MAX];
     samples = samples < 1 ? 1 : samples > SAMPLES_MAX ? SAMPLES_MAX : samples;
-    while (expiring ? table->expiring : table->index.count) {
+    while (expiring ? table->in_heap : table->index.count) {
         for (int number = 0; number < samples; number++) { /* The processor loads them all at the same time. */
             sampled[number] = random_entry(table, expiring);
             __builtin_prefetch(sampled[number]);
@@ -923,7 +987,8 @@ static PyObject *victim(Table *table, PyObject *const *args, Py_ssize_t nargs)
         while (table->candidate_count) {
             Item *entry = table->candidates[table->candidate_count - 1].entry;
             uint32_t score = score_of(table->clock, entry);
-            if (score >= table->candidates[table->candidate_count - 1].score && (entry->expiry || !expiring))
+            int is_allowed = !expiring || (entry->expiry && entry->expiry <= table->in_heap);
+            if (score >= table->candidates[table->candidate_count - 1].score && is_allowed)
                 return Py_BuildValue("(Iy#)", score, entry->bytes, (Py_ssize_t)entry->key_size);
             drop_candidate(table, entry); /* It was used since. */
         }
@@ -1050,6 +1115,71 @@ static PyObject *slot_keys(Table *table, PyObject *const *args, Py_ssize_t nargs
     return keys;
 }
 
+static PyObject *drain_slot(Table *table, PyObject *const *args, Py_ssize_t nargs)
+{
+    PyObject *keys = slot_keys(table, args, nargs);
+    for (Py_ssize_t index = 0; keys && index < PyList_GET_SIZE(keys); index++) {
+        PyObject *is_removed = remove_key(table, PyList_GET_ITEM(keys, index));
+        if (!is_removed)
+            Py_CLEAR(keys);
+        Py_XDECREF(is_removed);
+    }
+    return keys;
+}
+
+static PyObject *count_by_slot(Table *table, PyObject *is_on)
+{
+    if (is_on != Py_True) {
+        PyMem_RawFree(table->slot_expiring);
+        table->slot_expiring = NULL;
+    } else if (table->slots && !table->slot_expiring) {
+        if (!(table->slot_expiring = PyMem_RawCalloc(SLOTS, sizeof *table->slot_expiring)))
+            return PyErr_NoMemory();
+        for (int slot = 0; table->expiring && slot < SLOTS; slot++)
+            table->slot_expiring[slot] = table->slot_counts[slot] ? UNCOUNTED : 0;
+    }
+    Py_RETURN_NONE;
+}
+
+static PyObject *slot_expiring(Table *table, PyObject *const *args, Py_ssize_t nargs)
+{
+    if (nargs != 2) {
+        PyErr_SetString(PyExc_TypeError, "slot_expiring(slot: int, may_walk: bool)");
+        return NULL;
+    }
+    int slot = read_slot(table, args[0]);
+    if (slot < 0)
+        return NULL;
+    if (table->slot_expiring && table->slot_expiring[slot] != UNCOUNTED)
+        return PyLong_FromUnsignedLong(table->slot_expiring[slot]);
+    if (args[1] != Py_True)
+        Py_RETURN_NONE;
+    uint32_t count = 0;
+    for (Item *entry = table->slots[slot]; entry; entry = link_of(entry)->next)
+        count += entry->expiry != 0;
+    if (table->slot_expiring)
+        table->slot_expiring[slot] = count;
+    return PyLong_FromUnsignedLong(count);
+}
+
+static PyObject *key_bytes(Table *table, PyObject *key)
+{
+    if (!is_key(key))
+        return NULL;
+    Item **at = find(table, key);
+    size_t in_index = 2 * sizeof(Item *); /* a place and a bucket */
+    return PyLong_FromSize_t(at ? in_index + size_of(table, *at) + held_by(*at).bytes + ((*at)->expiry ? sizeof(Expiry) : 0) : 0);
+}
+
+static PyObject *large_keys(Table *table, PyObject *limit)
+{
+    Py_ssize_t count = PyLong_AsSsize_t(limit);
+    PyObject *keys = count == -1 && PyErr_Occurred() ? NULL : PySequence_List(table->large);
+    if (keys)
+        Py_SETREF(keys, PyList_GetSlice(keys, 0, count));
+    return keys;
+}
+
 static PyObject *look_ahead_requests(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
     Py_ssize_t first = nargs == 2 ? PyLong_AsSsize_t(args[1]) : -1;
@@ -1102,6 +1232,8 @@ static PyMethodDef table_methods[] = {
     METHOD("expire_at", expire_at, METH_O),
     METHOD("set_expiry", set_expiry, METH_FASTCALL),
     METHOD("persist", persist, METH_O),
+    METHOD("park", park, METH_O),
+    METHOD("unpark", unpark, METH_O),
     METHOD("soonest", soonest, METH_NOARGS),
     METHOD("due", due, METH_NOARGS),
     METHOD("random_key", random_key, METH_O),
@@ -1114,6 +1246,11 @@ static PyMethodDef table_methods[] = {
     METHOD("part", part, METH_FASTCALL),
     METHOD("slot_size", slot_size, METH_O),
     METHOD("slot_keys", slot_keys, METH_FASTCALL),
+    METHOD("drain_slot", drain_slot, METH_FASTCALL),
+    METHOD("count_by_slot", count_by_slot, METH_O),
+    METHOD("slot_expiring", slot_expiring, METH_FASTCALL),
+    METHOD("key_bytes", key_bytes, METH_O),
+    METHOD("large_keys", large_keys, METH_O),
     METHOD("look_ahead", look_ahead_requests, METH_FASTCALL),
     METHOD("look_ahead_in", look_ahead_keys, METH_FASTCALL),
     {NULL, NULL, 0, NULL},
@@ -1176,7 +1313,8 @@ static PyObject *new_table(PyTypeObject *type, PyObject *args, PyObject *Py_UNUS
         table->slots = PyMem_RawCalloc(SLOTS, sizeof *table->slots);
         table->slot_counts = PyMem_RawCalloc(SLOTS, sizeof *table->slot_counts);
     }
-    if (!(table->lent = PySet_New(NULL)) || (has_slots && (!table->slots || !table->slot_counts))) {
+    if (!(table->lent = PySet_New(NULL)) || !(table->large = PySet_New(NULL)) ||
+        (has_slots && (!table->slots || !table->slot_counts))) {
         Py_DECREF(table);
         return PyErr_NoMemory();
     }
@@ -1194,7 +1332,9 @@ static void free_table(Table *table)
     free_array(&table->expiries);
     PyMem_RawFree(table->slots);
     PyMem_RawFree(table->slot_counts);
+    PyMem_RawFree(table->slot_expiring);
     Py_XDECREF(table->lent);
+    Py_XDECREF(table->large);
     Py_DECREF(table->clock);
     Py_TYPE(table)->tp_free((PyObject *)table);
 }

@@ -7,6 +7,7 @@ Values      Strings are ``bytes`` or ``int``. In C, short ones are a part of the
             a new object. Any other object is stored as it is, and can change in place.
 Memory      A table counts its keys and values. It remembers the keys whose objects it has lent: stored, or returned by
             a method that takes a key. ``memory_bytes`` asks these for their size again, so read it between commands.
+Parking     A parked key keeps its expiry time, but the methods that choose among expiring keys pass it over.
 Order       SCAN follows the hashes of the keys; see scan_order.py.
 Units       Unix ms; bytes.
 """
@@ -16,6 +17,7 @@ from __future__ import annotations
 import random
 import sys
 from heapq import heapify, heappop, heappush
+from itertools import islice
 from typing import Any, Final
 
 from cluster.native import kernel
@@ -30,6 +32,8 @@ SORTED_SET: Final = 5
 """The kinds of small collections that the table in C reads and changes itself."""
 FIRST_COUNT: Final = 5  # LFU_INIT_VAL
 MOST_COUNT: Final = 255
+LARGE_BYTES: Final = 1 << 18
+"""A table knows the keys whose values take this much memory."""
 _ENTRY_BYTES: Final = 240 + NAME_BYTES
 _EXPIRY_BYTES: Final = 170
 """The memory of a key and of an expiry time in the dicts of this table, on average."""
@@ -100,6 +104,11 @@ class Table:
         self._heap: list[tuple[int, bytes]] = []
         """The expiry times in the order of a heap, with some that are no longer valid."""
         self._slots: dict[int, dict[bytes, None]] | None = {} if has_slots else None
+        self._parked: dict[bytes, None] = {}
+        self._slot_expiring: dict[int, int] | None = None
+        """The number of expiring keys in each slot, while they are counted. It is void for those in ``_uncounted``."""
+        self._uncounted: set[int] = set()
+        self._large: set[bytes] = set()
         self._most_keys = 0
         """The most keys that a removal has left since the dicts were made."""
         self._bytes = 0
@@ -116,12 +125,16 @@ class Table:
             size = sys.getsizeof(value) if isinstance(value, bytearray) else value.memory_bytes(_SIZE_SAMPLES)
             self._bytes += size - self._sizes[key]
             self._sizes[key] = size
+            if size >= LARGE_BYTES:
+                self._large.add(self._long_keys.get(key, key))
         self._lent.clear()  # A set that was large would stay slow.
         return self._bytes + _EXPIRY_BYTES * len(self._expiries)
 
     def _count(self, key: bytes, value: Any) -> None:
         if isinstance(value, (bytes, int)):
-            self._bytes += sys.getsizeof(value)
+            self._bytes += (size := sys.getsizeof(value))
+            if size >= LARGE_BYTES:
+                self._large.add(self._long_keys.get(key, key))
         else:
             self._sizes[self._long_keys.get(key, key)] = 0
             self._lent.add(key)
@@ -159,6 +172,8 @@ class Table:
     def put(self, key: bytes, value: Any, keeps_expiry: bool = False) -> bool:
         """Store a value, and note a use of the key. Return True if this removed an expiry time that has passed."""
         at_ms = None if keeps_expiry else self._expiries.pop(key, None)
+        if at_ms is not None and (self._parked or self._slot_expiring is not None):
+            self._expiry_removed(key)
         if key not in self._values:
             if len(key) >= _LONG_KEY_BYTES:
                 self._long_keys[key] = key
@@ -196,7 +211,10 @@ class Table:
         self._discount(key, self._values.pop(key))
         self._scan_order.remove(key)
         self._uses.pop(key, None)
-        self._expiries.pop(key, None)
+        if self._expiries.pop(key, None) is not None and (self._parked or self._slot_expiring is not None):
+            self._expiry_removed(key)
+        if self._large:
+            self._large.discard(key)
         if self._long_keys.pop(key, None) is not None:
             self._removed_bytes += len(key)
             if self._removed_bytes > _EXPIRY_BYTES * len(self._heap):
@@ -228,6 +246,24 @@ class Table:
         for _ in range(min(count, len(self._values))):
             self.remove(self._all_keys()[-1])
         return bool(self._values)
+
+    def drain_slot(self, slot: int, count: int) -> list[bytes]:
+        """Remove up to ``count`` keys of a hash slot, the newest first, and return them."""
+        slots = self._slots
+        assert slots is not None
+        if slot not in slots:
+            return []
+        members = slots[slot]
+        keys = [members.popitem()[0] for _ in range(min(count, len(members)))]
+        if not members:
+            del slots[slot]
+        self._slots = None  # The keys have left their slot, so remove() need not compute it.
+        try:
+            for key in keys:
+                self.remove(key)
+        finally:
+            self._slots = slots
+        return keys
 
     def _all_keys(self) -> list[bytes]:
         """Return all keys in their order."""
@@ -314,6 +350,8 @@ class Table:
         if key not in self._values:
             return False
         key = self._long_keys.get(key, key)
+        if self._slot_expiring is not None and key not in self._expiries:
+            self._count_expiry(key, 1)
         self._expiries[key] = at_ms
         heappush(self._heap, (at_ms, key))
         if len(self._heap) > 64 + 2 * len(self._expiries):
@@ -322,7 +360,56 @@ class Table:
 
     def persist(self, key: bytes) -> bool:
         """Remove the expiry time of a key. Return False if it has none."""
-        return self._expiries.pop(key, None) is not None
+        if self._expiries.pop(key, None) is None:
+            return False
+        if self._parked or self._slot_expiring is not None:
+            self._expiry_removed(key)
+        return True
+
+    def _expiry_removed(self, key: bytes) -> None:
+        self._parked.pop(key, None)
+        self._count_expiry(key, -1)
+
+    def _count_expiry(self, key: bytes, change: int) -> None:
+        if self._slot_expiring is not None:
+            slot = kernel.key_slot(key)
+            self._slot_expiring[slot] = self._slot_expiring.get(slot, 0) + change
+
+    def count_by_slot(self, is_on: bool) -> None:
+        """Begin or end counting the expiring keys of each hash slot. A slot that may have some begins as uncounted."""
+        assert self._slots is not None
+        if is_on != (self._slot_expiring is not None):
+            self._slot_expiring = {} if is_on else None
+            self._uncounted = set(self._slots) if is_on and self._expiries else set()
+
+    def slot_expiring(self, slot: int, may_walk: bool) -> int | None:
+        """Return the number of expiring keys in a hash slot. None: it is uncounted, and ``may_walk`` is False."""
+        assert self._slots is not None
+        if self._slot_expiring is not None and slot not in self._uncounted:
+            return self._slot_expiring.get(slot, 0)
+        if not may_walk:
+            return None
+        count = sum(map(self._expiries.__contains__, self._slots.get(slot, ())))
+        if self._slot_expiring is not None:
+            self._slot_expiring[slot] = count
+            self._uncounted.remove(slot)
+        return count
+
+    def park(self, key: bytes) -> None:
+        """Park a key until :meth:`unpark` or the removal of its expiry time. Ignore a key that has no such time."""
+        if key in self._expiries:
+            self._parked[self._long_keys.get(key, key)] = None
+
+    def unpark(self, count: int) -> bool:
+        """Unpark up to ``count`` keys. Return whether some are left."""
+        for _ in range(min(count, len(self._parked))):
+            key = self._parked.popitem()[0]
+            heappush(self._heap, (self._expiries[key], key))
+        if len(self._heap) > 64 + 2 * len(self._expiries):
+            self._clean_heap()
+        if not self._parked:
+            self._parked.clear()  # This frees the memory of the dict.
+        return bool(self._parked)
 
     @property
     def expiring(self) -> int:
@@ -338,7 +425,7 @@ class Table:
     def soonest(self) -> bytes | None:
         """Return the key that expires first, or None."""
         heap = self._heap
-        while heap and self._expiries.get(heap[0][1]) != heap[0][0]:
+        while heap and (self._expiries.get(heap[0][1]) != heap[0][0] or heap[0][1] in self._parked):
             heappop(heap)
         return heap[0][1] if heap else None
 
@@ -349,7 +436,7 @@ class Table:
 
     def _clean_heap(self) -> None:
         self._removed_bytes = 0
-        self._heap = [(at_ms, key) for key, at_ms in self._expiries.items()]
+        self._heap = [(at_ms, key) for key, at_ms in self._expiries.items() if key not in self._parked]
         heapify(self._heap)
 
     # Eviction -----------------------------------------------------------------------------------------------
@@ -359,10 +446,10 @@ class Table:
         choose = self._clock.rng.choice
         if not expiring:
             return choose(self._all_keys()) if self._values else None
-        while self._expiries:
+        while len(self._expiries) > len(self._parked):
             for _ in range(_ATTEMPTS):
                 at_ms, key = choose(self._heap)
-                if self._expiries.get(key) == at_ms:
+                if self._expiries.get(key) == at_ms and key not in self._parked:
                     return key
             self._clean_heap()
         return None
@@ -445,8 +532,19 @@ class Table:
     def slot_keys(self, slot: int, count: int) -> list[bytes]:
         """Return up to ``count`` keys of a hash slot, the newest first; all if it is negative."""
         assert self._slots is not None
-        keys = list(self._slots.get(slot, ()))[::-1]
-        return keys if count < 0 else keys[:count]
+        keys = self._slots.get(slot, {})
+        return list(islice(reversed(keys), len(keys) if count < 0 else count))
+
+    def key_bytes(self, key: bytes) -> int:
+        """Return the memory of a key and its value, as ``memory_bytes`` has last counted it; 0 for a missing key."""
+        if key not in self._values:
+            return 0
+        size = self._sizes[key] if key in self._sizes else sys.getsizeof(self._values[key])
+        return _ENTRY_BYTES + len(key) + size + (_EXPIRY_BYTES if key in self._expiries else 0)
+
+    def large_keys(self, count: int) -> list[bytes]:
+        """Return up to ``count`` keys whose values take LARGE_BYTES, or once did."""
+        return list(islice(self._large, count))
 
     def look_ahead(self, requests: list[list[bytes]], first: int) -> int:
         """Let the processor load the memory for the keys of requests that run soon, from ``first`` on.

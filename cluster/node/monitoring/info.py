@@ -429,9 +429,10 @@ def _cluster_info(server: Server) -> Iterator[Field]:
 
 def _keyspace(server: Server) -> Iterator[Field]:
     for database in server.keyspace.databases:
-        count = len(database)
+        count = database.count_visible()
         if count:
-            counts = f"keys={count},expires={database.table.expiring},avg_ttl={database.avg_ttl_ms}"
+            expiring = server.keyspace.hidden.count_visible_expiring(database.table)
+            counts = f"keys={count},expires={expiring},avg_ttl={database.avg_ttl_ms}"
             yield f"db{database.index}", counts + _EXPIRING_HASHES.of(server.settings).format(expiring_hashes(database))
 
 

@@ -1,0 +1,49 @@
+"""The number of keys in some slots of a table, and an estimate of their memory.
+
+A few keys are measured one by one. Of many keys, a sample stands for the ordinary ones, and the large values are added,
+because the table knows them. Units: bytes.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.native.table import LARGE_BYTES, Table
+from cluster.slots.hashing import key_slot
+
+SAMPLES: Final = 1000
+
+
+def measure(table: Table, slots: list[int]) -> tuple[int, int]:
+    """Return the number of keys in these slots, and their memory. Read ``table.memory_bytes`` before the call."""
+    used = list(filter(table.slot_size, slots))
+    count = sum(map(table.slot_size, used))
+    if count <= SAMPLES:
+        return count, sum(table.key_bytes(key) for slot in used for key in table.slot_keys(slot, -1))
+    sample = list(map(table.key_bytes, _sample(table, used, count)))
+    large_keys = table.large_keys(SAMPLES + 1)
+    if len(large_keys) > SAMPLES:
+        return count, count * sum(sample) // len(sample)
+    wanted = set(used)
+    large = [size for key in large_keys if key_slot(key) in wanted and (size := table.key_bytes(key)) >= LARGE_BYTES]
+    ordinary = [size for size in sample if size < LARGE_BYTES]
+    return count, sum(large) + (count - len(large)) * sum(ordinary) // max(len(ordinary), 1)
+
+
+def _sample(table: Table, slots: list[int], count: int) -> list[bytes]:
+    """Return about SAMPLES of the ``count`` keys of the slots.
+
+    Random keys come first, because a slot lists its newest keys first, and these may differ from the older ones.
+    """
+    wanted = set(slots)
+    drawn = (table.random_key(False) for _ in range(SAMPLES))
+    keys = [key for key in drawn if key is not None and key_slot(key) in wanted]
+    if len(keys) >= SAMPLES // 10:
+        return keys
+    passed = 0
+    for slot in slots:  # Each slot contributes by its size.
+        taken = passed * SAMPLES // count
+        passed += table.slot_size(slot)
+        if share := passed * SAMPLES // count - taken:
+            keys += table.slot_keys(slot, share)
+    return keys

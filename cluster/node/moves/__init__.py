@@ -1,0 +1,1 @@
+"""Whole moves of slots on a node: the adapter of the engine, its links, and the deletion of moved keys."""

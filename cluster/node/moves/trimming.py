@@ -1,0 +1,101 @@
+"""The deletion of the keys of doomed slots, in slices between which the node serves its clients.
+
+Replicas and the append-only file get UNLINK with several keys of one slot. WATCH and client-side caching see the
+deletion. Subscribers get no keyspace event, because the keys live on in another shard. A large value frees itself in
+steps (keyspace.reclaim).
+
+Units: monotonic ms and µs. Sets of slots are numbers with one bit for each slot.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from cluster import clock
+from cluster.keyspace.database import Database
+from cluster.keyspace.effects import Housekeeping
+from cluster.slots.ranges import bits_to_slots
+
+if TYPE_CHECKING:
+    from cluster.node.clients.timers import Timer
+    from cluster.node.server import Server
+
+SLICE_US: Final = 1000
+KEYS_AT_ONCE: Final = 64
+"""The most keys in one UNLINK, and between two checks of the time."""
+_REST_MS: Final = 10
+
+
+class Trimming:
+    """The deletion of doomed keys on one master."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._doomed = 0
+        self._left: list[int] = []
+        """The doomed slots that may have keys."""
+        self._timer: Timer | None = None
+
+    def doom(self, slots: int) -> None:
+        """Delete the keys of these slots, in place of the previous ones. Then tell the engine."""
+        if slots == self._doomed:
+            return
+        self._doomed, self._left = slots, bits_to_slots(slots)
+        if self._timer is not None:
+            self._timer.cancel()
+        if slots:
+            self._continue_in(1)
+
+    def _continue_in(self, wait_ms: int) -> None:
+        self._timer = self._server.timers.call_at(clock.monotonic_ms() + wait_ms, self._run_slice)
+
+    def _must_rest(self) -> bool:
+        server = self._server
+        state = server.replication.state
+        if state.is_replica or state.awaits_election or server.saving.is_loading:
+            return True
+        return server.pauses.holds_writes() or server.scripting.is_busy
+
+    def _run_slice(self) -> None:
+        server = self._server
+        if self._must_rest():
+            self._continue_in(_REST_MS)
+            return
+        try:
+            self._delete_until(clock.monotonic_us() + SLICE_US)
+        except Exception:
+            server.report_exception()
+        if self._left:
+            self._continue_in(1)
+        if server.keyspace.effects:
+            server.dispatcher.end_unit(is_atomic=False)
+        server.reactor.request_flush()
+        if not self._left and server.moves is not None:
+            slots, self._doomed = self._doomed, 0
+            server.moves.engine.keys_deleted(slots)
+            server.moves.wake()
+
+    def _delete_until(self, deadline_us: int) -> None:
+        databases, left = list(self._server.keyspace.used.values()), self._left
+        while left:
+            for database in databases:
+                while keys := database.table.drain_slot(left[-1], KEYS_AT_ONCE):
+                    _announce(database, keys)
+                    if clock.monotonic_us() >= deadline_us:
+                        return
+            left.pop()
+
+
+def _announce(database: Database, keys: list[bytes]) -> None:
+    """Tell replicas, the append-only file and the observers that these keys are gone."""
+    keyspace = database.keyspace
+    keyspace.dirty += len(keys)
+    if keyspace.collects_effects:
+        keyspace.propagate(database.index, Housekeeping((b"UNLINK", *keys)))
+    if keyspace.observed:
+        keyspace.is_housekeeping = True
+        try:
+            for key in keys:
+                database.touched(key)
+        finally:
+            keyspace.is_housekeeping = False
