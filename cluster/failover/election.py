@@ -199,9 +199,9 @@ def register(ctx: Context) -> None:
 def _has_reason(ctx: Context, master: Node | None, is_manual: bool) -> bool:
     """Return whether this replica should replace its master: the master is down, or an operator orders it.
 
-    A master without slots is never replaced. A durable shard has elections of its own.
+    A master without slots is replaced only during a move. A durable shard has elections of its own.
     """
-    if ctx.state.myself.is_master or master is None or not master.slot_count or ctx.state.durable_members:
+    if ctx.state.myself.is_master or master is None or not ctx.state.needs_master or ctx.state.durable_members:
         return False
     if Condition.IS_DURABLE in master.condition:
         return False

@@ -59,11 +59,11 @@ class EmptyMaster:
         ctx, myself = self._ctx, self._ctx.state.myself
         is_empty = ctx.facts.is_database_empty()
         self._loaded_offset = ctx.facts.replication_offset()
-        if has_loaded_writes or not myself.slot_count or not (is_empty or (rivals and self._loaded_offset)):
+        if has_loaded_writes or not self._is_needed() or not (is_empty or (rivals and self._loaded_offset)):
             return
         self._began_ms = ctx.now_ms
         idle = [node for node in ctx.state.nodes.values() if node.is_master and not node.slot_count]
-        self._former_masters = [node for node in idle if node.shard_id == myself.shard_id]
+        self._former_masters = [node for node in idle if node.shard_id == myself.shard_id and node is not myself]
         self._failed = {node for node in ctx.state.nodes.values() if node.is_fail}
         self._rivals = [] if is_empty else rivals
         self.advance()
@@ -90,7 +90,7 @@ class EmptyMaster:
         ctx, myself = self._ctx, self._ctx.state.myself
         awaited = [node for node in myself.replicas if self._may_have_more(node)]
         awaited += [node for node in self._former_masters if self._may_follow(node)]
-        if not myself.slot_count or self._is_written() or ctx.state.durable_members:
+        if not self._is_needed() or self._is_written() or ctx.state.durable_members:
             awaited = []
         present = [node for node in awaited if not self._is_gone(node)]
         if ctx.state.lacks_data and awaited and not present:
@@ -108,6 +108,9 @@ class EmptyMaster:
         heard = [node for node in present if node.repl_offset_ms and node.link is not None and node.is_replica]
         if heard and (len(heard) == len(present) or ctx.age_ms(self._began_ms) >= HEARING_MS):
             self._order(heard)
+
+    def _is_needed(self) -> bool:
+        return self._ctx.state.myself.is_master and self._ctx.state.needs_master
 
     def _may_have_more(self, replica: Node) -> bool:
         """Return False if ``replica`` surely has nothing that this master lacks."""

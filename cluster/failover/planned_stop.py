@@ -47,7 +47,7 @@ class PlannedStop:
         """Return the replicas of this master that could be elected now. The caller must check an unknown risk."""
         state = self._ctx.state
         myself = state.myself
-        if not myself.is_master or not myself.slot_count:
+        if not myself.is_master or not state.needs_master:
             return []
         voters = [node for node in state.nodes.values() if node.is_master and node.slot_count]
         if sum(node is myself or _is_reachable(node) for node in voters) < state.quorum and not state.durable_members:

@@ -33,6 +33,7 @@ from cluster.gossip import (
     outgoing,
     risks,
     slot_config,
+    succession,
 )
 from cluster.gossip.effects import Effect, LogLevel, PublishLocal, SaveConfig, StartReplication
 from cluster.gossip.engine_context import SAVE, SAVE_FSYNC, SAVE_UPDATE, Context
@@ -243,6 +244,8 @@ class GossipEngine:
         if body.pong_times is not None and header.members == ctx.state.pongs.members.digest:
             ctx.state.pongs.merge(body.pong_times, ctx.state.to_unix_ms(ctx.now_ms))
         extensions.process(ctx, sender, header, body)
+        if sender.former_master is not None:
+            succession.follow(ctx, sender, body.shard_id)
 
     def _check_peer(self, link: Link, sender: Node | None, header: Header) -> Node | None:
         """Return the node that answered on an outbound link, or None if it is not the one that was expected.

@@ -21,6 +21,8 @@ from cluster.slots.hashing import SLOT_COUNT
 
 BELONG_TO_SHARD: Final = IN_VALKEY
 """True if a master tells its replicas of open slots, and expects the same of the master at the other end."""
+_CLOSES_BY_GOSSIP: Final = IN_VALKEY
+"""True if a master closes a slot when CLUSTER SETSLOT NODE has reached only the other end."""
 _ENTRY: Final = re.compile(r"(\d{1,5})([<>])(\w{40}),", re.ASCII)
 
 
@@ -45,17 +47,25 @@ def replace_with(ctx: Context, text: str) -> None:
 def follow_claims(ctx: Context, claimant: Node) -> None:
     """Update the migrating slots after ``claimant`` got slots: it may own one now, or have replaced a target."""
     state = ctx.state
-    if not BELONG_TO_SHARD.of(ctx.settings):
+    if claimant.shard_id == state.myself.shard_id:
         return
-    for slot, target in list(state.migrating.items()):
-        if state.owners[slot] is claimant and claimant.shard_id != state.myself.shard_id:
+    if state.myself.is_replica or _CLOSES_BY_GOSSIP.of(ctx.settings):
+        for slot in [slot for slot in state.migrating if state.owners[slot] is claimant]:
             state.set_migrating(slot, None)
-        elif target is not claimant and not target.slot_count and target.shard_id == claimant.shard_id:
-            state.set_migrating(slot, claimant)
+    for target in dict.fromkeys(state.migrating.values()):
+        if target is not claimant and not target.slot_count and target.shard_id == claimant.shard_id:
+            follow_target(ctx, target, claimant)
+
+
+def follow_target(ctx: Context, former: Node, successor: Node) -> None:
+    """Let the slots that migrate to ``former`` migrate to its successor."""
+    for slot, target in list(ctx.state.migrating.items()):
+        if target is former:
+            ctx.state.set_migrating(slot, successor)
             ctx.log(
                 LogLevel.NOTICE,
                 f"Failover occurred in migration target. Slot {slot} is now being migrated to node "
-                f"{ctx.named(claimant)} in shard {claimant.shard_id}.",
+                f"{ctx.named(successor)} in shard {successor.shard_id}.",
             )
             ctx.todo(SAVE)
 
@@ -66,7 +76,7 @@ def take_released_slots(ctx: Context, source: Node, asked_ms: int) -> None:
     ``asked_ms`` is the time of the PING that the present message of ``source`` answers; 0: it is no answer.
     """
     state, myself = ctx.state, ctx.state.myself
-    if not BELONG_TO_SHARD.of(ctx.settings) or not myself.is_master or not source.is_master or state.durable_members:
+    if not _CLOSES_BY_GOSSIP.of(ctx.settings) or not myself.is_master or not source.is_master or state.durable_members:
         return
     slots = [
         slot

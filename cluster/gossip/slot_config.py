@@ -364,5 +364,7 @@ def _leave_sub_replica_position(ctx: Context, my_master: Node) -> None:
         LogLevel.WARNING,
         f"I'm a sub-replica! Reconfiguring myself as a replica of grandmaster {ctx.named(grandmaster)}",
     )
-    set_my_master(ctx, grandmaster)
+    is_moving = bool(ctx.state.importing) or ctx.state.has_open_move  # See succession.py.
+    has_replaced = my_master in (grandmaster.master, grandmaster.former_master)
+    set_my_master(ctx, grandmaster, is_successor=is_moving and has_replaced)
     ctx.todo(SAVE_UPDATE_FSYNC)

@@ -171,6 +171,8 @@ class Node:
     """The id of its shard while it has no master. Empty: the id follows from its node id."""
     master: Node | None = None
     """The master that it replicates. None for a master, and for a replica whose master is not known here."""
+    former_master: Node | None = attrs.field(default=None, repr=False)
+    """The master that it replicated before it became a master, until succession.py has judged that change."""
     replicas: list[Node] = attrs.field(factory=list)
     members: int = 0
     """The digest of all nodes that it knows (Header.members); 0 for a node of Redis."""
@@ -535,6 +537,12 @@ class ClusterState:
 
     # -- shards ---------------------------------------------------------------------------------------------------
 
+    @property
+    def needs_master(self) -> bool:
+        """True if this node's shard has slots or takes part in a move. Only then is its master replaced."""
+        master = self.myself.shard_master
+        return master is not None and (master.slot_count > 0 or bool(self.importing) or self.has_open_move)
+
     def set_replica_of(self, replica: Node, master: Node) -> None:
         """Move ``replica`` into the shard of ``master``. Its flags do not change."""
         if replica.master is master:
@@ -562,6 +570,7 @@ class ClusterState:
         """Make a replica a master. Return False if it already was a master."""
         if node.is_master:
             return False
+        node.former_master = node.master
         if node.master is not None:
             self._expect_successor_of(node.master)
             self.remove_replica(node)

@@ -20,14 +20,14 @@ def shards(dialect: str = "valkey-9.1", **settings: object) -> EngineHarness:
     return node
 
 
-@pytest.mark.parametrize(("dialect", "target"), [("valkey-9.1", "b"), ("redis-7.0", "a")])
-def test_the_source_follows_a_failover_of_the_target(dialect: str, target: str) -> None:
+@pytest.mark.parametrize("dialect", ["valkey-9.1", "redis-7.0"])
+def test_the_source_follows_a_failover_of_the_target(dialect: str) -> None:
     node = shards(dialect)
     node.do(node.engine.operations.set_slot_migrating(0, node_id("a"), node.now_ms))
 
     node.hear(node.find("b"), MessageType.PONG, **AS_MASTER)
 
-    assert node.state.migrating == {0: node.find(target)}
+    assert node.state.migrating == {0: node.find("b")}
 
 
 @pytest.mark.parametrize(("dialect", "slots"), [("valkey-9.1", [0, 2]), ("redis-7.0", [])])

@@ -63,7 +63,7 @@ class Succession:
     def log_failure(self) -> None:
         """Log that this master stops without a successor."""
         cluster = self._server.cluster
-        if cluster is not None and cluster.myself.is_master and cluster.myself.slot_count:
+        if cluster is not None and cluster.myself.is_master and cluster.needs_master:
             self._server.log.notice("Unable to find a replica to perform the auto failover on shutdown.")
 
     def _redirect_clients(self, now_ms: int) -> bool:
