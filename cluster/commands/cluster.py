@@ -23,6 +23,7 @@ from cluster.commands.cluster_shared import (
     not_saved,
     parse_slot,
     parse_slots,
+    refuse_during_move,
     subcommand_syntax_error,
 )
 from cluster.commands.debug import subcommand
@@ -158,7 +159,9 @@ def cluster_count_failure_reports(client: Session, argv: list[bytes]) -> bytes:
 @command("cluster|help")
 def cluster_help(client: Session, argv: list[bytes]) -> bytes:
     cluster_state(client)
-    return help_reply(client, b"CLUSTER", _HELP + _MORE_HELP.of(client.server.settings))
+    has_moves = client.server.commands.resolve([argv[0], b"migrateslots"]) is not None
+    lines = _HELP + _MORE_HELP.of(client.server.settings) + (_MOVES_HELP if has_moves else [])
+    return help_reply(client, b"CLUSTER", lines)
 
 
 # --- keys and slots --------------------------------------------------------------------------------------------------
@@ -212,6 +215,7 @@ def _set_slots(client: Session, order: Callable[[], list[LocalEffect]]) -> bytes
 def cluster_addslots(client: Session, argv: list[bytes]) -> bytes:
     operations = cluster_operations(client)
     slots = [parse_slot(text) for text in argv[2:]]
+    refuse_during_move(client, zip(slots, slots, strict=True))
     return _set_slots(client, lambda: operations.add_slots([(slot, slot) for slot in slots], clock.monotonic_ms()))
 
 
@@ -219,16 +223,19 @@ def cluster_addslots(client: Session, argv: list[bytes]) -> bytes:
 def cluster_delslots(client: Session, argv: list[bytes]) -> bytes:
     operations = cluster_operations(client)
     slots = [parse_slot(text) for text in argv[2:]]
+    refuse_during_move(client, zip(slots, slots, strict=True))
     return _set_slots(client, lambda: operations.delete_slots([(slot, slot) for slot in slots], clock.monotonic_ms()))
 
 
 @command("cluster|addslotsrange")
 def cluster_addslotsrange(client: Session, argv: list[bytes]) -> bytes:
+    refuse_during_move(client, _ranges(argv))
     return _set_slots(client, lambda: cluster_operations(client).add_slots(_ranges(argv), clock.monotonic_ms()))
 
 
 @command("cluster|delslotsrange")
 def cluster_delslotsrange(client: Session, argv: list[bytes]) -> bytes:
+    refuse_during_move(client, _ranges(argv))
     return _set_slots(client, lambda: cluster_operations(client).delete_slots(_ranges(argv), clock.monotonic_ms()))
 
 
@@ -248,6 +255,7 @@ def _ranges(argv: list[bytes]) -> Iterator[tuple[int, int]]:
 
 @command("cluster|flushslots")
 def cluster_flushslots(client: Session, argv: list[bytes]) -> bytes:
+    refuse_during_move(client)
     return _set_slots(client, lambda: cluster_operations(client).flush_slots(clock.monotonic_ms()))
 
 
@@ -260,6 +268,7 @@ def cluster_flushslot(client: Session, argv: list[bytes]) -> bytes:
     slot, modes = parse_slot(argv[2]), [word.lower() for word in argv[3:]]
     if modes not in ([], [b"async"], [b"sync"]):
         raise CommandError(errors.SYNTAX)
+    refuse_during_move(client, [(slot, slot)])
     lazily = modes == [b"async"] if modes else client.server.settings.lazyfree_lazy_user_flush
     keyspace = client.server.keyspace
     for database in keyspace.databases:
@@ -300,6 +309,7 @@ def cluster_forget(client: Session, argv: list[bytes]) -> bytes:
 def cluster_replicate(client: Session, argv: list[bytes]) -> bytes:
     """Handle CLUSTER REPLICATE <node-id> | NO ONE. Only the arity of Valkey allows the second form."""
     operations = cluster_operations(client)
+    refuse_during_move(client)
     if len(argv) > 3:
         if [word.lower() for word in argv[2:]] != [b"no", b"one"]:
             raise subcommand_syntax_error(argv)
@@ -337,6 +347,7 @@ def cluster_reset(client: Session, argv: list[bytes]) -> bytes:
             raise CommandError(errors.SYNTAX)
         case _:
             raise subcommand_syntax_error(argv)
+    refuse_during_move(client)
     return carry_out(client, lambda: operations.reset(hard, clock.monotonic_ms()))
 
 
@@ -452,6 +463,14 @@ _HELP: Final = [
     b"LINKS",
     b"    Return information about all network links between this node and its peers.",
     b"    Output format is an array where each array element is a map containing attributes of a link",
+]
+_MOVES_HELP: Final = [
+    b"MIGRATESLOTS SLOTSRANGE <start slot> <end slot> [<start slot> <end slot> ...] NODE <node-id> [SLOTSRANGE ...]",
+    b"    Move slots with their keys from this node to another master, in the background.",
+    b"GETSLOTMIGRATIONS",
+    b"    Return the state and the progress of the open and the recent slot migrations.",
+    b"CANCELSLOTMIGRATIONS",
+    b"    Cancel the slot migrations from this node that have not switched the owner yet.",
 ]
 _MYSHARDID_HELP: Final = [b"MYSHARDID", b"    Return the node's shard id."]
 _MORE_HELP: Final = ByDialect[list[bytes]](

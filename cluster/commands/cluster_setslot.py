@@ -9,7 +9,13 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
-from cluster.commands.cluster_shared import carry_out, cluster_operations, cluster_state, parse_slots
+from cluster.commands.cluster_shared import (
+    carry_out,
+    cluster_operations,
+    cluster_state,
+    parse_slots,
+    refuse_during_move,
+)
 from cluster.dialects import IN_VALKEY
 from cluster.errors import CommandError
 from cluster.failover.operations import ClusterOperations
@@ -53,6 +59,7 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
         operations.check_set_slot_allowed()
         client.is_durable_once = True
     slots, action = parse_slots(argv[2]), argv[3].lower()
+    refuse_during_move(client, zip(slots, slots, strict=True))
     end = 4 if action == b"stable" else 5
     has_options = client.is_master_link or _ASKS_REPLICAS.of(settings)
     if action not in _ACTIONS or len(argv) < end or (len(argv) > end and not has_options):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
 from cluster import errors
@@ -12,6 +12,7 @@ from cluster.resp.encode import OK
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.session import Session
 from cluster.slots.hashing import SLOT_COUNT
+from cluster.slots.ranges import ranges_to_bits
 
 if TYPE_CHECKING:
     from cluster.failover.operations import ClusterOperations
@@ -52,6 +53,17 @@ def carry_out(client: Session, order: Callable[[], list[LocalEffect]], scope: Sc
         raise not_saved(failure) from failure
     bus.perform(effects)
     return OK
+
+
+def refuse_during_move(client: Session, ranges: Iterable[tuple[int, int]] = ((0, SLOT_COUNT - 1),)) -> None:
+    """Raise CommandError on a master if an open whole move has one of the slots in these inclusive ranges."""
+    moves = client.server.moves
+    if moves is None or not moves.engine.ledger.open or not cluster_state(client).myself.is_master:
+        return
+    slots = ranges_to_bits(ranges)
+    for entry in moves.engine.ledger.open.values():
+        if entry.slots & slots:
+            raise CommandError(b"ERR Slot %b in progress." % (b"export" if entry.is_export else b"import"))
 
 
 def not_saved(failure: OSError) -> CommandError:

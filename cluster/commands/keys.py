@@ -345,6 +345,8 @@ def flushall(client: Session, argv: list[bytes]) -> bytes:
 def _empty(client: Session, databases: list[Database], *, lazily: bool) -> None:
     counts_as_lazy = lazily or (_COUNTS_SYNC_AS_LAZY.of(client.server.settings) and may_block(client))
     client.db.keyspace.was_flushed = True
+    if client.server.moves is not None:
+        client.server.moves.engine.data_flushed()
     for db in databases:
         client.server.watches.database_emptied(db)
         db.keyspace.dirty += db.clear(lazily=counts_as_lazy)

@@ -155,6 +155,8 @@ class ClusterBus:
         """The time of the last failed attempt."""
         self.refused_ports: frozenset[int] = frozenset()
         """The bus ports to which connections fail, as behind a firewall (DEBUG FAULT)."""
+        self.on_input: Callable[[], None] | None = None
+        """Called after messages were processed."""
 
     # -- the node's side ------------------------------------------------------------------------------------------
 
@@ -445,6 +447,8 @@ class ClusterBus:
             self._actions.log(LogLevel.WARNING, str(error))
             is_sound = False
         self.before_sleep()
+        if self.on_input is not None:
+            self.on_input()
         return is_sound
 
     def pump(self) -> None:

@@ -26,6 +26,7 @@ from cluster.gossip.sockets import listen_everywhere
 from cluster.gossip.state import BUS_PORT_INCREMENT, new_state
 from cluster.keyspace.effects import Housekeeping
 from cluster.node.durable.adapter import DurableMode
+from cluster.node.moves.adapter import MoveAdapter
 from cluster.node.persistence.file_digests import left_files, loaded_files
 from cluster.node.process.system_checks import warn_of_open_bus
 from cluster.node.replication.replaced_data import save_replaced_data
@@ -33,6 +34,7 @@ from cluster.node.replication.replica_orders import order_if_it_has_keys
 from cluster.node.tls.context import encrypt_link
 from cluster.replication.facts import ReplicationFacts
 from cluster.slots.hashing import SLOT_COUNT
+from cluster.slots.ranges import bits_to_slots
 
 if TYPE_CHECKING:
     import socket
@@ -69,8 +71,12 @@ class ClusterAdapter(ReplicationFacts):
         return self._server.keyspace.was_flushed
 
     def populated_slots(self) -> list[int]:
-        tables = [database.table for database in self._server.keyspace.databases if len(database)]
-        return sorted({slot for table in tables for slot in range(SLOT_COUNT) if table.slot_size(slot)})
+        """Return the slots that have keys, without those whose keys belong to an open whole move."""
+        tables = [database.table for database in self._server.keyspace.databases if len(database.table)]
+        slots = {slot for table in tables for slot in range(SLOT_COUNT) if table.slot_size(slot)}
+        moves = self._server.moves
+        moving = 0 if moves is None else moves.engine.ledger.slots_in()
+        return sorted(slots.difference(bits_to_slots(moving)))
 
     # Actions ------------------------------------------------------------------------------------------------
 
@@ -98,6 +104,9 @@ class ClusterAdapter(ReplicationFacts):
     def delete_keys_in_slots(self, slots: tuple[int, ...]) -> None:
         """Delete the keys of slots that another master now owns. Replicas get a DEL for each key (delKeysInSlot)."""
         server = self._server
+        if server.moves is not None:
+            server.moves.engine.slots_lost(sum(1 << slot for slot in set(slots)))
+            server.moves.wake()
         for database, slot in product(server.keyspace.databases, slots):
             for key in database.table.slot_keys(slot, -1):
                 server.keyspace.propagate(database.index, Housekeeping((b"DEL", key)))
@@ -107,7 +116,8 @@ class ClusterAdapter(ReplicationFacts):
             server.dispatcher.end_unit()
 
     def drop_shard_channels(self, slots: tuple[int, ...]) -> None:
-        self._server.channels.close_slots(slots)
+        moves = self._server.moves
+        self._server.channels.close_slots(slots if moves is None else moves.spare_subscribers(slots))
         self._server.slot_usage.reset(slots)
 
     def empty_database(self) -> None:
@@ -159,6 +169,7 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
     server.cluster = state
     server.engine = engine
     host.durable = DurableMode(server, Durability(engine.context, server.replication.engine, secrets.token_hex(16)))
+    server.moves = MoveAdapter(server, engine.context, host.durable.engine)
     server.bus = ClusterBus(engine, settings, nodes_conf, host, listeners, partial(encrypt_link, server))
     if loaded is None:
         try:
@@ -179,6 +190,9 @@ def join_cluster(server: Server) -> None:
         server.saving.saver.note_own_file()
         server.engine.loaded_files = loaded_files(server)
         server.bus.data_loaded()
+        if server.moves is not None and server.moves.engine.is_busy:
+            server.moves.advance()  # No request may see the keys of an open move.
+            server.moves.wake()
 
 
 def leave_cluster(server: Server) -> None:

@@ -29,6 +29,8 @@ class Passes:
         """The monotonic time at which the pass began."""
         self.has_changes = True
         """True when the cluster bus or replication has work to do before the event loop sleeps."""
+        self.has_moves = False
+        """True while the engine for whole moves of slots must see the end of each pass."""
         self.rests = False
         """True while the server is idle and its cron runs once a second. The next request calls ``Cron.end_rest``."""
         self._kept_alive_ms = 0
@@ -59,7 +61,12 @@ class Passes:
                 server.tracking.broadcast()
             if server.client_limit.limit_bytes:
                 server.client_limit.enforce()
-        if self.has_changes or self._keyspace.collects_effects or server.durable is not None:
+        moves = server.moves
+        if moves is not None and (self.has_moves or (self.has_changes and moves.engine.is_busy)):
+            moves.advance()
+            self._save_and_replicate()
+            moves.flush()
+        elif self.has_changes or self._keyspace.collects_effects or server.durable is not None:
             self._save_and_replicate()
         elif self._aof.wants_effects:
             self._aof.flush()

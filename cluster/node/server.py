@@ -66,6 +66,7 @@ if TYPE_CHECKING:
     from cluster.node.config.live import Config
     from cluster.node.durable.adapter import DurableMode
     from cluster.node.monitoring.log import Log
+    from cluster.node.moves.adapter import MoveAdapter
 
 
 class Server:
@@ -137,6 +138,8 @@ class Server:
         """The cluster bus: performs the effects of ``engine`` and saves nodes.conf."""
         self.durable: DurableMode | None = None
         """The adapter for durable writes; None while they are off."""
+        self.moves: MoveAdapter | None = None
+        """The adapter for whole moves of slots; None when cluster mode is off."""
         self.replication: ReplicationAdapter = ReplicationAdapter(self)
         self.faults = Faults(self)
         self.sentinel: Any = None

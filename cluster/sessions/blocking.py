@@ -220,18 +220,24 @@ class BlockingTable:
 
     # Cluster redirections -------------------------------------------------------------------------------------
 
-    def redirect(self) -> None:
-        """Redirect blocked clients whose keys this cluster node no longer serves. Call it periodically."""
+    def redirect(self, *, at_once: bool = False) -> None:
+        """Redirect blocked clients whose keys this cluster node no longer serves. Call it periodically.
+
+        ``at_once``: look at the clients although the slot table has not changed.
+        """
         server = self._server
         cluster = server.cluster
-        if cluster is None or not self.waiters or cluster.routing_version == self._routing_version:
+        if cluster is None or not self.waiters or (cluster.routing_version == self._routing_version and not at_once):
             return
         self._routing_version = cluster.routing_version
         for waiter in {waiter: None for queue in self.waiters.values() for waiter in queue}:
             attempt(server.report_exception, self._redirect_waiter, waiter, cluster)
 
     def _redirect_waiter(self, waiter: KeyWaiter, cluster: ClusterState) -> None:
-        is_readonly = reads_from_replica(waiter.client)
+        closed = self._server.pauses.closed_slots
+        if closed and closed >> key_slot(waiter.keys[0]) & 1:
+            return  # The target of the move would send the client back.
+        is_readonly = reads_from_replica(waiter.client, waiter.keys[0])
         outcome = route_blocked(cluster, waiter.keys[0], is_readonly_session=is_readonly, is_write=waiter.is_write)
         if outcome is not None:
             self._send_away(waiter, outcome)
@@ -246,7 +252,7 @@ class BlockingTable:
             return
         for waiter in list(self.waiters.get((index, key), ())):
             if waiter.kind == "stream" and (waiter.if_gone is not None or len(waiter.keys) == 1):
-                is_readonly = reads_from_replica(waiter.client)
+                is_readonly = reads_from_replica(waiter.client, waiter.keys[0])
                 request = Request(waiter.keys, is_write=waiter.is_write, is_readonly_session=is_readonly)
                 outcome = route(cluster, request, waiter.database.contains, RoutingPolicy())
                 if not isinstance(outcome, Serve):

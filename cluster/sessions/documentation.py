@@ -43,6 +43,7 @@ def docs_of(dialect: str) -> Docs:
     recorded = {each: _recorded(each) for each in DIALECTS}
     lender = _LENDER[dialect]
     docs = recorded[lender] | recorded[dialect] if lender else recorded[dialect]
+    docs = {name: doc for name, doc in recorded[VALKEY_9_1].items() if name.startswith("cluster|")} | docs
     for name, doc in docs.items():
         for field in [field for field, value in doc.items() if value is None]:
             doc[field] = recorded[_TEXTS_FROM[field]].get(name, {}).get(field)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import attrs
 
 from cluster.gossip.profiles import NO_PROFILE
+from cluster.slots.hashing import key_slot
 from cluster.slots.routing import Ask, EndpointType, Moved, Refusal, refusal_text
 
 if TYPE_CHECKING:
@@ -37,9 +38,16 @@ def has_foreign_data(server: Server) -> bool:
     )
 
 
-def reads_from_replica(client: Session) -> bool:
-    """Return whether the client has sent READONLY, and this node's data is of its present shard."""
-    return client.readonly and not has_foreign_data(client.server)
+def reads_from_replica(client: Session, key: bytes) -> bool:
+    """Return whether the client has sent READONLY, and this node's copy of the key's slot may be read.
+
+    It may not if the data is of another shard, or while a whole move hides the slot.
+    """
+    if not client.readonly or has_foreign_data(client.server):
+        return False
+    moves = client.server.moves
+    hidden = 0 if moves is None else moves.engine.restriction.hidden
+    return not (hidden and hidden >> key_slot(key) & 1)
 
 
 def redirection_text(client: Session, outcome: Refusal | Moved[Node] | Ask[Node]) -> bytes:

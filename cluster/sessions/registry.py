@@ -125,6 +125,7 @@ _HANDLER_MODULES: Final = (
     "cluster.commands.persistence",
     "cluster.commands.replication",
     "cluster.commands.cluster",
+    "cluster.commands.cluster_moves",
     "cluster.commands.cluster_scan",
     "cluster.commands.cluster_setslot",
     "cluster.commands.cluster_slot_stats",
@@ -170,6 +171,7 @@ _UNDECLARED: Final = Declaration()
 
 _USES_DATA: Final = {
     **dict.fromkeys((b"exec", b"cluster|setslot", b"cluster|getkeysinslot", b"cluster|countkeysinslot"), True),
+    **dict.fromkeys((b"cluster|migrateslots", b"cluster|cancelslotmigrations"), True),
     **dict.fromkeys((b"dbsize", b"lolwut"), False),  # Tools ask for DBSIZE as they do for INFO, also in an outage.
 }
 """The commands whose flags and keys do not tell whether they use data."""
@@ -347,6 +349,14 @@ def command(
     return register
 
 
+_WHOLE_MOVES: Final = (
+    b"cluster|cancelslotmigrations",
+    b"cluster|getslotmigrations",
+    b"cluster|migrateslots",
+    b"cluster|syncslots",
+)
+
+
 class CommandTable:
     """All commands that this server implements, by lower-case name."""
 
@@ -399,7 +409,21 @@ class CommandTable:
         assert declaration.metadata is not None
         row = Command(declaration.metadata.record(name.decode()), declaration.handler, declaration)
         row.acl_names = tuple(needed.encode() for needed in declaration.metadata.permissions)
-        container_name, _, subname = name.partition(b"|")
+        self._add_subcommand(row)
+
+    def offer_whole_moves(self) -> None:
+        """Add Valkey's subcommands for whole moves of slots, in a dialect that lacks them.
+
+        ACL rules cannot name them there, because Redis could not read such rules. They count as CLUSTER SETSLOT.
+        """
+        for name in _WHOLE_MOVES:
+            row = self.of_other_dialects.get(name)
+            if row is not None:
+                row.acl_names = (b"cluster|setslot",)
+                self._add_subcommand(row)
+
+    def _add_subcommand(self, row: Command) -> None:
+        container_name, _, subname = row.name.partition(b"|")
         for container in self.by_name.values():
             if container.name == container_name and container.subcommands is not None:
                 container.subcommands[subname] = row

@@ -220,19 +220,21 @@ def route_blocked(
     return Moved(slot, owner)
 
 
-def build_fast_map(table: SlotTable[NodeT]) -> bytes:
+def build_fast_map(table: SlotTable[NodeT], excluded: int = 0) -> bytes:
     """Return a byte for each slot: 1 if this node serves all commands on its keys, else 0.
 
     All bytes are 0 while the cluster is down. Build the map again whenever ``routing_version`` of the cluster state
-    changes.
+    changes. ``excluded`` has a bit for each further slot that gets a 0.
     """
-    return _stable_slots_of(table.myself, table)
+    return _stable_slots_of(table.myself, table, excluded)
 
 
-def _stable_slots_of(node: Endpoint | None, table: SlotTable[NodeT]) -> bytes:
+def _stable_slots_of(node: Endpoint | None, table: SlotTable[NodeT], excluded: int) -> bytes:
     if node is None or table.health:
         return bytes(SLOT_COUNT)
     bitmap = bytes(node.slots)
+    if excluded:
+        bitmap = (int.from_bytes(bitmap, "little") & ~excluded).to_bytes(len(bitmap), "little")
     served = bytearray().join([_spread(bitmap[at : at + _PART_BYTES]) for at in range(0, len(bitmap), _PART_BYTES)])
     _clear(served, table.migrating)
     _clear(served, table.importing)

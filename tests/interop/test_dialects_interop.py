@@ -68,10 +68,7 @@ def test_commands_have_the_same_metadata_and_syntax(pair: Pair) -> None:
     release = release_of(pair.servers[1])
     other_flags = _OTHER_KEY_FLAGS.get(release, {})
     ours, theirs = map(set, both(pair, "COMMAND", "LIST"))
-    assert ours <= theirs
-    assert theirs - ours <= {
-        b"cluster|" + name for name in b"migrateslots getslotmigrations cancelslotmigrations syncslots".split()
-    }
+    assert ours == theirs
     for name in ours - {name.partition(b"|")[0] for name in ours if b"|" in name}:
         if name in other_flags:
             infos = [without_key_flag(info, other_flags[name]) for (info,) in both(pair, "COMMAND", "INFO", name)]

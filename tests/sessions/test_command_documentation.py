@@ -10,7 +10,7 @@ import textwrap
 from collections import defaultdict
 from collections.abc import Iterable
 
-from cluster.dialects import DIALECTS, REDIS_7_0
+from cluster.dialects import DIALECTS, REDIS_7_0, REDIS_8_0
 from cluster.node.sentinel.command_table import sentinel_records
 from cluster.sessions.documentation import docs_of
 from cluster.sessions.records import flatten, own_records
@@ -52,6 +52,7 @@ def rows_of(dialect: str) -> dict[str, Command]:
     table = load_command_table(dialect)
     for name in OFFERED:
         table.offer(name)
+    table.offer_whole_moves()
     return {row.name.decode(): row for row in table.all_rows() if row.handler is not None}
 
 
@@ -82,7 +83,7 @@ def label_of(name: str) -> str:
     if not any(name in names_of_real_server(dialect) for dialect in DIALECTS):
         conditions.insert(0, "Hashslot's own")
     elif name in rows_of(REDIS_7_0) and name not in names_of_real_server(REDIS_7_0):
-        conditions.insert(0, "from Redis 8.0")
+        conditions.insert(0, "from Redis 8.0" if name in names_of_real_server(REDIS_8_0) else "from Valkey 9.1")
     if name in ALWAYS_FAILING:
         conditions.append("always fail")
     return ", ".join(filter(None, conditions))

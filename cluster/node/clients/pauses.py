@@ -1,4 +1,4 @@
-"""Pauses of clients' requests: CLIENT PAUSE, a manual failover, a shutdown, and MIGRATE.
+"""Pauses of clients' requests: CLIENT PAUSE, a manual failover, a shutdown, MIGRATE, and whole moves of slots.
 
 The checks block a client whose request must wait as "postponed". The request goes through the checks again when a
 pause may have ended. While writes are paused, no key expires and none is evicted.
@@ -29,6 +29,10 @@ class ClientPauses:
         self._until_exit = False
         self._held_slots: list[set[int]] = []
         """The slots from which a MIGRATE is moving large values. Writes to them wait."""
+        self.paused_slots = 0
+        """A bit for each slot whose writes wait for the switch of a whole move."""
+        self.closed_slots = 0
+        """A bit for each slot whose requests wait until the target of a whole move has claimed it."""
 
     def pause(self, until_ms: int, *, writes_only: bool) -> None:
         """Pause requests until ``until_ms`` (CLIENT PAUSE).
@@ -113,6 +117,13 @@ class ClientPauses:
     def holds_write_to(self, slots: set[int]) -> bool:
         """Return whether a write to these slots must wait. A write without keys can reach all slots."""
         return any(not slots or held & slots for held in self._held_slots)
+
+    def pause_slots(self, paused: int, closed: int) -> None:
+        """Set ``paused_slots`` and ``closed_slots``."""
+        is_relaxed = self.paused_slots & ~paused or self.closed_slots & ~closed
+        self.paused_slots, self.closed_slots = paused, closed
+        if is_relaxed:
+            self.retry_postponed()
 
     def retry_postponed(self) -> None:
         """Let the postponed requests pass the checks again, because the reason for their wait may have ended."""

@@ -56,6 +56,7 @@ class DurableMode:
         """False if commands follow the last bookmark of the files that this process has loaded."""
         if not server.settings.strict_compatibility or server.settings.durable_writes != "no":
             server.commands.offer(b"client|durable")
+            server.commands.offer_whole_moves()
         server.config.on_change("durable-writes", self._apply_setting)
         if engine.is_wanted:
             server.durable = self
@@ -72,6 +73,8 @@ class DurableMode:
     def wake(self) -> None:
         """Turn durable mode on if the engine wants it, and let a pass end soon."""
         if self.engine.is_wanted:
+            if self._server.durable is None:
+                self._server.commands.offer_whole_moves()  # A durable shard has no other way to move slots.
             self._server.durable = self
             if self._is_loaded:
                 self._refresh(clock.monotonic_ms())

@@ -118,6 +118,10 @@ class CommandChecks:
         if transaction is not None and flags & Flag.NO_MULTI:
             raise self._rejected(row, _NOT_IN_TRANSACTION.of(server.settings).replace(b"{name}", row.name))
         self._check_permission(client, row, argv)
+        if (server.pauses.paused_slots or server.pauses.closed_slots) and client.replica is None and not obeys:
+            if self._waits_for_move(client, row, argv, is_write=is_write, may_replicate=may_replicate):
+                self._postpone(client, argv)
+                return None
         self._redirect(client, row, argv, is_exec=is_exec, is_write=is_write)
         if client.follows_redirects and (is_write or ((flags | queued_flags) & Flag.READONLY and not client.readonly)):
             if not self._check_role(client, row, argv):
@@ -174,6 +178,23 @@ class CommandChecks:
                 self._postpone(client, argv)
                 return None
         return row
+
+    def _waits_for_move(
+        self, client: Client, row: Command, argv: list[bytes], *, is_write: bool, may_replicate: bool
+    ) -> bool:
+        """Return whether a request must wait for the switch of a whole move.
+
+        Scripts that may write wait in each pause, because they can use keys that they have not declared.
+        """
+        pauses, transaction = self._server.pauses, client.transaction
+        held = pauses.closed_slots | (pauses.paused_slots if may_replicate else 0)
+        if any(held >> key_slot(key) & 1 for key in self._keys_of(client, row, argv)):
+            return True
+        if not (pauses.paused_slots and may_replicate):
+            return False
+        if transaction is None or row.name != b"exec":
+            return row.runs_script or (is_write and not row.has_keys)
+        return any(one.runs_script or (one.is_write and not one.has_keys) for one, _ in transaction.queue)
 
     def _may_use_data(self, client: Client, row: Command) -> bool:
         """Return False if a request must wait for the master of a durable shard. Raises CommandError."""
@@ -258,7 +279,7 @@ class CommandChecks:
             is_write=is_write and not is_exec,
             queues_write=is_write and is_exec,
             is_asking=client.asking or bool(row.flags & Flag.ASKING),
-            is_readonly_session=reads_from_replica(client),
+            is_readonly_session=reads_from_replica(client, keys[0]),
             is_migrate=row.name == b"migrate",
             is_shard_pubsub=row.is_shard_pubsub or (is_exec and self._queues_shard_pubsub(client)),
         )

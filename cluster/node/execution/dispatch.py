@@ -52,6 +52,7 @@ class Dispatcher:
         self._clock_ns = time.perf_counter_ns
         self._fast_slots = _ALL_SLOTS
         self._fast_slots_version = -1
+        self._restricted_slots = 0
         self._depth = 0
         self._checks = CommandChecks(server)
         self.replies_first = _REPLIES_FIRST.of(server.settings)
@@ -281,9 +282,13 @@ class Dispatcher:
         """Return a byte for each slot: 1 if every client may use the slot here without :func:`route`."""
         cluster = self._server.cluster
         if cluster is not None and cluster.routing_version != self._fast_slots_version:
-            self._fast_slots = build_fast_map(cluster)
+            self._fast_slots = build_fast_map(cluster, self._restricted_slots)
             self._fast_slots_version = cluster.routing_version
         return self._fast_slots
+
+    def restrict_slots(self, slots: int) -> None:
+        """Keep the requests for these slots, one bit each, off the fast path. A whole move restricts them."""
+        self._restricted_slots, self._fast_slots_version = slots, -1
 
     def _imports(self, slot: int) -> bool:
         """Return whether :func:`route` lets a client with ASKING use any single key of this slot, which moves here."""

@@ -245,7 +245,7 @@ class ScriptCalls:
             keys=keys,
             is_write=row.is_write,
             is_asking=caller.asking or bool(row.flags & Flag.ASKING),
-            is_readonly_session=reads_from_replica(caller),
+            is_readonly_session=reads_from_replica(caller, keys[0]),
             is_migrate=row.name == b"migrate",
             is_shard_pubsub=row.is_shard_pubsub,
         )
@@ -254,7 +254,7 @@ class ScriptCalls:
             outcome = route_in_script(cluster, request, policy, session.db, (row, argv), run.keys_here)
         else:
             outcome = route(cluster, request, session.db.contains, policy)
-        if outcome is not Serve.HERE:
+        if outcome is not Serve.HERE or server.pauses.closed_slots >> key_slot(keys[0]) & 1:
             raise self._refused(
                 row, _CLUSTER_REFUSALS.of(server.settings).get(outcome, _NOT_LOCAL).replace(b"{name}", row.name)
             )
