@@ -85,7 +85,7 @@ class FastPath:
         keyspace.deletion_word = b"UNLINK" if settings.lazyfree_lazy_expire else b"DEL"
         keyspace.expiry_policy = self._expiry_policy()
         keyspace.collects_effects = (
-            replication.feed.active or server.aof.wants_effects
+            replication.feed.active or server.aof.wants_effects or server.passes.export_writes is not None
         ) and not server.saving.is_loading
 
     def _expiry_policy(self) -> ExpiryPolicy:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
@@ -31,6 +32,8 @@ class Passes:
         """True when the cluster bus or replication has work to do before the event loop sleeps."""
         self.has_moves = False
         """True while the engine for whole moves of slots must see the end of each pass."""
+        self.export_writes: Callable[[list[tuple[int, list[bytes]]]], None] | None = None
+        """The function that takes all effects while slots move to another node."""
         self.rests = False
         """True while the server is idle and its cron runs once a second. The next request calls ``Cron.end_rest``."""
         self._kept_alive_ms = 0
@@ -92,7 +95,9 @@ class Passes:
             server.replication.perform(effects)
 
     def replicate(self, effects: list[tuple[int, list[bytes]]]) -> None:
-        """Hand the effects of one unit of execution to the AOF and to the replicas."""
+        """Hand the effects of one unit of execution to the AOF, to the replicas, and to the targets of moves."""
+        if self.export_writes is not None:
+            self.export_writes(effects)
         if self._aof.wants_effects:
             self._aof.feed(effects)
         if self._feed.active:
@@ -105,6 +110,8 @@ class Passes:
 
         ``encoded`` is the client's input if it contains exactly these requests, in their usual spelling.
         """
+        if self.export_writes is not None:
+            self.export_writes(requests)
         if self._aof.wants_effects:
             self._aof.feed_requests(requests, encoded)
         if self._feed.active:

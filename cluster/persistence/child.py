@@ -56,6 +56,8 @@ class ChildKind(enum.Enum):
     RDB_DISK = "rdb"
     RDB_SOCKET = "rdb to replicas"
     AOF = "aof"
+    SLOTS = "slot migration"
+    """Writes the keys of slots that move. It may run beside other children."""
     DEBUGGER = "lua debugger"
     """Runs a script in the debugger. Any number of these may run, beside one child of another kind."""
 

@@ -199,6 +199,10 @@ class SnapshotScheduler:
         """Register ``child`` as the running one."""
         self.child = child
         self.keyspace.share_with_child(True)
+        self.count_fork(child)
+
+    def count_fork(self, child: ChildProcess) -> None:
+        """Count the fork of a child for INFO."""
         self.last_fork_us = child.fork_us
         self.total_forks += 1
 
