@@ -97,6 +97,7 @@ COMPILED_MODULES = {
         "cluster/replication/stream_notes.py",
         "cluster/replication/unit_encoding.py",
         "cluster/node/replication/master_stream.py",
+        "cluster/node/moves/import_stream.py",
         "cluster/persistence/aof.py",
         # Saves and loads spend most of their time in these and in the kernel.
         "cluster/persistence/rdb_cursor.py",

@@ -348,7 +348,9 @@ def cluster_reset(client: Session, argv: list[bytes]) -> bytes:
         case _:
             raise subcommand_syntax_error(argv)
     refuse_during_move(client)
-    return carry_out(client, lambda: operations.reset(hard, clock.monotonic_ms()))
+    carry_out(client, lambda: operations.reset(hard, clock.monotonic_ms()))
+    client.server.ledger_records.shard_left()
+    return OK
 
 
 # --- epochs and nodes.conf -------------------------------------------------------------------------------------------

@@ -6,6 +6,7 @@ from cluster import errors
 from cluster.resp.encode import EMPTY_BULK, PONG, array, bulk
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
+from cluster.slots.ledger import ENTRY_PREFIX
 
 
 @command("ping", Flag.ALLOWED_WHEN_SUBSCRIBED)
@@ -13,8 +14,11 @@ def ping(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 2:
         raise errors.wrong_arity(b"ping")
     # A client on the fast path has no subscriptions that matter to PING, so it needs no further check.
-    if not client.may_use_fast_path and client.is_subscriber():
-        return array([bulk(b"pong"), EMPTY_BULK if len(argv) == 1 else bulk(argv[1])])
+    if not client.may_use_fast_path:
+        if client.is_subscriber():
+            return array([bulk(b"pong"), EMPTY_BULK if len(argv) == 1 else bulk(argv[1])])
+        if client.is_master_link and not client.is_script and argv[-1].startswith(ENTRY_PREFIX):
+            client.server.ledger_records.follow(argv[-1].removeprefix(ENTRY_PREFIX))
     return PONG if len(argv) == 1 else bulk(argv[1])
 
 

@@ -37,6 +37,7 @@ from cluster.node.monitoring.info import info_text
 from cluster.node.monitoring.latency_monitor import LatencyMonitor
 from cluster.node.monitoring.slot_usage import SlotUsage
 from cluster.node.monitoring.slow_log import SlowLog
+from cluster.node.moves.ledger_records import LedgerRecords
 from cluster.node.passes import Passes
 from cluster.node.persistence.aof import ServerAofAdapter
 from cluster.node.persistence.aof_waits import AofWaits
@@ -170,6 +171,7 @@ class Server:
         self.debug = DebugSettings()
 
         # Files
+        self.ledger_records: LedgerRecords = LedgerRecords(self)
         self.saving: Snapshots = Snapshots(self)
         self.aof_adapter = ServerAofAdapter(self)
         self.aof: AppendOnlyFile = AppendOnlyFile(self.keyspace, self.settings, self.saving.saver, self.aof_adapter)

@@ -32,6 +32,7 @@ from cluster.native.table import PackedValue
 from cluster.persistence.dump_payload import dump
 from cluster.persistence.native import KERNEL
 from cluster.persistence.snapshot import Log, SnapshotOptions, SyncingFile, delay_save, write_snapshot
+from cluster.slots.ledger import entry_command
 
 ITEMS_PER_COMMAND: Final = 64
 CHUNK_BYTES: Final = 1 << 16
@@ -143,6 +144,8 @@ def write_commands(
     """Write the data set as commands, with an annotation of the time at the beginning if one is given."""
     if timestamp_unix_s is not None:
         write(b"#TS:%d\r\n" % timestamp_unix_s)
+    for entry in options.ledger:
+        write(_encode(tuple(entry_command(entry))))
     for source in options.functions:
         write(_encode((b"FUNCTION", b"LOAD", source)))
     count = 0

@@ -43,6 +43,8 @@ from cluster.persistence.rdb_format import (
 from cluster.persistence.rdb_values import DEFAULTS, EmptyValue
 from cluster.persistence.value_reader import is_value_type, read_value
 from cluster.settings import Settings
+from cluster.slots.hashing import SLOT_COUNT
+from cluster.slots.ranges import is_node_id, ranges_to_bits
 
 HEADER_BYTES: Final = 9
 SHORT_READ: Final = "Short read or OOM loading DB. Unrecoverable error, aborting now."
@@ -136,6 +138,8 @@ class RdbParser:
         self.version = 0
         self.aux: dict[bytes, bytes] = {}
         """The file's information about itself: redis-ver, ctime, repl-id, repl-offset …"""
+        self.slot_imports: list[tuple[str, int]] = []
+        """The imports that were open when Valkey saved the file: the name, and a bit for each slot."""
         self.counts = LoadCounts()
         self.done = False
         self._cursor = Cursor(b"", 0, 0, self.policy.accepts_damage)
@@ -389,7 +393,12 @@ class RdbParser:
             self._cursor.length()
 
     def _on_slot_import(self) -> None:
-        raise self._cursor.error("The RDB file was saved during an atomic slot migration. Finish or cancel it first")
+        cursor = self._cursor
+        name, count = cursor.string().decode("latin-1"), cursor.length()
+        ranges = [(cursor.length(), cursor.length()) for _ in range(count if count <= SLOT_COUNT else 0)]
+        if not (is_node_id(name) and ranges and all(start <= end < SLOT_COUNT for start, end in ranges)):
+            raise cursor.error("Invalid record of a slot import")
+        self.slot_imports.append((name, ranges_to_bits(ranges)))
 
     def _on_aux(self) -> None:
         name = self._cursor.string()
@@ -505,7 +514,7 @@ def describe_aux(name: bytes, text: bytes, unix_s: int | None) -> tuple[str, str
             return ("notice", "RDB is base AOF") if atoll(text) else None
         case b"redis-bits" | b"lua" | b"repl-stream-db" | b"repl-id" | b"repl-offset" | b"slot-info":
             return None
-        case b"cluster-slot-states" | b"durable-bookmark":
+        case b"cluster-slot-states" | b"durable-bookmark" | b"hashslot-moves":
             return None
     return "debug", f"Unrecognized RDB AUX field: '{_readable(name)}'"
 

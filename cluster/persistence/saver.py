@@ -26,6 +26,7 @@ from cluster.persistence.child import ChildExit, ChildKind, ChildProcess, ChildR
 from cluster.persistence.snapshot import Log, SnapshotOptions, remove_temp_file, save_file, write_snapshot
 from cluster.replication.server_facts import SaveInfo
 from cluster.settings import Settings
+from cluster.slots.ledger import Entry
 
 BGSAVE_RETRY_DELAY_S: Final = 5
 """The time after a failed snapshot before a save point starts the next one."""
@@ -48,6 +49,8 @@ class SnapshotScheduler:
     """Returns the sources of the function libraries, which are part of every snapshot."""
     bookmark: Callable[[], str] = str
     """Returns the position of the data set in a durable shard, or nothing."""
+    ledger: Callable[[], Sequence[Entry]] = tuple
+    """Returns the entries about whole moves of slots, which are part of every snapshot."""
 
     child: ChildProcess | None = None
     last_save_unix_s: int = 0
@@ -106,6 +109,7 @@ class SnapshotScheduler:
                 used_memory_bytes=self.memory_bytes(),
                 place=place,
                 bookmark=self.bookmark(),
+                ledger=self.ledger(),
                 functions=self.functions(),
                 usage=saved_use(settings.maxmemory_policy),
             ),

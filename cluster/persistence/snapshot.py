@@ -33,6 +33,7 @@ from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink, load_
 from cluster.persistence.rdb_values import DEFAULTS
 from cluster.persistence.rdb_writer import RdbWriter
 from cluster.settings import Settings
+from cluster.slots.ledger import Entry, format_entry
 
 if TYPE_CHECKING:
     from cluster.replication.server_facts import SaveInfo
@@ -50,6 +51,7 @@ PROGRESS_KEYS: Final = 1024
 """Progress is reported each time this number of keys was written."""
 LOAD_SLICE_KEYS: Final = 1000
 BOOKMARK_FIELD: Final = b"durable-bookmark"
+LEDGER_FIELD: Final = b"hashslot-moves"
 
 
 @attrs.frozen
@@ -69,6 +71,8 @@ class SnapshotOptions:
     """The position in the replication stream. None: the snapshot contains no such position."""
     bookmark: str = ""
     """The position in a durable shard."""
+    ledger: Sequence[Entry] = ()
+    """The whole moves of slots that the shard knows."""
     is_aof_base: bool = False
     functions: Sequence[bytes] = ()
     include_keys: bool = True
@@ -121,6 +125,8 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
             yield b"cluster-slot-states", place.open_slots.encode()
     if options.bookmark:
         yield BOOKMARK_FIELD, options.bookmark.encode()
+    if options.ledger and options.include_keys:
+        yield LEDGER_FIELD, "\n".join(map(format_entry, options.ledger)).encode()
     yield b"aof-base", b"%d" % options.is_aof_base
 
 

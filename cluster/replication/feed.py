@@ -146,6 +146,11 @@ class ReplicationFeed:
         self._unsettled.append(data)
         self.state.master_repl_offset += len(data)
 
+    def note_imported(self, first_offset: int) -> None:
+        """Note that the stream from this offset to its end has only commands of a whole move's source."""
+        if first_offset <= self.state.master_repl_offset:
+            self.notes.note_imported(first_offset, self.state.master_repl_offset + 1)
+
     def feed_without_database(self, data: bytes) -> None:
         """Replicate an encoded command that uses no key (PING, REPLCONF GETACK)."""
         if self.active:

@@ -5,7 +5,8 @@ Role        Finds the point at which two histories part, and the commands beyond
 Parting     A new master knows the history of its former one as ``replid2``, up to ``second_repl_offset``. If it has
             replaced another master since, only the replicas' last acknowledgement is known. The writes after it may
             have reached the new master.
-Writes      Messages do not count, and neither do the deletions of expired and evicted data (stream_notes.py).
+Writes      Messages do not count, and neither do imported keys and the deletions of expired and evicted data
+            (stream_notes.py).
 """
 
 from __future__ import annotations
@@ -86,6 +87,8 @@ def find_lost(own: OwnStream, first_lost: int, *, is_exact: bool) -> LostStream:
         name = command[0].upper()
         if name == b"SELECT":
             database = int(command[-1])
+        elif own.notes.is_imported(offset):
+            continue
         elif own.notes.is_housekeeping(offset):
             lost.housekeeping.append((database, command))
         elif name == b"EXEC" and lost.commands and lost.commands[-1][1][0].upper() == b"MULTI":

@@ -2,6 +2,7 @@
 
 Databases   The last SELECT can have left the backlog, so each change of the database is noted with its offset.
 Deletions   The DEL for an expired or evicted key looks like a client's, so the offset of each such deletion is noted.
+Imports     The source of a whole move still has the keys that it has sent, so these parts of the stream are noted.
 Memory      Notes about bytes that have left the backlog are dropped whenever the number of notes has doubled.
 """
 
@@ -30,6 +31,8 @@ class StreamNotes:
         self._change_offsets = array("q")
         self._change_databases = array("q")
         self._housekeeping_offsets = array("q")
+        self._import_starts = array("q")
+        self._import_ends = array("q")
         self._room = _FEW_NOTES
 
     def note_database(self, offset: int, database: int) -> None:
@@ -60,6 +63,15 @@ class StreamNotes:
         self._housekeeping_offsets.append(end_offset)
         self._count_note()
 
+    def note_imported(self, offset: int, end_offset: int) -> None:
+        """Note that the commands from ``offset`` to before ``end_offset`` come from the source of a whole move."""
+        if self._import_ends and self._import_ends[-1] == offset:
+            self._import_ends[-1] = end_offset
+        else:
+            self._import_starts.append(offset)
+            self._import_ends.append(end_offset)
+            self._count_note()
+
     def _count_note(self) -> None:
         self._room -= 1
         self.is_crowded = self._room <= 0
@@ -70,13 +82,22 @@ class StreamNotes:
         del self._change_offsets[:old_changes]
         del self._change_databases[:old_changes]
         del self._housekeeping_offsets[: bisect_left(self._housekeeping_offsets, offset)]
-        self._room = max(len(self._change_offsets) + len(self._housekeeping_offsets), _FEW_NOTES)
+        old_imports = bisect_left(self._import_ends, offset)
+        del self._import_starts[:old_imports]
+        del self._import_ends[:old_imports]
+        notes = len(self._change_offsets) + len(self._housekeeping_offsets) + len(self._import_ends)
+        self._room = max(notes, _FEW_NOTES)
         self.is_crowded = False
 
     def database_at(self, offset: int) -> int:
         """Return the database of the unit at ``offset``. Before the first write it is 0."""
         count = bisect_right(self._change_offsets, offset)
         return self._change_databases[count - 1] if count else 0
+
+    def is_imported(self, end_offset: int) -> bool:
+        """Return whether the command that ends before this offset comes from the source of a whole move."""
+        index = bisect_left(self._import_ends, end_offset)
+        return index < len(self._import_ends) and self._import_starts[index] < end_offset
 
     def is_housekeeping(self, end_offset: int) -> bool:
         """Return whether the command that ends before this offset is a deletion that no client has asked for."""

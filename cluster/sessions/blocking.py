@@ -125,7 +125,7 @@ class BlockingTable:
     def key_changed(self, database: Database, key: bytes) -> None:
         """Note that a key changed. This is the observer of the keyspace."""
         place = (database.index, key)
-        if place in self.waiters:
+        if place in self.waiters and not database.keyspace.hidden.has_key(key):
             self.ready[place] = None
 
     def contents_replaced(self, database: Database) -> None:

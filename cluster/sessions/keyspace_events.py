@@ -2,7 +2,7 @@
 
 Channel ``__keyspace@<db>__:<key>`` carries the names of events, ``__keyevent@<db>__:<event>`` the names of keys.
 notify-keyspace-events selects the classes of events to publish. While it selects none, nothing here is called. Events
-are local: each node of a cluster and each replica publishes its own.
+are local: each node of a cluster and each replica publishes its own. Keys of hidden slots cause none.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class KeyspaceEvents:
 
     def _notify(self, event_class: str, event: bytes, key: bytes, database_index: int) -> None:
         wanted = self._settings.notify_keyspace_events
-        if not wanted & EVENT_CLASSES[event_class]:
+        if not wanted & EVENT_CLASSES[event_class] or self._keyspace.hidden.has_key(key):
             return
         if wanted & NOTIFY_KEYSPACE:
             self._publish(b"__keyspace@%d__:%b" % (database_index, key), event)

@@ -129,6 +129,7 @@ _HANDLER_MODULES: Final = (
     "cluster.commands.cluster_scan",
     "cluster.commands.cluster_setslot",
     "cluster.commands.cluster_slot_stats",
+    "cluster.commands.cluster_syncslots",
     "cluster.commands.dump",
     "cluster.commands.migrate",
 )

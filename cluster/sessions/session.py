@@ -81,7 +81,8 @@ class BlockedState:
 
     ``wait``, ``list``, ``zset``, ``stream`` (CLIENT_UNBLOCK_KINDS); ``shutdown``; ``migrate`` (until the target has
     loaded large values); ``postponed`` (until CLIENT PAUSE or a MIGRATE ends); ``resuming`` (unblocked, but its queued
-    requests still have to run before the loop sleeps); ``late reply`` (DEBUG FAULT).
+    requests still have to run before the loop sleeps); ``late reply`` (DEBUG FAULT); ``import`` (the connection
+    is the link of a whole move).
     """
     deadline_ms: int | None
     on_timeout: Callable[[], bytes | None]
@@ -323,6 +324,7 @@ class Session:
         server = self.server
         return (
             at_ms <= server.keyspace.now_ms
+            and not self.is_master_link
             and not server.saving.is_loading
             and not server.replication.state.is_replica
             and not server.settings.import_mode

@@ -187,7 +187,7 @@ class TrackingTable:
 
     def key_changed(self, database: Database, key: bytes) -> None:
         """Invalidate a changed key for its clients (trackingInvalidateKey). This is the observer of the keyspace."""
-        if self.prefixes:
+        if self.prefixes and not (database.keyspace.hidden.has_key(key) and key in database.table):
             # As in Redis, broadcasting clients are told of changes by their own scripts, even with NOLOOP.
             has_no_changer = database.keyspace.is_housekeeping or self._server.scripting.current is not None
             changer = None if has_no_changer else self._current

@@ -16,6 +16,8 @@ from cluster.slots.ranges import bits_to_ranges, is_node_id, parse_range, ranges
 
 ENDED_MAX: Final = 1000
 """The number of ended moves that a ledger keeps."""
+ENTRY_PREFIX: Final = b"hashslot-move "
+"""The beginning of the argument of a PING that carries an entry."""
 
 
 class Phase(enum.Enum):
@@ -70,6 +72,11 @@ def format_entry(entry: Entry) -> str:
     side = "export" if entry.is_export else "import"
     words = (entry.name, side, entry.phase.value, ranges, *entry.peer, str(entry.created_s), entry.attempt)
     return " ".join([*words, quote(entry.message)])
+
+
+def entry_command(entry: Entry) -> list[bytes]:
+    """Return the command that carries the entry in the stream and in the append-only file."""
+    return [b"PING", ENTRY_PREFIX + format_entry(entry).encode()]
 
 
 def parse_entry(text: str) -> Entry:

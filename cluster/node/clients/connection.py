@@ -64,7 +64,7 @@ class Client(Session):
         self.held_bytes = 0
         """The size of the replies that wait for a majority of a durable shard."""
         self.is_set_aside = False
-        """True while the socket is not polled, because the input has ended and replies are still held."""
+        """True while the socket is not polled, because the input has ended and replies are held, or a link waits."""
         self.wants_write = False
         """True while the kernel's send buffer is full, and the socket is registered for writability."""
         self.write_scheduled = False

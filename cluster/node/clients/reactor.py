@@ -42,6 +42,7 @@ if TYPE_CHECKING:
 READ_BYTES: Final = 16 * 1024  # PROTO_IOBUF_LEN
 READ_BYTES_MAX: Final = 1024 * 1024
 """The size of a read inside one big value. Reads of requests are smaller, so that other clients need not wait."""
+DIVERTED_READ_BYTES: Final = 128 * 1024
 SEND_BYTES_MAX: Final = 1024 * 1024
 """The most that is sent to one client before other clients are served."""
 EVENTS_MAX: Final = 256
@@ -77,6 +78,8 @@ class Reactor:
         self._tls_clients: dict[int, Client] = {}
         self._watched: dict[int, Callable[[], None]] = {}
         """The functions that read the sockets of other servers, by fd: the master's stream, and answers to MIGRATE."""
+        self._diverted: dict[int, tuple[Client, Callable[[bytes], None]]] = {}
+        """The clients whose input is no requests, each with the function that takes it, by fd."""
         self._resting_fd = -1
         self._to_write: list[Client] = []
         self._in_pass = False
@@ -94,7 +97,7 @@ class Reactor:
         """Send as much output as the kernel accepts, then close all clients and listeners."""
         self.flush()
         self.acceptor.close()
-        for client in [*self._clients.values(), *self._tls_clients.values()]:
+        for client in [*self._clients.values(), *self._tls_clients.values(), *(c for c, _ in self._diverted.values())]:
             self.disconnect(client)
         self.poller.close()
 
@@ -266,8 +269,29 @@ class Reactor:
         client = self._tls_clients.get(fd)
         if client is not None:
             return self._serve_tls_client(client, mask)
+        if fd in self._diverted:
+            return self._serve_diverted(fd, mask)
         self.acceptor.serve(fd)
         return 0
+
+    def _serve_diverted(self, fd: int, mask: int) -> int:
+        client, take = self._diverted[fd]
+        if mask & WRITE:
+            self._send_unsent(client)
+        if client.closed or client.is_set_aside or not mask & ~WRITE:
+            return 0
+        try:
+            data = client.sock.recv(DIVERTED_READ_BYTES)
+        except BlockingIOError:
+            return 0
+        except OSError:
+            data = b""
+        if data:
+            client.received_bytes += len(data)
+            take(data)
+        else:
+            self.disconnect(client)
+        return len(data)
 
     def _serve_tls_client(self, client: Client, mask: int) -> int:
         """Do for a client that uses TLS what :meth:`_run_pass` does for the others; return the size of its input."""
@@ -598,6 +622,17 @@ class Reactor:
         (self._tls_clients if client.uses_tls else self._clients)[client.fd] = client
         return client
 
+    def divert(self, client: Client, take: Callable[[bytes], None]) -> None:
+        """Hand a client's further input to ``take``, instead of running it as requests."""
+        del (self._tls_clients if client.uses_tls else self._clients)[client.fd]
+        self._diverted[client.fd] = client, take
+
+    def set_aside(self, client: Client) -> None:
+        """Stop polling a client's socket until :meth:`watch_again`."""
+        if not client.is_set_aside and not client.closed:
+            self.poller.unregister(client.fd)
+            client.is_set_aside = True
+
     def _end_input(self, client: Client) -> None:
         """Disconnect a client that has closed its sending side, but only after its held replies."""
         if not client.held_bytes:
@@ -608,7 +643,7 @@ class Reactor:
             self._server.sessions.cancel_wait(client)
 
     def watch_again(self, client: Client) -> None:
-        """Poll the socket of a client that was set aside, because the client gets output."""
+        """Poll the socket of a client that was set aside."""
         client.is_set_aside = False
         self.poller.register(client.fd, READ | WRITE if client.wants_write else READ)
 
@@ -617,7 +652,8 @@ class Reactor:
         if client.closed:
             return
         client.closed = True
-        del (self._tls_clients if client.uses_tls else self._clients)[client.fd]
+        if self._diverted.pop(client.fd, None) is None:
+            del (self._tls_clients if client.uses_tls else self._clients)[client.fd]
         try:
             self.poller.unregister(client.fd)
         except (OSError, KeyError):
@@ -633,4 +669,4 @@ class Reactor:
         self._server.sessions.remove(client)
 
     def __len__(self) -> int:
-        return len(self._clients) + len(self._tls_clients)
+        return len(self._clients) + len(self._tls_clients) + len(self._diverted)

@@ -188,7 +188,11 @@ class Sessions:
                     blocked.cancel()
                     self.unblock(client, error(redirection))
                     continue
-            if blocked is not None and blocked.kind not in ("postponed", "shutdown") and blocked is not _RESUMING:
+            if (
+                blocked is not None
+                and blocked.kind not in ("postponed", "shutdown", "import")
+                and blocked is not _RESUMING
+            ):
                 blocked.cancel()
                 client.blocked = None
                 if blocked.uncounted is not None:

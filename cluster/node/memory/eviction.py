@@ -150,6 +150,10 @@ class MemoryLimit:
             return self._measure()
         return self._other_bytes + self._counted_bytes()
 
+    def free_bytes(self) -> int:
+        """Return the room below the limit, which must be set. It is negative above the limit."""
+        return self._limit_bytes - self._used()
+
     # Checks before commands ---------------------------------------------------------------------------------
 
     def check(self, client: Client, row: Command, queued_flags: Flag) -> None:

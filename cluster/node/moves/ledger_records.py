@@ -1,13 +1,128 @@
-"""The entries of the ledger in the stream and in files."""
+"""The way of the ledger (cluster/slots/ledger.py) through the stream, the append-only file and snapshots.
+
+Stream      An entry travels as ``PING "hashslot-move <entry>"``, which Redis, Valkey and earlier releases ignore. Only
+            the PING of a master or of a file counts. A damaged entry is logged and skipped.
+Snapshots   One aux field has all entries, a line for each.
+Valkey      Its masters send CLUSTER SYNCSLOTS ESTABLISH and FINISH, and its snapshots list the open imports.
+            This node turns both into entries.
+Order       A replica hides the keys of an entry before its next command runs.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
+
+from cluster import clock
+from cluster.persistence.snapshot import LEDGER_FIELD
+from cluster.slots.ledger import Entry, Peer, Phase, entry_command, parse_entry
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
-    from cluster.slots.ledger import Entry
+    from cluster.persistence.rdb_reader import RdbParser
 
 
 def record(server: Server, entry: Entry) -> None:
-    pass
+    """Append an entry of this master to the stream and to the append-only file."""
+    server.keyspace.dirty += 1
+    server.passes.replicate([(0, entry_command(entry))])
+
+
+class LedgerRecords:
+    """The reader of entries for one server. Without cluster mode, it ignores them."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+
+    def to_save(self) -> list[Entry]:
+        """Return the entries for a snapshot, or for the base of an append-only file."""
+        moves = self._server.moves
+        return [] if moves is None else moves.engine.ledger.to_save()
+
+    # The stream and the commands of a file ------------------------------------------------------------------
+
+    def follow(self, text: bytes) -> None:
+        """Take the text of an entry from the master's stream or from the append-only file."""
+        if (moves := self._server.moves) is not None:
+            for entry in self._parse([text]):
+                moves.engine.follow(entry)
+                self._followed(entry.name)
+
+    def follow_establish(self, name: str, slots: int) -> None:
+        """Take CLUSTER SYNCSLOTS ESTABLISH from the stream or the append-only file of Valkey."""
+        if (moves := self._server.moves) is not None:
+            moves.engine.follow_establish(name, slots)
+            self._followed(name)
+
+    def follow_finish(self, name: str, message: str, *, is_success: bool) -> None:
+        """Take CLUSTER SYNCSLOTS FINISH from the stream or the append-only file of Valkey."""
+        if (moves := self._server.moves) is not None:
+            moves.engine.follow_finish(name, message, is_success=is_success)
+            self._followed(name)
+
+    def _followed(self, name: str) -> None:
+        """Pass an entry on to this replica's append-only file, and apply it."""
+        server = self._server
+        assert server.moves is not None
+        entry = server.moves.engine.ledger.find(name)
+        if entry is not None and not server.saving.is_loading:
+            server.keyspace.dirty += 1
+            server.keyspace.propagate(0, entry_command(entry))
+        self._apply()
+
+    def _apply(self) -> None:
+        """Hide or show keys at once. The engine takes no other step on a replica, in a load or before the start."""
+        moves = self._server.moves
+        assert moves is not None
+        moves.advance()
+        moves.wake()
+
+    def _parse(self, texts: Iterable[bytes]) -> list[Entry]:
+        entries = []
+        for text in texts:
+            try:
+                entries.append(parse_entry(text.decode("ascii")))
+            except ValueError:
+                self._server.log.warning(f"Skipping a damaged record of a slot migration: {text[:200]!r}")
+        return entries
+
+    # Whole data sets ----------------------------------------------------------------------------------------
+
+    def snapshot_loaded(self, parser: RdbParser) -> None:
+        """Take the ledger of a snapshot that has replaced the data set."""
+        server, entries = self._server, self._entries_of(parser)
+        if server.moves is not None:
+            server.moves.engine.data_replaced(entries)
+            self._apply()
+        elif any(entry.phase is not Phase.SUCCESS for entry in entries):
+            server.log.warning("The RDB file was saved during a slot migration. It may lack keys of the moving slots.")
+
+    def snapshot_reloaded(self, parser: RdbParser) -> None:
+        """Note DEBUG RELOAD. The ledger stays, because the replicas have it too. Copies that are under way end."""
+        if (moves := self._server.moves) is None:
+            return
+        ledger, saved = moves.engine.ledger, self._entries_of(parser)
+        if all(entry in saved for entry in ledger.open.values()):
+            moves.engine.data_replaced([*ledger.ended.values(), *ledger.open.values()])
+        else:
+            moves.engine.data_flushed()
+        moves.wake()
+
+    def _entries_of(self, parser: RdbParser) -> list[Entry]:
+        unix_s = clock.unix_ms() // 1000
+        entries = [Entry(name, False, Phase.IMPORTING, slots, Peer(), unix_s) for name, slots in parser.slot_imports]
+        return entries + self._parse(parser.aux.get(LEDGER_FIELD, b"").splitlines())
+
+    def data_dropped(self) -> None:
+        """Drop the ledger, because the data set is emptied for a load."""
+        if (moves := self._server.moves) is not None:
+            moves.engine.data_replaced(())
+            moves.wake()
+
+    def shard_left(self) -> None:
+        """Drop the ledger, as after CLUSTER RESET. The append-only file gets an end for each open move."""
+        if (moves := self._server.moves) is not None:
+            for entry in moves.engine.ledger.open.values():
+                ended = entry._replace(phase=Phase.FAILED, message="The node was reset")
+                self._server.keyspace.propagate(0, entry_command(ended))
+            self.data_dropped()

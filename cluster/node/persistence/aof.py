@@ -195,6 +195,7 @@ def _load_now(server: Server, client: Client) -> bool:
         server.watches.database_emptied(database)
     server.tracking.all_keys_gone()
     server.keyspace.flush_all()
+    server.ledger_records.data_dropped()
     server.scripting.functions.replace_all(Collection())
     slices = load_slices(server)
     try:

@@ -173,6 +173,7 @@ class AofLoader:
                 self.commands += parser.counts.keys_loaded - keys
                 yield parser.counts.keys_loaded - keys
                 keys = parser.counts.keys_loaded
+            self._server.ledger_records.snapshot_loaded(parser)
             self._logged.ends_with_bookmark = BOOKMARK_FIELD in parser.aux
             if self._logged.ends_with_bookmark and self._server.durable is not None:
                 self._server.durable.on_mark(parser.aux[BOOKMARK_FIELD])

@@ -91,6 +91,7 @@ class Snapshots:
             place=self._place,
             functions=server.scripting.functions.sources,
             bookmark=self._bookmark,
+            ledger=server.ledger_records.to_save,
             last_save_unix_s=clock.unix_ms() // 1000,
         )
         self.progress: Loading | None = None
@@ -448,6 +449,7 @@ class Snapshots:
                 self.rest_in_load(parser.counts.keys_loaded - loaded_keys, client)
                 loaded_keys = parser.counts.keys_loaded
                 self.last_load = parser.counts
+            server.ledger_records.snapshot_reloaded(parser)
         except (OSError, RdbError) as failure:
             server.log.warning(str(failure))
             return False
@@ -516,6 +518,7 @@ class Snapshots:
             server.log.notice(f"RDB loading speed: {keys} keys, {megabytes:.2f} MB, {per_second:.0f} keys per second")
         server.log.notice(f"DB loaded from disk: {elapsed:.3f} seconds")
         if parser is not None:
+            server.ledger_records.snapshot_loaded(parser)
             self._restore_history(parser)
             # Replicas that continue from this offset still have these keys, and need the deletions.
             for database, key in expired:

@@ -160,7 +160,7 @@ class ReplicationAdapter:
 
     def note_command_for(self, family: Family, client: Session) -> None:
         """Note that only servers of this family can run the present request, in case it comes from the master."""
-        if client.is_master_link:
+        if client.is_master_link and self.state.is_replica:
             self.perform(foreign_commands.note_command_for(self.engine, family))
 
     def _delay_small_packets(self, replica: Replica) -> None:

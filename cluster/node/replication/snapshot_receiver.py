@@ -316,6 +316,7 @@ def _clear(server: Server) -> None:
         server.watches.database_emptied(database)
     server.tracking.all_keys_gone()
     server.keyspace.flush_all()
+    server.ledger_records.data_dropped()
     server.scripting.functions.replace_all(Collection())
 
 
@@ -346,7 +347,9 @@ def _slice(server: Server) -> tuple[int, float]:
 
 
 def _follow_open_slots(server: Server, parser: RdbParser | None) -> None:
-    """Take over the slots that the master imports or migrates. A durable shard replicates them by itself."""
+    """Take over the master's ledger, and the slots that it moves key by key. A durable shard replicates the latter."""
+    if parser is not None:
+        server.ledger_records.snapshot_loaded(parser)
     engine = server.engine
     if engine is not None and parser is not None and not engine.state.durable_members:
         text = parser.aux.get(b"cluster-slot-states", b"").decode("latin-1")
