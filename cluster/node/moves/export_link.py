@@ -21,11 +21,12 @@ from cluster import clock
 from cluster.gossip.sockets import open_connection
 from cluster.node.moves.byte_queue import ByteQueue
 from cluster.node.moves.slot_writes import SlotWrites
+from cluster.node.moves.snapshot_child import SlotSnapshot
 from cluster.node.process.cpu_affinity import confine
 from cluster.node.tls.context import encrypt_link
 from cluster.node.tls.socket import text_of
 from cluster.persistence.child import ChildProcess
-from cluster.persistence.slot_snapshot import SlotOrder, SlotSnapshot, UnfitValue
+from cluster.persistence.slot_snapshot import SlotOrder, UnfitValue
 from cluster.replication.unit_encoding import encode_command
 from cluster.resp.replies import INCOMPLETE, LINE_BYTES_MAX, InvalidReply, ReplyReader
 from cluster.settings import encode_text
