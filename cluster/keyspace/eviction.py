@@ -13,12 +13,12 @@ from collections.abc import Callable
 from typing import Final
 
 from cluster.keyspace.database import Database, Keyspace
+from cluster.keyspace.expiry import unpark_some
 from cluster.native.table import MOST_COUNT, Table
 
 Victim = tuple[Database, bytes]
 MOST_MS: Final = 1 << 62
 """More than any usual expiry time."""
-_UNPARKED_AT_ONCE: Final = 256
 
 
 class Policy(enum.Enum):
@@ -75,9 +75,8 @@ class Evictor:
         if not self._evicts:
             return None
         keyspace = self._keyspace
-        if keyspace.hidden.must_unpark and self._must_expire:
-            for database in keyspace.used.values():
-                database.table.unpark(_UNPARKED_AT_ONCE)
+        while keyspace.hidden.must_unpark and self._must_expire:
+            unpark_some(keyspace)
         if self._is_random:
             return self._choose_random()
         best_score = -1

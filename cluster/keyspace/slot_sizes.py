@@ -11,7 +11,7 @@ from typing import Final
 from cluster.native.table import LARGE_BYTES, Table
 from cluster.slots.hashing import key_slot
 
-SAMPLES: Final = 1000
+SAMPLES: Final = 500
 
 
 def measure(table: Table, slots: list[int]) -> tuple[int, int]:
@@ -31,13 +31,12 @@ def measure(table: Table, slots: list[int]) -> tuple[int, int]:
 
 
 def _sample(table: Table, slots: list[int], count: int) -> list[bytes]:
-    """Return about SAMPLES of the ``count`` keys of the slots.
+    """Return a sample of the ``count`` keys of the slots.
 
-    Random keys come first, because a slot lists its newest keys first, and these may differ from the older ones.
+    The order of a scan is as good as random. A slot lists its newest keys first, so that is the second choice.
     """
     wanted = set(slots)
-    drawn = (table.random_key(False) for _ in range(SAMPLES))
-    keys = [key for key in drawn if key is not None and key_slot(key) in wanted]
+    keys = [key for key in table.scan(0, SAMPLES)[1] if key_slot(key) in wanted]
     if len(keys) >= SAMPLES // 10:
         return keys
     passed = 0

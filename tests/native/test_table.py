@@ -9,7 +9,7 @@ from types import ModuleType
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from cluster.keyspace.lists import ListValue
@@ -17,6 +17,7 @@ from cluster.native import table as reference
 from cluster.slots.hashing import key_slot
 from tests.support import c_modules
 from tests.support.costs import traced_memory
+from tests.support.examples import examples
 
 NOW_MS = 1_700_000_000_000
 MINUTE_MS = 60_000
@@ -38,6 +39,8 @@ calls = st.one_of(
         ),
         st.tuples(keys),
     ),
+    st.tuples(st.just("park"), st.tuples(keys)),
+    st.just(("unpark", (len(KEYS),))),
     st.tuples(st.just("drain"), st.tuples(st.integers(0, 5))),
     st.just(("scan", (2**64 - 1, 2**63 - 1))),
     st.tuples(st.just("scan"), st.tuples(st.integers(0, 16).map(lambda part: part << 26), st.integers(1, 20))),
@@ -88,6 +91,55 @@ def test_both_tables_do_the_same(compiled: ModuleType, steps: list[Any], has_slo
             first, second = (table for _clock, table in both)
             assert first.slot_size(slot) == second.slot_size(slot)
             assert first.slot_keys(slot, 3) == second.slot_keys(slot, 3)
+
+
+few_keys = st.sampled_from(KEYS[-14:])
+slot_calls = st.one_of(
+    st.tuples(st.just("set_expiry"), st.tuples(few_keys, times)),
+    st.tuples(st.just("put"), st.tuples(few_keys, st.sampled_from(VALUES), st.booleans())),
+    st.tuples(st.sampled_from(["park", "remove", "persist"]), st.tuples(few_keys)),
+    st.tuples(st.just("park"), st.tuples(few_keys)),
+    st.just(("unpark", (len(KEYS),))),
+    st.tuples(st.just("count_by_slot"), st.tuples(st.booleans())),
+    st.tuples(st.just("slot_expiring"), st.tuples(few_keys.map(key_slot), st.booleans())),
+    st.tuples(st.just("drain_slot"), st.tuples(few_keys.map(key_slot), st.integers(0, 3))),
+)
+
+
+@settings(max_examples=examples(50))
+@given(st.lists(slot_calls, min_size=20, max_size=100))
+def test_both_tables_park_keys_and_count_them_by_slot(compiled: ModuleType, steps: list[Any]) -> None:
+    tables = [new(module, has_slots=True)[1] for module in (reference, compiled)]
+    for table in tables:
+        for number, key in enumerate(KEYS):
+            table.put(key, b"v")
+            table.set_expiry(key, NOW_MS + 99 * (number * 7 % len(KEYS)))
+        table.count_by_slot(True)
+    parked: set[bytes] = set()
+    for name, arguments in steps:
+        assert getattr(tables[0], name)(*arguments) == getattr(tables[1], name)(*arguments)
+        expiries = tables[0].part(0, len(KEYS))[1]
+        parked = set() if name == "unpark" else (parked | {arguments[0]} if name == "park" else parked) & set(expiries)
+        for table in tables:
+            assert table.part(0, len(KEYS))[1] == expiries
+            assert table.soonest_ms == min(at_ms for key, at_ms in expiries.items() if key not in parked)
+            assert table.random_key(True) not in parked and table.victim(True, 5)[1] not in parked
+    for table in tables:
+        counts = {slot: table.slot_expiring(slot, True) for slot in map(key_slot, KEYS)}
+        assert Counter(counts) == Counter(map(key_slot, expiries))
+
+
+def test_the_table_knows_its_large_values(module: Any) -> None:
+    _clock, table = new(module)
+    table.put(b"small", b"x" * 2000)
+    table.put(b"text", b"x" * reference.LARGE_BYTES)
+    table.put(b"grows", bytearray())
+    table.peek(b"grows").extend(bytes(reference.LARGE_BYTES))
+    assert sum(map(table.key_bytes, table.scan(0, 9)[1])) < table.memory_bytes  # The growth counts from here on.
+    assert sorted(table.large_keys(9)) == [b"grows", b"text"]
+    assert 0 < table.key_bytes(b"grows") - reference.LARGE_BYTES < 1000
+    table.remove(b"text")
+    assert (table.large_keys(9), table.large_keys(0), table.key_bytes(b"text")) == ([b"grows"], [], 0)
 
 
 def test_an_empty_table_takes_no_memory_for_keys(module: Any) -> None:
