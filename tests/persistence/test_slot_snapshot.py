@@ -1,0 +1,64 @@
+"""The commands that a whole move sends for the keys of its slots."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from cluster.keyspace.database import Keyspace
+from cluster.persistence.slot_snapshot import SlotOrder, write_slots
+from cluster.slots.hashing import key_slot
+from tests.support.sessions import ServerHarness
+from tests.support.wire import encode
+
+SLOT_OF_A = 1 << key_slot(b"a")
+
+
+def written(keyspace: Keyspace, order: SlotOrder) -> tuple[int, bytes]:
+    pieces: list[bytes] = []
+    return sum(write_slots(keyspace, order, pieces.append)), b"".join(pieces)
+
+
+def test_functions_come_first_and_then_the_keys_of_the_slots_in_all_databases() -> None:
+    keyspace = Keyspace(4, has_slots=True)
+    for index, key, at_ms in ((0, b"a", 5), (0, b"{a}2", None), (0, b"b", 7), (1, b"b", None), (3, b"a", None)):
+        keyspace.databases[index].load(key, b"x", at_ms)
+    commands = "FUNCTION LOAD REPLACE code; SELECT 3; SET a x; SELECT 0; SET a x; PEXPIREAT a 5; SET {a}2 x"
+    expected = b"".join(encode(*command.split()) for command in commands.split(";"))
+    assert written(keyspace, SlotOrder(SLOT_OF_A, [b"code"])) == (3, expected)
+
+
+def test_the_commands_end_in_database_0() -> None:
+    keyspace = Keyspace(2, has_slots=True)
+    keyspace.databases[1].load(b"a", b"x", None)
+    assert written(keyspace, SlotOrder(SLOT_OF_A))[1].endswith(encode("SELECT", 0))
+
+
+def test_each_key_of_a_large_slot_is_written_once_and_without_select() -> None:
+    keyspace = Keyspace(1, has_slots=True)
+    keys = [b"{a}%d" % number for number in range(2500)]
+    for key in keys:
+        keyspace.databases[0].load(key, b"x", None)
+    assert written(keyspace, SlotOrder(SLOT_OF_A)) == (len(keys), b"".join(encode("SET", key, "x") for key in keys))
+
+
+@pytest.mark.parametrize("deletion", ["XTRIM a MAXLEN 2", "XTRIM a MAXLEN 0", "XDEL a 1-1 3-1 5-1", "XLEN a"])
+def test_pending_entries_stay_pending_although_they_are_deleted(deletion: str) -> None:
+    with ServerHarness() as source, ServerHarness() as target:
+        first, second = source.connect(), target.connect()
+        first.pipeline(*(("XADD", "a", f"{number}-1", "field", number) for number in range(1, 6)))
+        first.ask("XGROUP", "CREATE", "a", "group", 0)
+        first.ask("XREADGROUP", "GROUP", "group", "reader", "STREAMS", "a", ">")
+        first.ask(*deletion.split())
+        keyspace = Keyspace(1, has_slots=True)
+        keyspace.databases[0].load(b"a", source.server.keyspace.databases[0].table.peek(b"a"), 1 << 50)
+        keys, commands = written(keyspace, SlotOrder(SLOT_OF_A))
+        assert keys == 1
+        assert b"-ERR" not in second.send(commands)
+        original, copy = (
+            re.sub(rb"(seen-time|radix-tree-\w+)\r\n:\d+", b"", client.ask("XINFO", "STREAM", "a", "FULL"))
+            for client in (first, second)
+        )
+        assert copy == original
+        assert second.ask("PEXPIRETIME", "a") == b":%d\r\n" % (1 << 50)
