@@ -12,11 +12,13 @@ from typing import Final, TypeAlias
 import attrs
 
 from cluster.slots.hashing import SLOT_COUNT
+from cluster.slots.ledger import Ledger, format_entry, parse_entry
 
 Command: TypeAlias = tuple[bytes, ...]
 """``ADD slot number``, ``DEL slot``, ``PUT slot number,number,…`` (a slot that was moved here), ``FLUSHALL``.
 
 ``ADD`` with a negative number is a client's delete. The key is gone for the engines, but the checks see its past.
+``MOVE text`` is an entry of the ledger. move_adapter.py runs it.
 """
 
 SLOTS_WITH_KEYS: Final = range(0, SLOT_COUNT, 700)
@@ -28,6 +30,7 @@ class DataSet:
 
     def __init__(self) -> None:
         self.writes: dict[int, list[int]] = {}
+        self.ledger = Ledger()
 
     def run(self, argv: Command) -> None:
         """Execute a command."""
@@ -47,11 +50,13 @@ class DataSet:
 
     def as_commands(self) -> list[Command]:
         """Return the commands that make this data set, as an append-only file begins."""
-        return [(b"PUT", b"%d" % slot, _joined(numbers)) for slot, numbers in self.writes.items()]
+        commands: list[Command] = [(b"PUT", b"%d" % slot, _joined(numbers)) for slot, numbers in self.writes.items()]
+        return commands + [(b"MOVE", format_entry(entry).encode()) for entry in self.ledger.to_save()]
 
     def encode(self, bookmark: str = "") -> bytes:
         """Return the data set as the content of a snapshot. ``bookmark`` is its position in a durable shard."""
         lines = [b"%d:%b\n" % (slot, _joined(numbers)) for slot, numbers in self.writes.items()]
+        lines += [b"MOVE:%b\n" % format_entry(entry).encode() for entry in self.ledger.to_save()]
         return b"DATA%b\n%b" % (bookmark.encode(), b"".join(lines))
 
 
@@ -67,7 +72,10 @@ def decode(snapshot: bytes) -> DataSet:
     assert head.startswith(b"DATA") and not rest, "a part of a snapshot was taken for all of it"
     for line in lines:
         slot, _, numbers = line.partition(b":")
-        data.run((b"PUT", slot, numbers))
+        if slot == b"MOVE":
+            data.ledger.put(parse_entry(numbers.decode()))
+        else:
+            data.run((b"PUT", slot, numbers))
     return data
 
 

@@ -182,6 +182,8 @@ def _delete_slot(world: DenseWorld, node: DurableNode, _value: int) -> None:
 def _add_slots(world: DenseWorld, node: DurableNode, _value: int) -> None:
     """Send CLUSTER ADDSLOTSRANGE to a master, with the slots of its shard that it knows no owner of."""
     team, owners = world.team_of(node), node.state.owners
+    if world.has_moved_slots:
+        return
     if node is team.master() and node.state.myself.slot_count < len(team.slots):
         if ranges := compress([slot for slot in team.slots if owners[slot] is None]):
             _send(node, partial(node.engine.operations.add_slots, ranges))
@@ -207,7 +209,7 @@ def _join(world: DenseWorld, node: DurableNode, _value: int) -> None:
         if other.shard.my_id not in node.state.nodes:
             _meet(world, node, other.index)
     master, myself = world.team_of(node).master(), node.state.myself
-    if master is None or master is node or myself.slot_count:
+    if master is None or master is node or myself.slot_count or world.has_moved_slots:
         return
     charter = node.shard.charter
     if not node.shard.is_active or (charter.shard_id != master.shard.charter.shard_id and not charter.slots.owned):

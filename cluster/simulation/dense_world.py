@@ -22,6 +22,7 @@ from cluster.simulation.durable_clients import BUSY_SLOTS, DurableHistory
 from cluster.simulation.durable_node import DurableNode
 from cluster.simulation.durable_world import DurableChecker, DurableWorld
 from cluster.simulation.node import SimulatedNode
+from cluster.simulation.server import SimulatedServer
 from cluster.slots.hashing import SLOT_COUNT
 
 CALM_MS: Final = 1000
@@ -128,6 +129,9 @@ class DenseHistory(DurableHistory):
         super().__init__(world)
         self._dense_world = world
 
+    def move_begun(self, slots: int, target: SimulatedServer) -> None:
+        self._dense_world.has_moved_slots = True
+
     def is_promised(self, slot: int) -> bool:
         return self._dense_world.team_of_slot(slot).is_promised
 
@@ -157,6 +161,8 @@ class DenseWorld(DurableWorld):
         ]
         self.dead_ids: list[str] = []
         """The ids of the nodes that will never return."""
+        self.has_moved_slots = False
+        """True after the beginning of a whole move. The operator then adds no slots and changes no roles."""
         super().__init__(seed, 0, **settings)
         self.checker = DenseChecker(self)
         self.history = DenseHistory(self)

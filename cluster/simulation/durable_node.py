@@ -10,7 +10,6 @@ from cluster.durability.held import HeldQueue
 from cluster.durability.records import Memory
 from cluster.failover.engine import ClusterEngine
 from cluster.failover.operations import FailoverMode
-from cluster.gossip.state import ClusterState
 from cluster.replication.effects import SendToMaster
 from cluster.replication.replica import Replica
 from cluster.simulation.data_set import Command, bookmark_of
@@ -28,15 +27,14 @@ class DurableNode(SimulatedNode):
     sends_position = True
     """False for a master of an earlier release, whose snapshots have no bookmark."""
 
-    def _new_engine(self, state: ClusterState) -> ClusterEngine:
-        engine = super()._new_engine(state)
+    def _new_durability(self, engine: ClusterEngine) -> Durability:
         self.durability = Durability(engine.context, self.replication, f"{self.index}x{self.incarnation}")
         self.shard = self.durability.shard
         self._new_replies: list[Callable[[], None]] = []
         self._held: HeldQueue[Callable[[], None]] = HeldQueue(self.durability.commits)
         self._bookmark = ""
         self.fails_next_command = False
-        return engine
+        return self.durability
 
     def begin_to_work(self) -> None:
         bookmarks = [command[1].decode() for command in self.disk.log if command[0] == b"BOOKMARK"]
@@ -130,11 +128,11 @@ class DurableNode(SimulatedNode):
 
     # -- the end of an input --------------------------------------------------------------------------
 
-    def save_cluster_state(self) -> bool:
+    def _finish_cluster_pass(self) -> bool:
         if self._new_replies:
             self.durability.commits.hurry(self.now_ms)
         self.durability.before_saving(self.now_ms)
-        super().save_cluster_state()
+        super()._finish_cluster_pass()
         return True
 
     def _save_again(self) -> None:
@@ -148,6 +146,8 @@ class DurableNode(SimulatedNode):
     def save_and_send_data(self) -> None:
         if not self.durability.is_gathering:
             self._store_and_send()
+        elif self.moves.channels:
+            self.moves.flush()
         if self.is_running:
             self._send_replies()
 

@@ -19,7 +19,7 @@ from cluster.gossip.messages import Message, Module
 from cluster.gossip.state import Link
 from cluster.simulation.base import AnySimulation
 from cluster.simulation.checker import Checker
-from cluster.simulation.durable_clients import DurableHistory, SlotMove
+from cluster.simulation.durable_clients import DurableHistory
 from cluster.simulation.durable_node import DurableNode
 from cluster.simulation.machine import Machine
 from cluster.simulation.node import SimulatedNode
@@ -62,7 +62,8 @@ class DurableChecker(Checker):
                 self.fail(f"{node} has given up slot {slot}, of which it has the keys")
 
     def _may_have_keys(self, node: DurableNode, slot: int) -> bool:
-        return node.state.owners[slot] is node.state.myself or slot in node.state.importing
+        is_moving = node.moves.engine.ledger.slots_in() >> slot & 1
+        return node.state.owners[slot] is node.state.myself or bool(is_moving)
 
 
 class DurableWorld(World):
@@ -114,9 +115,8 @@ class DurableWorld(World):
         return node.admits_clients() and self.is_complete(node)
 
     def is_serving(self) -> bool:
-        move = self.history.slot_move
         are_ready = all(map(self.is_ready, self.durable_nodes))
-        return are_ready and (move is None or move.is_done) and super().is_serving()
+        return are_ready and not any(node.moves.engine.is_busy for node in self.nodes) and super().is_serving()
 
     def heal(self) -> None:
         super().heal()
@@ -147,21 +147,6 @@ def lose_memory(world: AnySimulation, machines: list[Machine], value: int) -> No
     if isinstance(world, DurableWorld) and isinstance(node, DurableNode) and world.is_complete(node):
         node.cut_power()
         world.scheduler.after(value, lambda: None if node.is_running else node.start())
-
-
-def reshard(world: AnySimulation, machines: list[Machine], value: int) -> None:
-    """Begin to move slot ``value`` to the shard of a node. The move goes on through all other faults."""
-    source, (target,) = world.owner_of(value), machines
-    if not isinstance(world, DurableWorld) or not isinstance(source, DurableNode):
-        return
-    assert isinstance(target, DurableNode)
-    move = world.history.slot_move
-    is_clear = (move is None or move.is_done) and value not in source.state.migrating
-    is_latest = all(
-        node.shard.term <= source.shard.term for node in world.nodes_of_shard(source.shard.charter.shard_id)
-    )
-    if is_clear and is_latest and source.shard.charter.shard_id != target.shard.charter.shard_id:
-        world.history.slot_move = SlotMove(world, value, source, target)
 
 
 def cut_off_heir(world: AnySimulation, machines: list[Machine], value: int) -> None:

@@ -28,6 +28,7 @@ from cluster.simulation.dense_orders import DENSE_ORDERS
 from cluster.simulation.durable_steps import DURABLE_STEPS
 from cluster.simulation.impostors import forge_acks
 from cluster.simulation.machine import Machine
+from cluster.simulation.move_faults import MOVE_FAULTS
 from cluster.simulation.network import Socket
 from cluster.simulation.node import SimulatedNode
 from cluster.simulation.operator_steps import OPERATOR_STEPS
@@ -424,7 +425,6 @@ KINDS: Final[dict[str, Perform]] = {
     "fail-command": durable_storage_faults.fail_command,
     "expect-election": durable_copies.expect_election,
     "tear-write": durable_copies.tear_write,
-    "reshard": durable_world.reshard,
     "forget": durable_world.forget,
     "leave-shard": durable_member_faults.leave_shard,
     "join-shard": durable_member_faults.join_shard,
@@ -442,5 +442,6 @@ KINDS: Final[dict[str, Perform]] = {
     **OPERATOR_STEPS,
     **DURABLE_STEPS,
     **DENSE_ORDERS,
+    **MOVE_FAULTS,
 }
 """The function for each kind of fault. It gets the simulation, the machines and the value of the fault."""

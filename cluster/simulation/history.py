@@ -241,6 +241,12 @@ class History:
         dropped.writes = {slot: server.data.writes[slot] for slot in slots if slot in server.data.writes}
         self._check_dropped(server, dropped, "by nothing")
 
+    def move_begun(self, slots: int, target: SimulatedServer) -> None:
+        """Note that a whole move of these slots has begun, to the shard of ``target``."""
+
+    def trimmed(self, server: SimulatedServer, slots: list[int]) -> None:
+        """Note that a whole move is about to delete the keys of these slots."""
+
     def _check_dropped(self, server: SimulatedServer, dropped: DataSet, by: str) -> None:
         for slot, numbers in dropped.writes.items():
             owner = self.owners.get(slot)

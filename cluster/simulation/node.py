@@ -43,12 +43,16 @@ from cluster.gossip.nodes_conf import format_nodes_conf, parse, persistent_field
 from cluster.gossip.state import BUS_PORT_INCREMENT, ClusterHealth, ClusterState, Link, Todo, new_node_id, new_state
 from cluster.replication.facts import ReplicationFacts
 from cluster.settings import Settings
+from cluster.simulation.data_set import Command
 from cluster.simulation.machine import Machine
-from cluster.simulation.network import Data, End
+from cluster.simulation.move_adapter import MoveAdapter
+from cluster.simulation.network import Call, Data, End
 from cluster.simulation.server import SimulatedServer
+from cluster.slots.ledger import Ledger
 from cluster.slots.ranges import bitmap_to_slots
 
 if TYPE_CHECKING:
+    from cluster.durability.engine import Durability
     from cluster.simulation.base import AnySimulation
 
 _COLLISION: Final = "WARNING: configEpoch collision "
@@ -110,7 +114,10 @@ class SimulatedNode(SimulatedServer):
         return self.is_running and self._may_serve(slot)
 
     def _may_serve(self, slot: int) -> bool:
-        return self.state.owners[slot] is self.state.myself and self.accepts_queries()
+        return self.state.owners[slot] is self.state.myself and self.accepts_queries() and not self._is_held(slot)
+
+    def _is_held(self, slot: int) -> bool:
+        return self.moves.holds(slot, is_write=True)
 
     def accepts_queries(self) -> bool:
         """Return whether this node is a master that serves its slots."""
@@ -158,7 +165,21 @@ class SimulatedNode(SimulatedServer):
 
     def _new_engine(self, state: ClusterState) -> ClusterEngine:
         now_ms = self.now_ms
-        return ClusterEngine(state, self.settings, SimulatedFacts(self), self.rng, now_ms, now_ms + self.unix_offset_ms)
+        unix_ms = now_ms + self.unix_offset_ms
+        engine = ClusterEngine(state, self.settings, SimulatedFacts(self), self.rng, now_ms, unix_ms)
+        self.moves = MoveAdapter(self, engine.context, self._new_durability(engine))
+        self.data.ledger = self.moves.engine.ledger
+        return engine
+
+    def _new_durability(self, _engine: ClusterEngine) -> Durability | None:
+        return None
+
+    def data_loaded(self, log: list[Command]) -> None:
+        self.moves.data_replaced(log)
+
+    def _run(self, command: Command) -> None:
+        super()._run(command)
+        self.moves.on_command(command)
 
     def _tick(self) -> None:
         self.input(lambda now_ms: self.engine.tick(now_ms, now_ms + self.unix_offset_ms))
@@ -236,6 +257,9 @@ class SimulatedNode(SimulatedServer):
         if isinstance(end, Link):
             self._tick_soon()
             self.input(lambda now_ms: self.engine.link_connected(end, peer_ip, self.ip, now_ms))
+        elif end in self.moves.channels:
+            self.moves.on_connected(end)
+            self.sleep()
         else:
             super().on_connected(end, peer_ip)
 
@@ -243,6 +267,8 @@ class SimulatedNode(SimulatedServer):
         if isinstance(end, Link):
             self._tick_soon()
             self.input(lambda now_ms: self.engine.link_failed(end, "Connection refused", now_ms, is_refused=True))
+        elif end in self.moves.channels:
+            self.on_closed(end)
         else:
             super().on_connect_failed(end)
 
@@ -250,6 +276,10 @@ class SimulatedNode(SimulatedServer):
         if isinstance(end, Link):
             self._tick_soon()
             self.input(lambda now_ms: self.engine.link_closed(end, now_ms, in_order=True))
+        elif end in self.moves.channels:
+            self.moves.on_closed(end)
+            self.close_socket(end)
+            self.sleep()
         else:
             super().on_closed(end)
 
@@ -271,12 +301,25 @@ class SimulatedNode(SimulatedServer):
                     self.save_and_send_data()
                 if self.is_running:
                     self.world.checker.after_input(self)
+        elif isinstance(message, Call):
+            assert isinstance(message.value, tuple)
+            self.moves.on_message(end, message.value)
+            self.sleep()
         else:
             super().on_message(end, message)
 
     # -- effects --------------------------------------------------------------------------------------
 
     def save_cluster_state(self) -> bool:
+        has_moves = self.moves.advance()
+        return self._finish_cluster_pass() or has_moves
+
+    def save_and_send_data(self) -> None:
+        super().save_and_send_data()
+        if self.moves.channels and self.is_running:
+            self.moves.flush()
+
+    def _finish_cluster_pass(self) -> bool:
         effects = self.engine.before_sleep(self.now_ms)
         if not effects:
             return False
@@ -350,8 +393,11 @@ class SimulatedNode(SimulatedServer):
             case DeleteKeysInSlots(slots):
                 self.world.history.deleted(self, slots)
                 self.delete_slots(slots)
+                self.moves.engine.slots_lost(sum(1 << slot for slot in slots))
             case EmptyDatabase():
                 self._run((b"FLUSHALL",))
+                self.data.ledger = Ledger()
+                self.data_loaded([])
             case PauseClients(until_ms):
                 self.paused_until_ms = until_ms
             case UnpauseClients():

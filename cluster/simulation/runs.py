@@ -17,6 +17,8 @@ from cluster.simulation.dense_world import DenseWorld
 from cluster.simulation.durable_scenarios import DURABLE_SCENARIOS, SHAPES
 from cluster.simulation.durable_world import DurableWorld
 from cluster.simulation.faults import Fault, inject
+from cluster.simulation.move_scenarios import MOVE_SCENARIOS, MOVE_SHAPES
+from cluster.simulation.move_world import MoveWorld
 from cluster.simulation.promises import Promises
 from cluster.simulation.restarts import RESTARTS
 from cluster.simulation.routines import PERSISTENCE, ROUTINES, SENTINEL_SERVERS, random_persistence
@@ -24,7 +26,7 @@ from cluster.simulation.scenarios import SCENARIOS, Cluster, Scenario, Settings
 from cluster.simulation.sentinels import DOWN_AFTER_MS, SentinelWorld
 from cluster.simulation.world import World
 
-ALL_SCENARIOS: Final = SCENARIOS | ROUTINES | RESTARTS | DURABLE_SCENARIOS
+ALL_SCENARIOS: Final = SCENARIOS | ROUTINES | RESTARTS | DURABLE_SCENARIOS | MOVE_SCENARIOS
 DURATION_MS: Final = 20_000
 HEAL_MS: Final = 90_000
 SENTINELS: Final = 3
@@ -61,6 +63,8 @@ class Run:
     """The kind of persistence of each server. With it, the faults are a routine, which promises.py judges."""
     modes: tuple[str, ...] = ()
     """The value of ``durable-writes`` in each shard. With it, an operator takes part, and dense_world.py judges."""
+    has_moves: bool = False
+    """True if move_world.py judges instead."""
 
     @property
     def events_max(self) -> int:
@@ -93,7 +97,7 @@ class Run:
 
     def _new_world(self) -> World:
         if self.modes:
-            return DenseWorld(self.seed, self.modes, self.cluster.nodes, **self.settings)
+            return (MoveWorld if self.has_moves else DenseWorld)(self.seed, self.modes, self.cluster.nodes, **self.settings)
         return (DurableWorld if "durable_writes" in self.settings else World)(self.seed, 0, **self.settings)
 
     def _prepare(self, world: World | SentinelWorld, on_trace: Callable[[str], None] | None) -> None:
@@ -136,6 +140,11 @@ def plan_run(
     duration_ms = row.duration_ms if duration_ms is None else duration_ms
     if scenario == dense.DENSE:
         return _plan_dense(row, rng, seed, duration_ms)
+    if scenario in MOVE_SHAPES:
+        modes, replicas = rng.choice(MOVE_SHAPES[scenario])
+        cluster, load_ms = Cluster(len(modes), replicas), rng.choice(row.load_ms)
+        steps = tuple(row.plan(rng, cluster, duration_ms))
+        return Run(seed, cluster, steps, duration_ms, load_ms, row.settings, modes=modes, has_moves=True)
     if row.has_operator:
         return _plan_routine(row, rng, seed, nodes, sentinels if row.has_sentinels else 0)
     if row.has_sentinels:
@@ -238,5 +247,5 @@ def as_test(plan: Run) -> str:
         f"def test_seed_{plan.seed}() -> None:\n"
         f"    faults = (\n{faults}    )\n"
         f"    run(Run({plan.seed}, {plan.cluster}, faults, {plan.duration_ms}, {plan.load_ms}, {plan.settings}, "
-        f"{plan.sentinels}, {plan.persistence}, {plan.modes}))\n"
+        f"{plan.sentinels}, {plan.persistence}, {plan.modes}, {plan.has_moves}))\n"
     )

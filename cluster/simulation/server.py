@@ -103,12 +103,16 @@ class SimulatedServer(Machine):
             if replid:
                 effects = self.replication.restore_history(replid, offset, 0, self.now_ms, as_replica=as_replica)
                 self.replication_adapter.perform(effects)
+        self.data_loaded(disk.log)
         self.is_loading = False
         self.replication.data_loaded(self.now_ms, has_log=bool(disk.log))
         self.world.history.restarted(self)
         self.begin_to_work()
         self.after(self.rng.randint(0, CRON_MS), self._cron)
         self.sleep()
+
+    def data_loaded(self, log: list[Command]) -> None:
+        """React to a new data set. ``log``: the append-only file from which it comes."""
 
     def starts_as_replica(self) -> bool:
         return self.replication.state.is_replica
@@ -258,6 +262,16 @@ class SimulatedServer(Machine):
         if command[0] in (b"ADD", b"PUT"):
             self.world.history.applied(self, map(int, command[2].split(b",")))
 
+    def write(self, command: Command) -> None:
+        """Run a command that no client has sent, here and on the replicas."""
+        self._run(command)
+        self.replication.feed.feed([(0, list(command))])
+
+    def propagate(self, command: Command) -> None:
+        """Append a command to the append-only file and the stream, and do not run it."""
+        self._unwritten.append(command)
+        self.replication.feed.feed([(0, list(command))])
+
     def delete_slots(self, slots: tuple[int, ...]) -> None:
         """Delete the keys of these slots, here and on the replicas."""
         commands = [(b"DEL", b"%d" % slot) for slot in slots if slot in self.data.writes]
@@ -272,6 +286,7 @@ class SimulatedServer(Machine):
         if self.has_complete_data:
             self.former_data = self.data
         self.data, self.has_complete_data = data, is_complete
+        self.data_loaded([])
         if is_complete:
             self.world.history.replaced(self)
 
@@ -376,6 +391,14 @@ class SimulatedServer(Machine):
             connection.socket.is_open = False
             self.world.network.close(connection.socket)
             self._forget(connection)
+
+    def close_socket(self, socket: Socket) -> None:
+        """Close a connection from this server, or one to its client port."""
+        if socket in self._connections:
+            self.close_connection(self._connections[socket])
+        else:
+            socket.is_open = False
+            self.world.network.close(socket)
 
     def _forget(self, connection: ReplicaConnection) -> None:
         effects = self.replication.session_closed(connection.id, connection.replica, self.now_ms)
