@@ -103,8 +103,9 @@ class SlotOwners:
             if former is not None and (source := self._master(former)) is not None:
                 slot_config.note_whole_import(ctx, slots, source)
 
-    def note_moves(self, leaving: int, *, is_open: bool) -> None:
-        self._ctx.state.leaving, self._ctx.state.has_open_move = leaving, is_open
+    def note_moves(self, leaving: int, moving: int) -> None:
+        state = self._ctx.state
+        state.leaving, state.moving, state.has_open_move = leaving, moving, bool(moving)
 
     def last_slot_may_be_gone(self, peer: Peer) -> None:
         ctx, state, heir = self._ctx, self._ctx.state, self._master(peer)

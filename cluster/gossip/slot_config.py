@@ -102,6 +102,9 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
     if is_durable:
         return
 
+    if taken_from_my_master and my_master is not None and (heir := _heir_of(ctx, my_master)) is not None:
+        reconfigure_as_replica_of(ctx, heir, is_successor=True)
+        return
     # A shard that gives its last slots away in a whole move stays together until the move has ended.
     lost_all = (
         taken_from_my_master
@@ -121,6 +124,22 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
         ctx.emit(DeleteKeysInSlots(tuple(slots_with_my_keys)))
     if lost_all and myself.is_master:
         log_last_slot_gone(ctx, claimant)
+
+
+def _heir_of(ctx: Context, master: Node) -> Node | None:
+    """Return the node that has replaced ``master``, if that has no slots left but those of open whole moves.
+
+    After a move, a successor has other slots than its predecessor. So the shard's id identifies the successor.
+    """
+    state = ctx.state
+    if master.slot_bits & ~state.moving:
+        return None
+    heirs = [
+        node
+        for node in state.nodes.values()
+        if node.slot_count and node.config_epoch > master.config_epoch and node.shard_id == master.shard_id
+    ]
+    return max(heirs, key=lambda node: node.config_epoch, default=None) if state.myself not in heirs else None
 
 
 def _is_whole_move(ctx: Context, former: Node | None, slots: int, config_epoch: int) -> bool:

@@ -402,6 +402,8 @@ class ClusterState:
     """Bit set of slots that their owner no longer claims. UPDATE messages leave them out."""
     leaving: int = attrs.field(default=0, repr=False)
     """Bit set of the slots that this node's shard has granted in a whole move that is still open."""
+    moving: int = attrs.field(default=0, repr=False)
+    """Bit set of the slots of all open whole moves of this node's shard, in either direction."""
     has_open_move: bool = False
     """True while this node's shard has an open whole move, in either direction."""
     current_epoch: int = 0

@@ -85,7 +85,10 @@ class DurableNode(SimulatedNode):
         self.fails_next_command = False
 
     def on_mark(self, text: bytes) -> None:
-        self.durability.commits.on_mark(text, self.now_ms)
+        if text == b"*":
+            super().on_mark(text)
+        else:
+            self.durability.commits.on_mark(text, self.now_ms)
 
     def on_durable_ack(self, replica: Replica, text: bytes) -> None:
         self.durability.identities.on_ack(replica, text, self.now_ms)

@@ -106,7 +106,7 @@ def _lag_replicas(world: AnySimulation, machines: list[Machine], value: int) -> 
 
 def _await(*, is_source: bool) -> Perform:
     def wait(world: AnySimulation, _machines: list[Machine], value: int) -> None:
-        """Wait for a move in this state. The first nodes of the following faults are one of its shards, master first."""
+        """Wait for a move in this state. The following faults name one of its shards first, the master as node 0."""
         assert isinstance(world, MoveWorld)
         for _ in range(AWAIT_MS):
             for node in world.durable_nodes:

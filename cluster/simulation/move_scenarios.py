@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from functools import partial
 from random import Random
-from typing import Final
+from typing import Final, TypeAlias
 
 from cluster.simulation.durable_clients import BUSY_SLOTS
 from cluster.simulation.faults import Fault
 from cluster.simulation.move_faults import STATES
 from cluster.simulation.scenarios import Cluster, Planner, Scenario, Settings
 from cluster.slots import exports, imports
+
+Shapes: TypeAlias = list[tuple[tuple[str, ...], int]]
+"""Clusters: ``durable-writes`` in each shard, and the replicas of each master."""
 
 ROUND_MS: Final = 2500
 DURATION_MS: Final = 3 * ROUND_MS
@@ -115,9 +118,9 @@ def _row(text: str, plan: Planner, settings: Settings = _SYNCED, duration_ms: in
     return Scenario(text, plan, settings, (0, 0, 200), duration_ms=duration_ms)
 
 
-_PLAIN: Final = [(("no", "no", "no"), 1), (("no", "no", "no"), 1), (("no", "no", "no"), 2)]
-_DURABLE: Final = [(("yes", "yes"), 2), (("yes", "yes"), 2), (("yes", "yes", "yes"), 2)]
-_MIXED: Final = [(("yes", "no", "no"), 2), (("yes", "yes", "no"), 2)]
+_PLAIN: Final[Shapes] = [(("no", "no", "no"), 1), (("no", "no", "no"), 1), (("no", "no", "no"), 2)]
+_DURABLE: Final[Shapes] = [(("yes", "yes"), 2), (("yes", "yes"), 2), (("yes", "yes", "yes"), 2)]
+_MIXED: Final[Shapes] = [(("yes", "no", "no"), 2), (("yes", "yes", "no"), 2)]
 _ALL: Final = _PLAIN + _DURABLE + _MIXED
 
 _ROWS: Final = {
@@ -132,4 +135,3 @@ _ROWS: Final = {
 }
 MOVE_SCENARIOS: Final = {name: row for name, (row, _) in _ROWS.items()}
 MOVE_SHAPES: Final = {name: shapes for name, (_, shapes) in _ROWS.items()}
-"""The clusters of each scenario: ``durable-writes`` in each shard, and the replicas of each master."""

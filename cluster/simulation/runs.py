@@ -97,7 +97,9 @@ class Run:
 
     def _new_world(self) -> World:
         if self.modes:
-            return (MoveWorld if self.has_moves else DenseWorld)(self.seed, self.modes, self.cluster.nodes, **self.settings)
+            return (MoveWorld if self.has_moves else DenseWorld)(
+                self.seed, self.modes, self.cluster.nodes, **self.settings
+            )
         return (DurableWorld if "durable_writes" in self.settings else World)(self.seed, 0, **self.settings)
 
     def _prepare(self, world: World | SentinelWorld, on_trace: Callable[[str], None] | None) -> None:

@@ -31,6 +31,7 @@ COPIES_MAX: Final = 10
 UNSENT_BYTES_MAX: Final = 65536
 """Writes are paused only when no more than this waits for the socket."""
 CANCELLED: Final = "Cancelled by the operator"
+NOT_OWNED: Final = "Slots are no longer owned by this node"
 _PASSING_ERRORS: Final = (
     b"-LOADING",
     b"-BUSY",
@@ -81,12 +82,11 @@ class Export(Job):
         if entry.name not in ctx.ledger.open:
             self._record(entry)
             self._log("begins.")
-        elif entry.phase is Phase.RELEASED:
-            self.state = State.DELETING
-        elif entry.phase is Phase.GRANTED and entry.slots & ~ctx.owners.mine():
-            self.state = State.RESUMING
-        else:  # A master that has restarted with the slots in its nodes.conf has sent no grant.
+        elif entry.phase is Phase.EXPORTING:
             self._try_again("This master has taken up the move")
+        else:
+            ctx.owners.give(entry.slots, entry.peer)  # After a power cut, nodes.conf can be older than the grant.
+            self.state = State.DELETING if entry.phase is Phase.RELEASED else State.RESUMING
 
     @property
     def paused(self) -> int:
@@ -121,9 +121,14 @@ class Export(Job):
         """End the move or the attempt if it cannot go on. Return whether that has happened."""
         ctx, link = self._ctx, self.link
         failure = self.failure or (link.failure if link is not None else "")
-        if self.entry.slots & ~ctx.owners.mine():
-            failure = "Slots are no longer owned by this node"
-        if failure:
+        lost = self.entry.slots & ~ctx.owners.mine()
+        if lost and (taken := ctx.owners.claimed(lost)) and ctx.data.size_of(taken).keys:
+            # A replica that has missed the grant keeps the keys when it hears the claim.
+            is_moved = ctx.owners.claimed(lost, self.entry.peer) == self.entry.slots
+            self._release(taken, "" if is_moved else NOT_OWNED)
+        elif lost:
+            self._fail(NOT_OWNED)
+        elif failure:
             self._fail(failure)
         elif self.state is State.CONNECTING:
             return False

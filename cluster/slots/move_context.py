@@ -71,8 +71,8 @@ class Owners(Protocol):
     def take(self, slots: int, former: Peer | None) -> None:
         """Claim the slots under a new config epoch. A replica notes its master as their owner."""
 
-    def note_moves(self, leaving: int, *, is_open: bool) -> None:
-        """Note the slots that the shard has granted, and whether it has an open move."""
+    def note_moves(self, leaving: int, moving: int) -> None:
+        """Note the slots that the shard has granted, and those of all its open moves."""
 
     def last_slot_may_be_gone(self, peer: Peer) -> None:
         """Let a master without slots follow the peer, if the settings say so."""

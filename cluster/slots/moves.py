@@ -107,11 +107,14 @@ class Moves:
                     paused, closed = paused | job.paused, closed & ~job.paused | job.closed
         if leads:
             doomed = ledger.slots_in(*_DOOMED) & ~ctx.deleted
-        ctx.owners.note_moves(ledger.slots_in(Phase.GRANTED, Phase.RELEASED), is_open=bool(ledger.open))
+        self._note_moves()
         restriction = Restrict(hidden, paused, closed, doomed)
         if restriction != self.restriction:
             self.restriction = restriction
             ctx.effects.append(restriction)
+
+    def _note_moves(self) -> None:
+        self._ctx.owners.note_moves(self.ledger.slots_in(Phase.GRANTED, Phase.RELEASED), self.ledger.slots_in())
 
     def _on_promotion(self) -> None:
         """Give up the slots that a former master has granted, before this node claims those of its shard."""
@@ -238,11 +241,12 @@ class Moves:
         """Take an entry from the master's stream or from the append-only file."""
         owners, former = self._ctx.owners, self.ledger.open.get(entry.name)
         self.ledger.put(entry)
+        self._note_moves()
         if self._ctx.data.is_loading() or owners.is_master():
             return
         # The bus tells the same, but a failover can come first.
         is_imported = former is not None and entry.phase is Phase.SUCCESS and not entry.is_export
-        is_taken_back = former is not None and former.phase is Phase.GRANTED and entry.phase is not Phase.GRANTED
+        is_taken_back = former is not None and former.phase is Phase.GRANTED and entry.phase is Phase.EXPORTING
         if entry.phase is Phase.RELEASED:
             owners.give(entry.slots, entry.peer)
         elif is_imported or is_taken_back:
@@ -263,6 +267,7 @@ class Moves:
         self._ctx.ledger = ledger = Ledger()
         for entry in entries:
             ledger.put(entry)
+        self._note_moves()
 
     def data_flushed(self) -> None:
         """Note FLUSHALL, FLUSHDB or SWAPDB, of a client or of the stream. A copy that is under way is wrong then."""
