@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import re
 import struct
 import tracemalloc
@@ -10,11 +11,12 @@ from io import BytesIO
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
+from unittest.mock import Mock
 
 import attrs
 import pytest
 
-from cluster.errors import BusError, ConfigError, HashslotError, RdbError
+from cluster.errors import BusError, CommandError, ConfigError, HashslotError, RdbError
 from cluster.gossip import nodes_conf
 from cluster.gossip.effects import CloseLink
 from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
@@ -30,7 +32,8 @@ from cluster.persistence.rdb_reader import RdbParser, RdbSink
 from cluster.resp.replies import NESTING_MAX, InvalidReply, ReplyReader
 from cluster.scripting import engine
 from cluster.sentinel.hello_message import parse as parse_hello
-from cluster.settings import OutputBufferLimit
+from cluster.settings import OutputBufferLimit, Settings
+from cluster.slots.moves import Moves
 from tests.node.config.config_support import loaded
 from tests.support.cluster_bus import PEER, message
 from tests.support.costs import counted_calls
@@ -454,6 +457,15 @@ def _include_lines() -> None:
             Path(folder, f"{number}.conf").write_text(f"include {folder}/{number + 1}.conf\n" * 2)
         Path(folder, "30.conf").touch()
         loaded(f"include {folder}/0.conf")
+
+
+@row("open [moves of slots](moving-slots.md) at one master")
+def _open_moves() -> None:
+    copies = Mock(**{"refusal.return_value": b""})
+    owners = Mock(**{"open_slots_error.return_value": b""})
+    moves = Moves(Settings(), owners, copies, Mock(**{"is_loading.return_value": False}), random.Random(0))
+    with pytest.raises(CommandError, match=error_in("open [moves of slots](moving-slots.md) at one master")):
+        capped(lambda: moves.start([(1 << slot, "a" * 40) for slot in range(257)], 0))
 
 
 @raises("`databases`", ConfigError)

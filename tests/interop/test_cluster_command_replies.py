@@ -201,6 +201,8 @@ RESTORE new 0 {damaged} REPLACE
 RESTORE new 0 {future} REPLACE
 GET new
 """.strip().splitlines()
+WHOLE_MOVES = [b"MIGRATESLOTS", b"GETSLOTMIGRATIONS", b"CANCELSLOTMIGRATIONS"]
+"""The subcommands that CLUSTER HELP lists after those of Redis 7.0."""
 
 
 def anonymous(value: Any, server: Server, node_id: str) -> Any:
@@ -229,6 +231,9 @@ def answers(server: Server, commands: list[str], words: dict[str, bytes], protoc
             reply = connection.ask(*[known.get(word, word) for word in command.split()])
             if command.startswith("TTL ") and isinstance(reply, int) and 40 < reply <= 100:
                 reply = "<100, less what has passed>"
+            if command == "CLUSTER HELP" and isinstance(server, OurNode):
+                assert [line.split()[0] for line in reply[-8:-2:2]] == WHOLE_MOVES
+                del reply[-8:-2]
             after = connection.call("CLUSTER", "MYID").decode()
             found.append((command, anonymous(anonymous(reply, server, node_id.decode()), server, after)))
     return found

@@ -22,6 +22,9 @@ class Relay:
         self._is_cut = False
         self._sockets: set[socket.socket] = set()
         self._stalled: set[socket.socket] = set()
+        self._word = b""
+        self._released = threading.Event()
+        self.is_holding = False
         self._listener = socket.create_server(("127.0.0.1", self.port))
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -36,6 +39,21 @@ class Relay:
     def stall(self) -> None:
         """Stop passing data on the present connections, which stay open. New ones work."""
         self._stalled = self._sockets.copy()
+
+    def hold_at(self, word: bytes) -> None:
+        """Keep back the next piece of data that contains ``word``, and all behind it, until :meth:`release`."""
+        self._word, self._released = word, threading.Event()
+
+    def release(self) -> None:
+        """Pass the data that :meth:`hold_at` has kept back."""
+        self._word, self.is_holding = b"", False
+        self._released.set()
+
+    def release_until(self, word: bytes) -> None:
+        """Pass the data that was kept back, and hold at the next word."""
+        released, self.is_holding = self._released, False
+        self.hold_at(word)
+        released.set()
 
     def mend(self) -> None:
         """Pass data again, on new connections. Close the old ones."""
@@ -82,6 +100,10 @@ class Relay:
     def _pass_on(self, source: socket.socket, target: socket.socket) -> None:
         with contextlib.suppress(OSError):
             while data := source.recv(_READ_BYTES):
+                if self._word and self._word in data:
+                    released, self._word = self._released, b""
+                    self.is_holding = True
+                    released.wait()
                 if not self._is_cut and source not in self._stalled:
                     target.sendall(data)
         with contextlib.suppress(OSError):
@@ -93,6 +115,7 @@ class Relay:
             self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
         self._close_all()
+        self.release()
         self._lease.release()
 
     def __enter__(self) -> Self:
