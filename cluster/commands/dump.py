@@ -12,17 +12,19 @@ from __future__ import annotations
 from typing import Final
 
 from cluster import errors
+from cluster.commands.large_values import COMPLETE, OUT_OF_ORDER, PIECE, PartialValue
 from cluster.dialects import IN_NEWER
 from cluster.errors import CommandError, RdbError
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.strings import INT64_MAX
 from cluster.keyspace.vector_sets import VectorSetValue
-from cluster.persistence.aof_base_writer import field_time_commands
+from cluster.persistence.aof_base_writer import commands_of, field_time_commands
 from cluster.persistence.dump_payload import dump as dump_value
 from cluster.persistence.dump_payload import only_reader, restore_short_text
 from cluster.persistence.dump_payload import restore as restore_value
 from cluster.resp.encode import OK, bulk
 from cluster.sessions.arguments import parse_integer
+from cluster.sessions.blocking import may_block
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
 
@@ -47,7 +49,25 @@ def restore(client: Session, argv: list[bytes]) -> bytes:
 @command("restore-asking", Flag.FAST_PATH, Flag.GROWS_MUCH)
 def restore_asking(client: Session, argv: list[bytes]) -> bytes:
     """Handle RESTORE-ASKING, the RESTORE that MIGRATE sends to a node that imports the slot."""
+    partial, client.partial_value = client.partial_value, None
+    if len(argv) > 5 and argv[4] == PIECE and may_block(client):
+        return _take_piece(client, argv, partial)
+    if len(argv) > 4 and argv[4] == COMPLETE and partial is not None:
+        return _restore(client, [*argv[:4], *argv[5:]], partial.value_with(argv[1], argv[3]))
     return _restore(client, argv)
+
+
+def _take_piece(client: Session, argv: list[bytes], partial: PartialValue | None) -> bytes:
+    """Add a piece to the large value that this connection sends (large_values.py)."""
+    if argv[5] == b"0":
+        partial = PartialValue(argv[1], argv[3])
+    elif partial is None:
+        raise CommandError(OUT_OF_ORDER)
+    partial.value_with(argv[1], argv[5])
+    partial.add(argv[6:], client.server.settings)
+    client.partial_value = partial
+    client.propagated_commands = []
+    return OK
 
 
 class RestoreOptions:
@@ -89,7 +109,8 @@ def _restore_options(words: list[bytes]) -> RestoreOptions:
     return RestoreOptions(replace, absolute_ttl, idle_seconds, frequency)
 
 
-def _restore(client: Session, argv: list[bytes]) -> bytes:
+def _restore(client: Session, argv: list[bytes], assembled: object = None) -> bytes:
+    """Store the value of the payload, or else ``assembled``, which has arrived in pieces."""
     key, db, slot = argv[1], client.db, client.slot
     keyspace = db.keyspace
     options = _restore_options(argv[4:]) if len(argv) > 4 else _NO_OPTIONS
@@ -98,7 +119,7 @@ def _restore(client: Session, argv: list[bytes]) -> bytes:
     ttl_ms = 0 if argv[2] == b"0" else parse_integer(argv[2])
     if ttl_ms < 0:
         raise CommandError(b"ERR Invalid TTL value, must be >= 0")
-    value: object = restore_short_text(argv[3])
+    value: object = restore_short_text(argv[3]) if assembled is None else assembled
     family = None
     if value is None:
         value, family = _restored(client, key, argv[3]), only_reader(argv[3])
@@ -127,6 +148,9 @@ def _restore(client: Session, argv: list[bytes]) -> bytes:
             client.propagated_commands = [[argv[0], key, b"%d" % expire_at_ms, *argv[3:], b"ABSTTL"]]
     if family is not None and keyspace.collects_effects:
         client.propagated_commands = _for_any_server(client, (client.propagated_commands or [argv])[0], value)
+    if assembled is not None and keyspace.collects_effects:
+        creation = [list(words) for words in commands_of(key, value, expire_at_ms or None)]
+        client.propagated_commands = [[b"UNLINK", key], *creation]
     db.notify("g", b"restore", key)
     return OK
 

@@ -1,81 +1,128 @@
 """Moving a large collection to another node in small pieces, so that neither node is busy for long.
 
-Role        :func:`steps` is a generator: it yields requests for the target, and gets their answers. MIGRATE sends them.
-Invariants  Until the value is complete, the target's copy has an expiry time, so that it vanishes if the source dies.
+Role        :func:`steps` is the source's side. It yields requests for the target, and gets their answers; MIGRATE sends
+            them. :class:`PartialValue` is the target's side.
+Requests    ``RESTORE-ASKING key 0 <command> PIECE <elements so far> <argument> ...`` has the arguments of an RPUSH,
+            SADD, HMSET or ZADD. ``RESTORE-ASKING key <ttl> <elements> COMPLETE [REPLACE]`` stores the value.
+Invariants  Until it is complete, the target's copy belongs to the connection. No client, replica or file sees it.
             The source's copy is deleted only after the target has confirmed the number of elements.
-            A target that is no node of this project gets the value in one piece, as from Redis.
+            A target that refuses these requests gets the value in one piece, as from Redis.
 """
 
 from __future__ import annotations
 
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from itertools import islice
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
-from cluster.errors import BUSYKEY
+from cluster import clock, errors
+from cluster.errors import CommandError
 from cluster.keyspace.hashes import HashValue
 from cluster.keyspace.lists import ListValue
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
+from cluster.persistence import listpack
 from cluster.persistence.aof_base_writer import REWRITERS
+from cluster.sessions.arguments import parse_double
+from cluster.settings import Settings
 
 ELEMENTS_MIN: Final = 5000
 """Collections with fewer elements move in one piece."""
-COMMANDS_PER_PIECE: Final = 4
-"""A command has 64 elements. The target serves its other clients between two pieces."""
-INCOMPLETE_MS: Final = b"60000"
-"""The time after which an incomplete value expires at the target, counted from its last piece."""
+PIECES_PER_STEP: Final = 4
+"""A piece has 64 elements. The target serves its other clients between two steps."""
 IN_ONE_PIECE: Final = b""
 """The outcome that the target does not take this value in pieces."""
+PIECE: Final = b"PIECE"
+COMPLETE: Final = b"COMPLETE"
+OUT_OF_ORDER: Final = b"ERR The pieces of this value are not complete"
 
 Steps: TypeAlias = Generator[list[Sequence[bytes]], list[bytes], bytes | None]
 """Yields requests that are each answered with one line. Returns None for success, IN_ONE_PIECE, or BUSYKEY."""
 
-_ASKING: Final = (b"ASKING",)
-_COUNTS: Final[dict[type, bytes]] = {
-    HashValue: b"HLEN",
-    ListValue: b"LLEN",
-    SetValue: b"SCARD",
-    SortedSetValue: b"ZCARD",
+
+def _add_to_list(value: ListValue, words: list[bytes], settings: Settings) -> None:
+    value.push_right(words)
+    value.check_growth(settings, listpack.encode)
+
+
+def _add_to_set(value: SetValue, words: list[bytes], settings: Settings) -> None:
+    for member in words:
+        value.add(member, settings.set_max_intset_entries)
+    value.check_growth(words, settings)
+
+
+def _add_to_hash(value: HashValue, words: list[bytes], settings: Settings) -> None:
+    for field, text in zip(words[::2], words[1::2], strict=True):
+        value.put(field, text, settings)
+
+
+def _add_to_sorted_set(value: SortedSetValue, words: list[bytes], settings: Settings) -> None:
+    for score, member in zip(words[::2], words[1::2], strict=True):
+        if member not in value:
+            value.insert(member, parse_double(score), settings)
+
+
+class _Kind(NamedTuple):
+    value_type: type
+    words_per_element: int
+    add: Callable[[Any, list[bytes], Settings], None]
+
+
+_KINDS: Final = {
+    b"RPUSH": _Kind(ListValue, 1, _add_to_list),
+    b"SADD": _Kind(SetValue, 1, _add_to_set),
+    b"HMSET": _Kind(HashValue, 2, _add_to_hash),
+    b"ZADD": _Kind(SortedSetValue, 2, _add_to_sorted_set),
 }
+_TYPES: Final = frozenset(kind.value_type for kind in _KINDS.values())
 
 
 def is_large(value: Any) -> bool:
     """Return whether to move this value in pieces."""
-    return type(value) in _COUNTS and len(value) >= ELEMENTS_MIN
+    return type(value) in _TYPES and len(value) >= ELEMENTS_MIN
 
 
 def steps(key: bytes, value: Any, expire_at_ms: int | None, *, replace: bool) -> Steps:
     """Create ``value`` at the target. It must not change until the generator has returned."""
-    # Only nodes of this project list the keys of several slots.
-    several, _, exists = yield [(b"CLUSTER", b"GETKEYSINSLOT", b"0-0", b"0"), _ASKING, (b"EXISTS", key)]
-    if several != b"*0":
-        return IN_ONE_PIECE
-    if exists != b":0" and not replace:
-        return BUSYKEY if exists.startswith(b":") else IN_ONE_PIECE
-    remove = (b"UNLINK", key)
-    vanish = (b"PEXPIRE", key, INCOMPLETE_MS)
-    stay = (b"PERSIST", key) if expire_at_ms is None else (b"PEXPIREAT", key, b"%d" % expire_at_ms)
-    count = (_COUNTS[type(value)], key)
-    # Without a key the last three do nothing. They show whether the user at the target may run them.
-    if _refuses((yield _asking(remove, vanish, stay, count))):
-        return IN_ONE_PIECE
-    commands = iter(REWRITERS[type(value)](key, value))
-    while piece := list(islice(commands, COMMANDS_PER_PIECE)):
-        if _refuses((yield _asking(*piece, vanish))):
-            yield _asking(remove)
+    commands, count = iter(REWRITERS[type(value)](key, value)), 0
+    while step := list(islice(commands, PIECES_PER_STEP)):
+        requests: list[Sequence[bytes]] = []
+        for name, _, *words in step:
+            requests.append((b"RESTORE-ASKING", key, b"0", name, PIECE, b"%d" % count, *words))
+            count += len(words) // _KINDS[name].words_per_element
+        if any(answer.startswith(b"-") for answer in (yield requests)):
             return IN_ONE_PIECE  # If that is refused too, the client gets the error that Redis would give.
-    answers = yield _asking(stay, count)
-    if answers[-1] != b":%d" % len(value):
-        yield _asking(remove)
-        return IN_ONE_PIECE
-    return None
+    ttl_ms = 0 if expire_at_ms is None else max(expire_at_ms - clock.unix_ms(), 1)
+    options = (b"REPLACE",) if replace else ()
+    (answer,) = yield [(b"RESTORE-ASKING", key, b"%d" % ttl_ms, b"%d" % len(value), COMPLETE, *options)]
+    if answer[1:] == errors.BUSYKEY:
+        return errors.BUSYKEY
+    return IN_ONE_PIECE if answer.startswith(b"-") else None
 
 
-def _asking(*commands: Sequence[bytes]) -> list[Sequence[bytes]]:
-    """Return the commands, each after ASKING, because the target imports the slot."""
-    return [request for command in commands for request in (_ASKING, command)]
+class PartialValue:
+    """A collection of which a connection has sent the first pieces."""
 
+    def __init__(self, key: bytes, name: bytes) -> None:
+        """Begin an empty value of the type that the command ``name`` creates. Raises CommandError."""
+        if name not in _KINDS:
+            raise CommandError(errors.SYNTAX)
+        self._key = key
+        self._kind = _KINDS[name]
+        self._value: Any = self._kind.value_type()
 
-def _refuses(answers: list[bytes]) -> bool:
-    return any(answer.startswith(b"-") for answer in answers)
+    def add(self, words: list[bytes], settings: Settings) -> None:
+        """Add the elements of a piece. Raises CommandError."""
+        if not words or len(words) % self._kind.words_per_element:
+            raise CommandError(errors.SYNTAX)
+        self._kind.add(self._value, words, settings)
+
+    def value_with(self, key: bytes, count: bytes) -> Any:
+        """Return the value. Raises CommandError unless it is for this key and has this number of elements."""
+        if key != self._key or count != b"%d" % len(self._value):
+            raise CommandError(OUT_OF_ORDER)
+        return self._value
+
+    def memory_bytes(self) -> int:
+        """Return an estimate of the value's memory."""
+        return int(self._value.memory_bytes(5))

@@ -2,8 +2,8 @@
 
 It is replicated as DEL of exactly the keys that the target acknowledged, even if the command fails later.
 
-Many keys are moved in slices, between which this server serves other clients. Meanwhile, writes to the slots of the
-keys under way wait. In Redis, all clients wait until the end.
+The keys move in slices, and this server serves other clients while it waits for the target. Only writes to the slots of
+the keys under way wait. In Redis, and here in a transaction or script, all clients wait until the end.
 
 Source      cluster.c of Redis 7.0.
 Units       Milliseconds; expiry times are Unix time.
@@ -38,7 +38,7 @@ DEFAULT_TIMEOUT_MS: Final = 1000
 TIMEOUT_MS_MAX: Final = 2**31 - 1
 NO_KEY: Final = simple(b"NOKEY")
 SLICE_KEYS: Final = 64
-"""The most keys in one slice. With so few keys and little data, a MIGRATE is synchronous."""
+"""The most keys in one slice."""
 SLICE_BYTES: Final = 64 * 1024
 """A slice gets no further key after so many bytes."""
 SLICE_MS: Final = 2
@@ -114,10 +114,10 @@ def migrate(client: Session, argv: list[bytes]) -> bytes | None:
     if not may_block(client):
         return _migrate_at_once(client, migration, _next_slice(client, migration, keys, is_limited=False))
     first = _next_slice(client, migration, keys, in_pieces=client.server.cluster is not None)
-    if keys or len(first.data) > SLICE_BYTES or first.steps is not None:
-        _SlicedMigration(client, migration, first, keys).begin()
-        return None
-    return _migrate_at_once(client, migration, first)
+    if not first.keys:
+        return NO_KEY  # They have expired a moment ago.
+    _SlicedMigration(client, migration, first, keys).begin()
+    return None
 
 
 def _parse(client: Session, argv: list[bytes]) -> Migration:
@@ -272,7 +272,7 @@ def _refused_by_target(refusal: bytes) -> bytes:
     return b"ERR Target instance replied with error: " + refusal
 
 
-# Few keys: synchronous ------------------------------------------------------------------------------------------------
+# In a transaction or script: synchronous ------------------------------------------------------------------------------
 
 
 class _Outcome:
@@ -340,7 +340,7 @@ def _exchange(connections: MigrateConnections, migration: Migration, moving: _Sl
     return _Outcome(None if refusal is None else _refused_by_target(refusal))
 
 
-# Many keys, or large ones: in slices ----------------------------------------------------------------------------------
+# Otherwise: in slices -------------------------------------------------------------------------------------------------
 
 
 class _SlicedMigration:
@@ -462,6 +462,7 @@ class _SlicedMigration:
         if not server.replication.state.is_replica:
             _delete_accepted(self._client, self._migration, self._database, ended)
             server.dispatcher.end_unit()
+            self._client.write_offset = server.replication.state.master_repl_offset  # For WAIT.
         server.pauses.release_slots(ended.hold)
 
     def failed(self, failure: bytes) -> None:

@@ -17,6 +17,7 @@ from cluster.resp.encode import ENCODERS, Encoder
 
 if TYPE_CHECKING:
     from cluster.acl.users import User
+    from cluster.commands.large_values import PartialValue
     from cluster.node.clients.timers import Timer
     from cluster.node.server import Server
     from cluster.replication.replica import Replica
@@ -140,6 +141,7 @@ class Session:
         "no_evict",
         "no_touch",
         "out",
+        "partial_value",
         "prevent_propagation",
         "propagated_commands",
         "queued",
@@ -202,6 +204,8 @@ class Session:
         self.propagated_commands: list[list[bytes]] | None = None
         """Commands to replicate instead of the request. None: the request itself; []: nothing. Reset per command."""
         self.prevent_propagation = False
+        self.partial_value: PartialValue | None = None
+        """The large value that a MIGRATE of another node is sending on this connection."""
         self.has_failed = False
         """True if the handler of the last command refused it or raised an unexpected exception."""
         self.request: list[bytes] | None = None

@@ -1,84 +1,103 @@
-"""The steps in which a large collection moves to another node, with a target that answers as the test wants."""
+"""The steps in which a large collection moves to another node."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from typing import Any
 
 import pytest
 
-from cluster.commands.large_values import IN_ONE_PIECE, is_large, steps
-from cluster.errors import BUSYKEY
+from cluster import clock
+from cluster.commands.large_values import IN_ONE_PIECE, OUT_OF_ORDER, is_large, steps
+from cluster.errors import BUSYKEY, SYNTAX
 from cluster.keyspace.hashes import HashValue
+from cluster.keyspace.lists import ListValue
+from cluster.keyspace.sets import SetValue
+from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.settings import Settings
+from tests.support.sessions import ServerHarness
 
-COUNT = 6000
-VALUE = HashValue.of({b"f%d" % number: b"v" for number in range(COUNT)}, Settings())
-
-Answer = Callable[[Sequence[bytes]], bytes]
-
-
-def answer_well(request: Sequence[bytes]) -> bytes:
-    match request[0]:
-        case b"CLUSTER":
-            return b"*0"
-        case b"HLEN":
-            return b":%d" % COUNT
-        case b"EXISTS":
-            return b":0"
-        case _:
-            return b"+OK"
+NAMES = [b"f%d" % number for number in range(600)]
+LIST = ListValue.of(NAMES)
 
 
-def move(answer: Answer, *, replace: bool = False) -> tuple[bytes | None, list[Sequence[bytes]]]:
-    """Take all steps. Return the outcome, and the requests without ASKING."""
-    requests: list[Sequence[bytes]] = []
-    course = steps(b"key", VALUE, None, replace=replace)
+def sorted_set() -> SortedSetValue:
+    value = SortedSetValue()
+    for number, name in enumerate(NAMES):
+        value.insert(name, number / 3, Settings())
+    return value
+
+
+def move(bench: ServerHarness, value: Any, at_ms: int | None = None, *, replace: bool = False) -> bytes | None:
+    """Take all steps and return the outcome. Before each step, another client must see what it saw at first."""
+    link, other = bench.connect(), bench.connect()
+    before = other.ask("DUMP", "key")
+    course = steps(b"key", value, at_ms, replace=replace)
     step = next(course)
     while True:
-        requests += step
+        assert other.ask("DUMP", "key") == before
+        assert max(map(len, step)) <= 134
         try:
-            step = course.send(list(map(answer, step)))
+            step = course.send([link.ask(*request).rstrip() for request in step])
         except StopIteration as end:
-            return end.value, [request for request in requests if request != (b"ASKING",)]
-
-
-def test_a_large_hash_arrives_in_pieces() -> None:
-    outcome, requests = move(answer_well)
-    assert outcome is None
-    stored = [request for request in requests if request[0] == b"HMSET"]
-    assert sum(len(request) - 2 for request in stored) == 2 * COUNT
-    assert max(map(len, stored)) == 130
-    assert [request[0] for request in requests[-2:]] == [b"PERSIST", b"HLEN"]
+            outcome: bytes | None = end.value
+            return outcome
 
 
 @pytest.mark.parametrize(
-    ("name", "answer"),
+    "value",
+    [LIST, SetValue.of(NAMES, 512), HashValue.of(dict.fromkeys(NAMES, b"v"), Settings()), sorted_set()],
+    ids=["list", "set", "hash", "sorted set"],
+)
+def test_a_value_is_visible_only_when_it_is_complete(bench: ServerHarness, value: Any) -> None:
+    assert move(bench, value) is None
+
+    copy = bench.server.keyspace.databases[0].unpacked_value(b"key")
+    assert copy.mix_into_digest(bytes(20)) == value.mix_into_digest(bytes(20))  # type: ignore[union-attr]
+    assert bench.connect().ask("TTL", "key") == b":-1\r\n"
+
+
+def test_an_existing_key_is_kept_unless_it_is_to_be_replaced(bench: ServerHarness) -> None:
+    client = bench.connect()
+    client.ask("SET", "key", "old")
+    assert move(bench, LIST) == BUSYKEY
+    assert client.ask("GET", "key") == b"$3\r\nold\r\n"
+
+    assert move(bench, LIST, clock.unix_ms() + 10**6, replace=True) is None
+    assert client.ask("LLEN", "key") == b":600\r\n"
+    assert 0 < int(client.ask("TTL", "key")[1:]) <= 1000
+
+
+def test_a_target_that_refuses_pieces_gets_the_value_in_one_piece() -> None:
+    course = steps(b"key", LIST, None, replace=False)
+    step = next(course)
+    with pytest.raises(StopIteration) as end:
+        course.send([b"-" + SYNTAX] * len(step))
+    assert end.value.value == IN_ONE_PIECE
+
+
+@pytest.mark.parametrize(
+    ("words", "refusal"),
     [
-        (b"CLUSTER", b"-ERR value is not an integer"),
-        (b"EXISTS", b"-NOPERM"),
-        (b"PEXPIRE", b"-NOPERM"),
-        (b"HLEN", b":5"),
+        ("key 0 3 COMPLETE", OUT_OF_ORDER),
+        ("other 0 2 COMPLETE", OUT_OF_ORDER),
+        ("key 0 RPUSH PIECE 1 c", OUT_OF_ORDER),
+        ("key 0 RPUSH PIECE 0", SYNTAX),
+        ("key 0 HMSET PIECE 0 field", SYNTAX),
+        ("key 0 XADD PIECE 0 a", SYNTAX),
+        ("key 0 ZADD PIECE 0 nan a", b"ERR value is not a valid float"),
     ],
 )
-def test_otherwise_the_value_moves_in_one_piece(name: bytes, answer: bytes) -> None:
-    outcome, requests = move(lambda request: answer if request[0] == name else answer_well(request))
-    assert outcome == IN_ONE_PIECE
-    assert requests[-1][0] == b"UNLINK" or not any(request[0] == b"HMSET" for request in requests), "nothing is left"
+def test_a_wrong_piece_drops_the_value(bench: ServerHarness, words: str, refusal: bytes) -> None:
+    link = bench.connect()
+    assert link.ask("RESTORE-ASKING", "key", "0", "RPUSH", "PIECE", "0", "a", "b") == b"+OK\r\n"
 
+    assert link.ask("RESTORE-ASKING", *words.split()) == b"-%b\r\n" % refusal
 
-def test_an_existing_key_is_kept_unless_it_is_to_be_replaced() -> None:
-    def has_key(request: Sequence[bytes]) -> bytes:
-        return b":1" if request[0] == b"EXISTS" else answer_well(request)
-
-    outcome, requests = move(has_key)
-    assert outcome == BUSYKEY
-    assert len(requests) == 2
-    outcome, requests = move(has_key, replace=True)
-    assert outcome is None
-    assert requests[2] == (b"UNLINK", b"key")
+    assert link.ask("RESTORE-ASKING", "key", "0", "2", "COMPLETE").startswith(b"-")
+    assert link.ask("DBSIZE") == b":0\r\n"
 
 
 def test_small_values_and_strings_are_not_large() -> None:
-    assert is_large(VALUE)
-    assert not is_large(HashValue.of({b"f": b"v"}, Settings()))
+    assert is_large(ListValue.of(NAMES * 10))
+    assert not is_large(LIST)
     assert not is_large(b"x" * 10_000)

@@ -1,7 +1,7 @@
 """The connections over which MIGRATE sends keys to other servers, cached because many MIGRATEs follow one another.
 
-A MIGRATE of a few keys is synchronous, as in Redis: its socket is blocking, and each step (connecting, sending 64 kB,
-reading) takes at most the command's timeout. During an :class:`Exchange`, for more keys, the server works on.
+In a transaction or script, MIGRATE is synchronous, as in Redis: its socket is blocking, and each step (connecting,
+sending 64 kB, reading) takes at most the command's timeout. Otherwise it is an :class:`Exchange`; the server works on.
 
 Source: migrateGetSocket and its siblings in cluster.c, syncio.c of Redis 7.0. Units: milliseconds, monotonic.
 """

@@ -69,6 +69,8 @@ class MemoryMeter:
                 size += client.parser.buffered_bytes + client.parser.argument_bytes
             if client.transaction is not None:
                 size += client.transaction.queued_bytes() + _QUEUED_BYTES * len(client.transaction.queue)
+            if client.partial_value is not None:
+                size += client.partial_value.memory_bytes()
             if client.blocked is not None:
                 for request in [client.request or [], *client.queued]:
                     size += sum(map(len, request))
