@@ -51,6 +51,7 @@ _NAMES_PORT_OUT_OF_RANGE: Final = IN_VALKEY
 _HAS_KEYSLOT_WITHOUT_CLUSTER: Final = IN_VALKEY
 _HAS_READONLY_WITHOUT_CLUSTER: Final = IN_VALKEY
 _TAKES_SEVERAL_FAILOVER_MODES: Final = IN_VALKEY
+_REPLICAS_SHOW_OPEN_SLOTS: Final = IN_VALKEY
 
 
 # --- session state ---------------------------------------------------------------------------------------------------
@@ -96,8 +97,12 @@ def cluster_info(client: Session, argv: list[bytes]) -> bytes:
 
 @command("cluster|nodes")
 def cluster_nodes(client: Session, argv: list[bytes]) -> bytes:
+    state = cluster_state(client)
     text = describe_nodes(
-        cluster_state(client), uses_second_port=client.uses_second_port(), as_told=partial(as_told_to, client)
+        state,
+        uses_second_port=client.uses_second_port(),
+        as_told=partial(as_told_to, client),
+        shows_open=state.myself.is_master or _REPLICAS_SHOW_OPEN_SLOTS.of(client.server.settings),
     )
     return client.encoder.verbatim(text.encode("latin-1", "replace"))
 

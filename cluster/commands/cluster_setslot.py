@@ -1,6 +1,9 @@
-"""CLUSTER SETSLOT. As Valkey, a master lets its replicas run it first, so that a failover keeps the slot open.
+"""CLUSTER SETSLOT. Replicas follow it, so that a failover keeps the slot open and their reads find moved keys.
 
-Source: clusterCommandSetSlot in cluster_legacy.c of Valkey 9.1.
+Stream      As Valkey, a master lets its replicas run the command first. Redis refuses it on a replica. So under other
+            settings, or beside a replica of Redis, the master sends ``PING "hashslot-setslot <slots> <action> <node>"``
+            and does not wait. The stream has this note before the keys that move afterwards.
+Source      clusterCommandSetSlot in cluster_legacy.c of Valkey 9.1.
 """
 
 from __future__ import annotations
@@ -19,11 +22,12 @@ from cluster.commands.cluster_shared import (
 from cluster.dialects import IN_VALKEY
 from cluster.errors import CommandError
 from cluster.failover.operations import ClusterOperations
+from cluster.families import Family
 from cluster.gossip.checkpoint import Scope
 from cluster.keyspace.strings import INT64_MAX
 from cluster.replication.feed import AckWaiter
 from cluster.replication.replica import Replica, ReplicaState
-from cluster.resp.encode import error
+from cluster.resp.encode import bulk_array, error
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import command
 from cluster.sessions.session import BlockedState, Session
@@ -35,6 +39,7 @@ if TYPE_CHECKING:
 _ASKS_REPLICAS: Final = IN_VALKEY
 _REFUSES_MYSELF: Final = IN_VALKEY
 _TIMEOUT_MS: Final = 2000
+NOTE: Final = b"hashslot-setslot "
 _ACTIONS: Final[dict[bytes, Callable[[ClusterOperations, int, str, int], list[LocalEffect]]]] = {
     b"migrating": ClusterOperations.set_slot_migrating,
     b"importing": ClusterOperations.set_slot_importing,
@@ -77,16 +82,30 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
         return effects
 
     timeout_ms = _timeout_ms(argv[end:])
-    replicas = _replicas_that_follow(client) if has_options and not isinstance(argv, _Replicated) else []
-    if replicas and not state.durable_members:  # A durable shard replicates its slots by itself.
-        _try_out(client, order, scope)
-        for slot in slots:  # Not for the append-only file: nodes.conf has the result.
-            client.server.replication.feed.feed([(client.db.index, [*argv[:2], b"%d" % slot, *argv[3:end]])])
-        online = sum(replica.state is ReplicaState.ONLINE for replica in replicas)
-        if online and not client.in_exec:
-            _run_again_when_acknowledged(client, argv, online, now_ms + timeout_ms if timeout_ms else None)
-            return None
+    if isinstance(argv, _Replicated) or state.durable_members:  # A durable shard replicates its slots by itself.
+        return carry_out(client, order, scope)
+    feed = client.server.replication.feed  # Not the append-only file: nodes.conf has the result.
+    replicas = _replicas_that_follow(client) if has_options else []
+    if not replicas:
+        reply = carry_out(client, order, scope)
+        if state.myself.is_master:
+            feed.feed_without_database(bulk_array([b"PING", NOTE + b" ".join(argv[2:end])]))
+        return reply
+    _try_out(client, order, scope)
+    for slot in slots:
+        feed.feed([(client.db.index, [*argv[:2], b"%d" % slot, *argv[3:end]])])
+    online = sum(replica.state is ReplicaState.ONLINE for replica in replicas)
+    if online and not client.in_exec:
+        _run_again_when_acknowledged(client, argv, online, now_ms + timeout_ms if timeout_ms else None)
+        return None
     return carry_out(client, order, scope)
+
+
+def follow_note(client: Session, note: bytes) -> None:
+    """Execute the CLUSTER SETSLOT that a PING of the master carries. Raises CommandError."""
+    words = note.split(b" ")[1:]
+    if client.server.cluster is not None and len(words) > 1:
+        cluster_setslot(client, [b"CLUSTER", b"SETSLOT", *words])
 
 
 def _scope_of_assignment(state: ClusterState, slots: list[int], target: Node | None) -> Scope | None:
@@ -113,8 +132,11 @@ def _timeout_ms(options: list[bytes]) -> int:
 
 
 def _replicas_that_follow(client: Session) -> list[Replica]:
-    """Return the replicas that run CLUSTER SETSLOT. Those of Redis do not, and they name no version."""
-    return [replica for replica in client.server.replication.feed.replicas if replica.announced.has_version]
+    """Return the replicas that run CLUSTER SETSLOT; none if a replica of Redis would get it too."""
+    replicas = client.server.replication.feed.replicas
+    if any(replica.announced.family is Family.REDIS for replica in replicas):
+        return []
+    return [replica for replica in replicas if replica.announced.has_version]
 
 
 def _try_out(client: Session, order: Callable[[], object], scope: Scope | None) -> None:

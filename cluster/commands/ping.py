@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from cluster import errors
+from cluster.commands.cluster_setslot import NOTE, follow_note
 from cluster.resp.encode import EMPTY_BULK, PONG, array, bulk
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
@@ -13,6 +14,8 @@ from cluster.slots.ledger import ENTRY_PREFIX
 def ping(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 2:
         raise errors.wrong_arity(b"ping")
+    if len(argv) == 2 and client.is_master_link and argv[1].startswith(NOTE):
+        follow_note(client, argv[1])
     # A client on the fast path has no subscriptions that matter to PING, so it needs no further check.
     if not client.may_use_fast_path:
         if client.is_subscriber():

@@ -172,7 +172,7 @@ class ClusterOperations:
     def follow_set_slot(self, slots: list[int], action: bytes, other: Node | None, now_ms: int) -> list[LocalEffect]:
         """Execute a CLUSTER SETSLOT of this replica's master, so that the slots are still open after a failover.
 
-        Gossip tells of slots that other shards have got.
+        Gossip tells of slots that other shards have got. Until then such a slot migrates, because its keys are gone.
         """
         ctx = self._at(now_ms)
         state, master = ctx.state, ctx.state.myself.master
@@ -185,7 +185,8 @@ class ClusterOperations:
                 ctx.assign_slot(slot, master)
                 ctx.todo(Todo.UPDATE_STATE)
             state.set_importing(slot, other if action == b"importing" else None)
-            state.set_migrating(slot, other if action == b"migrating" else None)
+            is_given_away = action == b"node" and other is not master and state.owners[slot] is master
+            state.set_migrating(slot, other if action == b"migrating" or is_given_away else None)
         return self._done_with_open_slot()
 
     def follow_snapshot(self, text: str, now_ms: int) -> None:

@@ -99,7 +99,9 @@ def format_flags(flags: NodeFlags) -> str:
     return text
 
 
-def node_line(state: ClusterState, node: Node, *, uses_second_port: bool = False, more: str = "") -> str:
+def node_line(
+    state: ClusterState, node: Node, *, uses_second_port: bool = False, more: str = "", shows_open: bool = True
+) -> str:
     """Return one line of CLUSTER NODES, without its line end. ``more`` follows the hostname."""
     hostname = _printable(node.hostname) + more
     fields = [
@@ -115,7 +117,7 @@ def node_line(state: ClusterState, node: Node, *, uses_second_port: bool = False
     ]
     if node.slot_count:
         fields.append(_slots_text(node))
-    if node.is_myself:
+    if node.is_myself and shows_open:
         fields.extend(_open_slots(state))
     return " ".join(fields)
 
@@ -148,11 +150,16 @@ def _open_slots(state: ClusterState) -> list[str]:
 
 
 def describe_nodes(
-    state: ClusterState, *, uses_second_port: bool = False, as_told: Callable[[Node], Node] = lambda node: node
+    state: ClusterState,
+    *,
+    uses_second_port: bool = False,
+    as_told: Callable[[Node], Node] = lambda node: node,
+    shows_open: bool = True,
 ) -> str:
     """Return the text of CLUSTER NODES. ``as_told`` returns a node with the addresses for the client."""
     nodes = map(as_told, state.nodes.values())
-    return "".join([f"{node_line(state, node, uses_second_port=uses_second_port)}\n" for node in nodes])
+    lines = [node_line(state, node, uses_second_port=uses_second_port, shows_open=shows_open) for node in nodes]
+    return "".join([f"{line}\n" for line in lines])
 
 
 def format_nodes_conf(state: ClusterState, settings: Settings | None = None) -> str:

@@ -1,4 +1,4 @@
-"""Open slots in a failover: as in Valkey, all nodes of a shard know them, and both ends follow a new master.
+"""Open slots in a failover: under every setting, all nodes of a shard know them, and both ends follow a new master.
 
 Role        Keeps ``migrating`` and ``importing`` true when other nodes change their claims, and gives them the form
             in which a snapshot carries them to a new replica.
@@ -19,8 +19,6 @@ from cluster.gossip.outgoing import broadcast_pong, ping_unless_pending
 from cluster.gossip.state import ClusterState, Node
 from cluster.slots.hashing import SLOT_COUNT
 
-BELONG_TO_SHARD: Final = IN_VALKEY
-"""True if a master tells its replicas of open slots, and expects the same of the master at the other end."""
 _CLOSES_BY_GOSSIP: Final = IN_VALKEY
 """True if a master closes a slot when CLUSTER SETSLOT NODE has reached only the other end."""
 _ENTRY: Final = re.compile(r"(\d{1,5})([<>])(\w{40}),", re.ASCII)

@@ -29,7 +29,7 @@ from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.messages import Header
 from cluster.gossip.outgoing import broadcast_pong, send_update
-from cluster.gossip.state import Backup, Node, Todo
+from cluster.gossip.state import Backup, Extensions, Node, Todo
 from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_slots
 
 _LOGS_EMPTY_MASTER: Final = IN_VALKEY
@@ -310,7 +310,8 @@ def set_my_master(ctx: Context, master: Node, *, is_successor: bool = False) -> 
     if not myself.is_replica:
         state.turn_into_replica(myself)
         state.imported.clear()
-        if not (is_successor and open_slots.BELONG_TO_SHARD.of(ctx.settings)):
+        # A successor of Redis would never say that the slots are closed.
+        if not is_successor or master.reads is not Extensions.VALKEY:
             state.close_slots()
     elif not is_successor and myself.master is not master:
         state.close_slots()  # Those that the former master had open.

@@ -1,4 +1,4 @@
-"""Open slots under valkey-9.1, when the master at one end changes or gives up the slot."""
+"""Open slots, when the master at one end changes or gives up the slot."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 from cluster.gossip import open_slots
 from cluster.gossip.messages import MessageType
 from cluster.gossip.profiles import Profile
-from cluster.gossip.state import NodeFlags
+from cluster.gossip.state import Extensions, NodeFlags
 from tests.support.engines import EngineHarness, logged, node_id, receivers
 
 AS_MASTER = {"master_id": None, "flags": NodeFlags.MASTER, "config_epoch": 9, "current_epoch": 9}
@@ -30,13 +30,15 @@ def test_the_source_follows_a_failover_of_the_target(dialect: str) -> None:
     assert node.state.migrating == {0: node.find("b")}
 
 
-@pytest.mark.parametrize(("dialect", "slots"), [("valkey-9.1", [0, 2]), ("redis-7.0", [])])
-def test_a_replaced_master_keeps_the_open_slots_of_its_shard(dialect: str, slots: list[int]) -> None:
-    node = shards(dialect)
+@pytest.mark.parametrize(("successor", "slots"), [(Extensions.VALKEY, [0, 2]), (Extensions.REDIS_7, [])])
+def test_a_replaced_master_keeps_the_open_slots_unless_redis_succeeds(successor: Extensions, slots: list[int]) -> None:
+    node = shards("redis-7.0")
+    heir = node.peer("c", of=node.myself)
+    heir.reads = successor
     node.do(node.engine.operations.set_slot_migrating(0, node_id("a"), node.now_ms))
     node.do(node.engine.operations.set_slot_importing(2, node_id("a"), node.now_ms))
 
-    node.hear(node.peer("c", of=node.myself), MessageType.PONG, **AS_MASTER)
+    node.hear(heir, MessageType.PONG, **AS_MASTER)
 
     assert node.myself.is_replica
     assert [*node.state.migrating, *node.state.importing] == slots
@@ -66,6 +68,18 @@ def test_a_replica_takes_the_open_slots_of_a_snapshot_and_skips_what_it_cannot_u
     node.engine.operations.follow_snapshot(f"{text}1>{node_id('x')},16384<{node_id('a')},7", node.now_ms)
 
     assert open_slots.encode(node.state) == text
+
+
+def test_a_replica_sends_readers_to_the_target_until_it_hears_of_the_new_owner() -> None:
+    node = EngineHarness()
+    node.replicate(node.peer("c", slots=[0, 1], epoch=1))
+    target = node.peer("a", slots=[2], epoch=2)
+
+    node.do(node.engine.operations.follow_set_slot([0], b"node", target, node.now_ms))
+    assert node.state.migrating == {0: target}
+
+    node.hear(target, MessageType.PONG, slots=[0, 2])
+    assert not node.state.migrating
 
 
 def test_a_master_logs_the_loss_of_its_last_slot_with_the_name_of_the_heir() -> None:

@@ -10,7 +10,8 @@ from tests.support.engines import EngineHarness, sent
 
 
 def promote(node: EngineHarness, replica: Node, shard_id: str, epoch: int = 9) -> None:
-    changes = {"master_id": None, "flags": NodeFlags.MASTER, "config_epoch": epoch, "current_epoch": 9}
+    flags = NodeFlags.MASTER | NodeFlags.EXTENSIONS_SUPPORTED
+    changes = {"master_id": None, "flags": flags, "config_epoch": epoch, "current_epoch": 9}
     node.hear(replica, MessageType.PONG, Gossip(shard_id=shard_id), **changes)
 
 
@@ -30,7 +31,7 @@ def test_a_master_without_slots_is_replaced_only_during_a_move(move: str) -> Non
 
 @pytest.mark.parametrize("role", ["old master", "other replica"])
 def test_the_shard_follows_the_successor(role: str) -> None:
-    node = EngineHarness(epoch=2, compatible_with="valkey-9.1")
+    node = EngineHarness(epoch=2)
     source, master = node.peer("a", slots=[0], epoch=1), node.myself
     if role == "other replica":
         node.replicate(master := node.peer("b", epoch=2))

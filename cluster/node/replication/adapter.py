@@ -173,7 +173,7 @@ class ReplicationAdapter:
     def _start_snapshot(self, order: StartSnapshot) -> None:
         server = self._server
         cluster, info = server.cluster, order.info
-        if cluster is not None and open_slots.BELONG_TO_SHARD.of(server.settings) and not cluster.durable_members:
+        if cluster is not None and not cluster.durable_members:
             info = attrs.evolve(info, open_slots=open_slots.encode(cluster))
         if order.is_streamed:
             started = server.saving.start_stream_snapshot(info, order.replicas, order.requirement)

@@ -1,0 +1,58 @@
+"""A slot that moves key by key, while masters fail or are silent."""
+
+from __future__ import annotations
+
+import socket
+
+import pytest
+
+from tests.support.clusters import ClusterFixture, key_slot
+from tests.support.servers import OurNode, Server
+from tests.support.waiting import eventually
+
+SLOT = key_slot(b"b")
+
+
+def read(node: Server, first: str, *request: str) -> object:
+    """Return the reply to a request after READONLY or ASKING."""
+    with node.raw() as client:
+        client.ask(first)
+        return client.ask(*request)
+
+
+@pytest.mark.slow
+def test_a_move_to_a_master_without_slots_outlasts_a_failover_on_each_side() -> None:
+    with ClusterFixture(2, 1, repl_diskless_sync_delay=0, cluster_allow_replica_migration="no") as cluster:
+        source, target = cluster.nodes[:2]
+        (reader,), (heir,) = cluster.replicas_of(source), cluster.replicas_of(target)
+        for node in (target, source):
+            node.call("CLUSTER", "SETSLOT", "8192-16383", "NODE", cluster.node_id(source))
+        cluster.wait_ok()
+        source.call("RPUSH", "{b}moved", *range(6000))
+        source.call("SET", "{b}left", "1")
+        target.call("CLUSTER", "SETSLOT", SLOT, "IMPORTING", cluster.node_id(source))
+        source.call("CLUSTER", "SETSLOT", SLOT, "MIGRATING", cluster.node_id(target))
+        source.call("MIGRATE", "127.0.0.1", target.port, "{b}moved", 0, 20_000)
+        eventually(lambda: (reader.call("DBSIZE"), heir.call("DBSIZE")) == (1, 1))
+        assert str(read(reader, "READONLY", "LLEN", "{b}moved")) == f"ASK {SLOT} {target.address}"
+        assert b"[" not in reader.call("CLUSTER", "NODES")
+
+        target.kill9()
+        eventually(lambda: str(read(reader, "READONLY", "LLEN", "{b}moved")) == f"ASK {SLOT} {heir.address}")
+        target.restart()
+        eventually(lambda: cluster.replicas_of(heir, on=target) == [target])
+        reader.call("CLUSTER", "FAILOVER")
+        eventually(lambda: cluster.is_master(reader))
+
+        eventually(lambda: str(read(reader, "READONLY", "LLEN", "{b}moved")) == f"ASK {SLOT} {heir.address}")
+        eventually(lambda: read(heir, "ASKING", "LLEN", "{b}moved") == 6000)
+
+
+def test_a_silent_target_does_not_stop_other_clients(node: OurNode) -> None:
+    node.call("SET", "moving", "1")
+    with socket.create_server(("127.0.0.1", 0)) as silent, node.raw() as mover:
+        mover.send("MIGRATE", "127.0.0.1", silent.getsockname()[1], "moving", 0, 600_000)
+        connection, _ = silent.accept()
+        with connection:
+            assert connection.recv(1)
+            assert (node.call("GET", "moving"), node.call("INCR", "other")) == (b"1", 1)
