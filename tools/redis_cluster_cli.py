@@ -100,6 +100,11 @@ def _key_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--replace", action="store_true", help="overwrite keys that the target has with another value")
 
 
+def _move_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--key-by-key", action="store_true", help="use MIGRATE even if both nodes have whole moves")
+    _key_options(parser)
+
+
 def _fix_options(parser: argparse.ArgumentParser) -> None:
     _check_options(parser)
     parser.add_argument(
@@ -116,7 +121,8 @@ def _reshard_options(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--to", metavar="NODE", help="the master that takes: id or host:port")
     parser.add_argument("--slots", type=int, metavar="N", help="number of slots to move")
-    _key_options(parser)
+    parser.add_argument("--ranges", metavar="SLOTS", help="slots such as 0-99,120, instead of --slots and --from")
+    _move_options(parser)
 
 
 def _rebalance_options(parser: argparse.ArgumentParser) -> None:
@@ -127,8 +133,16 @@ def _rebalance_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--threshold", type=float, default=2.0, metavar="PERCENT", help="leave smaller differences alone (default 2)"
     )
+    parser.add_argument(
+        "--by", choices=("slots", "keys", "memory", "requests"), default="slots", help="what to balance (default slots)"
+    )
     parser.add_argument("--simulate", action="store_true", help="only show what would be moved")
-    _key_options(parser)
+    _move_options(parser)
+
+
+def _del_node_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--move-slots", action="store_true", help="give its slots to the other masters first")
+    _move_options(parser)
 
 
 def _add_node_options(parser: argparse.ArgumentParser) -> None:
@@ -252,7 +266,7 @@ COMMANDS: dict[str, Command] = {
         at_most=2,
         add_options=_reshard_options,
         example="reshard 127.0.0.1:7000 --from all --to 127.0.0.1:7001 --slots 1000 --yes",
-        more="You are asked for missing options. Ctrl-C stops between two slots.",
+        more="You are asked for missing options. Ctrl-C leaves no slot open, and prints the command for the rest.",
     ),
     "rebalance": Command(
         _CONTACT,
@@ -310,6 +324,7 @@ COMMANDS: dict[str, Command] = {
         "remove a node without slots (id or host:port)",
         at_least=2,
         at_most=2,
+        add_options=_del_node_options,
         example="del-node 127.0.0.1:7000 127.0.0.1:7006",
     ),
     "hand-over": Command(

@@ -87,7 +87,7 @@ def run_fix(context: Context, arguments: argparse.Namespace) -> bool:
 
 def run_reshard(context: Context, arguments: argparse.Namespace) -> bool:
     request = ReshardRequest(
-        slot_count=arguments.slots, target=arguments.to, sources=arguments.from_, accept=arguments.yes
+        arguments.slots, arguments.to, arguments.from_, accept=arguments.yes, ranges=arguments.ranges
     )
     options = _move_options(arguments)
     return reshard(context, _load(context, arguments), request, options)
@@ -99,6 +99,7 @@ def run_rebalance(context: Context, arguments: argparse.Namespace) -> bool:
         use_empty_masters=arguments.use_empty_masters,
         threshold_percent=arguments.threshold,
         simulate=arguments.simulate,
+        by=arguments.by,
     )
     move_options = _move_options(arguments)
     return rebalance(context, _load(context, arguments), options, move_options)
@@ -119,7 +120,8 @@ def run_add_node(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_del_node(context: Context, arguments: argparse.Namespace) -> bool:
-    return delete_node(context, _address(arguments.words[0]), arguments.words[1])
+    moving = _move_options(arguments) if arguments.move_slots else None
+    return delete_node(context, _address(arguments.words[0]), arguments.words[1], moving)
 
 
 def run_hand_over(context: Context, arguments: argparse.Namespace) -> bool:
@@ -223,7 +225,8 @@ def _move_options(arguments: argparse.Namespace, adopt_unserved: bool = False) -
         raise UsageError("[ERR] The time-out must be at least 1 millisecond.")
     if arguments.pipeline < 1:
         raise UsageError("[ERR] The pipeline must be at least 1 key.")
-    return MoveOptions(arguments.timeout, arguments.pipeline, arguments.replace, adopt_unserved)
+    key_by_key = getattr(arguments, "key_by_key", False)
+    return MoveOptions(arguments.timeout, arguments.pipeline, arguments.replace, adopt_unserved, key_by_key)
 
 
 def runner_of(name: str) -> Callable[[Context, argparse.Namespace], bool]:

@@ -26,6 +26,7 @@ CONNECT_TIMEOUT_S = 5.0
 # A running node answers an administrative command at once, unless other clients keep it busy.
 REPLY_TIMEOUT_S = 15.0
 KEEPALIVE_INTERVAL_S = 15  # As in redis-cli. It reveals a dead peer while a long command runs.
+_PIPELINE = 128  # More commands at once would let the node's other clients wait.
 
 Argument: TypeAlias = str | bytes | int
 # A reply is bytes, int, None, an ErrorReply or a list of these. The reply to HELLO 3 is a dict.
@@ -191,6 +192,20 @@ def raise_error(link: Link, reply: Reply) -> Reply:
     if isinstance(reply, ErrorReply):
         raise ReplyError(link.address, str(reply))
     return reply
+
+
+def call_each(link: Link, commands: Sequence[Sequence[Argument]]) -> list[Reply]:
+    """Send commands in small pipelines, and return their replies. An error reply is returned as an ErrorReply."""
+    replies: list[Reply] = []
+    for start in range(0, len(commands), _PIPELINE):
+        batch = commands[start : start + _PIPELINE]
+        if isinstance(link, Connection):
+            link.send_all(batch)
+        else:
+            for command in batch:
+                link.send(*command)
+        replies += [link.receive() for _ in batch]
+    return replies
 
 
 def call_text(link: Link, *command: Argument, timeout_s: float = REPLY_TIMEOUT_S) -> str:

@@ -30,6 +30,7 @@ _YELLOW = "\033[33;1m"
 _RESET = "\033[0m"
 _CLEAR_LINE = "\r\033[K"
 _REDRAW_EVERY_MS = 80
+_NARROW_BAR = 10
 
 
 @attrs.define
@@ -200,6 +201,9 @@ def bar_text(label: str, done: int, total: int, note: str, columns: int) -> str:
     """Return the bar as text of at most ``columns`` characters. The note is left out first if there is no room."""
     share = min(done / total, 1.0) if total > 0 else 1.0
     width = max(min(30, columns - len(label) - 20), 0)
+    room = columns - len(f"{label}  []  {total}/{total}  {note}")
+    if note and _NARROW_BAR <= room < width:
+        width = _NARROW_BAR  # One width for all notes, so that the bar does not jump.
     full = int(share * width)
     bar = f"  [{'#' * full}{'-' * (width - full)}]" if width >= 8 else ""
     text = f"{label}{bar}  {done}/{total}"

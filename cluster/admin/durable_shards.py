@@ -34,6 +34,11 @@ def can_be_durable(nodes: Sequence[ClusterNode]) -> bool:
         return False
 
 
+def is_durable(node: ClusterNode) -> bool:
+    """Return whether the shard of a node has durable writes."""
+    return _field(node, "writes") is not None
+
+
 def turn_on(masters: Sequence[ClusterNode]) -> None:
     """Set ``durable-writes yes`` on masters that have it off. Their replicas take it over, and nodes.conf keeps it."""
     for node in masters:

@@ -5,7 +5,9 @@ After the first Ctrl-C, long work stops at the end of its present step. The seco
 
 from __future__ import annotations
 
+import contextlib
 import signal
+from collections.abc import Iterator
 from types import FrameType, TracebackType
 
 from cluster.admin.console import Console
@@ -16,7 +18,7 @@ class StopAtNextStep:
 
     def __init__(self, console: Console, step: str = "slot") -> None:
         self._console = console
-        self._step = step
+        self._notice = f"Stopping after this {step}"
         self.is_requested = False
         self._previous: object = None
         self._is_installed = False
@@ -35,8 +37,17 @@ class StopAtNextStep:
         if self._is_installed:
             signal.signal(signal.SIGINT, self._previous)  # type: ignore[arg-type]  # It was returned by signal().
 
+    @contextlib.contextmanager
+    def announcing(self, notice: str) -> Iterator[None]:
+        """Answer the first Ctrl-C with another text within the block."""
+        usual, self._notice = self._notice, notice
+        try:
+            yield
+        finally:
+            self._notice = usual
+
     def _on_signal(self, _number: int, _frame: FrameType | None) -> None:
         if self.is_requested:
             raise KeyboardInterrupt
         self.is_requested = True
-        self._console.complain(f"\n*** Stopping after this {self._step}. Press Ctrl-C again to stop at once.")
+        self._console.complain(f"\n*** {self._notice}. Press Ctrl-C again to stop at once.")

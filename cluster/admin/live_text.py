@@ -12,6 +12,7 @@ from typing import TypeAlias
 import attrs
 
 from cluster.admin.live_model import Event, NodeState, Picture, Severity, Shard
+from cluster.admin.move_jobs import Job
 from cluster.slots.hashing import SLOT_COUNT
 
 Line: TypeAlias = list[tuple[str, str]]
@@ -57,6 +58,21 @@ def short_bytes(count: int) -> str:
             return f"{size:.0f} {unit}" if unit == "B" or size >= 99.95 else f"{size:.1f} {unit}"
         size /= 1024
     raise AssertionError("unreachable")
+
+
+def progress_text(job: Job) -> str:
+    """Return the keys, the bytes and the time left of a whole move, or its state if the source tells no more."""
+    if job.keys_total < 0 or job.keys_done < 0:
+        return job.state
+    parts = [f"{short_count(job.keys_done)}/{short_count(job.keys_total)} keys"]
+    if job.bytes_done >= 0:
+        parts.append(short_bytes(job.bytes_done))
+    if job.remaining_ms > 0:
+        seconds = -(-job.remaining_ms // 1000)
+        parts.append(f"{seconds} s left" if seconds < 100 else f"{round(seconds / 60)} min left")
+    elif job.keys_done >= job.keys_total:
+        parts.append(job.state.removeprefix("failover-"))
+    return ", ".join(parts)
 
 
 def _counted(count: int, noun: str) -> str:

@@ -1,25 +1,38 @@
-"""``rebalance``: give every master its share of the slots, by weight.
+"""``rebalance``: give every master its share of the slots, or of their cost, by weight.
 
 Source      clusterManagerCommandRebalance in redis-cli.c.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
+from typing import TypeAlias
 
 import attrs
 
 from cluster.admin.check import check_cluster
 from cluster.admin.cli_context import Context
+from cluster.admin.console import ProgressBar
+from cluster.admin.cost_plan import loads_of, plan_by_cost
 from cluster.admin.errors import Aborted, AdminError, Refused
 from cluster.admin.interrupt import StopAtNextStep
-from cluster.admin.reshard import choose_slots, maybe_open
+from cluster.admin.move_jobs import jobs_of
+from cluster.admin.reshard import maybe_open
 from cluster.admin.rounding import single
+from cluster.admin.slot_costs import MEASURES
 from cluster.admin.slot_move import MoveOptions, SlotMover
-from cluster.admin.view import ClusterNode, ClusterView
+from cluster.admin.transfers import Route, Transfers, describe_job
+from cluster.admin.view import ClusterView, load_view
+from cluster.admin.whole_move import Cancelled
 from cluster.slots.hashing import SLOT_COUNT
+from cluster.slots.ranges import compress
 
 DEFAULT_THRESHOLD_PERCENT = 2.0
+_RANGES_SHOWN = 12
+_AGAIN = "Run the command again to continue."
+
+Plan: TypeAlias = dict[tuple[str, str], list[int]]
+"""The slots that move, by the ids of source and target."""
 
 
 @attrs.frozen
@@ -30,6 +43,7 @@ class RebalanceOptions:
     use_empty_masters: bool = False
     threshold_percent: float = DEFAULT_THRESHOLD_PERCENT
     simulate: bool = False
+    by: str = "slots"  # Or a key of MEASURES.
 
 
 @attrs.frozen
@@ -85,8 +99,14 @@ def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, mo
     """Run the command ``rebalance``."""
     console = context.console
     weights = _weights_by_id(view, options.weights)
-    involved = [node for node in view.masters if node.slots or options.use_empty_masters]
-    weights = {node.node_id: weights.get(node.node_id, 1.0) for node in involved}
+    if options.simulate:
+        for job in jobs_of(view.masters):
+            if job.is_open:
+                console.complain(f"*** {describe_job(view, job)}. The plan does not count on it.")
+    else:
+        view = after_open_jobs(context, view, move_options)
+    slots_of = {node.node_id: set(node.slots) for node in view.masters if node.slots or options.use_empty_masters}
+    weights = {node_id: weights.get(node_id, 1.0) for node_id in slots_of}
     if check_cluster(context, view, quiet=True).errors:
         raise Refused(
             "*** Please fix your cluster problems before rebalancing",
@@ -95,51 +115,126 @@ def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, mo
     total_weight = sum(weights.values())
     if total_weight <= 0:
         raise Refused("*** The weights add up to nothing: no master could keep the slots.")
-    slot_counts = {node.node_id: len(node.slots) for node in involved}
-    transfers = plan_rebalance(slot_counts, weights, options.threshold_percent)
-    if transfers is None:
+    plan: Plan | None = None
+    if options.by in MEASURES:
+        costs = MEASURES[options.by].read(context, view.masters)
+        plan = plan_by_cost(slots_of, costs, weights, options.threshold_percent)
+        _show_costs(context, view, options.by, slots_of, costs, plan or {})
+    else:
+        slot_counts = {node_id: len(slots) for node_id, slots in slots_of.items()}
+        if (transfers := plan_rebalance(slot_counts, weights, options.threshold_percent)) is not None:
+            plan = lowest_slots(slots_of, transfers)
+    if plan is None:
         console.warn(f"*** No rebalancing needed! All nodes are within the {options.threshold_percent:.2f}% threshold.")
         return True
-    console.info(f">>> Rebalancing across {len(involved)} nodes. Total weight = {total_weight:.2f}")
-    mover = SlotMover(context, view, move_options)
-    for transfer in transfers:
-        _carry_out(context, view, mover, transfer, options.simulate)
+    if not plan and options.by in MEASURES:
+        console.warn("*** No move improves the balance: single slots cost too much, and a slot cannot be split.")
+        return True
+    console.info(f">>> Rebalancing across {len(slots_of)} nodes. Total weight = {total_weight:.2f}")
+    carry_out(context, view, plan, move_options, simulate=options.simulate)
     return True
 
 
-def _carry_out(context: Context, view: ClusterView, mover: SlotMover, transfer: Transfer, simulate: bool) -> None:
+def after_open_jobs(context: Context, view: ClusterView, options: MoveOptions) -> ClusterView:
+    """Wait for the whole moves that are under way, and return the cluster as it is afterwards."""
+    jobs = [job for job in jobs_of(view.masters) if job.is_open]
+    if not jobs:
+        return view
+    try:
+        Transfers(context, view, options).finish(jobs)
+    except Cancelled:
+        raise Aborted("*** Stopped: the move was cancelled, no slot left open.", hint=_AGAIN) from None
+    return load_view(context, view.contact.address)
+
+
+def lowest_slots(slots_of: Mapping[str, Set[int]], transfers: Sequence[Transfer]) -> Plan:
+    """Choose the slots for each transfer: the lowest that its source has left."""
+    left = {node_id: sorted(slots) for node_id, slots in slots_of.items()}
+    plan: Plan = {}
+    for transfer in transfers:
+        plan[transfer.source_id, transfer.target_id] = left[transfer.source_id][: transfer.slot_count]
+        del left[transfer.source_id][: transfer.slot_count]
+    return plan
+
+
+def _show_costs(
+    context: Context, view: ClusterView, by: str, slots_of: Mapping[str, Set[int]], costs: Mapping[int, int], plan: Plan
+) -> None:
+    console, text = context.console, MEASURES[by].text
+    addresses = {node.node_id: node.address for node in view.nodes}
+    before = loads_of(slots_of, costs)
+    after, lines = dict(before), []
+    for (source_id, target_id), slots in plan.items():
+        cost, ranges = sum(costs.get(slot, 0) for slot in slots), compress(slots)
+        after[source_id] -= cost
+        after[target_id] += cost
+        listed = ",".join(map(str, ranges[:_RANGES_SHOWN])) + (",..." if ranges[_RANGES_SHOWN:] else "")
+        lines.append(f"    {addresses[source_id]} gives {addresses[target_id]} {text(cost)} in slots {listed}")
+    console.info(f">>> Load by {by}, now and with the plan")
+    for node_id, load in before.items():
+        console.line(f"    {addresses[node_id]}: {text(load)} -> {text(after[node_id])}")
+    for line in lines:
+        console.line(line)
+
+
+def carry_out(context: Context, view: ClusterView, plan: Plan, options: MoveOptions, *, simulate: bool = False) -> None:
+    """Check all transfers of a plan, and then make one after the other."""
     console = context.console
-    source, target = _node(view, transfer.source_id), _node(view, transfer.target_id)
-    console.line(f"Moving {transfer.slot_count} slots from {source.address} to {target.address}")
-    moves = choose_slots({source.node_id: source.slots}, transfer.slot_count)
-    if simulate:
-        console.line("#" * len(moves))
-        source.slots -= {move.slot for move in moves}
-        target.slots |= {move.slot for move in moves}
-        return
-    with console.progress("Moving slots", len(moves)) as bar, StopAtNextStep(console) as stop:
-        done = 0
-        while done < len(moves):
-            if stop.is_requested:
-                raise Aborted(f"*** Stopped: {done} of {len(moves)} slots of this step moved, none left open.")
-            slots = [moves[done].slot]
-            bar.show(done, f"slot {slots[0]}")
-            try:
-                slots = mover.group([move.slot for move in moves[done : done + 100]], source, target)
-                if len(slots) == 1:
-                    mover.move(slots[0], source, target)
-                elif mover.move_together(slots, source, target) is None:
-                    continue  # A node takes only one slot at a time, and the mover knows that now.
-            except AdminError as error:
-                error.hint = _what_next(view, slots)
-                raise
-            except KeyboardInterrupt:
-                raise Aborted("*** Interrupted.", hint=_what_next(view, slots)) from None
-            done += len(slots)
+    transfers, mover = Transfers(context, view, options), SlotMover(context, view, options)
+    routes = [transfers.route(source_id, target_id, slots) for (source_id, target_id), slots in plan.items()]
+    with StopAtNextStep(console) as stop:
+        for route in routes:
+            count = len(route.slots)
+            console.line(f"Moving {count} slots from {route.source.master.address} to {route.target.master.address}")
+            if simulate:
+                console.line("#" * count)
+                continue
+            with console.progress("Moving slots", count) as bar:
+                if not _move_whole(transfers, route, bar, stop):
+                    _move_key_by_key(mover, route, bar, stop)
+                elif not bar.replaces_lines:
+                    console.part("#" * count)
             if not bar.replaces_lines:
-                console.part("#" * len(slots))
-    if not bar.replaces_lines:
-        console.line()
+                console.line()
+
+
+def _move_whole(transfers: Transfers, route: Route, bar: ProgressBar, stop: StopAtNextStep) -> bool:
+    try:
+        return transfers.move_whole(route, bar, 0, stop)
+    except Cancelled:
+        raise _stopped(route, 0) from None
+    except KeyboardInterrupt:
+        raise Aborted("*** Interrupted.", hint=f"The nodes may go on with this step. {_AGAIN}") from None
+    except AdminError as error:
+        error.hint = error.hint or _AGAIN
+        raise
+
+
+def _move_key_by_key(mover: SlotMover, route: Route, bar: ProgressBar, stop: StopAtNextStep) -> None:
+    source, target, done = route.source.master, route.target.master, 0
+    while done < len(route.slots):
+        if stop.is_requested:
+            raise _stopped(route, done)
+        slots = [route.slots[done]]
+        bar.show(done, f"slot {slots[0]}")
+        try:
+            slots = mover.group(route.slots[done : done + 100], source, target)
+            if len(slots) == 1:
+                mover.move(slots[0], source, target)
+            elif mover.move_together(slots, source, target) is None:
+                continue  # A node takes only one slot at a time, and the mover knows that now.
+        except AdminError as error:
+            error.hint = _what_next(mover.view, slots)
+            raise
+        except KeyboardInterrupt:
+            raise Aborted("*** Interrupted.", hint=_what_next(mover.view, slots)) from None
+        done += len(slots)
+        if not bar.replaces_lines:
+            mover.context.console.part("#" * len(slots))
+
+
+def _stopped(route: Route, done: int) -> Aborted:
+    return Aborted(f"*** Stopped: {done} of {len(route.slots)} slots of this step moved, none left open.", hint=_AGAIN)
 
 
 def _what_next(view: ClusterView, slots: Sequence[int]) -> str:
@@ -157,12 +252,6 @@ def _weights_by_id(view: ClusterView, weights: Mapping[str, float]) -> dict[str,
             raise Refused(f"*** No such master node {name}")
         by_id[node.node_id] = weight
     return by_id
-
-
-def _node(view: ClusterView, node_id: str) -> ClusterNode:
-    node = view.by_id(node_id)
-    assert node is not None, "a plan names nodes of its own view"
-    return node
 
 
 def parse_weights(texts: Sequence[str]) -> dict[str, float]:

@@ -1,34 +1,52 @@
 """``del-node``: remove a node from its cluster, whether it answers or not.
 
-Invariants  No node with slots is removed. About the slots of a silent node, all others are asked. A server that has
-            another id than the cluster expects at its address gets no order. A second run finishes a removal.
+Invariants  No node with slots or in a whole move is removed. About the slots of a silent node, all others are asked.
+            A server that has another id than the cluster expects at its address gets no order. A second run finishes
+            a removal.
 Source      clusterManagerCommandDeleteNode in redis-cli.c, which knows only the nodes that answer.
 """
 
 from __future__ import annotations
 
+from collections import Counter
+
 from cluster.admin.address import Address
+from cluster.admin.check import check_cluster
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call
 from cluster.admin.console import PROGRAM
 from cluster.admin.durable_shards import remove_member
 from cluster.admin.errors import NodeError, Refused, ReplyError
+from cluster.admin.move_jobs import jobs_of
 from cluster.admin.node_table import NodeRow
-from cluster.admin.view import SHORTEST_ID_PREFIX, ClusterNode, load_view, read_nodes
+from cluster.admin.rebalance import Transfer, after_open_jobs, carry_out, lowest_slots
+from cluster.admin.slot_move import MoveOptions
+from cluster.admin.transfers import describe_job
+from cluster.admin.view import SHORTEST_ID_PREFIX, ClusterNode, ClusterView, load_view, read_nodes
 
 
-def delete_node(context: Context, contact: Address, name: str) -> bool:
-    """Make every other node forget a node without slots, and reset that node if it answers."""
+def delete_node(context: Context, contact: Address, name: str, moving: MoveOptions | None = None) -> bool:
+    """Make every other node forget a node without slots, and reset that node if it answers.
+
+    With ``moving``, the other masters get the node's slots first.
+    """
     console = context.console
     console.info(f">>> Removing node {name} from cluster {contact}")
     view = load_view(context, contact)
+    if moving is not None and view.find(name) is not None:
+        _empty(context, after_open_jobs(context, view, moving), name, moving)
+        view = load_view(context, contact)
     listed = {row.node_id: row for row in read_nodes(view.contact.link) if not row.is_in_handshake}
     members = {node.node_id: node for node in (*view.nodes, *view.failed_nodes) if node.node_id in listed}
     rows = [row for member in members.values() for row in read_nodes(member.link) if not row.is_in_handshake]
     node_id = _id_of(name, members, rows)
     node = members.pop(node_id, None)
     if node is not None and node.slots:
+        console.hint("With --move-slots, the other masters get its slots first.")
         raise Refused(f"[ERR] Node {node.address} is not empty! Reshard data away and try again.")
+    for job in jobs_of(view.masters) if node is not None else ():
+        if job.is_open and node_id in (job.source_id, job.target_id):
+            raise Refused(f"[ERR] {describe_job(view, job)}.", hint="Try again after its end, or add --move-slots.")
     if node is None:
         _refuse_slots(node_id, rows, contact)
     masters = [master for master in view.masters if master.node_id in members]
@@ -49,6 +67,27 @@ def delete_node(context: Context, contact: Address, name: str) -> bool:
                 "node. Repeat this command when it is back."
             )
     return all(outcomes)
+
+
+def _empty(context: Context, view: ClusterView, name: str, options: MoveOptions) -> None:
+    """Give the slots of a node to the masters that have the fewest, but some."""
+    node = view.find(name)
+    if node is None or not node.slots:
+        return
+    if check_cluster(context, view, quiet=True).errors:
+        raise Refused(
+            "*** Please fix your cluster problems before moving slots",
+            hint=f"Try: {PROGRAM} fix {view.contact.address}",
+        )
+    others = [other for other in view.masters if other is not node]
+    sizes = {other.node_id: len(other.slots) for other in [other for other in others if other.slots] or others}
+    if not sizes:
+        raise Refused(f"[ERR] No other master can take the slots of {node.address}.")
+    gains: Counter[str] = Counter()
+    for _ in node.slots:
+        gains[min(sizes, key=lambda node_id: sizes[node_id] + gains[node_id])] += 1
+    transfers = [Transfer(node.node_id, node_id, count) for node_id, count in gains.items()]
+    carry_out(context, view, lowest_slots({node.node_id: node.slots}, transfers), options)
 
 
 def _id_of(name: str, members: dict[str, ClusterNode], rows: list[NodeRow]) -> str:

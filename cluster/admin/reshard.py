@@ -1,7 +1,8 @@
 """``reshard``: move a number of slots from some masters to another.
 
 Invariants  A plan is made only for a cluster that passes the check. If the work stops early, the report says how many
-            slots were moved, whether a slot may be open, and what to do next.
+            slots were moved, whether a slot may be open, and what to do next. A command that finds its own job open
+            or cancelled continues its plan, and makes no second one.
 Source      clusterManagerCommandReshard and clusterManagerComputeReshardTable in redis-cli.c.
 """
 
@@ -10,20 +11,25 @@ from __future__ import annotations
 import functools
 import math
 from collections.abc import Iterator, Mapping, Sequence, Set
-from itertools import takewhile
+from itertools import groupby
 
 import attrs
 
 from cluster.admin.check import check_cluster
 from cluster.admin.cli_context import Context
-from cluster.admin.console import Console
-from cluster.admin.errors import Aborted, AdminError, UsageError
+from cluster.admin.console import Console, ProgressBar
+from cluster.admin.errors import Aborted, AdminError, Refused, UsageError
 from cluster.admin.interrupt import StopAtNextStep
+from cluster.admin.move_jobs import Job, jobs_of
 from cluster.admin.node_table import slot_ranges
 from cluster.admin.rounding import single
+from cluster.admin.slot_costs import keys_by_slot
 from cluster.admin.slot_move import MoveOptions, SlotMover
+from cluster.admin.transfers import Route, Transfers, describe_job
 from cluster.admin.view import ClusterNode, ClusterView, describe_node
+from cluster.admin.whole_move import Cancelled, OutOfSight
 from cluster.slots.hashing import SLOT_COUNT
+from cluster.slots.ranges import SlotRangeError, compress, expand, parse_range
 
 # On a terminal a longer list of slots is printed as ranges.
 _SLOTS_LISTED_ON_TERMINAL = 20
@@ -44,10 +50,10 @@ class ReshardPlan:
     target_id: str
     moves: tuple[SlotMove, ...]
 
-    def following_slots(self, start: int) -> list[int]:
-        """Return the slots from this move on that have the same owner, up to a hundred."""
-        owner = self.moves[start].source_id
-        return [move.slot for move in takewhile(lambda move: move.source_id == owner, self.moves[start : start + 100])]
+    def by_source(self) -> dict[str, list[int]]:
+        """Return the slots that each source gives."""
+        runs = groupby(self.moves, lambda move: move.source_id)
+        return {source_id: [move.slot for move in moves] for source_id, moves in runs}
 
 
 @attrs.frozen
@@ -58,6 +64,7 @@ class ReshardRequest:
     target: str | None = None
     sources: str | None = None  # Ids separated by commas, or "all".
     accept: bool = False
+    ranges: str | None = None  # Such as 0-99,120. It replaces slot_count and sources.
 
 
 def choose_slots(slots_of: Mapping[str, Set[int]], count: int) -> tuple[SlotMove, ...]:
@@ -79,27 +86,123 @@ def choose_slots(slots_of: Mapping[str, Set[int]], count: int) -> tuple[SlotMove
 def reshard(context: Context, view: ClusterView, request: ReshardRequest, options: MoveOptions) -> bool:
     """Run the command ``reshard``."""
     console = context.console
-    if check_cluster(context, view).errors:
-        raise UsageError(
-            "*** Please fix your cluster problems before resharding",
-            hint=f"Try: redis-cluster-cli fix {view.contact.address}",
-        )
+    jobs = jobs_of(view.masters)
+    problems = UsageError(
+        "*** Please fix your cluster problems before resharding",
+        hint=f"Try: redis-cluster-cli fix {view.contact.address}",
+    )
+    has_problems = bool(check_cluster(context, view).errors)
+    if has_problems and not any(job.is_open for job in jobs):  # Nodes disagree while a job's slots change hands.
+        raise problems
+    plan = (_plan_by_count if request.ranges is None else _plan_by_ranges)(context, view, request, jobs)
+    if plan is None:
+        return False
+    if not _continues_job(view, plan, jobs) and has_problems:
+        raise problems
+    transfers = Transfers(context, view, options)
+    routes = [transfers.route(source_id, plan.target_id, slots) for source_id, slots in plan.by_source().items()]
+    if not request.accept and console.ask("Do you want to proceed with the proposed reshard plan (yes/no)? ") != "yes":
+        raise Aborted("*** Not accepted. Nothing was changed.")
+    return carry_out(transfers, plan, routes)
+
+
+def _plan_by_count(
+    context: Context, view: ClusterView, request: ReshardRequest, jobs: Sequence[Job]
+) -> ReshardPlan | None:
+    """Ask for missing options, and show the plan. If a name is wrong, print that and return None."""
     slot_count = request.slot_count if request.slot_count is not None else ask_slot_count(context)
     if not 1 <= slot_count <= SLOT_COUNT:
         raise UsageError(f"*** The number of slots must be from 1 to {SLOT_COUNT}.")
     target = find_master(context, view, request.target if request.target is not None else ask_target(context))
     if target is None:
-        return False
+        return None
     sources = choose_sources(context, view, target, request.sources)
     if sources is None:
-        return False
+        return None
     if not sources:
         raise UsageError("*** No source nodes given, operation aborted.")
-    plan = ReshardPlan(target.node_id, choose_slots({node.node_id: node.slots for node in sources}, slot_count))
+    slots_of = {node.node_id: node.slots for node in sources}
+    moves = rest_of_plan(slots_of, slot_count, [job for job in jobs if _goes_to(view, job, target.node_id)])
+    if moves is None:
+        moves = choose_slots(slots_of, slot_count)
+    else:
+        context.console.complain(f"*** Continuing an interrupted reshard: {len(moves)} of {slot_count} slots are left.")
+        slot_count = len(moves)
+    plan = ReshardPlan(target.node_id, moves)
     show_plan(context, plan, slot_count, sources, target)
-    if not request.accept and console.ask("Do you want to proceed with the proposed reshard plan (yes/no)? ") != "yes":
-        raise Aborted("*** Not accepted. Nothing was changed.")
-    return carry_out(context, view, plan, options)
+    return plan
+
+
+def rest_of_plan(slots_of: Mapping[str, Set[int]], count: int, jobs: Sequence[Job]) -> tuple[SlotMove, ...] | None:
+    """Return the moves that an interrupted run of the same command has left, or None if there was no such run.
+
+    ``jobs`` are those to the target. They are taken back on paper; the plan for that state must begin with them.
+    """
+    ordered = sorted(jobs, key=lambda job: (job.is_open, job.created_s, job.state == "success"))
+    latest = list({job.source_id: job for job in ordered if job.source_id in slots_of}.values())
+    finished = sorted((job for job in latest if job.state == "success"), key=lambda job: job.created_s)
+    for last in (job for job in latest if job.state != "success"):
+        if not last.is_open and (not last.slots <= slots_of[last.source_id] or _any_after(finished, last)):
+            continue
+        for skipped in range(len(finished) + 1):
+            run = {job.source_id: job.slots for job in (*finished[skipped:], last)}
+            moves = choose_slots({name: slots | run.get(name, set()) for name, slots in slots_of.items()}, count)
+            done = sum(map(len, run.values()))
+            begun = {SlotMove(slot, name) for name, slots in run.items() for slot in slots}
+            is_whole_share = all(move.source_id not in run for move in moves[done:])
+            if set(moves[:done]) == begun and is_whole_share and moves[done - 1].source_id == last.source_id:
+                rest = moves[done - len(last.slots) :]
+                return rest if last.is_open or len(rest) < len(moves) else None
+    return None
+
+
+def _any_after(jobs: Sequence[Job], other: Job) -> bool:
+    return any(job.created_s > other.created_s for job in jobs)
+
+
+def _plan_by_ranges(
+    context: Context, view: ClusterView, request: ReshardRequest, jobs: Sequence[Job]
+) -> ReshardPlan | None:
+    """Show the plan for ``--ranges``. It leaves out the slots that have arrived, so a second run moves no others."""
+    if request.slot_count is not None or request.sources is not None:
+        raise UsageError("*** --ranges names the slots, so --slots and --from must be left out.")
+    try:
+        wanted = set(expand(map(parse_range, (request.ranges or "").split(","))))
+    except SlotRangeError as error:
+        raise UsageError(f"*** {error}") from None
+    target = find_master(context, view, request.target if request.target is not None else ask_target(context))
+    if target is None:
+        return None
+    owners = {slot: node.node_id for node in view.masters for slot in node.slots & wanted}
+    owners |= {slot: job.source_id for job in jobs if job.is_open for slot in job.slots & wanted}
+    sources = [node for node in view.masters if node is not target and node.node_id in set(owners.values())]
+    moves = [
+        SlotMove(slot, node.node_id) for node in sources for slot in sorted(owners) if owners[slot] == node.node_id
+    ]
+    plan = ReshardPlan(target.node_id, tuple(moves))
+    show_plan(context, plan, len(moves), sources, target)
+    return plan
+
+
+def _goes_to(view: ClusterView, job: Job, master_id: str) -> bool:
+    node = view.by_id(job.target_id)
+    return node is not None and master_id in (node.node_id, node.master_id)
+
+
+def _continues_job(view: ClusterView, plan: ReshardPlan, jobs: Sequence[Job]) -> bool:
+    """Return whether an open job is a part of the plan. Raises Refused if the plan's masters have another one."""
+    shares = plan.by_source()
+    ends = {plan.target_id, *shares}
+    related = [
+        job for job in jobs if job.is_open and (job.source_id in ends or any(_goes_to(view, job, end) for end in ends))
+    ]
+    for job in related:
+        if not _goes_to(view, job, plan.target_id) or job.slots != set(shares.get(job.source_id, ())):
+            raise Refused(
+                f"*** {describe_job(view, job)}. Nothing was changed.",
+                hint=f"To wait for its end:\n  {_ranges_command(view, job.target_id, job.slots)}",
+            )
+    return bool(related)
 
 
 def ask_slot_count(context: Context) -> int:
@@ -181,44 +284,98 @@ def show_plan(
             console.line(f"    Moving slots {first:>5} - {last:>5} ({last - first + 1} slots) from {source.node_id}")
 
 
-def carry_out(context: Context, view: ClusterView, plan: ReshardPlan, options: MoveOptions) -> bool:
-    """Move the slots. The first Ctrl-C stops the work between two slots, so that none is left open."""
+def carry_out(transfers: Transfers, plan: ReshardPlan, routes: Sequence[Route]) -> bool:
+    """Move the slots. The first Ctrl-C cancels a whole move, or stops between two slots, so that none is left open."""
+    context = transfers.context
     console = context.console
-    target = _known(view, plan.target_id)
-    mover = SlotMover(context, view, options)
     started_ms = context.now_ms()
-    key_count = 0
     with console.progress("Moving slots", len(plan.moves)) as bar, StopAtNextStep(console) as stop:
-        done = 0
-        while done < len(plan.moves):
-            if stop.is_requested:
-                raise _stopped_early(view, plan, done)
-            source = _known(view, plan.moves[done].source_id)
-            slots = [plan.moves[done].slot]
-            bar.show(done, f"slot {slots[0]}, {key_count} keys")
+        work = _Work(transfers, plan, SlotMover(context, transfers.view, transfers.options), bar, stop)
+        for route in routes:
+            if not work.move_whole(route):
+                work.move_key_by_key(route)
+        bar.show(len(plan.moves))
+    if bar.replaces_lines:
+        seconds = (context.now_ms() - started_ms) / 1000
+        target = routes[-1].target.master if routes else _known(transfers.view, plan.target_id)
+        console.ok(f"[OK] {work.done} slots with {work.key_count} keys moved to {target.address} in {seconds:.1f} s.")
+    return True
+
+
+@attrs.define
+class _Work:
+    """A plan in progress."""
+
+    transfers: Transfers
+    plan: ReshardPlan
+    mover: SlotMover
+    bar: ProgressBar
+    stop: StopAtNextStep
+    done: int = 0
+    key_count: int = 0
+
+    def move_whole(self, route: Route) -> bool:
+        """Move the slots in one job. Return False if they must go key by key."""
+        view, plan = self.transfers.view, self.plan
+        try:
+            counts = keys_by_slot(route.source.master, route.slots) if route.is_whole else {}
+            if not self.transfers.move_whole(route, self.bar, self.done, self.stop):
+                return False
+        except Cancelled:
+            plan = attrs.evolve(plan, target_id=route.target.master.node_id)
+            raise _stopped_early(view, plan, self.done) from None
+        except KeyboardInterrupt:
+            raise Aborted("*** Interrupted.", hint=self._how_to_go_on(route, is_open=True)) from None
+        except AdminError as error:
+            advice = self._how_to_go_on(route, is_open=isinstance(error, OutOfSight))
+            error.hint = "\n".join(filter(None, (error.hint, advice)))
+            raise
+        self._report(route, counts)
+        self.done += len(route.slots)
+        return True
+
+    def _how_to_go_on(self, route: Route, *, is_open: bool) -> str:
+        left = {move.slot for move in self.plan.moves[self.done :]}
+        state = f"The nodes may go on with {len(route.slots)} more." if is_open else "None is left open."
+        command = _ranges_command(self.transfers.view, route.target.master.node_id, left)
+        return f"{self.done} of {len(self.plan.moves)} slots were moved. {state} To continue:\n  {command}"
+
+    def move_key_by_key(self, route: Route) -> None:
+        console, view, mover = self.transfers.context.console, self.transfers.view, self.mover
+        source, target, first = route.source.master, route.target.master, self.done
+        while following := route.slots[self.done - first : self.done - first + 100]:
+            if self.stop.is_requested:
+                raise _stopped_early(view, self.plan, self.done)
+            slots = [following[0]]
+            self.bar.show(self.done, f"slot {slots[0]}, {self.key_count} keys")
             try:
-                slots = mover.group(plan.following_slots(done), source, target)
+                slots = mover.group(following, source, target)
                 if len(slots) == 1:
-                    key_count += _move_one(console, mover, slots[0], source, target, is_shown=not bar.replaces_lines)
+                    is_shown = not self.bar.replaces_lines
+                    self.key_count += _move_one(console, mover, slots[0], source, target, is_shown=is_shown)
                 else:
                     counts = mover.move_together(slots, source, target)
                     if counts is None:
                         continue  # A node takes only one slot at a time, and the mover knows that now.
-                    key_count += sum(counts.values())
-                    if not bar.replaces_lines:
-                        for slot, count in counts.items():
-                            console.line(f"Moving slot {slot} from {source.address} to {target.address}: {'.' * count}")
+                    self._report(route, counts)
             except AdminError as error:
-                error.hint = "\n".join(filter(None, (error.hint, _what_next(view, plan, done, slots))))
+                error.hint = "\n".join(filter(None, (error.hint, _what_next(view, self.plan, self.done, slots))))
                 raise
             except KeyboardInterrupt:
-                raise Aborted("*** Interrupted.", hint=_what_next(view, plan, done, slots)) from None
-            done += len(slots)
-        bar.show(len(plan.moves))
-    if bar.replaces_lines:
-        seconds = (context.now_ms() - started_ms) / 1000
-        console.ok(f"[OK] {len(plan.moves)} slots with {key_count} keys moved to {target.address} in {seconds:.1f} s.")
-    return True
+                raise Aborted("*** Interrupted.", hint=_what_next(view, self.plan, self.done, slots)) from None
+            self.done += len(slots)
+
+    def _report(self, route: Route, counts: Mapping[int, int]) -> None:
+        self.key_count += sum(counts.values())
+        if not self.bar.replaces_lines:
+            ends = f"from {route.source.master.address} to {route.target.master.address}"
+            for slot, count in counts.items():
+                self.transfers.context.console.line(f"Moving slot {slot} {ends}: {'.' * count}")
+
+
+def _ranges_command(view: ClusterView, target_id: str, slots: Set[int]) -> str:
+    ranges = ",".join(map(str, compress(slots)))
+    return f"redis-cluster-cli reshard {view.contact.address} --to {target_id} --ranges {ranges}"
 
 
 def _move_one(

@@ -70,6 +70,7 @@ class MoveOptions:
     pipeline: int = MIGRATE_PIPELINE  # Keys per MIGRATE.
     replace: bool = False  # Overwrite a key that the target has with another value.
     adopt_unserved: bool = False  # Only in fix: give a slot without an owner to the target.
+    key_by_key: bool = False  # Use no whole moves, even if both nodes have them.
 
     @property
     def reply_timeout_s(self) -> float:

@@ -1,0 +1,68 @@
+"""The plan of ``rebalance --by``: the slots that move so that each master has its share of a cost.
+
+Invariants  Costly slots are tried first, so that few move. A slot without a cost leaves only a master of weight 0.
+            Each other move brings its two masters closer to their shares.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Set
+
+
+def loads_of(slots_of: Mapping[str, Set[int]], costs: Mapping[int, int]) -> dict[str, int]:
+    """Return the sum of the costs of each master."""
+    return {node_id: sum(costs.get(slot, 0) for slot in slots) for node_id, slots in slots_of.items()}
+
+
+def plan_by_cost(
+    slots_of: Mapping[str, Set[int]], costs: Mapping[int, int], weights: Mapping[str, float], threshold_percent: float
+) -> dict[tuple[str, str], list[int]] | None:
+    """Return the slots that move, by the ids of source and target. Return None if all masters are within the threshold.
+
+    The plan is empty if no move helps, as when one slot costs more than a master's share.
+    """
+    loads = loads_of(slots_of, costs)
+    total, total_weight = sum(loads.values()), sum(weights.values())
+    shares = {node_id: total * weight / total_weight for node_id, weight in weights.items() if weight}
+    excess = {node_id: loads[node_id] - share for node_id, share in shares.items()}
+    first_owners = {slot: node_id for node_id, slots in slots_of.items() for slot in slots}
+    owners = dict(first_owners)
+    by_cost = sorted(owners, key=lambda slot: (-costs.get(slot, 0), slot))
+
+    def is_off(node_id: str) -> bool:
+        return abs(excess[node_id]) > shares[node_id] * threshold_percent / 100
+
+    homeless = [slot for slot in by_cost if owners[slot] not in shares]
+    if threshold_percent <= 0 or not (homeless or any(map(is_off, shares))):
+        return None  # As without --by, a threshold of 0 turns the command off.
+    takers = list(shares)
+    for rank, slot in enumerate(homeless):
+        cost = costs.get(slot, 0)
+        owners[slot] = min(excess, key=excess.__getitem__) if cost else takers[rank * len(takers) // len(homeless)]
+        excess[owners[slot]] += cost
+
+    def sweep(*, may_overshoot: bool) -> bool:
+        has_moved, taker = False, min(excess, key=excess.__getitem__)
+        for slot in by_cost:
+            cost, giver = costs.get(slot, 0), owners[slot]
+            if may_overshoot:
+                helps = excess[giver] > 0 and cost + 1 <= excess[giver] - excess[taker]
+                helps = helps and (is_off(giver) or is_off(taker))
+            else:
+                helps = cost <= min(excess[giver], -excess[taker])
+            if cost and helps:
+                owners[slot] = taker
+                excess[giver] -= cost
+                excess[taker] += cost
+                has_moved, taker = True, min(excess, key=excess.__getitem__)
+        return has_moved
+
+    if any(map(is_off, shares)):
+        sweep(may_overshoot=False)
+        while sweep(may_overshoot=True):
+            pass
+    plan: dict[tuple[str, str], list[int]] = {}
+    for slot in sorted(owners):
+        if owners[slot] != first_owners[slot]:
+            plan.setdefault((first_owners[slot], owners[slot]), []).append(slot)
+    return plan
