@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 import attrs
 
 from cluster.admin.address import Address
+from cluster.admin.move_jobs import Job
 from cluster.admin.node_table import NodeRow, parse_nodes
 
 
@@ -48,6 +49,7 @@ class Answer:
     rows: tuple[NodeRow, ...] = ()  # Empty outside of cluster mode.
     sentinel_id: str = ""
     monitored: tuple[Monitored, ...] = ()
+    jobs: tuple[Job, ...] | None = None  # The whole moves of a master; None: it was not asked.
 
     @classmethod
     def parse(cls, texts: Sequence[str], at_ms: int) -> Answer:
@@ -62,7 +64,7 @@ class Answer:
     @property
     def question_count(self) -> int:
         """The number of requests that a master or replica has counted for this answer."""
-        return 3 if self.rows else 1
+        return 3 + (self.jobs is not None) if self.rows else 1
 
     def number(self, field: str) -> int:
         """Return a numeric field of INFO; 0 if it is missing."""

@@ -18,6 +18,7 @@ import attrs
 from cluster.admin.address import Address
 from cluster.admin.databases import total_keys
 from cluster.admin.live_answers import Answer
+from cluster.admin.move_jobs import Job
 from cluster.admin.node_table import NodeRow
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -117,6 +118,7 @@ class Picture:
     open_slots: frozenset[int]  # Slots that are being migrated.
     is_serving: bool
     groups: tuple[Group, ...] | None = None  # None for a cluster.
+    moves: tuple[Job, ...] = ()  # The whole moves that are under way.
 
     def masters(self) -> list[NodeState]:
         """Return the masters that hold data: in a cluster, those with slots."""
@@ -199,7 +201,7 @@ class LiveModel:
         before = self.picture
         self.picture = self._merge(answers)
         if before.nodes:
-            for event in self._differences(before, self.picture, now_ms):
+            for event in self._differences(before, self.picture, answers, now_ms):
                 self.events.append(event)
             self._history.append(self.picture.totals())
         self._earlier = answers
@@ -218,7 +220,7 @@ class LiveModel:
                 node_id: attrs.evolve(node, is_answering=False, requests_per_s=0, client_count=0)
                 for node_id, node in self.picture.nodes.items()
             }
-            return attrs.evolve(self.picture, nodes=silent)
+            return attrs.evolve(self.picture, nodes=silent, moves=())
         own = {answer.myself.node_id: (address, answer) for address, answer in answers.items()}
         listed = Counter(row.node_id for answer in answers.values() for row in answer.rows if not row.is_in_handshake)
         members = [node_id for node_id, count in listed.items() if 2 * count > len(answers)]
@@ -254,11 +256,19 @@ class LiveModel:
                 node, own[node_id][1] if node_id in own else None, opinions[node_id], offsets
             )
         serving = sum(answer.cluster_info.get("cluster_state") == "ok" for answer in answers.values())
+        moves = tuple(
+            attrs.evolve(job, source_id=node_id)
+            for node_id, (_, answer) in own.items()
+            for job in answer.jobs or ()
+            if job.is_open and node_id in nodes
+        )
+        open_slots = frozenset(slot for row in rows.values() for slot in (*row.migrating, *row.importing))
         return Picture(
             nodes,
             owners,
-            frozenset(slot for row in rows.values() for slot in (*row.migrating, *row.importing)),
+            open_slots.union(*(job.slots for job in moves)),
             is_serving=2 * serving > len(answers),
+            moves=moves,
         )
 
     def _owners(self, rows: Mapping[str, NodeRow]) -> Sequence[str | None]:
@@ -326,11 +336,14 @@ class LiveModel:
 
     # Events
 
-    def _differences(self, before: Picture, after: Picture, now_ms: int) -> Iterator[Event]:
+    def _differences(
+        self, before: Picture, after: Picture, answers: Mapping[Address, Answer], now_ms: int
+    ) -> Iterator[Event]:
         events = [
             *self._membership(before, after),
             *self._health(before, after),
             *self._roles(before, after),
+            *self._whole_moves(before, after, answers),
         ]
         if before.is_serving != after.is_serving:
             events.append(
@@ -387,6 +400,30 @@ class LiveModel:
                 yield Severity.GOOD, f"{now.address} took over from {name}"
             elif now.master_id in after.nodes and not _follows_takeover(then, now, before):
                 yield Severity.NOTE, f"{now.address} is a replica of {after.nodes[now.master_id].address}"
+
+    def _whole_moves(
+        self, before: Picture, after: Picture, answers: Mapping[Address, Answer]
+    ) -> Iterator[tuple[Severity, str]]:
+        """Yield the beginnings and the failures of whole moves. A success appears as moved slots."""
+        were_open = {job.name for job in before.moves}
+        for address, answer in answers.items():
+            earlier = self._earlier.get(address)
+            had_ended = {job.name for job in (earlier.jobs if earlier else None) or () if not job.is_open}
+            is_watched = earlier is not None and earlier.jobs is not None
+            for job in answer.jobs or ():
+                if job.state == "success" or job.name in had_ended or (job.is_open and job.name in were_open):
+                    continue
+                slots = _slots(sum(last + 1 - first for first, last in job.slot_ranges))
+                move = f"A move of {slots} from {address} to {self._name(job.target_id, after)}"
+                if job.is_open:
+                    yield Severity.NOTE, f"{move} is under way"
+                elif is_watched or job.name in were_open:
+                    is_failed = job.state == "failed"
+                    yield (
+                        (Severity.BAD, f"{move} failed: {job.message}")
+                        if is_failed
+                        else (Severity.NOTE, f"{move} was cancelled")
+                    )
 
     def _moved_slots(self, before: Picture, after: Picture, now_ms: int) -> Iterator[Event]:
         moves = Counter(

@@ -17,7 +17,9 @@ from cluster.admin.address import Address
 from cluster.admin.connection import Credentials
 from cluster.admin.live_answers import Answer, Instance, Monitored, info_fields
 from cluster.admin.live_model import LiveModel, Report
+from cluster.admin.move_jobs import parse_jobs
 from cluster.admin.tls import make_context
+from cluster.admin.versions import is_hashslot, is_valkey
 from cluster.resp.replies import INCOMPLETE, ReplyReader
 
 _ROUND_S = 1.0
@@ -47,6 +49,8 @@ class Poller:
 
     credentials: Credentials
     _streams: dict[Address, tuple[asyncio.StreamReader, asyncio.StreamWriter]] = attrs.field(factory=dict)
+    _without_jobs: set[Address] = attrs.field(factory=set)
+    """The nodes that have refused CLUSTER GETSLOTMIGRATIONS on their present connection."""
 
     async def ask(self, addresses: Iterable[Address], timeout_s: float) -> dict[Address, Answer]:
         """Ask every node, and return the answers that arrive in time."""
@@ -71,6 +75,7 @@ class Poller:
             self._drop(address)
 
     def _drop(self, address: Address) -> None:
+        self._without_jobs.discard(address)
         if address in self._streams:
             self._streams.pop(address)[1].close()
 
@@ -106,12 +111,22 @@ class Poller:
         info = info_fields(_text(reply))
         if info.get("cluster_enabled") == "1":
             replies = await self._call(address, ("CLUSTER", "INFO"), ("CLUSTER", "NODES"))
-            return Answer.parse([_text(one) for one in (reply, *replies)], at_ms)
+            return await self._with_jobs(address, Answer.parse([_text(one) for one in (reply, *replies)], at_ms))
         if "sentinel_masters" in info:
             own_id, masters = await self._call(address, ("SENTINEL", "MYID"), ("SENTINEL", "MASTERS"))
             monitored = [await self._ask_about(address, _fields(master)) for master in masters]
             return Answer(info, at_ms, sentinel_id=_text(own_id), monitored=tuple(monitored))
         return Answer(info, at_ms)
+
+    async def _with_jobs(self, address: Address, answer: Answer) -> Answer:
+        may_have_jobs = not answer.myself.is_replica and (is_hashslot(answer.info) or is_valkey(answer.info))
+        if not may_have_jobs or address in self._without_jobs:
+            return answer
+        jobs = parse_jobs(*await self._call(address, ("CLUSTER", "GETSLOTMIGRATIONS")))
+        if jobs is None:
+            self._without_jobs.add(address)
+            return answer
+        return attrs.evolve(answer, jobs=tuple(jobs))
 
     async def _ask_about(self, sentinel: Address, master: dict[str, str]) -> Monitored:
         name = master["name"]

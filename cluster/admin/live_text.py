@@ -226,10 +226,11 @@ _LEFT_OUT_FIRST = ("slots", "keys", "memory", "clients", "req/s", "maxmemory")
 
 
 def node_table(picture: Picture, width: int, height: int) -> list[Line]:
-    """Return a line for each node. If these do not fit into ``height``, return one for each shard."""
+    """Return a line for each whole move, and one for each node. If these do not fit, each shard gets one."""
     shards = picture.shards()
     labels = _labels(picture.nodes.values())
-    is_compact = len(picture.nodes) + 1 > height and any(shard.replicas for shard in shards)
+    moves = [_move_line(picture, job, labels, width) for job in picture.moves]
+    is_compact = len(moves) + len(picture.nodes) + 1 > height and any(shard.replicas for shard in shards)
     rows = []
     for shard in shards:
         for node in (shard.master,) if is_compact else (shard.master, *shard.replicas):
@@ -249,7 +250,16 @@ def node_table(picture: Picture, width: int, height: int) -> list[Line]:
         if 2 + sum(widths.values()) + 2 * len(widths) + _STATE_WIDTH > width:
             widths.pop(heading, None)
     top = _Row((" ", ""), {name: name for name in widths}, [("replicas" if is_compact else "state", HEADING)])
-    return [_cut(_line(row, widths, HEADING if row is top else ""), width) for row in (top, *rows)]
+    lines = [_line(row, widths, HEADING if row is top else "") for row in (top, *rows)]
+    return [_cut(line, width) for line in (*moves, *lines)]
+
+
+def _move_line(picture: Picture, job: Job, labels: dict[str, str], width: int) -> Line:
+    source, target = (labels.get(node_id, node_id[:8]) for node_id in (job.source_id, job.target_id))
+    has_gauge = job.keys_total >= 0 and width >= _NARROW_COLUMNS
+    gauge = ("━" * int(job.share_done * 10)).ljust(10, "·") + " " if has_gauge else ""
+    head = f"» {_counted(len(job.slots), 'slot')} {source} → {target} {gauge}"
+    return [(head, colour_of(picture.nodes[job.source_id])), (progress_text(job), ""), (f"  {job.message}", WARNING)]
 
 
 def _line(row: _Row, widths: dict[str, int], style: str) -> Line:

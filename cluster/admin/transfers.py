@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 import attrs
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import call
+from cluster.admin.connection import call, call_text, info_fields
 from cluster.admin.console import ProgressBar
 from cluster.admin.durable_shards import is_durable
 from cluster.admin.errors import Refused, ReplyError
@@ -20,9 +20,11 @@ from cluster.admin.live_text import progress_text
 from cluster.admin.move_checks import require_readable
 from cluster.admin.move_jobs import Job, read_jobs
 from cluster.admin.printable import printable_name
+from cluster.admin.slot_costs import keys_by_slot
 from cluster.admin.slot_move import MoveOptions
+from cluster.admin.versions import is_hashslot
 from cluster.admin.view import ClusterNode, ClusterView
-from cluster.admin.whole_move import LoginFailed, Shard, WholeMove
+from cluster.admin.whole_move import Obstacle, Shard, WholeMove, stray_keys
 
 _CANCELLING = "Cancelling the move, unless its slots are changing hands"
 
@@ -56,6 +58,8 @@ class Transfers:
             self._go_key_by_key(route, cause, lacking, "Replace that node by a present Hashslot first: see hand-over.")
         elif self.options.key_by_key:
             self._go_key_by_key(route, "--key-by-key forbids them", [], "Leave out that option.")
+        elif _has_stray_keys(route):
+            self._give_way(route, stray_keys(target))
         require_readable(source, target, set(slots), is_whole=route.is_whole)
         return route
 
@@ -66,13 +70,17 @@ class Transfers:
             if node not in lacking:
                 raise Refused(
                     f"[ERR] The shard of {node.address} is durable and needs whole moves, but {cause}.",
-                    hint=f"{remedy} Or give up durable writes in this shard:\n"
+                    hint=f"{remedy}\nOr give up durable writes in this shard:\n"
                     f"  redis-cli -h {node.address.host} -p {node.address.port} CONFIG SET durable-writes no",
                 )
             self.context.console.complain(
                 f"*** The durable shard of {node.address} has no whole moves. A failover meanwhile can lose writes."
             )
         route.is_whole = False
+
+    def _give_way(self, route: Route, obstacle: Obstacle) -> None:
+        self._go_key_by_key(route, str(obstacle), [], obstacle.hint)
+        self.context.console.complain(f"*** Moving key by key instead of whole slots, because {obstacle}.")
 
     def _shard(self, node_id: str) -> Shard:
         shard = next((shard for shard in self._shards if shard.has(node_id)), None)
@@ -92,9 +100,8 @@ class Transfers:
             return False
         try:
             self._carry_out(route, bar, done, stop)
-        except LoginFailed as error:
-            self._go_key_by_key(route, str(error), [], "Set masterauth, and masteruser if needed, on all nodes.")
-            self.context.console.complain(f"*** Moving key by key, because {error}.")
+        except Obstacle as obstacle:
+            self._give_way(route, obstacle)
         return route.is_whole
 
     def _carry_out(self, route: Route, bar: ProgressBar, done: int, stop: StopAtNextStep) -> None:
@@ -122,20 +129,30 @@ class Transfers:
                 self._carry_out(route, bar, 0, stop)
 
     def _bring_functions(self, source: ClusterNode, target: ClusterNode) -> None:
-        """Load the libraries that the target lacks. Their code, unlike FUNCTION DUMP, suits every version."""
+        """Load the source's libraries into the target. Their code, unlike FUNCTION DUMP, suits every version."""
         console = self.context.console
         libraries = _libraries(source)
         present = _libraries(target) if libraries else {}
         for name, code in libraries.items():
-            if name not in present:
-                try:
-                    call(target.link, "FUNCTION", "LOAD", code)
-                except ReplyError as error:
-                    console.complain(f"*** {target.address} refuses the library {printable_name(name)}: {error.text}")
-            elif present[name] != code:
-                console.complain(
-                    f"*** The library {printable_name(name)} differs on {source.address} and {target.address}."
-                )
+            if present.get(name) == code:
+                continue
+            library = f"the library {printable_name(name)} of {source.address}"
+            try:
+                call(target.link, "FUNCTION", "LOAD", "REPLACE", code)
+            except ReplyError as error:
+                console.complain(f"*** {target.address} refuses {library}: {error.text}")
+            else:
+                if name in present:
+                    console.complain(f"*** {target.address} had other code under this name, and now has {library}.")
+
+
+def _has_stray_keys(route: Route) -> bool:
+    """Return whether a target of Valkey has keys in the slots. Hashslot would refuse the job by itself."""
+    source, target = route.source.master, route.target.master
+    if is_hashslot(info_fields(call_text(target.link, "INFO", "server"))):
+        return False
+    is_importing = any(job.is_open for job in read_jobs(source.link) or ())
+    return not is_importing and any(keys_by_slot(target, set(route.slots) - target.slots).values())
 
 
 def _libraries(node: ClusterNode) -> dict[bytes, bytes]:

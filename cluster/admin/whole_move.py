@@ -34,8 +34,14 @@ _LOST_PEER = re.compile(r"connect|no longer|primary|demoted|does not (know|agree
 _PASSING_REFUSAL = re.compile(r"TRYAGAIN|CLUSTERDOWN|LOADING|BUSY|.*(primary|already migrating)")
 
 
-class LoginFailed(Refused):
-    """A move that did not begin, because a login or a permission is missing."""
+class Obstacle(Refused):
+    """A cause that prevents a whole move, but not a move key by key. The text is a part of a sentence."""
+
+
+def stray_keys(target: ClusterNode) -> Obstacle:
+    """Return the obstacle for a target that has keys in the slots."""
+    remedy = f"Run: redis-cluster-cli fix --search-multiple-owners {target.address}"
+    return Obstacle(f"{target.address} has keys in these slots already", remedy)
 
 
 class Cancelled(AdminError):
@@ -74,8 +80,8 @@ class WholeMove:
     slots: Set[int]
     _name: str = ""
     _starts: int = 0
-    _problem: str = ""
-    """The cause for which the move does not go on at the moment."""
+    _is_waiting: bool = False
+    """True while a node fails or refuses."""
     _is_cancelled: bool = False
 
     def carry_out(self, stop: StopAtNextStep, on_progress: Callable[[Job], None]) -> None:
@@ -85,18 +91,22 @@ class WholeMove:
         search_ms, pause_ms = began_ms + _SEARCH_EVERY_MS, _FIRST_POLL_MS
         while True:
             try:
-                if self._problem or context.now_ms() >= search_ms:
-                    self._find_masters()
+                leaderless = []
+                if self._is_waiting or context.now_ms() >= search_ms:
+                    leaderless = [shard for shard in (self.target, self.source) if not self._find_master(shard)]
                     search_ms = context.now_ms() + _SEARCH_EVERY_MS
                 if self._step(stop, on_progress):
                     break
-                self._problem, well_ms = "", context.now_ms()
+                if leaderless:
+                    address = leaderless[0].master.address
+                    raise NodeError(address, f"The shard of {address} has no master.")
+                self._is_waiting, well_ms = False, context.now_ms()
             except NodeError as error:
                 if stop.is_requested and not self._starts and not self._name:
                     raise Cancelled("*** Stopped.") from None
-                if not self._problem:
+                if not self._is_waiting:
                     context.console.complain(f"{error}\n*** Waiting for the shards, to go on with the move.")
-                self._problem = str(error)
+                self._is_waiting = True
                 if context.now_ms() - well_ms > PATIENCE_MS:
                     raise OutOfSight(f"[ERR] Gave up after {PATIENCE_MS // 1000} seconds. {error}") from None
             context.sleep_s(pause_ms / 1000)
@@ -122,14 +132,19 @@ class WholeMove:
                     call(source.link, "CLUSTER", "CANCELSLOTMIGRATIONS")
             return False
         ended = next((job for job in jobs or () if job.name == self._name), None)
-        if self.slots <= read_myself(self.target.master.link).slots:
+        if ended is not None and ended.state == "success":
+            return True
+        has_target = self._refresh(self.target.master) and self.target.master.is_master
+        if has_target and self.slots <= self.target.master.slots:
             return True
         if not self.slots <= read_myself(source.link).slots:
             raise NodeError(source.address, f"Neither {source.address} nor its target has all slots of the move.")
         if stop.is_requested:
             raise Cancelled("*** Stopped.")
-        if ended is not None and ended.state != "success":
+        if ended is not None:
             self._judge(ended)
+        if not has_target:
+            raise NodeError(self.target.master.address, f"The shard of {self.target.master.address} has no master.")
         self._start(jobs or [])
         return False
 
@@ -139,10 +154,12 @@ class WholeMove:
         if job.state == "cancelled":
             raise Refused(f"[ERR] The move {pair} was cancelled.")
         if _LOGIN_FAILURE.search(job.message):
-            raise LoginFailed(
-                f"{self.source.master.address} cannot log in at {self.target.master.address} with its masterauth "
-                f"and masteruser ({job.message})"
+            raise Obstacle(
+                f"{self.source.master.address} cannot log in at {self.target.master.address} ({job.message})",
+                "Set masterauth, and masteruser if needed, on all nodes.",
             )
+        if "has keys in these slots" in job.message:
+            raise stray_keys(self.target.master)
         # A source of Hashslot, which counts keys, has tried again by itself.
         if job.keys_total >= 0 or not _LOST_PEER.search(job.message) or self._starts >= _STARTS_MAX:
             raise Refused(f"[ERR] The move {pair} has failed: {job.message}")
@@ -160,7 +177,7 @@ class WholeMove:
         except ReplyError as error:
             self._starts -= 1
             if error.text.startswith("NOPERM"):
-                raise LoginFailed(f"{source.address} does not let this user start whole moves ({error.text})") from None
+                raise Obstacle(f"{source.address} refuses them ({error.text})", "Log in as another user.") from None
             if _PASSING_REFUSAL.match(error.text):
                 raise
             raise Refused(str(error)) from None
@@ -168,17 +185,15 @@ class WholeMove:
         new = (job for job in read_jobs(source.link) or () if job.name not in known and job.slots & self.slots)
         self._name = next((job.name for job in new), "")
 
-    def _find_masters(self) -> None:
-        """Ask the members of both shards for their roles. Raises NodeError if a shard has no master."""
-        for shard in (self.target, self.source):
-            answering = [node for node in shard.members if self._refresh(node)]
-            masters = [node for node in answering if node.is_master]
-            if masters:
-                shard.master = max(masters, key=lambda node: (bool(node.slots), node.config_epoch))
-            elif shard is self.source and (left := [node for node in answering if self.target.has(node.master_id)]):
-                shard.master = left[0]  # It has given away its last slot, and follows the target.
-            else:
-                raise NodeError(shard.master.address, f"The shard of {shard.master.address} has no master.")
+    def _find_master(self, shard: Shard) -> bool:
+        """Ask the members of a shard for their roles. Return whether the shard has a master."""
+        answering = [node for node in shard.members if self._refresh(node)]
+        masters = [node for node in answering if node.is_master]
+        if not masters and shard is self.source:  # After giving away its last slot, a shard follows the target.
+            masters = [node for node in answering if self.target.has(node.master_id)]
+        if masters:
+            shard.master = max(masters, key=lambda node: (bool(node.slots), node.config_epoch))
+        return bool(masters)
 
     def _refresh(self, node: ClusterNode) -> bool:
         """Read the role of a node again, on a new connection if necessary. Return whether the node answers."""

@@ -252,7 +252,7 @@ def test_a_cluster_by_name_or_by_ipv6(kind: Kind, host: str) -> None:
 
 def test_ctrl_c_stops_a_reshard_between_two_slots(masters: ClusterFixture) -> None:
     written = fill(masters.calm(), 200)
-    with RunningCli(*reshard_of(masters, 3000)) as cli:
+    with RunningCli(*reshard_of(masters, 3000), "--key-by-key") as cli:
         cli.wait_for_lines("Moving slot ", 20)
         cli.process.send_signal(signal.SIGINT)
         status, out, err = cli.finish()
@@ -273,7 +273,7 @@ def test_a_tool_killed_in_the_middle_is_followed_by_fix(masters: ClusterFixture)
     keys = [f"{{06S}}{number}" for number in range(20_000)]
     with masters.client() as client:
         client.mset({key: key for key in keys})
-    with RunningCli(*reshard_of(masters, 1), "--pipeline", "1") as cli:
+    with RunningCli(*reshard_of(masters, 1), "--key-by-key", "--pipeline", "1") as cli:
         eventually(lambda: second.call("CLUSTER", "COUNTKEYSINSLOT", 0) > 100, interval=0.001)
         cli.process.kill()
         cli.process.wait()
@@ -291,7 +291,7 @@ def test_a_tool_killed_in_the_middle_is_followed_by_fix(masters: ClusterFixture)
 @pytest.mark.parametrize("victim", [0, 1], ids=["source", "target"])
 def test_a_node_that_dies_during_a_reshard(masters: ClusterFixture, victim: int) -> None:
     dying = masters.nodes[victim]
-    with RunningCli(*reshard_of(masters, 5000)) as cli:
+    with RunningCli(*reshard_of(masters, 5000), "--key-by-key") as cli:
         cli.wait_for_lines("Moving slot ", 20)
         dying.kill9()
         status, out, err = cli.finish()
@@ -338,7 +338,7 @@ def test_a_failover_elsewhere_does_not_stop_a_reshard(kind: Kind) -> None:
     with ClusterFixture(masters=3, replicas=1, kind=kind) as cluster:
         written = fill(cluster, 3000)
         dying = cluster.nodes[2]
-        with RunningCli(*reshard_of(cluster, 5000)) as cli:
+        with RunningCli(*reshard_of(cluster, 5000), "--key-by-key") as cli:
             cli.wait_for_lines("Moving slot ", 20)
             dying.kill9()
             status, out, err = cli.finish()
