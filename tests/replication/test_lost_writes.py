@@ -191,6 +191,16 @@ def lost_since(world: World, offset: int) -> LostStream:
     return find_lost(own, offset + 1, is_exact=True)
 
 
+def test_imported_keys_are_no_lost_writes() -> None:
+    world, shared = given_cut_off_master()
+    for key in (b"own1", b"imported", b"imported", b"own2", b"imported", b"own3"):
+        first_offset = world.replication.state.master_repl_offset + 1
+        world.write(b"SET", key, b"v")
+        if key == b"imported":
+            world.replication.feed.note_imported(first_offset)
+    assert [words[1] for _, words in lost_since(world, shared).commands] == [b"own1", b"own2", b"own3"]
+
+
 @pytest.mark.parametrize("is_pipeline", [False, True])
 def test_each_write_has_its_database_although_the_select_has_left_the_backlog(is_pipeline: bool) -> None:
     world = World()
