@@ -59,6 +59,10 @@ class Import(Job):
             self.link, link.takes_data = link, True
             self._record(entry)
             self._log("begins.")
+        elif entry.phase is Phase.IMPORTING and not entry.peer.node_id and not entry.slots & ~ctx.owners.mine():
+            # A master of Valkey has claimed the slots before its FINISH arrived. Its source has deleted the keys.
+            self._record(entry._replace(phase=Phase.SUCCESS))
+            self.state = State.CONFIRMING
         elif entry.phase is Phase.IMPORTING:
             self._discard("The target's master has changed or restarted")
         else:

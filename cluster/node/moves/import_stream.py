@@ -161,7 +161,7 @@ class ImportStream:
             if self._is_in_transaction == (name == b"multi"):
                 self._fail(f"The source has sent an unexpected '{_shown(argv[0])}'")
             self._is_in_transaction = name == b"multi"
-        elif name != b"ping":
+        elif name != b"ping" and not (name == b"select" and self._is_selected(argv)):
             row = self._server.commands.resolve_replicated(argv)
             if row is None or row.handler is None:
                 self._fail_with(argv, b"unknown command")
@@ -169,6 +169,10 @@ class ImportStream:
                 self._fail_with(argv, refusal)
             elif not row.is_write or self._has_room(size_bytes, len(argv)):
                 self._run(row, argv, size_bytes)
+
+    def _is_selected(self, argv: list[bytes]) -> bool:
+        """Return whether a SELECT changes nothing. Valkey sends one before each slot."""
+        return len(argv) == 2 and argv[1] == b"%d" % self._session.db.index
 
     def _refusal(self, row: Command, argv: list[bytes]) -> bytes:
         """Return the reason for which a command may not run, or nothing."""

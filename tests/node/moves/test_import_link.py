@@ -12,7 +12,7 @@ from cluster.node.moves.import_stream import OUT_OF_MEMORY
 from cluster.slots.ledger import Entry, Peer, Phase, entry_command
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.replication import in_step, link_is
-from tests.support.servers import Server
+from tests.support.servers import Kind, Server
 from tests.support.waiting import eventually
 from tests.support.wire import Argument, ReplyError, encode
 
@@ -235,6 +235,51 @@ def test_other_clients_cannot_send_messages_or_entries(source: HandSource) -> No
     assert link.call(*ping) == source.replica.call(*ping) == ping[1]
     assert link.call("EVAL", "return redis.call('PING', ARGV[1])", 0, ping[1]) == ping[1]
     assert source.job(source.target) == source.job(source.replica) == {}
+
+
+def test_the_link_waits_for_a_busy_script(source: HandSource) -> None:
+    target = source.establish().target
+    target.call("CONFIG", "SET", "busy-reply-threshold", 1)
+    with target.raw() as runner, target.raw() as other:
+        runner.send("EVAL", "while true do end", 0)
+        eventually(lambda: str(other.ask("PING")).startswith("BUSY"))
+        source.send(("SET", "{}k", 1))
+        for _ in range(2):  # Each round trip takes a pass.
+            assert str(other.ask("PING")).startswith("BUSY")
+        assert stored_keys(source.replica) == 0
+        other.call("SCRIPT", "KILL")
+        assert "killed" in str(runner.reply())
+    target.call("CONFIG", "SET", "busy-reply-threshold", 5000)
+    source.end_snapshot()
+    assert stored_keys(source.replica) == 1
+
+
+@pytest.mark.newer_servers
+def test_a_replica_follows_an_import_of_valkey_through_snapshot_stream_and_its_own_file() -> None:
+    kinds: list[Kind] = ["valkey-9.1", "valkey-9.1", "valkey-9.1", "ours"]
+    with new_cluster(kind=kinds, appendonly="yes") as cluster:
+        source = HandSource(cluster.calm())
+        replica = source.replica
+        with source.link:
+            assert source.link.call(*source.greeting[:-2]) == b"OK"
+            source.send((*SYNCSLOTS, "ACK"), ("SET", "{}k1", 1))
+            eventually(lambda: stored_keys(replica) == 1)
+            assert replica.call("DBSIZE") == 0
+            source.target.call("DEBUG", "CHANGE-REPL-ID")
+            source.target.call("CLIENT", "KILL", "TYPE", "replica")
+            eventually(lambda: replica.log_text().count("Finished with success") == 2)
+            source.send(("SET", "{}k2", 1))
+            eventually(lambda: stored_keys(replica) == 2, ignore=(ReplyError,))
+            eventually(lambda: replica.info()["aof_rewrite_in_progress"] == "0")
+            assert replica.call("DBSIZE") == 0
+            source.end_snapshot()
+            source.pause()
+            source.send((*SYNCSLOTS, "FAILOVER-GRANTED"))
+            eventually(lambda: replica.call("DBSIZE") == 2)
+        source.target.kill9()
+        replica.restart()
+        assert replica.call("DBSIZE") == 2
+        assert "CRITICAL" not in replica.log_text()
 
 
 @pytest.mark.slow

@@ -58,3 +58,15 @@ def test_a_node_keeps_only_the_finished_imports_of_valkeys_file_and_skips_a_dama
         assert [row[:2] for row in node.call("CLUSTER", "SLOTS")] == [[other, other]]
         assert "Skipping a damaged record of a slot migration" in node.log_text()
         assert "CRITICAL" not in node.log_text()
+
+
+def test_an_open_import_of_valkey_keeps_its_keys_if_the_shard_has_the_slots() -> None:
+    slot = key_slot(b"b")
+    with OurNode(cluster=True) as node:
+        node.call("CLUSTER", "ADDSLOTS", slot)
+        node.kill9()
+        snapshot = snapshot_of_valkey(b"\x28" + NAME + b"\x01" + (0x4000 | slot).to_bytes(2) * 2)
+        (node.directory / "dump.rdb").write_bytes(snapshot)
+        node.start()
+        eventually(lambda: b"success" in node.call("CLUSTER", "GETSLOTMIGRATIONS")[0])
+        assert node.call("KEYS", "*") == [b"{b}1"]
