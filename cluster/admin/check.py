@@ -1,12 +1,14 @@
 """``check``: whether the nodes agree, whether a slot is open, uncovered, or has two owners.
 
+An open whole move is named, and is no error: it ends by itself. The other checks leave its slots out.
+
 Source      clusterManagerCheckCluster in redis-cli.c. Slots are listed in ascending order; there the order is random.
 """
 
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence, Set
 
 import attrs
 
@@ -14,10 +16,11 @@ from cluster.admin import durable_shards
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import raise_error
 from cluster.admin.console import ProgressBar
-from cluster.admin.databases import selected, sum_over_databases, used_databases
+from cluster.admin.databases import selected, used_databases
 from cluster.admin.errors import UnexpectedReply
 from cluster.admin.node_table import ALL_SLOTS
-from cluster.admin.view import ClusterNode, ClusterView, describe_node, nodes_agree
+from cluster.admin.open_moves import read_open_moves, slots_in
+from cluster.admin.view import ClusterNode, ClusterView, describe_node, nodes_agree, read_myself, read_nodes
 from cluster.slots.hashing import SLOT_COUNT
 
 _COUNTS_PER_BATCH = 1024
@@ -31,6 +34,8 @@ class Findings:
     open_slots: list[int] = attrs.field(factory=list)
     uncovered: set[int] = attrs.field(factory=set)
     multiple_owners: dict[int, list[ClusterNode]] = attrs.field(factory=dict)
+    moving: frozenset[int] = frozenset()
+    """The slots of open whole moves."""
 
     @property
     def is_healthy(self) -> bool:
@@ -53,6 +58,7 @@ def check_cluster(
     """Run all checks. ``quiet`` leaves out the list of nodes."""
     findings = Findings()
     announce_check(context, view, quiet)
+    check_whole_moves(context, view, findings)
     check_agreement(context, view, findings)
     check_open_slots(context, view, findings)
     check_coverage(context, view, findings)
@@ -68,9 +74,36 @@ def announce_check(context: Context, view: ClusterView, quiet: bool) -> None:
             context.console.line(describe_node(node))
 
 
+def check_whole_moves(context: Context, view: ClusterView, findings: Findings) -> None:
+    """Name the whole moves that have not ended."""
+    moves = read_open_moves(view)
+    findings.moving = slots_in(moves)
+    for move in moves:
+        context.console.warn(f"*** {move}")
+
+
+def agree_outside(view: ClusterView, moving: Set[int]) -> bool:
+    """Return whether all nodes name the same owners of the slots that are not ``moving``."""
+    if not moving:
+        return nodes_agree(view.nodes)
+    tables = [
+        {slot: row.node_id for row in read_nodes(node.link) for slot in row.slots - moving} for node in view.nodes
+    ]
+    return all(table == tables[0] for table in tables)
+
+
+def uncovered_slots(view: ClusterView, moving: Set[int]) -> set[int]:
+    """Return the slots that no master claims, and that are not ``moving``."""
+    missing = set(ALL_SLOTS - view.covered_slots() - moving)
+    if missing:  # A whole move may have ended after the view was loaded.
+        for node in view.masters:
+            missing -= read_myself(node.link).slots
+    return missing
+
+
 def check_agreement(context: Context, view: ClusterView, findings: Findings) -> None:
     """Check that all nodes name the same owners of slots."""
-    if nodes_agree(view.nodes):
+    if agree_outside(view, findings.moving):
         context.console.ok("[OK] All nodes agree about slots configuration.")
     else:
         _find(context, findings, "[ERR] Nodes don't agree about configuration!")
@@ -93,7 +126,7 @@ def check_open_slots(context: Context, view: ClusterView, findings: Findings) ->
 def check_coverage(context: Context, view: ClusterView, findings: Findings) -> None:
     """Check that every slot has an owner."""
     context.console.info(">>> Check slots coverage...")
-    findings.uncovered = set(ALL_SLOTS - view.covered_slots())
+    findings.uncovered = uncovered_slots(view, findings.moving)
     if findings.uncovered:
         _find(context, findings, f"[ERR] Not all {SLOT_COUNT} slots are covered by nodes.\n")
     else:
@@ -107,10 +140,9 @@ def check_multiple_owners(context: Context, view: ClusterView, findings: Finding
     claims: dict[int, list[ClusterNode]] = {}
     with console.progress("Counting keys", SLOT_COUNT * len(view.masters)) as bar:
         for index, node in enumerate(view.masters):
-            counts = count_keys(node, functools.partial(_show_from, bar, index * SLOT_COUNT))
-            for slot in range(SLOT_COUNT):
-                if slot in node.slots or counts[slot] > 0:
-                    claims.setdefault(slot, []).append(node)
+            counts = count_keys(node, range(SLOT_COUNT), functools.partial(_show_from, bar, index * SLOT_COUNT))
+            for slot in (node.slots | counts.keys()) - findings.moving:
+                claims.setdefault(slot, []).append(node)
     findings.multiple_owners = {slot: owners for slot, owners in sorted(claims.items()) if len(owners) > 1}
     for slot, owners in findings.multiple_owners.items():
         console.error(f"[WARNING] Slot {slot} has {len(owners)} owners:")
@@ -120,32 +152,25 @@ def check_multiple_owners(context: Context, view: ClusterView, findings: Finding
         console.ok("[OK] No multiple owners found.")
 
 
-def count_keys(node: ClusterNode, on_progress: Callable[[int], None]) -> list[int]:
-    """Return the number of keys that ``node`` holds in each slot."""
-    by_database = []
+def count_keys(
+    node: ClusterNode, slots: Sequence[int], on_progress: Callable[[int], None] = lambda _done: None
+) -> dict[int, dict[int, int]]:
+    """Return the number of keys that ``node`` holds, by slot and database. Zeros are left out."""
+    counts: dict[int, dict[int, int]] = {}
     for index in used_databases(node):
         with selected(node, index):
-            by_database.append(_count_keys_of_database(node, on_progress))
-    return [sum(counts) for counts in zip(*by_database, strict=True)]
-
-
-def _count_keys_of_database(node: ClusterNode, on_progress: Callable[[int], None]) -> list[int]:
-    counts: list[int] = []
-    for start in range(0, SLOT_COUNT, _COUNTS_PER_BATCH):
-        for slot in range(start, start + _COUNTS_PER_BATCH):
-            node.link.send("CLUSTER", "COUNTKEYSINSLOT", slot)
-        for _ in range(_COUNTS_PER_BATCH):
-            reply = raise_error(node.link, node.link.receive())
-            if not isinstance(reply, int):
-                raise UnexpectedReply(node.address, "CLUSTER COUNTKEYSINSLOT")
-            counts.append(reply)
-        on_progress(len(counts))
+            for start in range(0, len(slots), _COUNTS_PER_BATCH):
+                batch = slots[start : start + _COUNTS_PER_BATCH]
+                for slot in batch:
+                    node.link.send("CLUSTER", "COUNTKEYSINSLOT", slot)
+                for slot in batch:
+                    reply = raise_error(node.link, node.link.receive())
+                    if not isinstance(reply, int):
+                        raise UnexpectedReply(node.address, "CLUSTER COUNTKEYSINSLOT")
+                    if reply:
+                        counts.setdefault(slot, {})[index] = reply
+                on_progress(start + len(batch))
     return counts
-
-
-def count_keys_in_slot(node: ClusterNode, slot: int) -> int:
-    """Return the number of keys that ``node`` holds in one slot."""
-    return sum_over_databases(node, "CLUSTER", "COUNTKEYSINSLOT", slot)
 
 
 def _show_from(bar: ProgressBar, base: int, done: int) -> None:

@@ -80,7 +80,7 @@ def run_fix(context: Context, arguments: argparse.Namespace) -> bool:
     options = FixOptions(
         search_multiple_owners=arguments.search_multiple_owners,
         with_unreachable_masters=arguments.fix_with_unreachable_masters,
-        move=_move_options(arguments, adopt_unserved=True),
+        move=_move_options(arguments),
     )
     return fix_cluster(context, _load(context, arguments), options, random.Random())
 
@@ -220,13 +220,13 @@ def _address(text: str) -> Address:
     return address
 
 
-def _move_options(arguments: argparse.Namespace, adopt_unserved: bool = False) -> MoveOptions:
+def _move_options(arguments: argparse.Namespace) -> MoveOptions:
     if arguments.timeout < 1:
         raise UsageError("[ERR] The time-out must be at least 1 millisecond.")
     if arguments.pipeline < 1:
         raise UsageError("[ERR] The pipeline must be at least 1 key.")
     key_by_key = getattr(arguments, "key_by_key", False)
-    return MoveOptions(arguments.timeout, arguments.pipeline, arguments.replace, adopt_unserved, key_by_key)
+    return MoveOptions(arguments.timeout, arguments.pipeline, arguments.replace, key_by_key)
 
 
 def runner_of(name: str) -> Callable[[Context, argparse.Namespace], bool]:

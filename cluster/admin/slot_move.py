@@ -33,6 +33,7 @@ from cluster.admin.connection import (
     ErrorReply,
     Reply,
     call,
+    call_int,
     call_keys,
     raise_error,
 )
@@ -40,12 +41,12 @@ from cluster.admin.databases import require_databases, selected, used_databases
 from cluster.admin.errors import AdminError, NodeError, Refused, ReplyError
 from cluster.admin.node_table import slot_ranges
 from cluster.admin.printable import printable_name
-from cluster.admin.view import ClusterNode, ClusterView, read_nodes
+from cluster.admin.view import ClusterNode, ClusterView
 from cluster.slots.hashing import key_slot
 
 MIGRATE_TIMEOUT_MS = 60_000
 MIGRATE_PIPELINE = 10
-_NOT_A_MASTER = "ERR Please use SETSLOT only with masters."
+NOT_A_MASTER = "ERR Please use SETSLOT only with masters."
 _CLUSTER_IS_DOWN = "CLUSTERDOWN The cluster is down"
 # A failover takes less than this with the default node timeout of 15 seconds.
 _DOWN_PATIENCE_MS = 30_000
@@ -69,7 +70,6 @@ class MoveOptions:
     timeout_ms: int = MIGRATE_TIMEOUT_MS
     pipeline: int = MIGRATE_PIPELINE  # Keys per MIGRATE.
     replace: bool = False  # Overwrite a key that the target has with another value.
-    adopt_unserved: bool = False  # Only in fix: give a slot without an owner to the target.
     key_by_key: bool = False  # Use no whole moves, even if both nodes have them.
 
     @property
@@ -97,13 +97,17 @@ class SlotMover:
         self, slot: int, source: ClusterNode, target: ClusterNode, on_keys: Callable[[int], None] = lambda _count: None
     ) -> int:
         """Move ``slot`` with all its keys, and return their number. ``on_keys`` gets the size of each batch."""
-        require_databases(source, target)
-        set_slot(target, slot, "IMPORTING", source)
+        is_open = slot in source.migrating or slot in target.importing
+        if not is_open:  # Otherwise fix has checked the databases of this slot.
+            require_databases(source, target)
+        if target.importing.get(slot) != source.node_id:
+            set_slot(target, slot, "IMPORTING", source)
         try:
-            set_slot(source, slot, "MIGRATING", target)
+            if source.migrating.get(slot) != target.node_id:
+                set_slot(source, slot, "MIGRATING", target)
         except NodeError:
-            # No key has moved yet, so end the import on the target.
-            self._close_quietly(target, slot)
+            if not is_open:  # No key has moved yet, so end the import on the target.
+                self._close_quietly(target, slot)
             raise
         key_count = self.move_keys(slot, source, target, on_keys)
         self._hand_over(slot, source, target)
@@ -207,10 +211,49 @@ class SlotMover:
     ) -> int:
         """Move the keys of ``slot`` without changing its owner, and return their number."""
         moved = 0
-        for index in used_databases(source):
+        for index in _databases_of_slot(source, slot):
             with self._in_database(index, source, target):
                 moved += self._move_keys_of_database(slot, source, target, on_keys)
         return moved
+
+    def return_keys(
+        self, slot: int, holder: ClusterNode, owner: ClusterNode, on_keys: Callable[[int], None]
+    ) -> list[tuple[int, bytes]]:
+        """Give the owner of ``slot`` the keys that it lacks. ``holder`` must import the slot.
+
+        A copy with the owner's value is deleted. A copy with another value stays; return these by database and name.
+        """
+        left = []
+        for index in _databases_of_slot(holder, slot):
+            with self._in_database(index, holder, owner):
+                count = call_int(holder.link, "CLUSTER", "COUNTKEYSINSLOT", slot)
+                keys = call_keys(holder.link, "CLUSTER", "GETKEYSINSLOT", slot, count)
+                for start in range(0, len(keys), self.options.pipeline):
+                    batch = keys[start : start + self.options.pipeline]
+                    differing = self._return_batch(holder, owner, batch)
+                    left += [(index, key) for key in differing]
+                    on_keys(len(batch) - len(differing))
+        return left
+
+    def _return_batch(self, holder: ClusterNode, owner: ClusterNode, keys: Sequence[bytes]) -> list[bytes]:
+        """Send keys to their owner, and return those that stay."""
+        differing: list[bytes] = []
+        for _ in range(_FRUITLESS_ROUNDS_MAX):
+            reply = self._migrate_patiently(holder, owner, keys)
+            if not isinstance(reply, ErrorReply) or "BUSYKEY" not in str(reply):
+                raise_error(holder.link, reply)
+                return differing
+            values = list(zip(keys, _fingerprints(holder, keys), _fingerprints(owner, keys), strict=True))
+            for key, copy, value in values:
+                if copy is not None and copy == value:
+                    call(holder.link, "ASKING")
+                    call(holder.link, "UNLINK", key)
+                elif copy is not None and value is not None:
+                    differing.append(key)
+            keys = [key for key, copy, value in values if copy is not None and value is None]
+            if not keys:
+                break
+        return [*differing, *keys]
 
     @contextlib.contextmanager
     def _in_database(self, index: int, source: ClusterNode, target: ClusterNode) -> Iterator[None]:
@@ -224,7 +267,7 @@ class SlotMover:
         moved = 0
         fruitless_rounds = 0
         while keys := call_keys(source.link, "CLUSTER", "GETKEYSINSLOT", slot, self.options.pipeline):
-            if self._migrate_batch(slot, source, target, keys) == b"NOKEY":
+            if self._migrate_batch(source, target, keys) == b"NOKEY":
                 fruitless_rounds += 1
                 if fruitless_rounds > _FRUITLESS_ROUNDS_MAX:
                     raise Refused(f"*** {source.address} lists keys in slot {slot} that it cannot migrate.")
@@ -237,15 +280,15 @@ class SlotMover:
     def _hand_over(self, slot: int | str, source: ClusterNode, target: ClusterNode) -> None:
         set_slot(target, slot, "NODE", target)
         source.link.send("CLUSTER", "SETSLOT", slot, "NODE", target.node_id)
-        self._tell_other_masters(slot, source, target)  # Meanwhile, the source does its part.
+        self.tell_other_masters(slot, source, target)  # Meanwhile, the source does its part.
         try:
             raise_error(source.link, source.link.receive())
         except ReplyError as error:
             # The target has announced that it owns the source's last slot, and the source has become its replica.
-            if not error.text.startswith(_NOT_A_MASTER):
+            if not error.text.startswith(NOT_A_MASTER):
                 raise
 
-    def _tell_other_masters(self, slot: int | str, source: ClusterNode, target: ClusterNode) -> None:
+    def tell_other_masters(self, slot: int | str, source: ClusterNode, target: ClusterNode) -> None:
         """Tell the other masters the new owner. A failure is not serious, because gossip tells them too."""
         told: list[ClusterNode] = []
         for node in self.view.masters:
@@ -265,7 +308,7 @@ class SlotMover:
 
     def _give_up_on(self, node: ClusterNode, error: NodeError) -> None:
         self._silent_masters.add(node.node_id)
-        if isinstance(error, ReplyError) and error.text.startswith((_NOT_A_MASTER, _ONE_SLOT_ONLY)):
+        if isinstance(error, ReplyError) and error.text.startswith((NOT_A_MASTER, _ONE_SLOT_ONLY)):
             return  # It was replaced by its replica meanwhile, or it is a Redis node, which gossip tells in time.
         self.context.console.complain(f"{error}\n*** Going on without {node.address}: gossip will tell it.")
 
@@ -275,26 +318,20 @@ class SlotMover:
         except AdminError:
             pass  # The caller reports the first failure.
 
-    def _migrate_batch(self, slot: int, source: ClusterNode, target: ClusterNode, keys: Sequence[bytes]) -> Reply:
+    def _migrate_batch(self, source: ClusterNode, target: ClusterNode, keys: Sequence[bytes]) -> Reply:
         """Send MIGRATE for ``keys``, and repeat it after an error that the options allow to resolve."""
         reply = self._migrate_patiently(source, target, keys)
         if not isinstance(reply, ErrorReply):
             return reply
-        is_busy = "BUSYKEY" in str(reply)
-        is_unserved = not is_busy and self._owner_according_to(source, slot) is None
-        if not is_busy and not is_unserved:
+        if "BUSYKEY" not in str(reply):
             raise ReplyError(source.address, str(reply))
         console = self.context.console
-        if is_unserved and self.options.adopt_unserved:
-            console.warn(f"*** Slot was not served, setting owner to node {target.address}.")
-            set_slot(source, slot, "NODE", target)
-        if is_busy:
-            console.warn("\n*** Target key exists")
-            if not self.options.replace:
-                console.warn("*** Checking key values on both nodes...")
-                refuse_different_values(source, target, keys)
-            console.warn("*** Replacing target keys...")
-        return raise_error(source.link, self._migrate(source, target, keys, replace=is_busy))
+        console.warn("\n*** Target key exists")
+        if not self.options.replace:
+            console.warn("*** Checking key values on both nodes...")
+            refuse_different_values(source, target, keys)
+        console.warn("*** Replacing target keys...")
+        return raise_error(source.link, self._migrate(source, target, keys, replace=True))
 
     def _migrate_patiently(self, source: ClusterNode, target: ClusterNode, keys: Sequence[bytes]) -> Reply:
         """Send MIGRATE, and repeat it while a node answers CLUSTERDOWN.
@@ -327,11 +364,15 @@ class SlotMover:
             *migrate_command(target, keys, self.options.timeout_ms, replace, self.context.credentials, self._database)
         )
 
-    def _owner_according_to(self, node: ClusterNode, slot: int) -> str | None:
-        for row in read_nodes(node.link):
-            if any(first <= slot <= last for first, last in row.slot_ranges):
-                return row.node_id
-        return None
+
+def _databases_of_slot(node: ClusterNode, slot: int) -> list[int]:
+    """Return 0, and the other databases in which ``node`` has keys of the slot."""
+    indexes = [0]
+    for index in used_databases(node)[1:]:
+        with selected(node, index):
+            if call_int(node.link, "CLUSTER", "COUNTKEYSINSLOT", slot):
+                indexes.append(index)
+    return indexes
 
 
 def _slots_text(slots: Sequence[int]) -> str:

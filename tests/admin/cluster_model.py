@@ -44,6 +44,7 @@ class ModelNode:
     cluster_enabled: bool = True
     debug_allowed: bool = True
     takes_several_slots: bool = False  # In one CLUSTER SETSLOT or GETKEYSINSLOT, unlike Redis.
+    whole_moves: list[dict[str, str]] | None = None  # None: it knows none, like Redis.
     is_down: bool = False
     lost_elections: int = 0  # So many failovers of this node find too few votes.
     refuses_restore_for: int = 0  # So many MIGRATEs towards this node find the cluster down.
@@ -94,6 +95,14 @@ class ModelNode:
 
     def do_dump(self, command: Sequence[bytes]) -> Reply:
         return self.data.get(command[1])
+
+    def do_unlink(self, command: Sequence[bytes]) -> Reply:
+        return int(self.data.pop(command[1], None) is not None)
+
+    def do_cluster_getslotmigrations(self, _command: Sequence[bytes]) -> Reply:
+        if self.whole_moves is None:
+            return ErrorReply("ERR unknown subcommand 'GETSLOTMIGRATIONS'. Try CLUSTER HELP.")
+        return [[word.encode() for pair in move.items() for word in pair] for move in self.whole_moves]
 
     def do_debug(self, command: Sequence[bytes]) -> Reply:
         if not self.debug_allowed:

@@ -1,4 +1,4 @@
-"""``fix``: the remedy for each kind of evidence, and the result: a healthy cluster with all its keys."""
+"""``fix`` on a model of a cluster: the result is a healthy cluster with all its keys, or a refusal."""
 
 from __future__ import annotations
 
@@ -7,10 +7,11 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster.admin.connection import Credentials
+from cluster.admin.check import run_check
 from cluster.admin.errors import Refused
-from cluster.admin.fix import FixOptions, OpenSlot, Remedy, choose_remedy, fix_cluster
-from cluster.admin.view import ClusterNode, load_view
+from cluster.admin.fix import FixOptions, fix_cluster
+from cluster.admin.slot_move import MoveOptions
+from cluster.admin.view import load_view
 from cluster.slots.hashing import key_slot
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.people import Person, person_at
@@ -29,7 +30,7 @@ def three_masters() -> ModelCluster:
     return cluster
 
 
-def fix(cluster: ModelCluster, *answers: str, **options: bool) -> tuple[bool, Person]:
+def fix(cluster: ModelCluster, *answers: str, **options: object) -> tuple[bool, Person]:
     person = person_at(cluster, *answers)
     view = load_view(person.context, cluster.nodes[0].address)
     return fix_cluster(person.context, view, FixOptions(**options), random.Random(1)), person  # type: ignore[arg-type]
@@ -46,51 +47,6 @@ def assert_whole(cluster: ModelCluster, owner: str) -> None:
 
 def keys(*numbers: int) -> dict[bytes, bytes]:
     return {KEYS[number]: KEYS[number] for number in numbers}
-
-
-# Choosing
-
-
-def evidence(
-    migrating: str = "", importing: str = "", owner: str = "a", target: str = "b", holds: str = ""
-) -> OpenSlot:
-    cluster = ModelCluster()
-    nodes: dict[str, ClusterNode] = {}
-    for name in "abcd":
-        model = cluster.add(name, 7000, name)
-        link = cluster.open_link(model.address, Credentials())
-        nodes[name] = ClusterNode(link, name, 17000, ("master",), None, 1, set(), {SLOT: target}, {})
-    return OpenSlot(
-        slot=SLOT,
-        owner=nodes[owner],
-        owners=[nodes[owner]],
-        migrating=[nodes[name] for name in migrating],
-        importing=[nodes[name] for name in importing],
-        key_counts={name: int(name in holds) for name in nodes},
-    )
-
-
-@pytest.mark.parametrize(
-    ("found", "expected"),
-    [
-        (evidence(migrating="a", importing="b", holds="ab"), Remedy.MOVE),
-        (evidence(importing="b", holds="b"), Remedy.COLLECT),
-        (evidence(importing="bc"), Remedy.COLLECT),
-        (evidence(migrating="a", importing="bc"), Remedy.MOVE_AND_CLOSE_OTHERS),
-        (evidence(migrating="a", importing="bc", target="d"), Remedy.CLOSE_EVERYWHERE),
-        (evidence(migrating="a", importing="bc", holds="c"), Remedy.UNKNOWN),
-        (evidence(migrating="a", holds="a"), Remedy.CLOSE_SOURCE),
-        (evidence(migrating="b", owner="a"), Remedy.CLOSE_SOURCE),
-        (evidence(migrating="b", owner="a", holds="b"), Remedy.UNKNOWN),
-        (evidence(migrating="ab", importing="c"), Remedy.UNKNOWN),
-    ],
-)
-def test_the_remedy_follows_from_the_evidence(found: OpenSlot, expected: Remedy) -> None:
-    """The cases of clusterManagerFixOpenSlot in redis-cli.c."""
-    assert choose_remedy(found) is expected
-
-
-# Applying
 
 
 def half_migrated(cluster: ModelCluster) -> str:
@@ -127,7 +83,7 @@ def two_owners(cluster: ModelCluster) -> str:
     two.owners[SLOT] = two.node_id
     one.migrating = {SLOT: two.node_id}
     one.data, two.data = keys(0, 1), keys(*range(2, 12))
-    return "selecting an owner by # of keys..."
+    return f"*** Configuring {B} as the slot owner"
 
 
 @pytest.mark.parametrize(
@@ -146,7 +102,7 @@ def test_an_open_slot_is_closed_and_its_keys_are_in_one_place(
     assert_whole(cluster, owner)
 
 
-def test_stray_keys_beside_a_migration_are_gathered_at_the_owner() -> None:
+def test_stray_keys_beside_a_migration_are_gathered_at_its_target() -> None:
     cluster = three_masters()
     several_importing(cluster)
     del cluster.nodes[0].data[KEYS[5]]
@@ -154,7 +110,7 @@ def test_stray_keys_beside_a_migration_are_gathered_at_the_owner() -> None:
     fixed, person = fix(cluster)
 
     assert fixed, person.seen
-    assert_whole(cluster, A)
+    assert_whole(cluster, B)
 
 
 def test_a_half_done_migration_is_finished_with_every_key_readable_at_every_step() -> None:
@@ -238,6 +194,7 @@ def test_a_failed_master_that_was_replaced_is_not_needed() -> None:
     cluster = three_masters()
     one, two, _ = cluster.nodes
     successor = cluster.add("10.0.0.4", 7000)
+    successor.epoch = 4
     for node in cluster.nodes:
         node.known[successor.node_id] = successor
         successor.known[node.node_id] = node
@@ -260,4 +217,110 @@ def test_a_healthy_cluster_is_only_looked_at() -> None:
 
     assert fixed
     asked = {words[0] + b" " + words[1] if words[0] == b"CLUSTER" else words[0] for _, words in cluster.trace}
-    assert asked == {b"INFO", b"CONFIG", b"DBSIZE", b"CLUSTER NODES"}
+    assert asked == {b"INFO", b"CONFIG", b"DBSIZE", b"CLUSTER NODES", b"CLUSTER GETSLOTMIGRATIONS"}
+
+
+# Two copies of a key
+
+
+def test_a_migration_is_finished_with_the_copies_of_the_source() -> None:
+    cluster = three_masters()
+    half_migrated(cluster)
+    cluster.nodes[1].data[KEYS[0]] = b"unfinished"
+    looks: list[bytes | None] = []
+    cluster.after = lambda node, command: looks.append(cluster.read(KEYS[0], cluster.nodes[2]))
+    fixed, person = fix(cluster)
+
+    assert fixed, person.seen
+    assert set(looks) == {KEYS[0]}
+    assert_whole(cluster, B)
+
+
+@pytest.mark.parametrize(("replace", "search"), [(False, False), (True, False), (False, True)])
+def test_stale_copies_get_neither_the_slot_nor_the_keys_and_are_named(replace: bool, search: bool) -> None:
+    cluster = three_masters()
+    one, two, _ = cluster.nodes
+    two.importing = {} if search else {SLOT: one.node_id}
+    one.data, two.data = keys(0, 1, 11), {**keys(*range(12)), KEYS[0]: b"old", KEYS[11]: b"old"}
+    fixed, person = fix(cluster, move=MoveOptions(replace=replace), search_multiple_owners=search)
+
+    assert fixed is not search  # The search would find the copies again.
+    assert_whole(cluster, A)
+    assert two.data == {KEYS[0]: b"old", KEYS[11]: b"old"}
+    assert "clients see:\n    - {open}:0\n    - {open}:11\n" in person.seen
+    assert "--replace" not in person.seen + person.complaints
+
+
+# Refusals
+
+
+def changes(cluster: ModelCluster) -> list[list[bytes]]:
+    changing = {b"MIGRATE", b"UNLINK", b"SETSLOT", b"ADDSLOTS", b"DELSLOTS", b"BUMPEPOCH"}
+    return [words for _, words in cluster.trace if changing & set(words[:2])]
+
+
+def test_a_silent_target_without_slots_prevents_the_repair_of_all_slots() -> None:
+    cluster = three_masters()
+    one, two, _ = cluster.nodes
+    new = cluster.add("10.0.0.4", 7000)
+    for node in cluster.nodes:
+        node.known[new.node_id] = new
+    two.importing, one.migrating, new.is_down = {0: one.node_id}, {SLOT: new.node_id}, True
+
+    with pytest.raises(Refused, match=r"10\.0\.0\.4:7000, the target of the migration, does not answer") as refusal:
+        fix(cluster)
+    assert refusal.value.hint == "Start 10.0.0.4:7000 again. Then run fix."
+    assert not changes(cluster)
+
+    fixed, person = fix(cluster, with_unreachable_masters=True)
+    assert fixed
+    assert f"*** Giving up the keys of slot {SLOT} that have moved to 10.0.0.4:7000.\n" in person.seen
+
+
+def test_a_plan_that_the_cluster_has_outdated_does_not_run() -> None:
+    cluster = three_masters()
+    for node in cluster.nodes:
+        del node.owners[SLOT]
+    three = cluster.nodes[2]
+
+    def claims(node: object, command: object) -> None:
+        if node is three and command == [b"CLUSTER", b"INFO"]:  # The last question for the evidence.
+            three.owners[SLOT] = three.node_id
+
+    cluster.after = claims
+    with pytest.raises(Refused, match="The slots have changed"):
+        fix(cluster, "yes")
+    assert not changes(cluster)
+
+
+# Whole moves
+
+
+def granted(cluster: ModelCluster, state: str = "failover-granted") -> None:
+    """Let the source give the slot away, which the target has not claimed yet."""
+    one, two, _ = cluster.nodes
+    move = {"slot_ranges": f"{SLOT}-{SLOT}", "source_node": one.node_id, "target_node": two.node_id, "state": state}
+    one.whole_moves, two.whole_moves = [{**move, "operation": "EXPORT"}], [{**move, "operation": "IMPORT"}]
+    one.owners[SLOT], one.data, two.data = two.node_id, keys(*range(12)), keys(*range(12))
+
+
+@pytest.mark.parametrize(("state", "is_open"), [("failover-granted", True), ("failed", False)])
+def test_check_names_an_open_whole_move_and_finds_no_fault_in_its_slots(state: str, is_open: bool) -> None:
+    cluster = three_masters()
+    granted(cluster, state)
+    person = person_at(cluster)
+    findings = run_check(person.context, load_view(person.context, cluster.nodes[0].address))
+
+    assert findings.is_healthy is is_open
+    assert person.seen.count(f"*** Slots [{SLOT}] are moving as a whole from {A} to {B} ({state}).\n") == is_open
+
+
+def test_fix_repairs_other_slots_and_leaves_those_of_a_whole_move_alone() -> None:
+    cluster = three_masters()
+    granted(cluster)
+    cluster.nodes[2].importing = {0: cluster.nodes[0].node_id}
+    fixed, person = fix(cluster, "yes", search_multiple_owners=True)
+
+    assert fixed, person.seen
+    assert f">>> Leaving [{SLOT}] alone" in person.seen
+    assert {words[2] for words in changes(cluster)} == {b"0"}

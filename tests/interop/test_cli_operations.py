@@ -414,7 +414,7 @@ def test_a_key_on_both_sides_with_two_values(masters: ClusterFixture) -> None:
     assert "*** Found 1 key(s) in both source node and target node having different values." in stopped.stdout
     assert "    - {06S}key\n" in stopped.stdout
 
-    assert hashslot_cli("fix", masters.nodes[0].address, "--replace").returncode == 0
+    assert hashslot_cli("fix", masters.nodes[0].address).returncode == 0
     assert masters.nodes[1].call("GET", "{06S}key") == b"the source's"
 
 

@@ -1,0 +1,255 @@
+"""The plan of ``fix``: for each damaged slot its owner, and the way on which its keys get there.
+
+Role        Pure functions from the evidence to a plan. fix_evidence.py reads the evidence, and fix.py runs the plan.
+Invariants  The copy of a key that clients see stays. That is the owner's copy, also while the owner migrates the slot.
+            A slot leaves its owner only if the owner itself migrates it. The number of keys decides only about a slot
+            that has no owner.
+Shards      An open slot names a node. If that node has been replaced, its successor is meant.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+
+import attrs
+
+_TRY_AGAIN = "Run fix again when the nodes have heard of each other. If that does not happen, check their bus ports."
+
+
+@attrs.frozen(eq=False)
+class Node:
+    """The facts about one node. Of a node that does not answer, only the first five are known."""
+
+    node_id: str
+    address: str
+    answers: bool = True
+    master_id: str | None = None
+    epoch: int = 0
+    owners: Mapping[int, str] = attrs.field(factory=dict)
+    """The owner of each slot according to this node."""
+    known_masters: frozenset[str] = frozenset()
+    migrating: Mapping[int, str] = attrs.field(factory=dict)
+    importing: Mapping[int, str] = attrs.field(factory=dict)
+    keys: Mapping[int, Mapping[int, int]] = attrs.field(factory=dict)
+    """The number of keys by slot and database, for the damaged slots. It has no zeros."""
+    databases: frozenset[int] = frozenset({0})
+    """The databases that this node has, of those with keys in a damaged slot."""
+    was_replica: bool = False
+    is_durable: bool = False
+
+    def claims(self, slot: int) -> bool:
+        return self.owners.get(slot) == self.node_id
+
+    def has_open(self, slot: int) -> bool:
+        return slot in self.migrating or slot in self.importing
+
+    def key_count(self, slot: int) -> int:
+        return sum(self.keys.get(slot, {}).values())
+
+
+@attrs.frozen
+class Repair:
+    """The steps for one slot, in the order of the fields."""
+
+    slot: int
+    owner: Node
+    rivals: tuple[Node, ...] = ()
+    """The other masters that claim the slot. They give it up, and keep their keys."""
+    takes_slot: bool = False
+    """True if the owner claims the slot under a new epoch."""
+    misinformed: tuple[Node, ...] = ()
+    """The masters that have a part in the repair, and must be told the owner first."""
+    target: Node | None = None
+    """The master to which the owner's migration is finished. The owner's keys replace the copies there."""
+    holders: tuple[Node, ...] = ()
+    """The other masters that have keys. The final owner gets the keys that it lacks."""
+    opened: tuple[Node, ...] = ()
+    """The masters on which the slot is open."""
+    given_up: Node | None = None
+    """The target that does not answer, if the user has chosen to go on without its keys."""
+
+    @property
+    def final_owner(self) -> Node:
+        return self.target or self.owner
+
+
+@attrs.frozen
+class Obstacle:
+    """The reason why a slot cannot be repaired now, and the user's remedy."""
+
+    slot: int
+    cause: str
+    remedy: str
+
+
+@attrs.frozen
+class Plan:
+    """The repairs of all slots. With any obstacle, none of them may run."""
+
+    repairs: tuple[Repair, ...]
+    obstacles: tuple[Obstacle, ...]
+
+
+def plan_repairs(nodes: Sequence[Node], slots: Iterable[int], rng: random.Random, *, gives_up: bool = False) -> Plan:
+    """Plan the repair of ``slots``. ``gives_up``: the keys of masters that do not answer count as lost."""
+    planner = _Planner(nodes, rng, gives_up)
+    results = [planner.plan(slot) for slot in sorted(slots)]
+    return Plan(
+        tuple(result for result in results if isinstance(result, Repair)),
+        tuple(result for result in results if isinstance(result, Obstacle)),
+    )
+
+
+class _Planner:
+    def __init__(self, nodes: Sequence[Node], rng: random.Random, gives_up: bool) -> None:
+        self._rng, self._gives_up = rng, gives_up
+        self._by_id = {node.node_id: node for node in nodes}
+        self._answering = [node for node in nodes if node.answers]
+        self._masters = [node for node in self._answering if node.master_id is None]
+        self._credited: dict[str, set[int]] = {}
+        """The slots that any node gives to each node."""
+        for node in self._answering:
+            for slot, owner_id in node.owners.items():
+                self._credited.setdefault(owner_id, set()).add(slot)
+        self._successors = {node: heir for node in nodes if (heir := self._successor(node))}
+
+    def plan(self, slot: int) -> Repair | Obstacle:
+        claimants = [node for node in self._masters if node.claims(slot)]
+        involved = [node for node in self._masters if node.claims(slot) or node.has_open(slot) or slot in node.keys]
+        for node in involved:
+            if heir := self._successors.get(node):
+                return Obstacle(slot, f"{node.address} has not heard that {heir.address} has replaced it", _TRY_AGAIN)
+        owner = self._best_claimant(slot, claimants) if claimants else self._new_owner(slot, involved)
+        target = self._target(slot, owner, involved)
+        for away in (self._absent_owner(slot, owner), target):
+            if away and not away.answers and (obstacle := self._absence(slot, away, is_target=away is target)):
+                return obstacle
+        given_up = target if target and not target.answers else None
+        if target is owner or (target and slot not in target.importing and slot not in target.keys):
+            target = None
+        others = [node for node in involved if node is not owner]
+        repair = Repair(
+            slot,
+            owner,
+            rivals=tuple(node for node in claimants if node is not owner),
+            takes_slot=claimants != [owner],
+            misinformed=tuple(node for node in others if node.owners.get(slot) != owner.node_id),
+            target=target,
+            # A client can still create a key on a master that claims or imports the slot.
+            holders=tuple(
+                node
+                for node in others
+                if node is not target and (slot in node.keys or slot in node.importing or node.claims(slot))
+            ),
+            opened=tuple(node for node in involved if node.has_open(slot)),
+            given_up=given_up,
+        )
+        return _stranger(repair) or _missing_database(repair) or _durable_end(repair) or repair
+
+    # Shards
+
+    def _successor(self, node: Node) -> Node | None:
+        """Return the master that claims all slots of ``node`` under a greater epoch, unless they migrate there."""
+        slots = self._credited.get(node.node_id)
+        if not slots or node.master_id is not None:
+            return None
+        for heir in self._masters:
+            is_target = all(node.migrating.get(slot) == heir.node_id for slot in slots)
+            if heir.epoch > node.epoch and not is_target and all(map(heir.claims, slots)):
+                return heir
+        return None
+
+    def _master_of(self, node_id: str | None) -> Node | None:
+        """Return the present master of a node's shard, which may not answer; None for an unknown node."""
+        node = self._by_id.get(node_id or "")
+        for _ in self._by_id:  # During a failover, two nodes can name each other.
+            following = node and (self._successors.get(node) or self._by_id.get(node.master_id or ""))
+            if following is None:
+                break
+            node = following
+        return node
+
+    def _replicas_of(self, master: Node) -> list[Node]:
+        return [node for node in self._answering if node.master_id == master.node_id]
+
+    # Owners
+
+    def _votes(self, slot: int) -> Counter[Node | None]:
+        return Counter(self._master_of(node.owners[slot]) for node in self._answering if slot in node.owners)
+
+    def _best_claimant(self, slot: int, claimants: Sequence[Node]) -> Node:
+        """Return the claimant that has finished an import, or else the one that most nodes name."""
+        targets = {self._master_of(node.migrating.get(slot)) for node in claimants}
+        votes = self._votes(slot)
+        return max(claimants, key=lambda node: (node in targets, votes[node], node.epoch))
+
+    def _new_owner(self, slot: int, involved: Sequence[Node]) -> Node:
+        """Choose the owner of a slot that no master claims: its last owner, or else the master with most keys."""
+        if not involved:
+            return self._rng.choice([node for node in self._masters if node not in self._successors])
+        votes = self._votes(slot)
+        # A source that was told the new owner before its target names that target.
+        heirs = {self._master_of(node.owners.get(slot)) for node in votes if node and node.answers}
+        return max(involved, key=lambda node: (node in heirs, votes[node], node.key_count(slot)))
+
+    def _absent_owner(self, slot: int, owner: Node) -> Node | None:
+        """Return a master that does not answer, and has a better right to the slot than ``owner``."""
+        absent = (node for node in self._votes(slot) if node and not node.answers)
+        return next((node for node in absent if node.epoch > owner.epoch or not owner.claims(slot)), None)
+
+    # Migrations
+
+    def _target(self, slot: int, owner: Node, involved: Sequence[Node]) -> Node | None:
+        """Return the present master of the shard to which ``owner`` migrates the slot."""
+        target = self._master_of(owner.migrating.get(slot)) if owner.claims(slot) else None
+        if target is None or target.answers or target.node_id in self._credited or self._replicas_of(target):
+            return target
+        # Redis 7.0 does not tell who has replaced a dead master. Only a former replica can have the keys that moved.
+        heirs = [node for node in involved if node is not owner and node.was_replica and node.epoch > target.epoch]
+        return heirs[0] if len(heirs) == 1 else target
+
+    def _absence(self, slot: int, away: Node, *, is_target: bool) -> Obstacle | None:
+        replicas = self._replicas_of(away)
+        if self._gives_up and not (is_target and replicas):
+            return None
+        role = "the target of the migration" if is_target else "the owner"
+        remedy = f"Start {away.address} again"
+        if replicas:
+            remedy += f", or let its replica {replicas[0].address} take over (CLUSTER FAILOVER TAKEOVER)"
+        return Obstacle(slot, f"{away.address}, {role}, does not answer and may have keys", f"{remedy}. Then run fix.")
+
+
+def _transfers(repair: Repair) -> list[tuple[Node, Node]]:
+    """Return the pairs of nodes between which keys move, the sender first."""
+    migration = [(repair.owner, repair.target)] if repair.target else []
+    return migration + [(node, repair.final_owner) for node in repair.holders]
+
+
+def _stranger(repair: Repair) -> Obstacle | None:
+    """Find a node that would refuse CLUSTER SETSLOT, because it does not know the other end as a master."""
+    pairs = _transfers(repair) + [(node, repair.owner) for node in (*repair.misinformed, repair.target) if node]
+    for node, other in pairs:
+        if other.master_id is not None or other.node_id not in node.known_masters:
+            return Obstacle(repair.slot, f"{node.address} does not know {other.address} as a master", _TRY_AGAIN)
+    return None
+
+
+def _missing_database(repair: Repair) -> Obstacle | None:
+    for sender, receiver in _transfers(repair):
+        if missing := set(sender.keys.get(repair.slot, ())) - receiver.databases:
+            return Obstacle(
+                repair.slot,
+                f"{sender.address} has keys in database {max(missing)}, which {receiver.address} does not have",
+                f"{receiver.address} needs 'cluster-databases {max(missing) + 1}'. Redis has only database 0.",
+            )
+    return None
+
+
+def _durable_end(repair: Repair) -> Obstacle | None:
+    """Find a migration that would have to be opened anew, which a durable shard refuses."""
+    owner, target = repair.owner, repair.target
+    if target and (owner.is_durable or target.is_durable) and owner.migrating[repair.slot] != target.node_id:
+        return Obstacle(repair.slot, f"{owner.address} has not heard that {target.address} is the target", _TRY_AGAIN)
+    return None
