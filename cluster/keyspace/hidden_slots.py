@@ -11,6 +11,7 @@ Units       Sets of slots are numbers with one bit for each slot.
 from __future__ import annotations
 
 import random
+from itertools import compress
 from typing import Final
 
 from cluster.native.table import Table
@@ -57,7 +58,7 @@ class HiddenSlots:
 
     def count_visible(self, table: Table) -> int:
         """Return the number of visible keys."""
-        return len(table) - sum(map(table.slot_size, self._slots)) if len(table) else 0
+        return len(table) - sum(table.slot_sizes(self._slots)) if len(table) else 0
 
     def count_visible_expiring(self, table: Table) -> int:
         """Return the number of visible keys with an expiry time.
@@ -66,16 +67,19 @@ class HiddenSlots:
         """
         if not (self._slots and table.expiring):
             return table.expiring
-        visible = self.count_visible(table)
+        sizes = table.slot_sizes(self._slots)
+        visible = len(table) - sum(sizes)
+        if not visible or table.expiring == len(table):
+            return visible
         hidden = uncounted = 0
         allowance = KEYS_TO_COUNT
-        for slot in filter(table.slot_size, self._slots):
+        for slot, size in compress(zip(self._slots, sizes, strict=True), sizes):
             count = table.slot_expiring(slot, False)
-            if count is None and table.slot_size(slot) <= allowance:
-                allowance -= table.slot_size(slot)
+            if count is None and size <= allowance:
+                allowance -= size
                 count = table.slot_expiring(slot, True)
             if count is None:
-                uncounted += table.slot_size(slot)
+                uncounted += size
             else:
                 hidden += count
         others = table.expiring - hidden
@@ -107,7 +111,8 @@ class HiddenSlots:
                 return key
         if not self.count_visible(table):
             return None
-        slots = list(filter(table.slot_size, bits_to_slots(_ALL_SLOTS & ~self.bits)))
+        slots = bits_to_slots(_ALL_SLOTS & ~self.bits)
+        slots = list(compress(slots, table.slot_sizes(slots)))
         for slot in self._rng.sample(slots, min(len(slots), _SPARE_KEYS)):
             spare += table.slot_keys(slot, _SPARE_KEYS)
             if len(spare) >= _SPARE_KEYS:

@@ -6,6 +6,7 @@ because the table knows them. Units: bytes.
 
 from __future__ import annotations
 
+from itertools import compress
 from typing import Final
 
 from cluster.native.table import LARGE_BYTES, Table
@@ -16,8 +17,8 @@ SAMPLES: Final = 500
 
 def measure(table: Table, slots: list[int]) -> tuple[int, int]:
     """Return the number of keys in these slots, and their memory. Read ``table.memory_bytes`` before the call."""
-    used = list(filter(table.slot_size, slots))
-    count = sum(map(table.slot_size, used))
+    sizes = table.slot_sizes(slots)
+    used, count = list(compress(slots, sizes)), sum(sizes)
     if count <= SAMPLES:
         return count, sum(table.key_bytes(key) for slot in used for key in table.slot_keys(slot, -1))
     sample = list(map(table.key_bytes, _sample(table, used, count)))
@@ -40,9 +41,9 @@ def _sample(table: Table, slots: list[int], count: int) -> list[bytes]:
     if len(keys) >= SAMPLES // 10:
         return keys
     passed = 0
-    for slot in slots:  # Each slot contributes by its size.
+    for slot, size in zip(slots, table.slot_sizes(slots), strict=True):  # Each slot contributes by its size.
         taken = passed * SAMPLES // count
-        passed += table.slot_size(slot)
+        passed += size
         if share := passed * SAMPLES // count - taken:
             keys += table.slot_keys(slot, share)
     return keys

@@ -1095,6 +1095,17 @@ static PyObject *slot_size(Table *table, PyObject *number)
     return slot < 0 ? NULL : PyLong_FromUnsignedLong(table->slot_counts[slot]);
 }
 
+static PyObject *slot_sizes(Table *table, PyObject *slots)
+{
+    PyObject *sizes = PySequence_List(slots);
+    for (Py_ssize_t index = 0; sizes && index < PyList_GET_SIZE(sizes); index++) {
+        PyObject *size = slot_size(table, PyList_GET_ITEM(sizes, index));
+        if (!size || PyList_SetItem(sizes, index, size))
+            Py_CLEAR(sizes);
+    }
+    return sizes;
+}
+
 static PyObject *slot_keys(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
     if (nargs != 2) {
@@ -1245,6 +1256,7 @@ static PyMethodDef table_methods[] = {
     METHOD("scan", scan_keys, METH_FASTCALL),
     METHOD("part", part, METH_FASTCALL),
     METHOD("slot_size", slot_size, METH_O),
+    METHOD("slot_sizes", slot_sizes, METH_O),
     METHOD("slot_keys", slot_keys, METH_FASTCALL),
     METHOD("drain_slot", drain_slot, METH_FASTCALL),
     METHOD("count_by_slot", count_by_slot, METH_O),

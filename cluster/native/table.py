@@ -17,7 +17,7 @@ from __future__ import annotations
 import random
 import sys
 from heapq import heapify, heappop, heappush
-from itertools import islice
+from itertools import islice, repeat
 from typing import Any, Final
 
 from cluster.native import kernel
@@ -257,12 +257,15 @@ class Table:
         keys = [members.popitem()[0] for _ in range(min(count, len(members)))]
         if not members:
             del slots[slot]
-        self._slots = None  # The keys have left their slot, so remove() need not compute it.
+        most_keys = max(self._most_keys, len(self._values))
+        self._slots, self._most_keys = None, 0  # So remove() neither computes the slot nor copies the dicts.
         try:
             for key in keys:
                 self.remove(key)
         finally:
-            self._slots = slots
+            self._slots, self._most_keys = slots, most_keys
+        if most_keys > _FEW_KEYS + _SPARSE**2 * len(self._values):  # Further keys follow, and a later copy is shorter.
+            self._shrink()
         return keys
 
     def _all_keys(self) -> list[bytes]:
@@ -528,6 +531,11 @@ class Table:
         """Return the number of keys in a hash slot."""
         assert self._slots is not None
         return len(self._slots.get(slot, ()))
+
+    def slot_sizes(self, slots: list[int]) -> list[int]:
+        """Return the number of keys in each of these hash slots."""
+        assert self._slots is not None
+        return list(map(len, map(self._slots.get, slots, repeat(()))))
 
     def slot_keys(self, slot: int, count: int) -> list[bytes]:
         """Return up to ``count`` keys of a hash slot, the newest first; all if it is negative."""

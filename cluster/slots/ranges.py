@@ -90,7 +90,10 @@ def bitmap_to_ranges(bitmap: bytes | bytearray) -> list[SlotRange]:
 
 def bitmap_to_slots(bitmap: bytes | bytearray) -> list[int]:
     """Return the slots that are set in a bitmap, in ascending order."""
-    return list(expand(bitmap_to_ranges(bitmap)))
+    slots: list[int] = []
+    for start, end in bitmap_to_ranges(bitmap):
+        slots += range(start, end + 1)
+    return slots
 
 
 def bits_to_slots(bits: int) -> list[int]:

@@ -102,6 +102,7 @@ slot_calls = st.one_of(
     st.just(("unpark", (len(KEYS),))),
     st.tuples(st.just("count_by_slot"), st.tuples(st.booleans())),
     st.tuples(st.just("slot_expiring"), st.tuples(few_keys.map(key_slot), st.booleans())),
+    st.tuples(st.just("slot_sizes"), st.tuples(st.lists(few_keys.map(key_slot), max_size=3))),
     st.tuples(st.just("drain_slot"), st.tuples(few_keys.map(key_slot), st.integers(0, 3))),
 )
 

@@ -159,5 +159,4 @@ class MoveAdapter:
         if not closed:
             return slots
         self._slots_with_subscribers |= closed
-        spared = set(bits_to_slots(closed))
-        return tuple(slot for slot in slots if slot not in spared)
+        return tuple(sorted(set(slots).difference(bits_to_slots(closed))))

@@ -24,6 +24,8 @@ SLICE_US: Final = 1000
 KEYS_AT_ONCE: Final = 64
 """The most keys in one UNLINK, and between two checks of the time."""
 _REST_MS: Final = 10
+_AGAIN_MS: Final = 1000
+"""The time after which the work begins again if the slots stay doomed, because a load may have replaced the data."""
 
 
 class Trimming:
@@ -33,14 +35,14 @@ class Trimming:
         self._server = server
         self._doomed = 0
         self._left: list[int] = []
-        """The doomed slots that may have keys."""
+        """The slots that the present round has not finished."""
         self._timer: Timer | None = None
 
     def doom(self, slots: int) -> None:
         """Delete the keys of these slots, in place of the previous ones. Then tell the engine."""
         if slots == self._doomed:
             return
-        self._doomed, self._left = slots, bits_to_slots(slots)
+        self._doomed, self._left = slots, []
         if self._timer is not None:
             self._timer.cancel()
         if slots:
@@ -61,18 +63,19 @@ class Trimming:
         if self._must_rest():
             self._continue_in(_REST_MS)
             return
+        wait_ms = _AGAIN_MS
         try:
+            self._left = self._left or bits_to_slots(self._doomed)
             self._delete_until(clock.monotonic_us() + SLICE_US)
+            wait_ms = 1 if self._left else _AGAIN_MS
         except Exception:
             server.report_exception()
-        if self._left:
-            self._continue_in(1)
+        self._continue_in(wait_ms)
         if server.keyspace.effects:
             server.dispatcher.end_unit(is_atomic=False)
         server.reactor.request_flush()
         if not self._left and server.moves is not None:
-            slots, self._doomed = self._doomed, 0
-            server.moves.engine.keys_deleted(slots)
+            server.moves.engine.keys_deleted(self._doomed)
             server.moves.wake()
 
     def _delete_until(self, deadline_us: int) -> None:

@@ -115,3 +115,12 @@ def test_it_stops_when_a_slot_is_no_longer_doomed(master: Master, then: int, rep
     master.trimming.doom(then)
     master.run_slices(10)
     assert (master.database.table.slot_size(key_slot(b"{a}")), master.reports) == (COUNT - KEYS_AT_ONCE, reports)
+
+
+def test_it_begins_again_if_the_slots_stay_doomed(master: Master, still_time: StillTime) -> None:
+    master.trimming.doom(A)
+    master.run_slices(10)
+    master.database.load(b"{a}loaded", b"x", None)
+    still_time.pass_ms(1000)
+    master.run_slices(10)
+    assert (len(master.database), master.reports) == (2 * COUNT, [A, "wake"] * 2)
