@@ -20,7 +20,7 @@ from cluster.replication.stream import StreamError, StreamParser
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command, Flag
 from cluster.slots.hashing import SLOT_COUNT, key_slot
-from cluster.slots.move_effects import ABORT, ACK
+from cluster.slots.move_effects import ABORT, ACK, SNAPSHOT_EOF
 from cluster.slots.ranges import bits_to_ranges
 
 if TYPE_CHECKING:
@@ -35,6 +35,8 @@ _BATCH_MAX: Final = 128
 _BATCH_WORDS_MAX: Final = 1024
 _WORD_BYTES: Final = 48
 """The memory that a word of a command is expected to need, besides its bytes."""
+_IGNORED: Final = (b"ping", b"spublish")
+"""The commands that change no data. The subscribers of a moving slot are at its source."""
 _SHOWN_BYTES: Final = 64
 _MINUS: Final = ord("-")
 
@@ -157,11 +159,14 @@ class ImportStream:
                 self._fail(f"The source has sent '{_shown(argv[2])}' inside a transaction")
             else:
                 self._link.hear(argv[2:])
+            if argv[2].upper() == SNAPSHOT_EOF and not self._link.is_extended:
+                # Valkey's writes assume database 0, although its snapshot can end in another one.
+                self._session.db = self._server.keyspace.databases[0]
         elif name in (b"multi", b"exec"):
             if self._is_in_transaction == (name == b"multi"):
                 self._fail(f"The source has sent an unexpected '{_shown(argv[0])}'")
             self._is_in_transaction = name == b"multi"
-        elif name != b"ping" and not (name == b"select" and self._is_selected(argv)):
+        elif name not in _IGNORED and not (name == b"select" and self._is_selected(argv)):
             row = self._server.commands.resolve_replicated(argv)
             if row is None or row.handler is None:
                 self._fail_with(argv, b"unknown command")
@@ -187,7 +192,8 @@ class ImportStream:
             return b""
         if row.name != b"function|load":
             keys = keys_of(row, argv)
-            if not row.is_write or not keys or row.flags & Flag.ADMIN or row.name == b"migrate":
+            is_write = row.is_write or row.name == b"pfcount"  # It stores its result in the value.
+            if not is_write or not keys or row.flags & Flag.ADMIN or row.name == b"migrate":
                 return b"it is not allowed in a slot migration"
             for key in keys:
                 if not self._slots[key_slot(key)]:
