@@ -30,7 +30,7 @@ from cluster.persistence.slot_snapshot import SlotOrder, UnfitValue
 from cluster.replication.unit_encoding import encode_command
 from cluster.resp.replies import INCOMPLETE, LINE_BYTES_MAX, InvalidReply, ReplyReader
 from cluster.settings import encode_text
-from cluster.slots.move_effects import ABORT, ACK, Link
+from cluster.slots.move_effects import ABORT, ACK, SNAPSHOT_EOF, Link
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -74,6 +74,8 @@ class ExportLinks:
     def send(self, link: Link, words: tuple[bytes, ...]) -> None:
         """Queue CLUSTER SYNCSLOTS with these words."""
         self._connections[link].queue_message(words)
+        if words[0] == SNAPSHOT_EOF:  # Valkey's own writes begin in database 0 here, so a target may return to it.
+            self._writes.select_again(link)
 
     def send_snapshot(self, link: Link) -> None:
         """Queue the snapshot of the link's slots, and their later writes."""

@@ -17,7 +17,7 @@ from cluster.keyspace.effects import FileOnly, Housekeeping
 from cluster.persistence.dump_payload import only_reader
 from cluster.persistence.function_payload import restore_libraries
 from cluster.persistence.slot_snapshot import vector_set_refusal
-from cluster.replication.unit_encoding import encode_command, encode_select
+from cluster.replication.unit_encoding import NO_DATABASE, encode_command, encode_select
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command, CommandTable
 from cluster.slots.hashing import key_slot
@@ -57,6 +57,10 @@ class _Receiver:
                 self._write(encode_select(database))
             self._write(encode_command(tuple(argv)))
 
+    def select_again(self) -> None:
+        if self._database:
+            self._database = NO_DATABASE
+
     def take_library(self, source: bytes) -> None:
         """Send a library, unless the target has it. Otherwise two nodes with moves to each other would echo it."""
         first_line = source.partition(b"\n")[0]
@@ -92,6 +96,11 @@ class SlotWrites:
         gone = self._receivers.pop(link, None)
         if gone is not None:
             self._by_slot = {slot: receiver for slot, receiver in self._by_slot.items() if receiver is not gone}
+
+    def select_again(self, link: Link) -> None:
+        """Let the link's next write be right also if the target has returned to database 0."""
+        if link in self._receivers:
+            self._receivers[link].select_again()
 
     def feed(self, effects: list[tuple[int, list[bytes]]]) -> None:
         """Take the effects of one or more units of execution."""

@@ -219,6 +219,19 @@ def test_a_child_that_dies_leaves_no_complete_snapshot() -> None:
     play(story, rdb_key_save_delay=100_000_000)
 
 
+def test_a_vector_set_fails_a_move_to_valkey_by_its_name() -> None:
+    async def story(source: Source) -> None:
+        source.client.ask("VADD", "vectors", "VALUES", 1, 1, "element")
+        source.link.is_extended = False
+        await source.establish()
+        source.fork()
+        await source.until(lambda: source.link.failure)
+        assert source.link.failure == "Key 'vectors' is a vector set, which Valkey cannot hold"
+        assert not source.link.is_snapshot_sent
+
+    play(story, compatible_with="redis-8.0")
+
+
 def test_a_target_that_does_not_read_stops_the_child_and_the_writes_have_a_limit() -> None:
     async def story(source: Source) -> None:
         links, link, server = source.links, source.link, source.server

@@ -67,6 +67,13 @@ def test_a_link_gets_the_effects_on_its_slots(watched: Watched, requests: str, s
     assert not watched.link.lost
 
 
+def test_the_database_can_be_named_again(watched: Watched) -> None:
+    for requests in ("SET a 1", "INCR a; SELECT 2; SET a 2", "INCR a", "SELECT 0; INCR a"):
+        watched.run(requests)
+        watched.writes.select_again(watched.link)
+    assert watched.sent == encoded("SET a 1; INCR a; SELECT 2; SET a 2; SELECT 2; INCR a; SELECT 0; INCR a")
+
+
 def test_messages_of_shard_channels_stay(watched: Watched) -> None:
     watched.writes.feed([(0, [b"SPUBLISH", b"a", b"text"]), (0, [b"PUBLISH", b"a", b"text"])])
     assert not watched.sent
