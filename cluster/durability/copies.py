@@ -25,7 +25,7 @@ class StreamCopies:
         self._ctx = ctx
         self._replication = replication
         self._durability = durability
-        self._missing_since_ms = 0
+        self._missing_since_ms = self._looked_ms = 0
 
     def is_durable(self) -> bool:
         return self._durability is not None and self._durability.shard.is_active
@@ -46,6 +46,9 @@ class StreamCopies:
     def _are_acknowledged(self, offset: int, now_ms: int) -> bool:
         feed = self._replication.feed
         working = sum(not (node.is_suspected or node.refused_since_ms) for node in self._ctx.state.myself.replicas)
+        if now_ms - self._looked_ms > self._ctx.node_timeout_ms:
+            self._missing_since_ms = 0  # The replica may have been back meanwhile.
+        self._looked_ms = now_ms
         if len(feed.replicas) >= working:
             self._missing_since_ms = 0
         elif not self._missing_since_ms:

@@ -6,8 +6,6 @@ Units       Sets of slots are numbers with one bit for each slot.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from cluster.gossip import slot_config
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
 from cluster.gossip.state import Condition, Node, Todo
@@ -16,10 +14,11 @@ from cluster.slots.move_context import Master
 
 
 class SlotOwners:
-    """The implementation of ``Owners`` for one cluster engine. Its effects leave with the next ``before_sleep``."""
+    """The part of one cluster engine that whole moves use. Its effects leave with the next ``before_sleep``."""
 
     def __init__(self, ctx: Context) -> None:
         self._ctx = ctx
+        self.hooks = ctx.hooks
 
     def my_id(self) -> str:
         return self._ctx.state.myself.node_id
@@ -28,15 +27,14 @@ class SlotOwners:
         state = self._ctx.state
         return state.myself.is_master and not state.lacks_data
 
-    def on_promotion(self, function: Callable[[], None]) -> None:
-        self._ctx.hooks.on_promotion.append(function)
-
     def open_slots_error(self) -> bytes:
+        """Return an error while slots move key by key, or nothing."""
         if self._ctx.state.importing:
             return b"ERR Slots are being manually imported"
         return b"ERR Slots are being manually migrated" if self._ctx.state.migrating else b""
 
     def mine(self) -> int:
+        """Return the slots of this node's shard."""
         master = self._ctx.state.myself.shard_master
         return 0 if master is None else master.slot_bits
 
@@ -45,6 +43,7 @@ class SlotOwners:
         return node is not None and not slots & ~node.slot_bits
 
     def claimed(self, slots: int, by: Peer | None = None) -> int:
+        """Return those of the slots that another master claims; with ``by``, a master of that shard."""
         state, bits = self._ctx.state, 0
         target = None if by is None else self._master(by)
         for node in state.nodes.values():
@@ -64,6 +63,7 @@ class SlotOwners:
         return None if node is None or node.in_handshake else Peer(node_id, node.shard_id)
 
     def master_of(self, peer: Peer) -> Master | None:
+        """Return the present master of the peer's shard, or None if no node of that shard is known."""
         node = self._master(peer)
         if node is None:
             return None
@@ -80,6 +80,7 @@ class SlotOwners:
         return max(nodes, key=lambda one: (one.is_master, one.config_epoch, not one.is_suspected), default=None)
 
     def give(self, slots: int, peer: Peer) -> None:
+        """Stop claiming the slots, and send clients to the peer's shard."""
         ctx, target = self._ctx, self._master(peer)
         slots &= ~self.claimed(slots)
         if not slots:
@@ -91,6 +92,7 @@ class SlotOwners:
         ctx.todo(SAVE_UPDATE)
 
     def take(self, slots: int, former: Peer | None) -> None:
+        """Claim the slots under a new config epoch. A replica notes its master as their owner."""
         ctx, master = self._ctx, self._ctx.state.myself.shard_master
         if master is None:
             return
@@ -104,10 +106,12 @@ class SlotOwners:
                 slot_config.note_whole_import(ctx, slots, source)
 
     def note_moves(self, leaving: int, moving: int) -> None:
+        """Note the slots that the shard has granted, and those of all its open moves."""
         state = self._ctx.state
         state.leaving, state.moving, state.has_open_move = leaving, moving, bool(moving)
 
     def last_slot_may_be_gone(self, peer: Peer) -> None:
+        """Let a master without slots follow the peer, if the settings say so."""
         ctx, state, heir = self._ctx, self._ctx.state, self._master(peer)
         if state.myself.slot_count or state.importing or heir is None or not heir.is_master:
             return

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.errors import CommandError
 from cluster.simulation.durable_node import DurableNode
+from cluster.simulation.durable_world import forget
 from cluster.simulation.machine import Machine
 from cluster.simulation.move_world import MoveWorld
 from cluster.simulation.node import SimulatedNode
@@ -79,6 +80,14 @@ def _flush(world: AnySimulation, machines: list[Machine], _value: int) -> None:
         world.history.flush(node)
 
 
+def _forget_peers(world: AnySimulation, machines: list[Machine], _value: int) -> None:
+    """Let a master forget the nodes with which its moves have begun (CLUSTER FORGET)."""
+    (node,) = machines
+    assert isinstance(world, MoveWorld) and isinstance(node, DurableNode)
+    peers = [world.by_id(entry.peer.node_id) for entry in node.moves.engine.ledger.open.values()]
+    forget(world, [node, *peers], 0)
+
+
 def _reset_move_links(world: AnySimulation, machines: list[Machine], _value: int) -> None:
     """Break the links of a node's moves."""
     for node in machines:
@@ -144,6 +153,7 @@ MOVE_FAULTS: Final[dict[str, Perform]] = {
     "reshard": _reshard,
     "drain": _drain,
     "cancel-moves": _cancel,
+    "forget-peers": _forget_peers,
     "flush-master": _flush,
     "reset-move-links": _reset_move_links,
     "stall-move-links": _stall_move_links,

@@ -19,6 +19,7 @@ ROUND_MS: Final = 2500
 DURATION_MS: Final = 3 * ROUND_MS
 _SETTINGS: Final[Settings] = {"cluster_require_full_coverage": False, "cluster_allow_replica_migration": False}
 _SYNCED: Final[Settings] = _SETTINGS | {"appendfsync": "always"}
+_FORGETFUL: Final[Settings] = _SYNCED | {"cluster_blacklist_ttl": 2}
 
 _USUAL: Final = [
     index
@@ -131,6 +132,7 @@ _ROWS: Final = {
     "moves-mixed": (_row("the same between plain and durable shards", _rounds), _MIXED),
     "moves-drain": (_row("shards give away all slots, and get some back", partial(_rounds, drains_percent=50)), _ALL),
     "moves-flush": (_row("FLUSHALL hits whole moves", partial(_rounds, orders=("flush-master",))), _ALL),
+    "moves-forget": (_row("masters forget their peers", partial(_rounds, orders=("forget-peers",)), _FORGETFUL), _ALL),
     "moves-takeover": (_row("takeovers hit whole moves", partial(_rounds, orders=("take-over",))), _ALL),
 }
 MOVE_SCENARIOS: Final = {name: row for name, (row, _) in _ROWS.items()}

@@ -81,9 +81,13 @@ class Import(Job):
 
     def lose_keys(self) -> None:
         """Note that the keys are gone, so that the source gets no DONE for them."""
-        self._record(self.entry._replace(phase=Phase.FAILED, message="Another master has taken the slots"))
+        cause = "Another master has taken the slots"
         self.close_link()
-        self._enter(State.DENYING)
+        if self.entry.phase is Phase.COMPLETE:
+            self._discard(cause)
+        else:
+            self._record(self.entry._replace(phase=Phase.FAILED, message=cause))
+            self._enter(State.DENYING)
 
     def advance(self) -> None:
         """Take the next step, if it is due."""
@@ -215,8 +219,12 @@ class Import(Job):
     def _denying(self) -> None:
         ctx, entry = self._ctx, self.entry
         if self.link is not None:
-            if entry.slots & ctx.owners.mine():  # A successor can have the slots without the keys.
-                ctx.owners.give(entry.slots & ctx.owners.mine(), entry.peer)
+            if mine := entry.slots & ctx.owners.mine():  # A successor can have the slots without the keys.
+                if ctx.data.size_of(mine).keys:
+                    self._record(entry._replace(phase=Phase.DISCARDED))
+                    self._enter(State.DELETING)
+                    return
+                ctx.owners.give(mine, entry.peer)
                 self._entered()
             if not self._is_safe():
                 return

@@ -7,14 +7,17 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from typing import Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 import attrs
 
 from cluster.settings import Settings
-from cluster.slots.ledger import Entry, Ledger, Peer
+from cluster.slots.ledger import Entry, Ledger
 from cluster.slots.move_effects import ABORT, ACK, Close, Effect, Link, Log, Record, Send
 from cluster.slots.ranges import bits_to_ranges
+
+if TYPE_CHECKING:
+    from cluster.failover.slot_owners import SlotOwners
 
 ACK_MS: Final = 1000
 FLUSHED: Final = "Data was flushed"
@@ -37,45 +40,6 @@ class Master(NamedTuple):
     is_working: bool
     is_hashslot: bool
     is_durable: bool
-
-
-class Owners(Protocol):
-    """The owners of the slots, as this node knows them (cluster.failover.slot_owners)."""
-
-    def my_id(self) -> str: ...
-
-    def is_master(self) -> bool: ...
-
-    def on_promotion(self, function: Callable[[], None]) -> None:
-        """Call ``function`` whenever this node becomes its shard's master, before it claims any slot."""
-
-    def open_slots_error(self) -> bytes:
-        """Return an error while slots move key by key, or nothing."""
-
-    def peer(self, node_id: str) -> Peer | None: ...
-
-    def is_owner(self, node_id: str, slots: int) -> bool: ...
-
-    def mine(self) -> int:
-        """Return the slots of this node's shard."""
-
-    def claimed(self, slots: int, by: Peer | None = None) -> int:
-        """Return those of the slots that another master claims; with ``by``, a master of that shard."""
-
-    def master_of(self, peer: Peer) -> Master | None:
-        """Return the present master of the peer's shard, or None if no node of that shard is known."""
-
-    def give(self, slots: int, peer: Peer) -> None:
-        """Stop claiming the slots, and send clients to the peer's shard."""
-
-    def take(self, slots: int, former: Peer | None) -> None:
-        """Claim the slots under a new config epoch. A replica notes its master as their owner."""
-
-    def note_moves(self, leaving: int, moving: int) -> None:
-        """Note the slots that the shard has granted, and those of all its open moves."""
-
-    def last_slot_may_be_gone(self, peer: Peer) -> None:
-        """Let a master without slots follow the peer, if the settings say so."""
 
 
 class Copies(Protocol):
@@ -119,7 +83,7 @@ class MoveContext:
     """The state and the services that a job may use."""
 
     settings: Settings
-    owners: Owners
+    owners: SlotOwners
     copies: Copies
     data: DataFacts
     rng: random.Random

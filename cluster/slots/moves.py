@@ -12,17 +12,20 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from cluster.errors import CommandError
 from cluster.settings import Settings
 from cluster.slots.exports import CANCELLED, Export
 from cluster.slots.imports import Import
 from cluster.slots.ledger import ENDED_MAX, ENDS, Entry, Ledger, Peer, Phase
-from cluster.slots.move_context import FLUSHED, Copies, DataFacts, MoveContext, Owners, Size
+from cluster.slots.move_context import FLUSHED, Copies, DataFacts, MoveContext, Size
 from cluster.slots.move_effects import Effect, Link, Restrict
 from cluster.slots.move_requests import Greeting
 from cluster.slots.ranges import lowest_slot
+
+if TYPE_CHECKING:
+    from cluster.failover.slot_owners import SlotOwners
 
 TICK_MS: Final = 100
 MOVES_MAX: Final = 256
@@ -35,14 +38,16 @@ _DOOMED: Final = (Phase.RELEASED, Phase.DISCARDED)
 class Moves:
     """The whole moves of one node."""
 
-    def __init__(self, settings: Settings, owners: Owners, copies: Copies, data: DataFacts, rng: random.Random) -> None:
+    def __init__(
+        self, settings: Settings, owners: SlotOwners, copies: Copies, data: DataFacts, rng: random.Random
+    ) -> None:
         self._ctx = MoveContext(settings, owners, copies, data, rng)
         self.jobs: dict[str, Export | Import] = {}
         """The work of a master, by the name of the move."""
         self.finished: dict[str, Export | Import] = {}
         """The jobs that this process has ended, for reports."""
         self.restriction = Restrict()
-        owners.on_promotion(self._on_promotion)
+        owners.hooks.on_promotion.append(self._on_promotion)
 
     @property
     def ledger(self) -> Ledger:
@@ -215,10 +220,11 @@ class Moves:
         job = self.jobs.get(name)
         if job is None:
             entry = ctx.ledger.find(name)
-            # Another attempt may have brought the slots. A durable shard gets slots only with their keys.
+            # Another attempt may have brought the slots, and some may have moved on since.
+            # A durable shard gets slots only with their keys.
             kept = ctx.owners.mine() & (-1 if entry is None and ctx.copies.is_durable() else ctx.ledger.imported())
             if entry is None or entry.phase is Phase.FAILED:
-                phase = Phase.FAILED if greeting.slots & ~kept else Phase.SUCCESS
+                phase = Phase.SUCCESS if greeting.slots & kept else Phase.FAILED
                 entry = Entry(name, False, phase, greeting.slots, peer, 0)
             job = None if entry.is_export else Import(ctx, entry)
         if not isinstance(job, Import) or job.entry.slots != greeting.slots:
