@@ -1056,6 +1056,16 @@ static int put_item(PyObject *dict, PyObject *key, PyObject *value)
     return is_stored;
 }
 
+static int copy_entry(const Table *table, const Item *entry, PyObject *values, PyObject *expiries)
+{
+    PyObject *key = key_of(entry);
+    int is_complete = put_item(values, key, key ? value_of(entry) : NULL);
+    if (is_complete && entry->expiry)
+        is_complete = put_item(expiries, key, PyLong_FromLongLong(EXPIRIES(table)[entry->expiry - 1].at_ms));
+    Py_XDECREF(key);
+    return is_complete;
+}
+
 static PyObject *part(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
     size_t place = nargs == 2 ? PyLong_AsSize_t(args[0]) : 0, count = nargs == 2 ? PyLong_AsSize_t(args[1]) : 0;
@@ -1065,14 +1075,8 @@ static PyObject *part(Table *table, PyObject *const *args, Py_ssize_t nargs)
     }
     PyObject *values = PyDict_New(), *expiries = PyDict_New();
     int is_complete = values && expiries;
-    for (; is_complete && count && place < table->index.count; count--, place++) {
-        const Item *entry = ENTRIES(&table->index)[place];
-        PyObject *key = key_of(entry);
-        is_complete = put_item(values, key, key ? value_of(entry) : NULL);
-        if (is_complete && entry->expiry)
-            is_complete = put_item(expiries, key, PyLong_FromLongLong(EXPIRIES(table)[entry->expiry - 1].at_ms));
-        Py_XDECREF(key);
-    }
+    for (; is_complete && count && place < table->index.count; count--, place++)
+        is_complete = copy_entry(table, ENTRIES(&table->index)[place], values, expiries);
     PyObject *result = is_complete ? PyTuple_Pack(2, values, expiries) : NULL;
     Py_XDECREF(values);
     Py_XDECREF(expiries);
@@ -1104,6 +1108,33 @@ static PyObject *slot_sizes(Table *table, PyObject *slots)
             Py_CLEAR(sizes);
     }
     return sizes;
+}
+
+static PyObject *slots_part(Table *table, PyObject *slots)
+{
+    if (!PyList_CheckExact(slots)) {
+        PyErr_SetString(PyExc_TypeError, "slots_part(slots: list)");
+        return NULL;
+    }
+    PyObject *values = PyDict_New(), *expiries = PyDict_New();
+    int is_complete = values && expiries;
+    for (Py_ssize_t place = 0; is_complete && place < PyList_GET_SIZE(slots); place++) {
+        int slot = read_slot(table, PyList_GET_ITEM(slots, place));
+        is_complete = slot >= 0;
+        for (Item *entry = is_complete ? table->slots[slot] : NULL, *next; is_complete && entry; entry = next) {
+            /* The entries of a slot lie far apart. The next one is loaded while this one is copied. */
+            if ((next = link_of(entry)->next))
+                for (size_t line = 0; line < 3; line++)
+                    __builtin_prefetch((const void *)((uintptr_t)link_of(next) + 64 * line));
+            if (entry->expiry)
+                __builtin_prefetch(&EXPIRIES(table)[entry->expiry - 1]);
+            is_complete = copy_entry(table, entry, values, expiries);
+        }
+    }
+    PyObject *result = is_complete ? PyTuple_Pack(2, values, expiries) : NULL;
+    Py_XDECREF(values);
+    Py_XDECREF(expiries);
+    return result;
 }
 
 static PyObject *slot_keys(Table *table, PyObject *const *args, Py_ssize_t nargs)
@@ -1257,6 +1288,7 @@ static PyMethodDef table_methods[] = {
     METHOD("part", part, METH_FASTCALL),
     METHOD("slot_size", slot_size, METH_O),
     METHOD("slot_sizes", slot_sizes, METH_O),
+    METHOD("slots_part", slots_part, METH_O),
     METHOD("slot_keys", slot_keys, METH_FASTCALL),
     METHOD("drain_slot", drain_slot, METH_FASTCALL),
     METHOD("count_by_slot", count_by_slot, METH_O),

@@ -522,7 +522,13 @@ class Table:
 
     def part(self, first: int, count: int) -> tuple[dict[bytes, Any], dict[bytes, int]]:
         """Return the values and the expiry times of ``count`` keys from a place on; fewer at the end."""
-        keys = self._all_keys()[first : first + count]
+        return self._part_of(self._all_keys()[first : first + count])
+
+    def slots_part(self, slots: list[int]) -> tuple[dict[bytes, Any], dict[bytes, int]]:
+        """Return the values and the expiry times of all keys in these hash slots, in the order of :meth:`slot_keys`."""
+        return self._part_of([key for slot in slots for key in self.slot_keys(slot, -1)])
+
+    def _part_of(self, keys: list[bytes]) -> tuple[dict[bytes, Any], dict[bytes, int]]:
         return {key: self._values[key] for key in keys}, {
             key: self._expiries[key] for key in keys if key in self._expiries
         }

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain, islice
+from itertools import islice
 from typing import Any, Final
 
 import attrs
@@ -19,10 +19,13 @@ from cluster.keyspace.database import Database, Keyspace
 from cluster.keyspace.streams import StreamValue
 from cluster.keyspace.vector_sets import VectorSetValue
 from cluster.native.kernel import id_text
+from cluster.native.table import Table
 from cluster.persistence.aof_base_writer import commands_of, write_table
 from cluster.slots.ranges import bits_to_slots
 
-_KEYS_AT_ONCE: Final = 1024
+_KEYS_AT_ONCE: Final = 512
+WHOLE_SLOT_KEYS_MAX: Final = 50_000
+"""The values of a larger slot are not copied at once, because that would take much memory."""
 
 _encode: Callable[[tuple[bytes, ...]], bytes] = hiredis.pack_command  # type: ignore[assignment]
 
@@ -69,11 +72,27 @@ def write_slots(keyspace: Keyspace, order: SlotOrder, write: Callable[[bytes], o
 def _parts(database: Database, slots: list[int]) -> Iterator[tuple[dict[bytes, Any], dict[bytes, int]]]:
     """Yield the values and the expiry times of the keys in these slots, some keys at a time."""
     table = database.table
-    remaining = chain.from_iterable(reversed(table.slot_keys(slot, -1)) for slot in slots)
+    group: list[int] = []
+    count = 0
+    for slot in slots:
+        size = table.slot_size(slot)
+        if size > WHOLE_SLOT_KEYS_MAX:
+            yield from _parts_of_large_slot(table, slot)
+        elif size:
+            group.append(slot)
+            count += size
+            if count >= _KEYS_AT_ONCE:
+                yield table.slots_part(group)
+                group, count = [], 0
+    if group:
+        yield table.slots_part(group)
+
+
+def _parts_of_large_slot(table: Table, slot: int) -> Iterator[tuple[dict[bytes, Any], dict[bytes, int]]]:
+    remaining = iter(table.slot_keys(slot, -1))
     while keys := list(islice(remaining, _KEYS_AT_ONCE)):
-        times = zip(keys, map(table.expire_at, keys), strict=True) if table.expiring else ()
-        expiries = {key: at_ms for key, at_ms in times if at_ms is not None}
-        yield dict(zip(keys, map(table.peek, keys), strict=True)), expiries
+        expiries = {key: at_ms for key in keys if (at_ms := table.expire_at(key)) is not None}
+        yield {key: table.peek(key) for key in keys}, expiries
 
 
 def _write_rare_types(

@@ -91,6 +91,7 @@ def test_both_tables_do_the_same(compiled: ModuleType, steps: list[Any], has_slo
             first, second = (table for _clock, table in both)
             assert first.slot_size(slot) == second.slot_size(slot)
             assert first.slot_keys(slot, 3) == second.slot_keys(slot, 3)
+            assert first.slots_part([slot, 0]) == second.slots_part([slot, 0])
 
 
 few_keys = st.sampled_from(KEYS[-14:])
@@ -320,6 +321,9 @@ def test_wrong_arguments_raise_exceptions(compiled: ModuleType) -> None:
     for name in ("slot_size", "slot_keys"):
         with pytest.raises((TypeError, ValueError)):
             getattr(table, name)(16384)
+    for slots in (None, ["text"], [0, 16384]):
+        with pytest.raises((TypeError, ValueError)):
+            table.slots_part(slots)
 
 
 def test_looking_ahead_returns_where_to_look_again(compiled: ModuleType) -> None:

@@ -7,6 +7,7 @@ import re
 import pytest
 
 from cluster.keyspace.database import Keyspace
+from cluster.persistence import slot_snapshot
 from cluster.persistence.slot_snapshot import SlotOrder, write_slots
 from cluster.slots.hashing import key_slot
 from tests.support.sessions import ServerHarness
@@ -24,7 +25,7 @@ def test_functions_come_first_and_then_the_keys_of_the_slots_in_all_databases() 
     keyspace = Keyspace(4, has_slots=True)
     for index, key, at_ms in ((0, b"a", 5), (0, b"{a}2", None), (0, b"b", 7), (1, b"b", None), (3, b"a", None)):
         keyspace.databases[index].load(key, b"x", at_ms)
-    commands = "FUNCTION LOAD REPLACE code; SELECT 3; SET a x; SELECT 0; SET a x; PEXPIREAT a 5; SET {a}2 x"
+    commands = "FUNCTION LOAD REPLACE code; SELECT 3; SET a x; SELECT 0; SET {a}2 x; SET a x; PEXPIREAT a 5"
     expected = b"".join(encode(*command.split()) for command in commands.split(";"))
     assert written(keyspace, SlotOrder(SLOT_OF_A, [b"code"])) == (3, expected)
 
@@ -35,12 +36,15 @@ def test_the_commands_end_in_database_0() -> None:
     assert written(keyspace, SlotOrder(SLOT_OF_A))[1].endswith(encode("SELECT", 0))
 
 
-def test_each_key_of_a_large_slot_is_written_once_and_without_select() -> None:
+def test_each_key_of_small_and_large_slots_is_written_once_and_without_select(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(slot_snapshot, "WHOLE_SLOT_KEYS_MAX", 600)
     keyspace = Keyspace(1, has_slots=True)
-    keys = [b"{a}%d" % number for number in range(2500)]
-    for key in keys:
-        keyspace.databases[0].load(key, b"x", None)
-    assert written(keyspace, SlotOrder(SLOT_OF_A)) == (len(keys), b"".join(encode("SET", key, "x") for key in keys))
+    keys = [b"%b%d" % (tag, number) for number in range(1100) for tag in (b"{a}", b"")]
+    expected = [encode("SET", key, "x") for key in keys] + [encode("PEXPIREAT", key, 9) for key in keys[::3]]
+    for number, key in enumerate(keys):
+        keyspace.databases[0].load(key, b"x", None if number % 3 else 9)
+    count, commands = written(keyspace, SlotOrder((1 << 16384) - 1))
+    assert (count, sorted(commands.split(b"*"))) == (len(keys), sorted(b"".join(expected).split(b"*")))
 
 
 @pytest.mark.parametrize("deletion", ["XTRIM a MAXLEN 2", "XTRIM a MAXLEN 0", "XDEL a 1-1 3-1 5-1", "XLEN a"])
