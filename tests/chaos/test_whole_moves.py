@@ -61,7 +61,10 @@ class Move:
         return next((one for one in reports if one[b"slot_ranges"] == b"%d-%d" % (self.slot, self.slot)), {})
 
     def wait_for(self, state: bytes, node: Server) -> None:
-        eventually(lambda: self.report(node).get(b"state") == state, ignore=NOT_YET, message=self.cluster.describe)
+        eventually(lambda: self.report(node).get(b"state") == state, ignore=NOT_YET, message=self._logs)
+
+    def _logs(self) -> str:
+        return "\n".join(line for node in self.cluster.nodes for line in [str(node), *node.log_text().split("\n")[-12:]])
 
     def settle(self) -> None:
         """Wait until no node names a relay's port, and all replicas are in sync."""
