@@ -67,7 +67,8 @@ class SlotOwners:
         node = self._master(peer)
         if node is None:
             return None
-        is_working = node.is_master and node.has_address and not node.is_suspected
+        has_answered = node.answered_link_created_ms != 0  # Before that, its kind and its claims are unknown.
+        is_working = node.is_master and node.has_address and has_answered and not node.is_suspected
         return Master(node.node_id, is_working, node.members != 0, Condition.IS_DURABLE in node.condition)
 
     def _master(self, peer: Peer) -> Node | None:

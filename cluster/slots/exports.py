@@ -153,16 +153,21 @@ class Export(Job):
             self._fail(f"Gave up after {COPIES_MAX} attempts. {cause}")
             return
         self.close_link(cause)
-        attempt = f"{self.entry.name[:28]}{self._ctx.rng.getrandbits(48):012x}"
-        self._record(self.entry._replace(phase=Phase.EXPORTING, attempt=attempt))
+        self._name_new_attempt()
         self._log(f"begins again. {cause}.")
         self.problem, self._connect_ms = cause, self._ctx.now_ms + RETRY_MS * self.copies
         self._goes_by_claims = False
         self._enter(State.CONNECTING)
 
+    def _name_new_attempt(self) -> None:
+        attempt = f"{self.entry.name[:28]}{self._ctx.rng.getrandbits(48):012x}"
+        self._record(self.entry._replace(phase=Phase.EXPORTING, attempt=attempt))
+
     def _connecting(self) -> None:
-        ctx = self._ctx
+        ctx, link = self._ctx, self.link
         reply = self._greet(wire.ESTABLISH)
+        if link is not None and self.link is None and link.sent_ms and not reply:
+            self._name_new_attempt()  # The target may have accepted the name, and then refuses it for good.
         if reply == b"+OK":
             assert self.link is not None
             self.link.takes_data = True

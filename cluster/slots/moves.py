@@ -183,7 +183,9 @@ class Moves:
         ctx, slots = self._ctx, greeting.slots
         self._require_master(1, now_ms)
         peer = self._source(greeting)
-        if slots & ctx.owners.mine() or not ctx.owners.is_owner(greeting.source_id, slots):
+        source = ctx.owners.master_of(peer)
+        is_known = source is not None and source.is_working and source.node_id == greeting.source_id
+        if slots & ctx.owners.mine() or not (is_known and ctx.owners.is_owner(greeting.source_id, slots)):
             raise CommandError(b"ERR Target node does not agree about current slot ownership")
         if slots & ctx.ledger.slots_in() or ctx.ledger.find(greeting.name):
             for job in self.jobs.values():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import re
 import select
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
@@ -19,6 +19,7 @@ from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError, encode
 
 KEYS = 200
+SIDES = ("source", "target")
 PHASES = (b"SNAPSHOT-EOF", b"REQUEST-PAUSE", b"REQUEST-FAILOVER", b"FAILOVER-GRANTED", b"DONE")
 """The messages between source and target. A test stops a move by keeping one of them back."""
 _TAGS = (tag for number in itertools.count() if key_slot(tag := b"{%d}" % number) < 5000)
@@ -64,7 +65,7 @@ class Move:
         eventually(lambda: self.report(node).get(b"state") == state, ignore=NOT_YET, message=self._logs)
 
     def _logs(self) -> str:
-        return "\n".join(line for node in self.cluster.nodes for line in [str(node), *node.log_text().split("\n")[-12:]])
+        return "\n".join(f"{node}\n{node.log_text()[-1500:]}" for node in self.cluster.nodes)
 
     def settle(self) -> None:
         """Wait until no node names a relay's port, and all replicas are in sync."""
@@ -188,13 +189,15 @@ def test_a_flush_ends_the_move(cluster: ClusterFixture) -> None:
     assert move.source.call("MGET", *move.keys) == move.keys
 
 
-def _failures() -> Iterator[Any]:
-    usual = {("kill9", "source", b"FAILOVER-GRANTED"), ("kill9", "target", b"DONE")}
-    for case in itertools.product(("kill9", "stop", "failover"), ("source", "target"), PHASES):
-        yield pytest.param(*case, marks=() if case in usual else pytest.mark.release)
+def _cases(cases: Iterable[tuple[Any, ...]], usual: set[tuple[Any, ...]]) -> list[Any]:
+    """Return the parameters of a test. All but the usual ones run only before a release."""
+    return [pytest.param(*case, marks=() if case in usual else pytest.mark.release) for case in cases]
 
 
-@pytest.mark.parametrize(("event", "side", "message"), list(_failures()))
+@pytest.mark.parametrize(
+    ("event", "side", "message"),
+    _cases(itertools.product(("kill9", "stop", "failover"), SIDES, PHASES), usual={("kill9", "target", b"DONE")}),
+)
 def test_the_move_finishes_after_a_change_of_master(
     cluster: ClusterFixture, event: str, side: str, message: bytes
 ) -> None:
@@ -216,9 +219,9 @@ def test_the_move_finishes_after_a_change_of_master(
     move.assert_moved()
 
 
-@pytest.mark.release
-@pytest.mark.parametrize("side", ["source", "target"])
-@pytest.mark.parametrize("message", PHASES)
+@pytest.mark.parametrize(
+    ("side", "message"), _cases(itertools.product(SIDES, PHASES), usual={("source", b"FAILOVER-GRANTED")})
+)
 def test_the_move_finishes_after_a_restart(side: str, message: bytes) -> None:
     with ClusterFixture(masters=3, appendonly="yes", appendfsync="always") as cluster:
         move = Move(cluster)
@@ -231,7 +234,18 @@ def test_the_move_finishes_after_a_restart(side: str, message: bytes) -> None:
             victim.start()
             assert "I have keys for" not in victim.log_text()
             move.wait_for(b"success", move.source)
+            assert move.slot in cluster.view_of(move.target, on=move.target).slots
         move.assert_moved()
+
+
+def test_the_move_finishes_if_the_reply_to_its_first_message_is_lost() -> None:
+    with ClusterFixture(masters=2) as cluster:
+        move = Move(cluster.calm())
+        with move.relayed() as relay:
+            move.begin_until(relay, b"+OK")
+            relay.mend()
+            relay.release()
+            move.wait_for(b"success", move.source)
 
 
 def test_a_durable_shard_confirms_the_order_when_a_majority_has_it() -> None:
