@@ -21,6 +21,7 @@ Spec        Redis Cluster specification, "Hash slots configuration propagation" 
 from __future__ import annotations
 
 from itertools import takewhile
+from operator import itemgetter
 from typing import Final
 
 from cluster.dialects import IN_VALKEY, changed_in_valkey
@@ -176,8 +177,11 @@ def finish_import(ctx: Context, slot: int) -> None:
 
 def note_whole_import(ctx: Context, slots: int, source: Node) -> None:
     """Remember for a node timeout that these slots have come from ``source``."""
+    imported = ctx.state.imported
+    if imported and ctx.age_ms(max(map(itemgetter(1), imported.values()))) >= ctx.node_timeout_ms:
+        imported.clear()  # Writes wait meanwhile, and an earlier move has left thousands of entries.
     _forget_old_imports(ctx)
-    ctx.state.imported.update(dict.fromkeys(bits_to_slots(slots), (source, ctx.now_ms)))
+    imported.update(dict.fromkeys(bits_to_slots(slots), (source, ctx.now_ms)))
 
 
 def _forget_old_imports(ctx: Context) -> None:

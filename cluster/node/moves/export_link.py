@@ -110,8 +110,9 @@ class ExportLinks:
             return
         if server.scripting.is_busy or server.saving.is_loading or server.keyspace.effects:
             return  # The data set has a part of a unit, whose effects would follow.
-        if connection.begin_snapshot():
-            self._writes.add(connection.link, connection.queue_write)
+        self._writes.add(connection.link, connection.queue_write)  # After the fork, this would copy pages.
+        if not connection.begin_snapshot():
+            self._writes.remove(connection.link)
 
 
 class _Connection:
