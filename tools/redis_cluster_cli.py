@@ -92,12 +92,14 @@ def _check_options(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _key_options(parser: argparse.ArgumentParser) -> None:
+def _key_options(
+    parser: argparse.ArgumentParser, replace_help: str = "overwrite keys that the target has with another value"
+) -> None:
     parser.add_argument(
         "--timeout", type=int, default=60_000, metavar="MS", help="time-out of one MIGRATE (default 60000)"
     )
     parser.add_argument("--pipeline", type=int, default=10, metavar="N", help="keys per MIGRATE (default 10)")
-    parser.add_argument("--replace", action="store_true", help="overwrite keys that the target has with another value")
+    parser.add_argument("--replace", action="store_true", help=replace_help)
 
 
 def _move_options(parser: argparse.ArgumentParser) -> None:
@@ -110,9 +112,9 @@ def _fix_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--fix-with-unreachable-masters",
         action="store_true",
-        help="repair although masters do not answer; their slots are given away",
+        help="repair although masters do not answer; their keys are lost, and their slots given away",
     )
-    _key_options(parser)
+    _key_options(parser, replace_help="no effect: fix always keeps the value that clients see")
 
 
 def _reshard_options(parser: argparse.ArgumentParser) -> None:

@@ -19,6 +19,7 @@ from cluster.admin.databases import total_keys
 from cluster.admin.durable_shards import NO_MAJORITY_ADVICE, silent_member_advice
 from cluster.admin.errors import NodeError
 from cluster.admin.node_table import ALL_SLOTS, NodeRow, ownership, slots_text
+from cluster.admin.open_moves import moves_of, slots_in
 from cluster.admin.versions import version_text
 from cluster.admin.view import ClusterNode, ClusterView, read_nodes
 
@@ -53,6 +54,7 @@ class Facts:
     rows: tuple[NodeRow, ...]
     node_timeout_ms: int | None  # None where CONFIG is not allowed.
     has_open_bus: bool = False  # The bus accepts connections from other machines, without a certificate.
+    moving: frozenset[int] = frozenset()  # The slots of its open whole moves.
 
     def text(self, field: str) -> str:
         """Return a field of INFO or CLUSTER INFO; empty if the node has no such field."""
@@ -79,6 +81,7 @@ def gather(context: Context, view: ClusterView) -> list[Facts]:
                         rows=tuple(read_nodes(node.link)),
                         node_timeout_ms=node_timeout_ms(node),
                         has_open_bus=has_open_bus(node),
+                        moving=slots_in(moves_of(view, node)),
                     )
                 )
             except NodeError as error:
@@ -125,7 +128,7 @@ def examine(facts: Sequence[Facts], unreachable_masters: int = 0) -> list[Findin
 
 
 def _coverage(facts: Sequence[Facts]) -> Iterator[Finding]:
-    missing = ALL_SLOTS - {slot for fact in facts for slot in fact.node.slots}
+    missing = ALL_SLOTS - {slot for fact in facts for slot in fact.node.slots | fact.moving}
     if missing:
         yield Finding(Severity.ERROR, f"{len(missing)} slots have no owner: {slots_text(missing)}", "fix")
 

@@ -212,7 +212,8 @@ class _Planner:
 
     def _absence(self, slot: int, away: Node, *, is_target: bool) -> Obstacle | None:
         replicas = self._replicas_of(away)
-        if self._gives_up and not (is_target and replicas):
+        # A durable shard keeps its slots while any member lives.
+        if self._gives_up and not any(is_target or node.is_durable for node in replicas):
             return None
         role = "the target of the migration" if is_target else "the owner"
         remedy = f"Start {away.address} again"

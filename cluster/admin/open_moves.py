@@ -32,7 +32,7 @@ class OpenMove:
 
 def read_open_moves(view: ClusterView) -> list[OpenMove]:
     """Ask all masters for their open moves. A move that both ends report is listed once, as its source reports it."""
-    moves = [move for node in view.masters for move in _moves_of(view, node)]
+    moves = [move for node in view.masters for move in moves_of(view, node)]
     exported = slots_in([move for move in moves if move.is_export])
     return [move for move in moves if move.is_export or not move.slots <= exported]
 
@@ -42,7 +42,8 @@ def slots_in(moves: list[OpenMove]) -> frozenset[int]:
     return frozenset(slot for move in moves for slot in move.slots)
 
 
-def _moves_of(view: ClusterView, node: ClusterNode) -> list[OpenMove]:
+def moves_of(view: ClusterView, node: ClusterNode) -> list[OpenMove]:
+    """Ask one node for its open moves."""
     node.link.send("CLUSTER", "GETSLOTMIGRATIONS")
     reply = node.link.receive()
     if not isinstance(reply, list):  # Redis does not know the command.

@@ -45,6 +45,7 @@ class ModelNode:
     debug_allowed: bool = True
     takes_several_slots: bool = False  # In one CLUSTER SETSLOT or GETKEYSINSLOT, unlike Redis.
     whole_moves: list[dict[str, str]] | None = None  # None: it knows none, like Redis.
+    outdated_roles: dict[str, str | None] = attrs.field(factory=dict)  # node id → its master, as this node believes.
     is_down: bool = False
     lost_elections: int = 0  # So many failovers of this node find too few votes.
     refuses_restore_for: int = 0  # So many MIGRATEs towards this node find the cluster down.
@@ -128,14 +129,15 @@ class ModelNode:
         return "".join(rows).encode()
 
     def _row(self, node: ModelNode, slot_words: Sequence[str]) -> str:
-        flags = "slave" if node.master_id else "master"
+        master_id = self.outdated_roles.get(node.node_id, node.master_id)
+        flags = "slave" if master_id else "master"
         if node is self:
             flags = "myself," + flags
         words = [
             node.node_id,
             f"{node.address}@{node.address.port + 10000}",
             flags,
-            node.master_id or "-",
+            master_id or "-",
             "0",
             "1683528027000",
             str(node.epoch),

@@ -56,6 +56,14 @@ def test_silent_members_of_a_durable_shard_are_found(state: str, severity: Sever
     assert finding.severity is severity and remedy in finding.advice
 
 
+def test_a_slot_between_the_two_ends_of_a_whole_move_does_not_lack_an_owner() -> None:
+    cluster = healthy()
+    source, target = cluster.nodes[:2]
+    source.owners[7], source.whole_moves = target.node_id, [{"slot_ranges": "7-7", "state": "failover-granted"}]
+
+    assert not any("no owner" in text for text in texts(examine(facts_of(cluster))))
+
+
 def uncovered(cluster: ModelCluster) -> None:
     for node in cluster.nodes:
         del node.owners[7], node.owners[8]

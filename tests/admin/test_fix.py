@@ -277,6 +277,30 @@ def test_a_silent_target_without_slots_prevents_the_repair_of_all_slots() -> Non
     assert f"*** Giving up the keys of slot {SLOT} that have moved to 10.0.0.4:7000.\n" in person.seen
 
 
+def test_a_source_that_has_not_heard_of_its_targets_successor_stays_open_until_it_has() -> None:
+    """A closed source would answer for the keys that have left."""
+    cluster = three_masters()
+    half_migrated(cluster)
+    one, two, _ = cluster.nodes
+    heir = cluster.add("10.0.0.4", 7000)
+    for node in cluster.nodes:
+        node.known[heir.node_id], heir.known[node.node_id] = heir, node
+    heir.master_id, heir.owners, heir.data, two.importing = two.node_id, dict(two.owners), dict(two.data), {}
+    before = dict(one.owners)
+    heir.execute([b"CLUSTER", b"FAILOVER"])
+    one.owners, one.outdated_roles = before, {two.node_id: None, heir.node_id: two.node_id}
+
+    with pytest.raises(Refused, match=f"{A} does not know {heir.address} as a master"):
+        fix(cluster)
+    assert not changes(cluster)
+
+    one.outdated_roles = {}
+    cluster.gossip()
+    fixed, person = fix(cluster)
+    assert fixed, person.seen
+    assert_whole(cluster, str(heir.address))
+
+
 def test_a_plan_that_the_cluster_has_outdated_does_not_run() -> None:
     cluster = three_masters()
     for node in cluster.nodes:

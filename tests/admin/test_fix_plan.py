@@ -153,6 +153,13 @@ def test_the_user_can_give_up_a_target_unless_its_replica_answers() -> None:
     assert isinstance(outcome([*nodes, node("c", master_id="b")], gives_up=True), Obstacle)
 
 
+@pytest.mark.parametrize(("is_durable", "expected"), [(False, Repair), (True, Obstacle)])
+def test_the_user_can_give_up_an_owner_unless_a_durable_replica_answers(is_durable: bool, expected: type) -> None:
+    nodes = [away("a"), node("b"), node("c", master_id="a", is_durable=is_durable)]
+
+    assert isinstance(outcome(nodes, gives_up=True), expected)
+
+
 def test_in_any_constellation_the_agreed_owner_stays_and_all_keys_reach_one_master() -> None:
     def variants(name: str) -> list[Node]:
         first, second = (other for other in "abc" if other != name)
