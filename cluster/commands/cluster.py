@@ -212,6 +212,7 @@ def _set_slots(client: Session, order: Callable[[], list[LocalEffect]]) -> bytes
     """Add or delete slots. In a durable shard, the reply waits for a majority."""
     reply = carry_out(client, order)
     if client.server.durable is not None:
+        cluster_operations(client).announce_durable_slots()
         client.server.durable.slots_were_set()
     return reply
 

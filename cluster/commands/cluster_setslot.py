@@ -76,7 +76,10 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
         return carry_out(client, lambda: operations.follow_set_slot(slots, action, target, now_ms), scope)
 
     def order() -> list[LocalEffect]:
-        effects = [effect for slot in slots for effect in _ACTIONS[action](operations, slot, node_id, now_ms)]
+        admitted = [slot for slot in slots if operations.admit_set_slot(slot, action, target)]
+        if action == b"node" and any(map(state.myself.owns, admitted)):
+            operations.announce_durable_slots()
+        effects = [effect for slot in admitted for effect in _ACTIONS[action](operations, slot, node_id, now_ms)]
         if target is state.myself and action != b"node" and _REFUSES_MYSELF.of(settings):
             raise CommandError(b"ERR Target node is myself")
         return effects
@@ -85,10 +88,11 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
     if isinstance(argv, _Replicated) or state.durable_members:  # A durable shard replicates its slots by itself.
         return carry_out(client, order, scope)
     feed = client.server.replication.feed  # Not the append-only file: nodes.conf has the result.
-    replicas = _replicas_that_follow(client) if has_options else []
+    is_postponed = action == b"node" and operations.is_postponed(slots, target)
+    replicas = _replicas_that_follow(client) if has_options and not is_postponed else []
     if not replicas:
         reply = carry_out(client, order, scope)
-        if state.myself.is_master:
+        if state.myself.is_master and not is_postponed:
             feed.feed_without_database(bulk_array([b"PING", NOTE + b" ".join(argv[2:end])]))
         return reply
     _try_out(client, order, scope)

@@ -15,7 +15,7 @@ from typing import Final
 
 from cluster.dialects import IN_NEWER
 from cluster.errors import CommandError
-from cluster.failover import election, epochs, manual
+from cluster.failover import durable_slots, election, epochs, manual
 from cluster.gossip import membership, open_slots, outgoing, slot_config
 from cluster.gossip.effects import EmptyDatabase, LocalEffect, LogLevel, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
@@ -86,7 +86,9 @@ class ClusterOperations:
         before the invalid one are checked first then, as in Redis.
         """
         ctx = self._at(now_ms)
-        for slot in self._checked_slots(ranges, must_be_assigned=False):
+        slots = self._checked_slots(ranges, must_be_assigned=False)
+        durable_slots.check_unclaimed(ctx, slots)
+        for slot in slots:
             ctx.state.set_importing(slot, None)
             ctx.assign_slot(slot, ctx.state.myself)
         return self._done()
@@ -168,6 +170,26 @@ class ClusterOperations:
             slot_config.finish_import(ctx, slot)
             ctx.todo(Todo.ANNOUNCE)
         return self._done_with_open_slot()
+
+    def admit_set_slot(self, slot: int, action: bytes, other: Node | None) -> bool:
+        """Return whether a client's CLUSTER SETSLOT runs now, in view of durable shards. Raises CommandError."""
+        ctx = self._ctx
+        if other is None or other.is_replica:
+            return True  # The order itself refuses this.
+        if action == b"node":
+            return not (other.is_myself and durable_slots.postpones_taking(ctx, slot))
+        is_import = action == b"importing"
+        if ctx.state.myself.owns(slot) is not is_import:
+            durable_slots.check_opening(ctx, slot, other, is_import=is_import)
+        return True
+
+    def is_postponed(self, slots: list[int], target: Node | None) -> bool:
+        """Return whether CLUSTER SETSLOT NODE must wait for a durable source. Replicas then hear of it by gossip."""
+        return target is self._ctx.state.myself and durable_slots.has_claimant(self._ctx, slots)
+
+    def announce_durable_slots(self) -> None:
+        """Tell all nodes of a change of this shard's slots, if it is durable."""
+        durable_slots.announce(self._ctx)
 
     def follow_set_slot(self, slots: list[int], action: bytes, other: Node | None, now_ms: int) -> list[LocalEffect]:
         """Execute a CLUSTER SETSLOT of this replica's master, so that the slots are still open after a failover.

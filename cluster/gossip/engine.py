@@ -49,7 +49,17 @@ from cluster.gossip.messages import (
     Update,
 )
 from cluster.gossip.pong_table import FUTURE_TOLERANCE_MS
-from cluster.gossip.state import FOREVER_MS, NOTHING_TO_DO, Backup, ClusterHealth, Link, Node, NodeFlags, Todo
+from cluster.gossip.state import (
+    FOREVER_MS,
+    NOTHING_TO_DO,
+    Backup,
+    ClusterHealth,
+    Condition,
+    Link,
+    Node,
+    NodeFlags,
+    Todo,
+)
 from cluster.housekeeping import attempt
 from cluster.slots.ranges import is_node_id
 
@@ -82,6 +92,7 @@ EPOCH_LIMIT: Final = 1 << 63
 _URGENT: Final = int(NodeFlags.HANDSHAKE | NodeFlags.PFAIL)
 _NOT_SAVED: Final = ~(SAVE_UPDATE | SAVE_FSYNC)
 # Plain numbers, because an operation of NodeFlags calls Python code.
+_IS_DURABLE: Final = int(Condition.IS_DURABLE)
 _NOFAILOVER: Final = int(NodeFlags.NOFAILOVER)
 _NOT_JUDGED: Final = int(NodeFlags.MYSELF | NodeFlags.HANDSHAKE)
 
@@ -299,6 +310,7 @@ class GossipEngine:
             slot_config.correct_stale_claims(ctx, sender, header.config_epoch, header.slots)
             links.renew_if_behind(ctx, sender)
             return
+        sender.durable_claims = header.slots if int.__and__(header.condition, _IS_DURABLE) else b""
         slot_config.learn_role(ctx, sender, header)
         master = sender.shard_master
         if master is sender and ctx.state.not_claimed:

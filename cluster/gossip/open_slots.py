@@ -74,12 +74,12 @@ def take_released_slots(ctx: Context, source: Node, asked_ms: int) -> None:
     ``asked_ms`` is the time of the PING that the present message of ``source`` answers; 0: it is no answer.
     """
     state, myself = ctx.state, ctx.state.myself
-    if not _CLOSES_BY_GOSSIP.of(ctx.settings) or not myself.is_master or not source.is_master or state.durable_members:
+    takes_all = _CLOSES_BY_GOSSIP.of(ctx.settings) and not state.durable_members
+    released = state.not_claimed if takes_all else state.not_claimed & state.awaited
+    if not released or not myself.is_master or not source.is_master:
         return
     slots = [
-        slot
-        for slot, node in state.importing.items()
-        if node is source is state.owners[slot] and state.not_claimed >> slot & 1
+        slot for slot, node in state.importing.items() if node is source is state.owners[slot] and released >> slot & 1
     ]
     if not slots:
         return

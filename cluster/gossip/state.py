@@ -179,6 +179,8 @@ class Node:
     slots: bytearray = attrs.field(default=_NO_SLOTS, repr=False)
     """Bit ``slot & 7`` of byte ``slot >> 3``, as on the bus. Written only by ClusterState."""
     slot_count: int = 0
+    durable_claims: bytes = attrs.field(default=b"", repr=False)
+    """The slots in its latest message if its shard is durable. No order of an operator changes them."""
     slot_edges: set[int] = attrs.field(factory=set, repr=False)
     """The first slot of each of its ranges, and the slot after the last one."""
     slots_text: str | None = attrs.field(default=None, repr=False)
@@ -400,6 +402,8 @@ class ClusterState:
     slot_config.py uses them."""
     not_claimed: int = attrs.field(default=0, repr=False)
     """Bit set of slots that their owner no longer claims. UPDATE messages leave them out."""
+    awaited: int = attrs.field(default=0, repr=False)
+    """Bit set of the importing slots that this node takes as soon as their durable source gives them up."""
     leaving: int = attrs.field(default=0, repr=False)
     """Bit set of the slots that this node's shard has granted in a whole move that is still open."""
     moving: int = attrs.field(default=0, repr=False)
@@ -686,6 +690,8 @@ class ClusterState:
         """Mark ``slot`` as importing from ``source``. None ends the import."""
         if source is None:
             self.importing.pop(slot, None)
+            if self.awaited:
+                self.awaited &= ~(1 << slot)
         else:
             self.importing[slot] = source
         self.routing_version += 1
@@ -702,6 +708,7 @@ class ClusterState:
     def close_slots(self) -> None:
         """End every import and migration."""
         self.importing.clear()
+        self.awaited = 0
         self.imported.clear()
         self.migrating.clear()
         self.routing_version += 1

@@ -244,27 +244,50 @@ def test_the_snapshot_of_an_uncommitted_flushall_does_not_continue_the_stream() 
         assert [node.call("DBSIZE") for node in cluster.nodes] == [1, 1, 1]
 
 
-def test_the_move_of_a_slot_survives_the_masters_of_both_shards() -> None:
+def fail_over_as_durable(cluster: ClusterFixture, shard: list[Server]) -> Server:
+    """Let a replica with durable-writes take over, and kill it when the shard is complete. Return its successor."""
+    first = shard[1]
+    first.call("CONFIG", "SET", "durable-writes", "yes")
+    first.call("CLUSTER", "FAILOVER")
+
+    def is_member(node: Server) -> bool:
+        info = node.cluster_info()
+        return info.get("durable_members", "").count(",") == 2 and info["durable_state"] == "ok"
+
+    eventually(lambda: all(map(is_member, shard)), SETTLE_SECONDS, ignore=NOT_YET, message=cluster.describe)
+    first.kill9()
+    (successor,) = eventually(lambda: [node for node in shard[::2] if cluster.is_master(node)], SETTLE_SECONDS)
+    eventually(lambda: successor.cluster_info()["durable_state"] == "ok", SETTLE_SECONDS)
+    return successor
+
+
+@pytest.mark.slow
+def test_a_slot_that_was_open_before_durable_writes_survives_the_masters_of_both_shards() -> None:
     slot = key_slot(b"b")
-    with DurableCluster(masters=2, cluster_require_full_coverage="no") as cluster:
+    settings: dict[str, Any] = {"cluster_node_timeout": 20_000, "repl_diskless_sync_delay": 0}
+    with ClusterFixture(2, 2, cluster_require_full_coverage="no", **settings) as cluster:
         sources, targets = cluster.nodes[::2], cluster.nodes[1::2]
         source, target = sources[0], targets[0]
         source.call("MSET", "{b}moved", "1", "{b}left", "2")
         target.call("CLUSTER", "SETSLOT", slot, "IMPORTING", cluster.node_id(source))
         source.call("CLUSTER", "SETSLOT", slot, "MIGRATING", cluster.node_id(target))
         source.call("MIGRATE", "127.0.0.1", target.port, "{b}moved", 0, 20_000)
+        with pytest.raises(ReplyError, match=f"Slot {slot} is moving key by key"):
+            source.call("CONFIG", "SET", "durable-writes", "yes")
 
-        source.kill9()
-        source = cluster.elected(sources)
-        target.kill9()
-        target = cluster.elected(targets)
+        source, target = (fail_over_as_durable(cluster, shard) for shard in (sources, targets))
 
         with source.raw() as client:
             eventually(lambda: str(client.ask("GET", "{b}moved")) == f"ASK {slot} {target.address}")
         source.call("MIGRATE", "127.0.0.1", target.port, "{b}left", 0, 20_000)
         target.call("CLUSTER", "SETSLOT", slot, "NODE", cluster.node_id(target))
-        eventually(lambda: cluster.master_of(slot, on=source) is target, ignore=NOT_YET)
+        assert cluster.master_of(slot, on=target) is source
+        source.call("CLUSTER", "SETSLOT", slot, "NODE", cluster.node_id(target))
+        eventually(lambda: cluster.master_of(slot, on=target) is target, ignore=NOT_YET)
         assert target.call("MGET", "{b}moved", "{b}left") == [b"1", b"2"]
+
+        with pytest.raises(ReplyError, match="do not move key by key"):
+            target.call("CLUSTER", "SETSLOT", slot, "MIGRATING", cluster.node_id(source))
 
 
 @pytest.mark.real_redis

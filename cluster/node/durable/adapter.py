@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
-from cluster.durability.engine import ABSENT_REPLICA, FOREIGN_NODE, Durability
+from cluster.durability.engine import ABSENT_REPLICA, FOREIGN_NODE, OPEN_SLOT, Durability
 from cluster.durability.held import HeldMessages, Publication
 from cluster.durability.records import Memory, parse_number
 from cluster.errors import CommandError, ConfigError
@@ -86,6 +86,10 @@ class DurableMode:
             raise ConfigError(FOREIGN_NODE.format(node_id))
         if self._server.settings.durable_writes != "no" and (node_id := self.engine.absent_replica_id()):
             raise ConfigError(ABSENT_REPLICA.format(node_id))
+        state = self.engine.shard.ctx.state
+        if self._server.settings.durable_writes != "no" and not self.is_member and state.myself.is_master:
+            if state.importing or state.migrating:
+                raise ConfigError(OPEN_SLOT.format(min([*state.importing, *state.migrating])))
         self.wake()
 
     def watch_stream(self) -> None:

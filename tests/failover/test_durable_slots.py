@@ -1,0 +1,66 @@
+"""Orders about slots that would give a durable shard's slot a second owner."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.errors import CommandError
+from cluster.gossip.messages import MessageType
+from cluster.gossip.state import Condition, NodeFlags
+from tests.support.engines import EngineHarness
+
+
+@pytest.fixture
+def node() -> EngineHarness:
+    """Return a master with slot 0, beside the durable shard of "a" and "b" with the slots 2 and 3."""
+    node = EngineHarness(slots=[0], epoch=1)
+    master = node.peer("a", slots=[2, 3], epoch=2)
+    for member in (master, node.peer("b", of=master)):
+        node.hear(member, MessageType.PONG, condition=Condition.IS_DURABLE)
+    return node
+
+
+@pytest.mark.parametrize(("slot", "action"), [(0, b"migrating"), (2, b"importing")])
+def test_no_slot_is_opened_towards_a_durable_shard(node: EngineHarness, slot: int, action: bytes) -> None:
+    with pytest.raises(CommandError, match=r"redis-cluster-cli reshard or CLUSTER MIGRATESLOTS.*durable-writes no"):
+        node.engine.operations.admit_set_slot(slot, action, node.find("a"))
+
+
+def test_open_slots_and_stray_keys_can_still_be_moved(node: EngineHarness) -> None:
+    node.state.set_migrating(0, node.find("a"))
+    node.data.slots_with_keys.add(2)
+
+    assert node.engine.operations.admit_set_slot(0, b"migrating", node.find("a"))
+    assert node.engine.operations.admit_set_slot(2, b"importing", node.find("a"))
+
+
+def test_a_slot_is_taken_only_when_its_whole_shard_is_gone(node: EngineHarness) -> None:
+    operations = node.engine.operations
+    node.do(operations.delete_slots([(2, 2)], node.now_ms))
+
+    for letter in "ab":
+        with pytest.raises(CommandError, match=f"Slot 2 belongs to the durable shard of {letter}"):
+            operations.add_slots([(2, 2)], node.now_ms)
+        with pytest.raises(CommandError, match="Slot 3 belongs to the durable shard"):
+            operations.admit_set_slot(3, b"node", node.myself)
+        node.find(letter).flags |= NodeFlags.PFAIL
+
+    node.do(operations.add_slots([(2, 2)], node.now_ms))
+    assert node.myself.owns(2) and operations.admit_set_slot(3, b"node", node.myself)
+
+
+def test_a_slot_that_its_master_has_given_up_is_free(node: EngineHarness) -> None:
+    node.hear(node.find("a"), MessageType.PONG, slots=[3])
+
+    assert node.engine.operations.admit_set_slot(2, b"node", node.myself)
+
+
+def test_an_imported_slot_changes_hands_at_the_source_first(node: EngineHarness) -> None:
+    source = node.find("a")
+    node.state.set_importing(2, source)
+
+    assert not node.engine.operations.admit_set_slot(2, b"node", node.myself)
+    node.hear(source, MessageType.PONG, slots=[3])
+    node.answer(source, slots=[3])
+
+    assert node.myself.owns(2) and not node.state.importing and not node.state.awaited
