@@ -167,7 +167,7 @@ class Cluster(ServerSet):
         """Move half of a slot's keys to another master, and return this master. ``key`` is a key or a slot.
 
         A given key is one of the moved ones, so its old master answers ASK. A command with keys on both masters gets
-        TRYAGAIN. :meth:`heal` and :meth:`move_slot` finish the move.
+        TRYAGAIN. :meth:`heal` and :meth:`move_slot` finish the move. Durable shards refuse this with ReplyError.
         """
         move = self._begin_move(key, to)
         move.open()
@@ -183,8 +183,7 @@ class Cluster(ServerSet):
         move = self._begin_move(key, to)
         if move.finish in self._remedies:
             self._remedies.remove(move.finish)
-        move.open()
-        move.finish()
+        move.run()
         return move.target
 
     @contextlib.contextmanager

@@ -1,10 +1,11 @@
-"""Moving slots between masters, in the same steps as redis-cli --cluster reshard."""
+"""Moving slots between masters, in the same steps as redis-cli --cluster reshard, or whole if shards are durable."""
 
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 import attrs
 
@@ -13,6 +14,8 @@ from hashslot.server import Server
 
 _KEYS_PER_MIGRATE: Final = 100
 _MIGRATE_TIMEOUT_MS: Final = 30_000
+_POLL_SECONDS: Final = 0.01
+_END_STATES: Final = (b"success", b"failed", b"cancelled")
 _SETSLOT_ATTEMPTS: Final = 10
 """Valkey waits two seconds for its replicas in each attempt, which may be too short on a busy machine."""
 
@@ -27,6 +30,29 @@ class SlotMove:
     ids: dict[str, str]
     """The node id of each server, by its name."""
     masters: Sequence[Server]
+
+    def run(self) -> None:
+        """Move the slot with all its keys."""
+        if b"durable_writes:" in self.source.call("CLUSTER", "INFO"):
+            self._move_whole()
+        else:
+            self.open()
+            self.finish()
+
+    def _move_whole(self) -> None:
+        earlier = _jobs(self.source)
+        where = ("SLOTSRANGE", self.slot, self.slot, "NODE", self.ids[self.target.name])
+        self.source.call("CLUSTER", "MIGRATESLOTS", *where)
+        deadline = time.monotonic() + _MIGRATE_TIMEOUT_MS / 1000
+        while any(
+            job[b"state"] not in _END_STATES for end in (self.source, self.target) for job in _jobs(end).values()
+        ):
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"slot {self.slot} has not reached {self.target.name}")
+            time.sleep(_POLL_SECONDS)
+        for name, job in _jobs(self.source).items():
+            if name not in earlier and job[b"state"] != b"success":
+                raise OSError(f"slot {self.slot} has not moved: {job[b'message'].decode()}")
 
     def open(self) -> None:
         """Mark the slot as importing and migrating. The source then answers ASK for keys that it does not have."""
@@ -66,6 +92,12 @@ class SlotMove:
                     raise
 
 
+def _jobs(node: Server) -> dict[bytes, dict[bytes, Any]]:
+    """Return the whole moves that a node lists, by their names."""
+    jobs = [dict(zip(row[::2], row[1::2], strict=True)) for row in node.call("CLUSTER", "GETSLOTMIGRATIONS")]
+    return {job[b"name"]: job for job in jobs}
+
+
 class SlotTraffic:
     """A thread that moves a slot back and forth between two masters until ``stop``."""
 
@@ -100,9 +132,7 @@ class SlotTraffic:
     def _run(self) -> None:
         try:
             while not self._stops.is_set():
-                move = self._moves[self.count % 2]
-                move.open()
-                move.finish()
+                self._moves[self.count % 2].run()
                 self.count += 1
                 self._arrived.set()
         except (ReplyError, OSError) as failure:

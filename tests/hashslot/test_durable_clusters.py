@@ -26,6 +26,8 @@ def test_a_write_survives_its_master_without_wait(masters: int) -> None:
         assert cluster.master_of("order").call("APPEND", "order", "!") == 5
         cluster.heal()
         assert cluster.fail_over(cluster.master_of("order")).call("GET", "order") == b"paid!"
+        if masters > 1:
+            assert cluster.move_slot("order").call("GET", "order") == b"paid!"
 
         cluster.reset()
         assert cluster.master_of("order").call("SET", "order", "new", "NX") == b"OK"
