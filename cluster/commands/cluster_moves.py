@@ -58,7 +58,8 @@ def _ordered(client: Session, moves: MoveAdapter) -> bytes:
 @command("cluster|getslotmigrations")
 def cluster_getslotmigrations(client: Session, argv: list[bytes]) -> bytes:
     """List the open moves, then the ended ones. In both groups, the latest is first."""
-    engine, my_id = _moves(client).engine, cluster_state(client).myself.node_id
+    engine, myself = _moves(client).engine, cluster_state(client).myself
+    my_id = (myself.master or myself).node_id
     entries = [*reversed(engine.ledger.open.values()), *reversed(engine.ledger.ended.values())]
     return array([_encode(client, _report(engine, entry, my_id)) for entry in entries])
 

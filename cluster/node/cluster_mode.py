@@ -87,12 +87,16 @@ class ClusterAdapter(ReplicationFacts):
         self._server.report_exception()
 
     def start_replication(self, host: str, port: int) -> None:
-        self._server.blocking.redirect()  # Otherwise clients that wait for a key get an error.
+        if self._server.moves is not None:
+            self._server.moves.role_changes(is_master=False)
+        self._server.blocking.redirect(at_once=True)  # Otherwise clients that wait for a key get an error.
         self._server.replication.follow(host, port)
         self._server.fast_path.refresh()
 
     def stop_replication(self) -> None:
         self._server.replication.become_master()
+        if self._server.moves is not None:
+            self._server.moves.role_changes(is_master=True)
         self._server.fast_path.refresh()
 
     def pause_clients(self, until_ms: int) -> None:

@@ -189,6 +189,24 @@ def test_a_flush_ends_the_move(cluster: ClusterFixture) -> None:
     assert move.source.call("MGET", *move.keys) == move.keys
 
 
+def test_a_successor_holds_its_first_request_for_a_granted_slot(cluster: ClusterFixture) -> None:
+    move = Move(cluster)
+    (heir,) = cluster.replicas_of(move.source)
+    with move.relayed() as relay, heir.raw() as client, move.source.raw() as blocked:
+        blocked.send("BLPOP", move.tag + b"list", 0)
+        move.begin_until(relay, b"FAILOVER-GRANTED")
+        relay.cut()
+        client.sendall(encode("CLUSTER", "FAILOVER", "TAKEOVER") + encode("GET", move.keys[0]))
+        assert client.reply() == b"OK"
+        assert b" flags=b " in heir.call("CLIENT", "LIST")
+        assert str(blocked.reply()).startswith("MOVED")
+        relay.mend()
+        relay.release()
+        assert str(client.reply()) == f"MOVED {move.slot} 127.0.0.1:{relay.port}"
+        move.wait_for(b"success", heir)
+    move.assert_moved()
+
+
 def _cases(cases: Iterable[tuple[Any, ...]], usual: set[tuple[Any, ...]]) -> list[Any]:
     """Return the parameters of a test. All but the usual ones run only before a release."""
     return [pytest.param(*case, marks=() if case in usual else pytest.mark.release) for case in cases]

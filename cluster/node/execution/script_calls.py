@@ -254,11 +254,11 @@ class ScriptCalls:
             outcome = route_in_script(cluster, request, policy, session.db, (row, argv), run.keys_here)
         else:
             outcome = route(cluster, request, session.db.contains, policy)
-        if outcome is not Serve.HERE or server.pauses.closed_slots >> key_slot(keys[0]) & 1:
+        slot = key_slot(keys[0])
+        if outcome is not Serve.HERE or server.pauses.closed_slots >> slot & 1:
             raise self._refused(
                 row, _CLUSTER_REFUSALS.of(server.settings).get(outcome, _NOT_LOCAL).replace(b"{name}", row.name)
             )
-        slot = key_slot(keys[0])
         run.served_slot = slot if server.dispatcher.fast_slots()[slot] else -1
         if not run.allows_cross_slot:
             if run.slot is None:

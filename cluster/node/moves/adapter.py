@@ -79,6 +79,7 @@ class MoveAdapter:
         self.trimming: Trimming = Trimming(server)
         self._tick: Timer | None = None
         self._has_acted = False
+        self._has_new_role = False
         self._slots_with_subscribers = 0
         """The closed slots that the shard has given away. Their subscribers stay until the new owner serves."""
 
@@ -86,6 +87,13 @@ class MoveAdapter:
         """Let a pass end soon, so that the engine takes its next steps. Any task may call this."""
         self._server.passes.has_moves = True
         self._server.reactor.request_flush()
+
+    def role_changes(self, *, is_master: bool) -> None:
+        """Hold the requests for hidden slots at a promotion, and hold none on a replica, until the engine has run."""
+        if self.engine.is_busy:
+            self._server.pauses.pause_slots(0, self.engine.restriction.hidden if is_master else 0)
+            self._has_new_role = True
+            self.wake()
 
     # The end of a pass --------------------------------------------------------------------------------------
 
@@ -98,6 +106,9 @@ class MoveAdapter:
             self._has_acted = True
             for effect in effects:
                 attempt(server.report_exception, self._perform, effect)
+        if self._has_new_role:
+            self._has_new_role = False
+            self._restrict(self.engine.restriction)
 
     def flush(self) -> None:
         """Send the queued bytes of the links, and arrange for the next pass."""
