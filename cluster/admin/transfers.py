@@ -23,7 +23,7 @@ from cluster.admin.printable import printable_name
 from cluster.admin.slot_costs import keys_by_slot
 from cluster.admin.slot_move import MoveOptions
 from cluster.admin.versions import is_hashslot
-from cluster.admin.view import ClusterNode, ClusterView
+from cluster.admin.view import ClusterNode, ClusterView, read_myself
 from cluster.admin.whole_move import Obstacle, Shard, WholeMove, stray_keys
 
 _CANCELLING = "Cancelling the move, unless its slots are changing hands"
@@ -60,6 +60,9 @@ class Transfers:
             self._go_key_by_key(route, "--key-by-key forbids them", [], "Leave out that option.")
         elif _has_stray_keys(route):
             self._give_way(route, stray_keys(target))
+        for node in (*route.source.members, *route.target.members) if route.is_whole else ():
+            if node.is_replica and read_jobs(node.link) is None:
+                self.context.console.complain(f"*** {node.address} has no whole moves. It cannot finish one as master.")
         require_readable(source, target, set(slots), is_whole=route.is_whole)
         return route
 
@@ -151,8 +154,9 @@ def _has_stray_keys(route: Route) -> bool:
     source, target = route.source.master, route.target.master
     if is_hashslot(info_fields(call_text(target.link, "INFO", "server"))):
         return False
-    is_importing = any(job.is_open for job in read_jobs(source.link) or ())
-    return not is_importing and any(keys_by_slot(target, set(route.slots) - target.slots).values())
+    if any(job.is_open for job in read_jobs(source.link) or ()):
+        return False  # Valkey counts the keys that it imports.
+    return any(keys_by_slot(target, set(route.slots) - read_myself(target.link).slots).values())
 
 
 def _libraries(node: ClusterNode) -> dict[bytes, bytes]:

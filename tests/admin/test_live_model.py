@@ -25,6 +25,7 @@ from cluster.admin.live_text import (
     timeline,
     verdict,
 )
+from cluster.admin.move_jobs import Job
 
 ROUND_MS = 1000
 
@@ -44,6 +45,7 @@ class FakeNode:
     flags: str = ""  # "fail?" or "fail": what the others hold against it.
     is_up: bool = True
     maxmemory: int = 0
+    jobs: tuple[Job, ...] | None = None
 
     @property
     def node_id(self) -> str:
@@ -89,7 +91,8 @@ class Watched:
             "db0": "keys=12,expires=0,avg_ttl=0",
         }
         text = "# Server\r\n" + "\r\n".join(f"{name}:{value}" for name, value in info.items())
-        return Answer.parse([text, "cluster_state:ok\r\n", "\n".join(rows)], self.now_ms)
+        answer = Answer.parse([text, "cluster_state:ok\r\n", "\n".join(rows)], self.now_ms)
+        return attrs.evolve(answer, jobs=asked.jobs)
 
 
 @pytest.fixture
@@ -104,6 +107,21 @@ def watched() -> Watched:
 
 def texts(lines: list[list[tuple[str, str]]]) -> list[str]:
     return ["".join(part for part, _style in line).rstrip() for line in lines]
+
+
+def test_a_whole_move_is_shown_as_it_goes(watched: Watched) -> None:
+    source, target = watched.nodes[:2]
+    job = Job("name", "", target.node_id, ((0, 999),), "snapshotting", "", 0, 2000, 1000, 3 << 20, 4200)
+    source.jobs = (job,)
+
+    assert [watched.round(), watched.round()] == [["A move of 1000 slots from 1 to 2 is under way"], []]
+    picture = watched.model.picture
+    assert texts(node_table(picture, 80, 20))[0] == "» 1000 slots 1 → 2 ━━━━━····· 1.0k/2.0k keys, 3.0 MB, 5 s left"
+    assert texts(slot_map(picture, 64, 1))[0].startswith("»»»» ")
+
+    source.jobs = (attrs.evolve(job, state="failed", message="OOM"),)
+    assert [watched.round(), watched.round()] == [["A move of 1000 slots from 1 to 2 failed: OOM"], []]
+    assert not watched.model.picture.open_slots
 
 
 def test_all_nodes_are_found_through_one(watched: Watched) -> None:

@@ -1,0 +1,73 @@
+"""The CLI moves slots between different servers, or refuses before it changes anything."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from subprocess import CompletedProcess
+
+import pytest
+
+from tests.support.clusters import ClusterFixture
+from tests.support.servers import Server, hashslot_cli
+
+pytestmark = [pytest.mark.newer_servers, pytest.mark.real_redis]
+
+KEY = "{06S}key"  # Slot 0.
+LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return 1 end)"
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[ClusterFixture]:
+    with ClusterFixture(3, kind=["ours", "valkey-9.1", "real"]) as running:
+        yield running.calm()
+
+
+def move(source: Server, target: Server) -> CompletedProcess[str]:
+    return hashslot_cli("reshard", source.address, "--ranges", "0", "--to", target.address, "--yes")
+
+
+def test_data_and_functions_go_only_where_they_can_be_read(cluster: ClusterFixture) -> None:
+    ours, valkey, redis = cluster.nodes
+
+    def assert_refused(source: Server, target: Server, cause: str) -> None:
+        done = move(source, target)
+        assert (done.returncode, cause in done.stdout) == (1, True), done.stdout + done.stderr
+        assert source.call("EXISTS", KEY) and not target.call("FUNCTION", "LIST")
+        assert not any(b"[" in node.call("CLUSTER", "NODES") for node in (source, target))
+
+    def assert_moves(source: Server, target: Server) -> None:
+        done = move(source, target)
+        assert (done.returncode, done.stderr) == (0, ""), done.stdout + done.stderr
+        assert (target.call("HGET", KEY, "field"), target.call("FCALL", "f", 1, KEY)) == (b"value", 1)
+        source.call("FUNCTION", "FLUSH")
+        cluster.wait_agreement()
+
+    ours.call("FUNCTION", "LOAD", LIBRARY)
+    ours.call("VADD", KEY, "VALUES", 2, 1, 0, "element")
+    assert_refused(ours, valkey, "is a vector set")
+    ours.call("DEL", KEY)
+    ours.call("HSETEX", KEY, "EX", 1000, "FIELDS", 1, "field", "value")
+    assert_refused(ours, redis, "has fields that expire")
+    assert_moves(ours, valkey)
+    assert_refused(valkey, redis, "their formats differ")
+    assert_moves(valkey, ours)
+    assert len(valkey.call("CLUSTER", "GETSLOTMIGRATIONS")) == 2
+    assert ours.call("HPERSIST", KEY, "FIELDS", 1, "field") == [1]
+    assert_moves(ours, redis)
+    assert_moves(redis, ours)
+
+
+def test_rebalance_reads_the_costs_of_every_server(cluster: ClusterFixture) -> None:
+    ours = cluster.nodes[0]
+    for tag in "bf":  # Slots 3300 and 3168.
+        ours.call("SET", f"{{{tag}}}", "x" * 100_000)
+    ours.call("SET", "{j}", "x" * 300_000)  # Slot 3564.
+
+    planned = hashslot_cli("rebalance", ours.address, "--by", "memory", "--simulate")
+    refused = hashslot_cli("rebalance", ours.address, "--by", "requests")
+
+    assert planned.returncode == 0, planned.stdout + planned.stderr
+    moved = [line.rpartition(" in slots ")[2] for line in planned.stdout.splitlines() if " gives " in line]
+    assert {slot for text in moved for slot in text.split(",")} - {"0"} == {"3168", "3300"}
+    assert (refused.returncode, "cannot tell the requests of its slots" in refused.stdout) == (1, True)
+    assert ours.call("EXISTS", "{b}")
