@@ -92,6 +92,7 @@ def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
         "outage": lambda progress: availability.measure(few, progress),
         "sentinel": lambda progress: sentinel_outage.measure(1 if quick else 10, progress),
         "resharding": lambda progress: resharding.measure(1 if quick else 3, scale, progress),
+        "whole-moves": lambda progress: resharding.measure_whole_moves(1 if quick else 3, scale, progress),
         "setslot": lambda progress: setslot.measure(few, scale, progress),
         "large-hash": lambda progress: resharding.measure_large_hash(1 if quick else 3, scale, progress),
         "test-servers": lambda progress: servers_for_tests.measure(few, progress),

@@ -44,6 +44,8 @@ SHOWN: Final = (
     ("time without writes after a master falls silent (SIGSTOP), cluster", "outage", "SIGSTOP"),
     ("time without writes after a master is killed, Sentinel", "sentinel", "down-after-milliseconds 30000"),
     ("keys moved by resharding", "resharding", "4,000 slots, 24,000 keys"),
+    ("whole move, processor time per million keys; longest wait {wait ms} ms", "whole-moves", "200,000 keys"),
+    ("whole move of ten times the keys; longest wait {wait ms} ms", "whole-moves", "2,000,000 keys"),
     ("`CLUSTER SETSLOT`, processor time", "setslot", "2,000 empty slots"),
     ("wait of others while a hash of 1,000,000 fields moves", "large-hash", "p99 wait at the giving node"),
     ("six nodes for a test, the first time", "test-servers", "six nodes, the first of a process"),

@@ -6,15 +6,18 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from pathlib import Path
 
 import attrs
 
 from benchmarks.figures import Progress, Row, Section, medians
 from benchmarks.key_memory import batches
+from benchmarks.throughput import TICKS_PER_SECOND
 from tests.support.clusters import ClusterFixture, key_slot
-from tests.support.servers import Kind, Server, hashslot_cli, redis_cli
-from tests.support.waiting import PATIENCE
+from tests.support.servers import Kind, ReplyError, Server, hashslot_cli, redis_cli
+from tests.support.waiting import PATIENCE, eventually
 from tests.support.wire import encode
 
 SLOTS = 4000
@@ -25,9 +28,14 @@ FIELDS = 1_000_000
 FIELDS_PER_REQUEST = 5000
 LARGE_KEY = "{06S}large"
 """A key of slot 0."""
+WHOLE_KEYS = 200_000
+VALUE_BYTES = 100
+MOVING_KEY, STAYING_KEY = "{06S}written", "{a}written"
+"""The keys that a client writes during a whole move: of slot 0, and of slot 15495."""
 
 
 _KINDS: tuple[Kind, ...] = ("ours", "real")
+_WHOLE_KINDS: tuple[Kind, ...] = ("ours", "valkey-9.1")
 _ENDS = ("giving", "receiving")
 
 
@@ -66,6 +74,90 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
             f"{PAUSE_SECONDS * 1000:.0f} ms."
         ),
     )
+
+
+def measure_whole_moves(repetitions: int, scale: float, progress: Progress) -> Section:
+    """Move slots with CLUSTER MIGRATESLOTS between our nodes, and between nodes of Valkey."""
+    rows = []
+    for keys in (int(WHOLE_KEYS * scale), int(10 * WHOLE_KEYS * scale)):
+        found: dict[Kind, list[tuple[float, float, float]]] = defaultdict(list)
+        for kind in _WHOLE_KINDS:
+            with ClusterFixture(masters=2, kind=kind) as cluster:
+                first, second = cluster.calm().nodes
+                _fill(first, SLOTS, keys // SLOTS, b"x" * VALUE_BYTES)
+                for _ in range(repetitions):
+                    found[kind].append(_there_and_back(first, second))
+                    progress(
+                        f"{kind}, {keys:,} keys: "
+                        + "{:.2f} s of processor, {:.2f} s, wait {:.1f} ms".format(*found[kind][-1])
+                    )
+        ours, valkey = (list(zip(*found[kind], strict=True)) for kind in _WHOLE_KINDS)
+        notes = {"seconds": medians(ours[1], valkey[1]), "wait ms": medians(ours[2], valkey[2])}
+        per_million = ([seconds * 1e6 / keys for seconds in samples[0]] for samples in (ours, valkey))
+        rows.append(Row(f"{keys:,} keys", next(per_million), next(per_million), notes))
+    return Section(
+        command="`CLUSTER MIGRATESLOTS`; the other server is Valkey 9.1",
+        unit="s",
+        rows=rows,
+        remark=(
+            f"Processor time of both nodes and their children for a million keys of {VALUE_BYTES} bytes, in {SLOTS:,} "
+            "slots. Two masters without replicas. While the slots move back, a client writes a key that moves and a "
+            f"key that stays, every {PAUSE_SECONDS * 1000:.0f} ms. The wait is that of its slowest write."
+        ),
+    )
+
+
+def _there_and_back(first: Server, second: Server) -> tuple[float, float, float]:
+    """Return the processor seconds and the seconds of one move, and a writer's longest wait in ms during the other."""
+    before = _processor_seconds(first) + _processor_seconds(second)
+    seconds = _move_whole(first, second)
+    used = _processor_seconds(first) + _processor_seconds(second) - before
+    with _writes(second, first, MOVING_KEY) as moving, _writes(second, first, STAYING_KEY) as staying:
+        _move_whole(second, first)
+    return used, seconds, max(*moving, *staying)
+
+
+def _move_whole(source: Server, target: Server) -> float:
+    """Move the first slots, and return the seconds until the source has deleted their keys."""
+    target_id, expected = target.call("CLUSTER", "MYID"), source.call("DBSIZE") - 1  # STAYING_KEY may be among them.
+    with source.raw(timeout=TIMEOUT_SECONDS) as client:
+        began = time.perf_counter()
+        client.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, SLOTS - 1, "NODE", target_id)
+        while states := {job[job.index(b"state") + 1] for job in client.call("CLUSTER", "GETSLOTMIGRATIONS")} - {
+            b"success"
+        }:
+            assert b"failed" not in states and time.perf_counter() - began < TIMEOUT_SECONDS, states
+            time.sleep(0.02)
+        seconds = time.perf_counter() - began
+    # Valkey frees keys in a thread, and a child's time counts only after its end.
+    eventually(lambda: source.info("memory")["lazyfree_pending_objects"] == "0" and not _has_child(source))
+    assert source.call("DBSIZE") <= 1 and target.call("DBSIZE") >= expected
+    return seconds
+
+
+def _has_child(server: Server) -> bool:
+    return bool(Path(f"/proc/{server.pid}/task/{server.pid}/children").read_text())
+
+
+def _processor_seconds(server: Server) -> float:
+    """Return the user and system time of the server's process and of its ended children."""
+    fields = Path(f"/proc/{server.pid}/stat").read_text().rpartition(")")[2].split()
+    return sum(map(int, fields[11:15])) / TICKS_PER_SECOND
+
+
+@contextmanager
+def _writes(owner: Server, other: Server, key: str) -> Iterator[list[float]]:
+    """Write a key until the end of the block, and follow MOVED. The list gets the milliseconds of each write."""
+    with owner.raw(timeout=60) as one, other.raw(timeout=60) as two:
+        clients = [one, two]
+
+        def write() -> None:
+            while isinstance(reply := clients[0].ask("SET", key, 1), ReplyError):
+                assert str(reply).startswith("MOVED"), reply
+                clients.reverse()
+
+        with _timed(write) as waits:
+            yield waits
 
 
 def measure_large_hash(repetitions: int, scale: float, progress: Progress) -> Section:
@@ -123,9 +215,9 @@ def _move(cluster: ClusterFixture, tool: Callable[[Server, str, str, int], None]
     return Move(slots * KEYS_PER_SLOT / seconds, _p99(waits), max(waits))
 
 
-def _fill(server: Server, slots: int) -> None:
+def _fill(server: Server, slots: int, per_slot: int = KEYS_PER_SLOT, value: bytes = b"") -> None:
     """Store the same number of keys in each of the first slots."""
-    missing = dict.fromkeys(range(slots), KEYS_PER_SLOT)
+    missing = dict.fromkeys(range(slots), per_slot)
     requests = []
     number = 0
     while missing:
@@ -133,7 +225,7 @@ def _fill(server: Server, slots: int) -> None:
         number += 1
         slot = key_slot(key)
         if slot in missing:
-            requests.append(encode("SET", key, b"value:%d" % number))
+            requests.append(encode("SET", key, value or b"value:%d" % number))
             missing[slot] -= 1
             if not missing[slot]:
                 del missing[slot]
@@ -147,23 +239,29 @@ def _fill(server: Server, slots: int) -> None:
 @contextmanager
 def _waits(server: Server) -> Iterator[list[float]]:
     """Send PING until the end of the block. The list gets the milliseconds until each answer."""
+    with server.raw(timeout=60) as client, _timed(lambda: client.call("PING")) as waits:
+        yield waits
+
+
+@contextmanager
+def _timed(request: Callable[[], object]) -> Iterator[list[float]]:
+    """Repeat a request in a thread until the end of the block. The list gets the milliseconds of each."""
     waits: list[float] = []
     done = threading.Event()
 
-    def ping() -> None:
-        with server.raw(timeout=60) as client:
-            while not done.wait(PAUSE_SECONDS):
-                began = time.perf_counter()
-                client.call("PING")
-                waits.append((time.perf_counter() - began) * 1000)
+    def repeat() -> None:
+        while not done.wait(PAUSE_SECONDS):
+            began = time.perf_counter()
+            request()
+            waits.append((time.perf_counter() - began) * 1000)
 
-    thread = threading.Thread(target=ping)
-    thread.start()
-    try:
-        yield waits
-    finally:
-        done.set()
-        thread.join()
+    with ThreadPoolExecutor(1) as pool:
+        repeating = pool.submit(repeat)
+        try:
+            yield waits
+        finally:
+            done.set()
+        repeating.result()
 
 
 def _by_our_cli(source: Server, giver: str, taker: str, slots: int) -> None:

@@ -185,6 +185,7 @@ def carry_out(context: Context, view: ClusterView, plan: Plan, options: MoveOpti
     with StopAtNextStep(console) as stop:
         for route in routes:
             count = len(route.slots)
+            transfers.begin(route)
             console.line(f"Moving {count} slots from {route.source.master.address} to {route.target.master.address}")
             if simulate:
                 console.line("#" * count)

@@ -318,6 +318,7 @@ class _Work:
         """Move the slots in one job. Return False if they must go key by key."""
         view, plan = self.transfers.view, self.plan
         try:
+            self.transfers.begin(route)
             counts = keys_by_slot(route.source.master, route.slots) if route.is_whole else {}
             if not self.transfers.move_whole(route, self.bar, self.done, self.stop):
                 return False

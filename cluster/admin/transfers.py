@@ -93,6 +93,14 @@ class Transfers:
             self._shards.append(shard := Shard.around(self.view, node))
         return shard
 
+    def begin(self, route: Route) -> None:
+        """Find the present masters for a whole move."""
+        if route.is_whole:
+            self._move(route).find_masters()
+
+    def _move(self, route: Route) -> WholeMove:
+        return WholeMove(self.context, self.view, route.source, route.target, set(route.slots))
+
     def move_whole(self, route: Route, bar: ProgressBar, done: int, stop: StopAtNextStep) -> bool:
         """Bring the functions to the target, and move the slots as a whole. Return False if they must go key by key.
 
@@ -118,7 +126,7 @@ class Transfers:
 
         self.context.console.flush()
         with stop.announcing(_CANCELLING):
-            WholeMove(self.context, self.view, route.source, route.target, set(route.slots)).carry_out(stop, show)
+            self._move(route).carry_out(stop, show)
 
     def finish(self, jobs: Iterable[Job]) -> None:
         """Follow open jobs to their ends."""

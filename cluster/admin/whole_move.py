@@ -84,6 +84,14 @@ class WholeMove:
     """True while a node fails or refuses."""
     _is_cancelled: bool = False
 
+    def find_masters(self) -> None:
+        """Wait until both shards have a master. They may have failed over since the plan was made."""
+
+        def are_found() -> bool:
+            return self._find_master(self.target) and self._find_master(self.source)
+
+        self.context.wait_until(are_found, PATIENCE_MS, _POLL_MS, lambda _waited_ms: None)
+
     def carry_out(self, stop: StopAtNextStep, on_progress: Callable[[Job], None]) -> None:
         """Start the job unless it is open, and wait until all nodes name the new owner. Ctrl-C cancels the job."""
         context = self.context

@@ -182,6 +182,19 @@ def test_the_tool_follows_a_failover(victim: int, keeps_job: bool, starts: int) 
     assert scene.sent(b"MIGRATESLOTS") == starts
 
 
+def test_a_later_source_may_fail_over_during_the_first_job() -> None:
+    scene = Scene.make(5)
+
+    def fail_over() -> None:
+        scene.nodes[0].is_down = True
+        scene.nodes[3].execute([b"CLUSTER", b"FAILOVER"])
+
+    scene.during_job(scene.nodes[1], fail_over)
+
+    assert scene.reshard(slot_count=100, sources="all", target=C)
+    assert f"Moving slot 48 from {A2} to {C}: \n" in scene.person.seen
+
+
 def test_the_tool_gives_up_on_a_shard_without_a_master() -> None:
     scene = Scene.make()
     scene.during_job(scene.nodes[0], lambda: setattr(scene.nodes[0], "is_down", True))
@@ -203,6 +216,7 @@ def test_the_same_command_continues_after_ctrl_c(presses: int, state: bytes) -> 
     assert "51 of 100 slots" in f"{stopped.value} {stopped.value.hint}"
     assert (scene.nodes[0].jobs[0]["state"], scene.sizes()) == (state, [5461, 5411, 5512])
 
+    scene.nodes[0].jobs[0]["looks"] = 0
     assert scene.reshard(**request)
     assert scene.sizes() == [5412, 5411, 5561]
 
@@ -215,6 +229,7 @@ def test_another_plan_is_refused_while_a_job_is_open_and_ranges_move_once() -> N
 
     with pytest.raises(Refused, match=f"A move of 3 slots from {A} to {B} is under way"):
         scene.reshard(slot_count=10)
+    scene.nodes[0].jobs[0]["looks"] = 0  # The job stays open until the tool follows it.
     for _ in range(2):
         assert scene.reshard(slot_count=None, sources=None, ranges="0-2")
     assert (scene.sizes(), scene.sent(b"MIGRATESLOTS")) == ([5458, 5465, 5461], 1)
