@@ -11,6 +11,7 @@ from cluster.slots.move_context import Size
 from cluster.slots.ranges import NODE_ID_LENGTH, SlotRange, is_node_id, ranges_to_bits
 
 _NUMBER: Final = re.compile(rb"0|-?[1-9]\d{0,17}")
+_COUNT: Final = re.compile(rb"\d{1,18}")
 _SYNTAX: Final = b"ERR syntax error"
 
 
@@ -54,7 +55,7 @@ def parse_greeting(words: list[bytes]) -> Greeting:
             raise CommandError(_SYNTAX)
     source_id, name = (values.get(word, b"").decode("latin-1") for word in (b"source", b"name"))
     numbers = [values.get(word, b"0") for word in (b"keys", b"bytes", b"databases")]
-    if not (slots and len(source_id) == NODE_ID_LENGTH and is_node_id(name) and all(map(_NUMBER.fullmatch, numbers))):
+    if not (slots and len(source_id) == NODE_ID_LENGTH and is_node_id(name) and all(map(_COUNT.fullmatch, numbers))):
         raise CommandError(_SYNTAX)
     return Greeting(source_id, name, slots, Size(*map(int, numbers)) if b"keys" in values else None)
 

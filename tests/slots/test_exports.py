@@ -1,0 +1,168 @@
+"""The rules of the source in a whole move."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.errors import CommandError
+from cluster.slots import move_effects as wire
+from cluster.slots.exports import COPIES_MAX, GRANT_MS, PAUSE_MS, UNSENT_BYTES_MAX
+from cluster.slots.ledger import Entry, Phase
+from cluster.slots.move_context import FLUSHED, Master
+from cluster.slots.move_effects import Restrict
+from tests.slots.move_bench import DOUBT_MS, NAME, PEER, SLOTS, Bench
+
+
+def source(*messages: bytes, is_valkey: bool = False) -> Bench:
+    """Return a source that has sent its snapshot, and has heard these messages."""
+    bench = Bench(SLOTS)
+    bench.owners.master = Master(PEER.node_id, is_working=True, is_hashslot=not is_valkey, is_durable=False)
+    bench.engine.start([(SLOTS, PEER.node_id)], bench.now_ms)
+    bench.accept()
+    bench.hear(*messages)
+    return bench
+
+
+def granted(*, is_valkey: bool = False) -> Bench:
+    return source(wire.REQUEST_PAUSE, wire.REQUEST_FAILOVER, is_valkey=is_valkey)
+
+
+def test_the_source_keeps_its_keys_until_the_target_is_done() -> None:
+    bench = granted()
+    assert bench.sent == [wire.ESTABLISH, wire.SNAPSHOT_EOF, wire.PAUSED, wire.FAILOVER_GRANTED]
+    assert (bench.owners.own, bench.engine.restriction) == (0, Restrict(hidden=SLOTS, closed=SLOTS))
+    bench.owners.of_peer = SLOTS
+    bench.run(DOUBT_MS * 2)
+    assert bench.engine.restriction == Restrict(hidden=SLOTS)
+    bench.hear(wire.DONE)
+    bench.delete_keys()
+    assert [entry.phase for entry in bench.stream] == [Phase.EXPORTING, Phase.GRANTED, Phase.RELEASED, Phase.SUCCESS]
+    assert not bench.engine.is_busy
+
+
+def test_writes_pause_only_when_the_link_has_drained() -> None:
+    bench = source()
+    bench.link.unsent_bytes = UNSENT_BYTES_MAX + 1
+    bench.hear(wire.REQUEST_PAUSE)
+    assert bench.engine.restriction == Restrict()
+    bench.link.unsent_bytes = 0
+    bench.run()
+    assert bench.engine.restriction == Restrict(paused=SLOTS)
+
+
+def test_the_grant_leaves_when_the_replicas_have_its_entry() -> None:
+    bench = source(wire.REQUEST_PAUSE)
+    bench.lag()
+    bench.hear(wire.REQUEST_FAILOVER)
+    assert (bench.phase, bench.sent[-1], bench.owners.own) == (Phase.GRANTED, wire.PAUSED, SLOTS)
+    bench.catch_up()
+    assert bench.sent[-1] == wire.FAILOVER_GRANTED
+
+
+def test_a_long_pause_ends_the_attempt_and_the_next_one_has_another_name() -> None:
+    bench = source(wire.REQUEST_PAUSE)
+    bench.run(PAUSE_MS + 1)
+    first, second = bench.stream
+    assert bench.engine.restriction == Restrict()
+    assert first.name == second.name and first.attempt != second.attempt
+
+
+def test_the_source_gives_up_after_some_copies() -> None:
+    bench = source()
+    for _ in range(COPIES_MAX):
+        assert bench.phase is Phase.EXPORTING
+        bench.lose_link()
+        bench.accept()
+    assert bench.stream[-1].message == f"Gave up after {COPIES_MAX} attempts. The connection was lost"
+
+
+@pytest.mark.parametrize(("reply", "phase"), [(b"-LOADING", Phase.EXPORTING), (b"-OOM no room", Phase.FAILED)])
+def test_only_a_lasting_refusal_ends_the_move(reply: bytes, phase: Phase) -> None:
+    bench = source()
+    bench.lose_link()
+    bench.accept(reply)
+    assert bench.phase is phase
+
+
+def test_a_flush_ends_the_move_before_the_grant() -> None:
+    bench = source(wire.REQUEST_PAUSE)
+    bench.engine.data_flushed()
+    bench.hear(wire.REQUEST_FAILOVER)
+    assert (bench.phase, bench.stream[-1].message, bench.sent[-1]) == (Phase.FAILED, FLUSHED, wire.ABORT)
+
+
+def test_a_move_can_be_cancelled_only_before_the_grant() -> None:
+    early, late = source(wire.REQUEST_PAUSE), granted()
+    for bench in (early, late):
+        bench.engine.cancel()
+        bench.run()
+    assert (early.phase, late.phase) == (Phase.CANCELLED, Phase.GRANTED)
+
+
+def test_slots_take_part_in_one_move_at_a_time() -> None:
+    with pytest.raises(CommandError, match="already migrating slot 3"):
+        source().engine.start([(0b1000, PEER.node_id)], 0)
+
+
+def test_a_source_without_an_answer_asks_again_and_never_takes_the_slots_back() -> None:
+    bench = granted()
+    bench.lose_link()
+    bench.run(DOUBT_MS * 10)
+    assert (bench.sent[-1], bench.owners.own, bench.engine.restriction.closed) == (wire.RESUME, 0, 0)
+
+
+def test_the_source_begins_again_if_the_target_has_lost_the_keys() -> None:
+    bench = granted()
+    bench.hear(wire.UNKNOWN)
+    assert (bench.owners.own, bench.phase, bench.engine.restriction) == (SLOTS, Phase.EXPORTING, Restrict())
+
+
+def test_the_source_takes_no_slot_back_from_a_third_master() -> None:
+    bench = granted()
+    bench.owners.of_third = 0b1000
+    bench.hear(wire.UNKNOWN)
+    assert (bench.owners.own, bench.engine.restriction.doomed) == (0b0100, 0b1000)
+
+
+def test_the_slots_return_when_the_operator_has_forgotten_the_whole_target() -> None:
+    bench = granted()
+    bench.owners.master = None
+    bench.run(1001)
+    assert (bench.owners.own, bench.stream[-1].message) == (SLOTS, "The target has left the cluster")
+
+
+@pytest.mark.parametrize(("claimed", "phase"), [(SLOTS, Phase.RELEASED), (0, Phase.EXPORTING)])
+def test_the_claim_of_valkey_is_its_answer(claimed: int, phase: Phase) -> None:
+    bench = granted(is_valkey=True)
+    bench.owners.of_peer = claimed
+    bench.run(GRANT_MS + 1)
+    assert bench.phase is phase
+
+
+def test_a_successor_does_not_claim_granted_slots() -> None:
+    bench = Bench(SLOTS, Phase.GRANTED, is_export=True)
+    for hook in bench.owners.hooks.on_promotion:
+        hook()
+    assert bench.owners.own == 0
+
+
+def test_a_restarted_source_asks_for_the_outcome_although_its_nodes_conf_has_the_slots() -> None:
+    bench = Bench(SLOTS, Phase.GRANTED, is_export=True)
+    bench.run()
+    assert (bench.owners.own, bench.sent) == (0, [wire.RESUME])
+
+
+def test_a_successor_that_has_missed_the_grant_deletes_its_stale_keys() -> None:
+    bench = Bench(0, Phase.EXPORTING, is_export=True)
+    bench.keys = 5
+    bench.run()
+    bench.delete_keys()
+    assert bench.phase is Phase.SUCCESS
+
+
+@pytest.mark.parametrize(("phase", "own"), [(Phase.EXPORTING, SLOTS), (Phase.FAILED, 0), (Phase.RELEASED, 0)])
+def test_a_replica_sees_in_the_stream_whether_granted_slots_return(phase: Phase, own: int) -> None:
+    bench = Bench(0, Phase.GRANTED, is_export=True)
+    bench.owners.is_replica = True
+    bench.engine.follow(Entry(NAME, True, phase, SLOTS, PEER, 0))
+    assert bench.owners.own == own

@@ -1,0 +1,171 @@
+"""The rules of the target in a whole move."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.errors import CommandError
+from cluster.slots import move_effects as wire
+from cluster.slots.imports import UNCLAIMED_MS
+from cluster.slots.ledger import Entry, Phase
+from cluster.slots.move_context import Master, Size
+from cluster.slots.move_effects import Restrict
+from tests.slots.move_bench import DOUBT_MS, NAME, PEER, SLOTS, Bench
+
+
+def target(*messages: bytes) -> Bench:
+    """Return a target that has got the snapshot, and has heard these messages."""
+    bench = Bench()
+    bench.greet()
+    bench.hear(wire.SNAPSHOT_EOF, *messages)
+    return bench
+
+
+def test_the_keys_are_hidden_until_the_grant() -> None:
+    bench = target(wire.PAUSED)
+    assert (bench.owners.own, bench.engine.restriction) == (0, Restrict(hidden=SLOTS))
+    bench.hear(wire.FAILOVER_GRANTED)
+    assert bench.sent == [wire.REQUEST_PAUSE, wire.REQUEST_FAILOVER, wire.DONE]
+    assert (bench.owners.own, bench.phase, bench.engine.is_busy) == (SLOTS, Phase.SUCCESS, False)
+
+
+@pytest.mark.parametrize(
+    ("messages", "answer"), [((wire.PAUSED,), wire.REQUEST_FAILOVER), ((wire.PAUSED, wire.FAILOVER_GRANTED), wire.DONE)]
+)
+def test_the_target_answers_when_its_replicas_have_the_entry(messages: tuple[bytes, ...], answer: bytes) -> None:
+    bench = target(*messages[:-1])
+    bench.lag()
+    bench.hear(messages[-1])
+    assert answer not in bench.sent
+    bench.catch_up()
+    assert bench.sent[-1] == answer
+
+
+def test_the_target_is_done_when_its_file_is_synced() -> None:
+    bench = target(wire.PAUSED)
+    bench.is_synced = False
+    bench.hear(wire.FAILOVER_GRANTED)
+    assert wire.DONE not in bench.sent
+    bench.is_synced = True
+    bench.run()
+    assert bench.sent[-1] == wire.DONE
+
+
+@pytest.mark.parametrize(
+    ("keys", "room", "size", "error"),
+    [(1, None, Size(), "has keys"), (0, 99, Size(1, 100, 1), "OOM"), (0, None, Size(1, 1, 2), "database 1")],
+)
+def test_a_target_without_room_refuses_and_nothing_changes(keys: int, room: int | None, size: Size, error: str) -> None:
+    bench = Bench()
+    bench.keys, bench.room = keys, room
+    with pytest.raises(CommandError, match=error):
+        bench.greet(size=size)
+    assert not bench.engine.is_busy
+
+
+def test_only_the_owner_may_send_slots() -> None:
+    bench = Bench()
+    bench.owners.of_peer = 0b0100
+    with pytest.raises(CommandError, match="does not agree"):
+        bench.greet()
+
+
+def test_a_new_attempt_ends_the_old_one_and_waits_for_its_deletion() -> None:
+    bench = target(wire.PAUSED)
+    with pytest.raises(CommandError, match="already being imported"):
+        bench.greet(name="f" * 40)
+    bench.run()
+    bench.delete_keys()
+    bench.greet(name="f" * 40)
+    assert bench.phase is Phase.IMPORTING
+
+
+def test_a_lost_link_drops_the_keys_unless_the_grant_may_be_under_way() -> None:
+    early, late = target(), target(wire.PAUSED)
+    early.lose_link()
+    late.lose_link()
+    assert (early.phase, late.phase) == (Phase.DISCARDED, Phase.COMPLETE)
+
+
+def test_a_successor_with_all_keys_takes_the_slots_when_the_source_asks() -> None:
+    bench = Bench(0, Phase.COMPLETE)
+    bench.greet(resumes=True)
+    assert (bench.owners.own, bench.sent) == (SLOTS, [wire.DONE])
+
+
+@pytest.mark.parametrize("own", [0, SLOTS])
+def test_a_successor_with_some_keys_drops_them_and_the_slots(own: int) -> None:
+    bench = Bench(own, Phase.IMPORTING)
+    bench.greet(resumes=True)
+    assert bench.engine.restriction == Restrict(hidden=SLOTS, closed=own, doomed=SLOTS)
+    bench.lag()
+    bench.delete_keys()
+    assert not bench.sent
+    bench.catch_up()
+    assert (bench.owners.own, bench.sent) == (0, [wire.UNKNOWN])
+
+
+def test_a_successor_that_has_missed_the_move_drops_later_keys_with_the_slots() -> None:
+    bench = Bench(SLOTS)
+    bench.keys = 1
+    bench.greet(resumes=True)
+    bench.delete_keys()
+    assert (bench.owners.own, bench.sent) == (0, [wire.UNKNOWN])
+
+
+def test_an_old_attempt_is_done_if_a_later_one_has_brought_slots_that_have_partly_moved_on() -> None:
+    bench = Bench(0b0100, Phase.SUCCESS)
+    bench.greet(resumes=True, name="f" * 40)
+    assert (bench.owners.own, bench.sent) == (0b0100, [wire.DONE])
+
+
+def test_keys_in_doubt_are_dropped_if_the_source_keeps_the_slots() -> None:
+    bench = Bench(0, Phase.COMPLETE)
+    bench.run(DOUBT_MS)
+    assert not bench.stream
+    bench.run(1)
+    assert bench.phase is Phase.DISCARDED
+
+
+@pytest.mark.parametrize(
+    ("is_hashslot", "is_durable", "wait_ms", "own"),
+    [
+        (False, False, UNCLAIMED_MS + 1, SLOTS),
+        (True, False, DOUBT_MS, 0),
+        (True, False, DOUBT_MS + 1, SLOTS),
+        (True, True, DOUBT_MS * 10, 0),
+    ],
+)
+def test_unclaimed_slots_count_as_granted_unless_the_source_is_durable(
+    is_hashslot: bool, is_durable: bool, wait_ms: int, own: int
+) -> None:
+    bench = Bench(0, Phase.COMPLETE)
+    bench.owners.of_peer, bench.owners.master = 0, Master(PEER.node_id, True, is_hashslot, is_durable)
+    bench.run(wait_ms)
+    assert bench.owners.own == own
+
+
+def test_a_flush_on_a_replica_makes_its_copy_incomplete() -> None:
+    bench = Bench(0, Phase.COMPLETE)
+    bench.owners.is_replica = True
+    bench.engine.data_flushed()
+    assert bench.engine.ledger.slots_in(Phase.IMPORTING) == SLOTS
+
+
+def test_a_replica_takes_the_slots_for_its_master_at_the_entry_of_success() -> None:
+    bench = Bench(0, Phase.COMPLETE)
+    bench.owners.is_replica = True
+    bench.engine.follow(Entry(NAME, False, Phase.SUCCESS, SLOTS, PEER, 0))
+    assert bench.owners.own == SLOTS
+
+
+def test_a_target_whose_keys_a_claim_has_deleted_is_not_done() -> None:
+    bench = target(wire.PAUSED)
+    bench.acknowledged = 0
+    bench.hear(wire.FAILOVER_GRANTED)
+    bench.owners.own = 0b0100
+    bench.engine.slots_lost(0b1000)
+    bench.catch_up()
+    bench.delete_keys()
+    bench.greet(resumes=True)
+    assert (bench.owners.own, bench.sent[-1]) == (0, wire.UNKNOWN)
