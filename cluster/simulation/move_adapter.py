@@ -105,7 +105,7 @@ class MoveAdapter:
                         if link.takes_data:
                             channel.send(command)
                         elif link.is_snapshot_sent:
-                            link.lost = "A write has come after the pause"
+                            self._node.world.checker.fail(f"{self._node} accepts a write after the pause of a move")
 
     def _slots_with_data(self, slots: int) -> list[int]:
         return [slot for slot in self._node.data.writes if slots >> slot & 1]

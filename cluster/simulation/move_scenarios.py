@@ -9,12 +9,14 @@ from typing import Final, TypeAlias
 from cluster.simulation.durable_clients import BUSY_SLOTS
 from cluster.simulation.faults import Fault
 from cluster.simulation.move_faults import STATES
+from cluster.simulation.move_stories import STORIES, Step, Story
 from cluster.simulation.scenarios import Cluster, Planner, Scenario, Settings
 from cluster.slots import exports, imports
 
 Shapes: TypeAlias = list[tuple[tuple[str, ...], int]]
 """Clusters: ``durable-writes`` in each shard, and the replicas of each master."""
 
+STORY: Final = "moves-stories"
 ROUND_MS: Final = 2500
 DURATION_MS: Final = 3 * ROUND_MS
 _SETTINGS: Final[Settings] = {"cluster_require_full_coverage": False, "cluster_allow_replica_migration": False}
@@ -40,7 +42,7 @@ _SWITCH: Final = [
 """The states in which the slots change hands."""
 
 
-def _blow(rng: Random, cluster: Cluster) -> list[tuple[str, tuple[int, ...], int]]:
+def _blow(rng: Random, cluster: Cluster) -> list[Step]:
     """Return the kind, the nodes and the value of a few faults for one shard, whose master is node 0."""
     shard = tuple(range(1 + cluster.replicas_each))
     master, replica, long_ms = (0,), (rng.choice(shard[1:]),), rng.choice((300, 1500, 4000))
@@ -115,6 +117,15 @@ def _one_blow(rng: Random, cluster: Cluster, _duration_ms: int) -> list[Fault]:
     ]
 
 
+def story_of(seed: int) -> Story:
+    """Return the story of a seed: each takes the next one."""
+    return list(STORIES.values())[seed % len(STORIES)]
+
+
+def _begin_move(_rng: Random, _cluster: Cluster, _duration_ms: int) -> list[Fault]:
+    return [Fault(0, "reshard", (1,), BUSY_SLOTS[0])]
+
+
 def _row(text: str, plan: Planner, settings: Settings = _SYNCED, duration_ms: int = DURATION_MS) -> Scenario:
     return Scenario(text, plan, settings, (0, 0, 200), duration_ms=duration_ms)
 
@@ -135,5 +146,7 @@ _ROWS: Final = {
     "moves-forget": (_row("masters forget their peers", partial(_rounds, orders=("forget-peers",)), _FORGETFUL), _ALL),
     "moves-takeover": (_row("takeovers hit whole moves", partial(_rounds, orders=("take-over",))), _ALL),
 }
-MOVE_SCENARIOS: Final = {name: row for name, (row, _) in _ROWS.items()}
+MOVE_SCENARIOS: Final = {name: row for name, (row, _) in _ROWS.items()} | {
+    STORY: _row("a short story that needs one rule of whole moves", _begin_move, duration_ms=500)
+}
 MOVE_SHAPES: Final = {name: shapes for name, (_, shapes) in _ROWS.items()}

@@ -17,7 +17,7 @@ from cluster.simulation.dense_world import DenseWorld
 from cluster.simulation.durable_scenarios import DURABLE_SCENARIOS, SHAPES
 from cluster.simulation.durable_world import DurableWorld
 from cluster.simulation.faults import Fault, inject
-from cluster.simulation.move_scenarios import MOVE_SCENARIOS, MOVE_SHAPES
+from cluster.simulation.move_scenarios import MOVE_SCENARIOS, MOVE_SHAPES, STORY, story_of
 from cluster.simulation.move_world import MoveWorld
 from cluster.simulation.promises import Promises
 from cluster.simulation.restarts import RESTARTS
@@ -142,11 +142,8 @@ def plan_run(
     duration_ms = row.duration_ms if duration_ms is None else duration_ms
     if scenario == dense.DENSE:
         return _plan_dense(row, rng, seed, duration_ms)
-    if scenario in MOVE_SHAPES:
-        modes, replicas = rng.choice(MOVE_SHAPES[scenario])
-        cluster, load_ms = Cluster(len(modes), replicas), rng.choice(row.load_ms)
-        steps = tuple(row.plan(rng, cluster, duration_ms))
-        return Run(seed, cluster, steps, duration_ms, load_ms, row.settings, modes=modes, has_moves=True)
+    if scenario in MOVE_SCENARIOS:
+        return _plan_moves(scenario, rng, seed, duration_ms)
     if row.has_operator:
         return _plan_routine(row, rng, seed, nodes, sentinels if row.has_sentinels else 0)
     if row.has_sentinels:
@@ -173,6 +170,18 @@ def _plan_dense(row: Scenario, rng: Random, seed: int, duration_ms: int) -> Run:
     may_move = modes == ("yes", "yes") and settings.get("appendfsync") == "always"
     faults = dense.plan(rng, cluster, duration_ms, may_move=may_move)
     return Run(seed, cluster, tuple(faults), duration_ms, rng.choice(row.load_ms), settings, modes=modes)
+
+
+def _plan_moves(scenario: str, rng: Random, seed: int, duration_ms: int) -> Run:
+    """Return a run with whole moves, whose seed also chooses the shards."""
+    row, story = MOVE_SCENARIOS[scenario], story_of(seed)
+    modes, replicas = (story.modes, 2) if scenario == STORY else rng.choice(MOVE_SHAPES[scenario])
+    cluster, load_ms, settings = Cluster(len(modes), replicas), rng.choice(row.load_ms), row.settings
+    faults = row.plan(rng, cluster, duration_ms)
+    if scenario == STORY:
+        faults += [Fault(0, *step) for step in story.steps]
+        settings = settings | {"appendfsync": story.appendfsync}
+    return Run(seed, cluster, tuple(faults), duration_ms, load_ms, settings, modes=modes, has_moves=True)
 
 
 def _plan_routine(row: Scenario, rng: Random, seed: int, nodes: int | None, sentinels: int) -> Run:

@@ -23,7 +23,7 @@ def test_an_entry_is_one_line_of_ascii_that_a_later_release_may_extend(entry: En
     [("a" * 40, "a"), ("granted", "later"), ("5-7", "5-16384"), ("5-7", ""), ("b" * 40, "b"), ("1700", "x"), (" ", "")],
 )
 def test_a_damaged_entry_raises_value_error(old: str, new: str) -> None:
-    with pytest.raises(ValueError):  # noqa: PT011  # The texts are Python's.
+    with pytest.raises(ValueError):
         parse_entry(format_entry(ENTRY).replace(old, new))
 
 

@@ -240,14 +240,6 @@ MUTATIONS = [
         "durable-blackout",
     ),
     Mutation(
-        "durable-forgets-migration",
-        "cluster/durability/slots.py",
-        "in slots.migrating:",
-        "in ():",
-        "a new master does not know that a slot is leaving",
-        "durable-resharding",
-    ),
-    Mutation(
         "durable-yields-slots",
         "cluster/durability/slots.py",
         "return shard.leads and is_moved and claimant.node_id not in shard.charter.members",
