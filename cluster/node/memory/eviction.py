@@ -152,7 +152,10 @@ class MemoryLimit:
 
     def free_bytes(self) -> int:
         """Return the room below the limit, which must be set. It is negative above the limit."""
-        return self._limit_bytes - self._used()
+        free_bytes = self._limit_bytes - self._used()
+        if free_bytes > self._server.settings.repl_backlog_size + _OVERSHOOT_BYTES:
+            return free_bytes
+        return self._limit_bytes - self._measure()  # The backlog may have grown since the last measurement.
 
     # Checks before commands ---------------------------------------------------------------------------------
 

@@ -37,6 +37,8 @@ _WORD_BYTES: Final = 48
 """The memory that a word of a command is expected to need, besides its bytes."""
 _IGNORED: Final = (b"ping", b"spublish")
 """The commands that change no data. The subscribers of a moving slot are at its source."""
+_RESERVE_BYTES: Final = 512 * 1024
+"""The room that an import leaves below maxmemory. Otherwise its stream, or a new client, would cause evictions."""
 _SHOWN_BYTES: Final = 64
 _MINUS: Final = ord("-")
 
@@ -137,7 +139,8 @@ class ImportStream:
     def _has_room(self, size_bytes: int, words: int) -> bool:
         """Return whether writes of this size fit below maxmemory. If not, end the move."""
         server = self._server
-        if server.settings.maxmemory and server.memory_limit.free_bytes() < size_bytes + words * _WORD_BYTES:
+        needed_bytes = size_bytes + words * _WORD_BYTES + _RESERVE_BYTES
+        if server.settings.maxmemory and server.memory_limit.free_bytes() < needed_bytes:
             self._fail(OUT_OF_MEMORY)
             return False
         return True

@@ -187,10 +187,10 @@ def test_the_rules_of_the_links_user_hold(source: HandSource) -> None:
 def test_an_import_evicts_nothing(source: HandSource) -> None:
     target = source.target
     target.call("SET", "{foo}k", 1)
-    limit = int(target.info("memory")["used_memory"]) + 300_000
+    limit = int(target.info("memory")["used_memory"]) + 1_000_000
     target.call("CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", "allkeys-random")
     try:
-        source.establish().send(*[("SET", f"{{}}k{number}", bytes(1000)) for number in range(1000)])
+        source.establish().send(*[("SET", f"{{}}k{number}", bytes(1000)) for number in range(1500)])
         assert source.has_failed() == OUT_OF_MEMORY
         assert target.info("stats")["evicted_keys"] == "0"
     finally:
@@ -283,7 +283,7 @@ def test_a_replica_follows_an_import_of_valkey_through_snapshot_stream_and_its_o
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("file", ["aof", "aof base", "aof base of commands", "snapshot"])
+@pytest.mark.parametrize("file", ["aof base", "aof base of commands", "snapshot"])
 def test_a_restart_finds_the_phase_that_fits_the_keys(file: str) -> None:
     directives = {"appendonly": "no" if file == "snapshot" else "yes", "appendfsync": "always"}
     directives["aof_use_rdb_preamble"] = "no" if file == "aof base of commands" else "yes"
@@ -293,13 +293,13 @@ def test_a_restart_finds_the_phase_that_fits_the_keys(file: str) -> None:
         for source in (partial, complete):
             source.establish().send(("SET", "{}k", "v"))
             source.end_snapshot()
-        complete.pause()
+        for node in (replica, target) if file != "snapshot" else ():
+            eventually(lambda node=node: node.call("BGREWRITEAOF"), ignore=(ReplyError,))  # type: ignore[misc]
+            eventually(lambda node=node: node.info()["aof_rewrite_in_progress"] == "0")  # type: ignore[misc]
+        complete.pause()  # This entry follows the base.
         for node in (replica, target):
             if file == "snapshot":
                 node.call("SAVE")
-            elif file != "aof":
-                eventually(lambda node=node: node.call("BGREWRITEAOF"), ignore=(ReplyError,))  # type: ignore[misc]
-                eventually(lambda node=node: node.info()["aof_rewrite_in_progress"] == "0")  # type: ignore[misc]
             node.kill9()
         partial.link.close()
         complete.link.close()
