@@ -89,8 +89,9 @@ def _processor_time(masters: Sequence[ClusterNode]) -> dict[int, int]:
         if found is None:
             raise Refused(
                 f"[ERR] {node.address} cannot tell the requests of its slots: CLUSTER SLOT-STATS has no cpu-usec.",
-                hint="All masters need 'cluster-slot-stats-enabled yes', and nodes of Hashslot also "
-                "'compatible-with valkey-9.1'.\n--by keys and --by memory work with every node.",
+                hint="Hashslot and Valkey 9 count them after:\n"
+                f"  redis-cluster-cli call {node.address} CONFIG SET cluster-slot-stats-enabled yes\n"
+                "--by keys and --by memory work with every node.",
             )
         costs |= found
     return costs

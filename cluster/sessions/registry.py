@@ -418,10 +418,17 @@ class CommandTable:
         ACL rules cannot name them there, because Redis could not read such rules. They count as CLUSTER SETSLOT.
         """
         for name in _WHOLE_MOVES:
-            row = self.of_other_dialects.get(name)
-            if row is not None:
-                row.acl_names = (b"cluster|setslot",)
-                self._add_subcommand(row)
+            self._borrow(name, b"cluster|setslot")
+
+    def offer_slot_stats(self) -> None:
+        """Add CLUSTER SLOT-STATS, which ``rebalance --by requests`` needs, in a dialect that lacks it."""
+        self._borrow(b"cluster|slot-stats", b"cluster|countkeysinslot")
+
+    def _borrow(self, name: bytes, acl_name: bytes) -> None:
+        row = self.of_other_dialects.get(name)
+        if row is not None:
+            row.acl_names = (acl_name,)
+            self._add_subcommand(row)
 
     def _add_subcommand(self, row: Command) -> None:
         container_name, _, subname = row.name.partition(b"|")

@@ -3,10 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import closing
 from subprocess import CompletedProcess
 
 import pytest
 
+from cluster.admin.address import Address
+from cluster.admin.connection import Credentials, connect
+from cluster.admin.slot_costs import MEASURES
+from cluster.admin.view import read_myself
+from tests.admin.cluster_model import ModelCluster
+from tests.admin.people import person_at
 from tests.support.clusters import ClusterFixture
 from tests.support.servers import Server, hashslot_cli
 
@@ -55,6 +62,18 @@ def test_data_and_functions_go_only_where_they_can_be_read(cluster: ClusterFixtu
     assert ours.call("HPERSIST", KEY, "FIELDS", 1, "field") == [1]
     assert_moves(ours, redis)
     assert_moves(redis, ours)
+
+
+def test_a_node_tells_the_requests_of_its_slots_under_the_default_setting(cluster: ClusterFixture) -> None:
+    ours, person = cluster.nodes[0], person_at(ModelCluster())
+    ours.call("CONFIG", "SET", "cluster-slot-stats-enabled", "yes")
+    ours.call("EVAL", "for _ = 1, 1000 do end", 1, "{b}")
+    person.context.sleep_s = lambda _seconds: ours.call("EVAL", "for _ = 1, 1000 do end", 1, "{f}")
+
+    with closing(connect(Address("127.0.0.1", ours.port), Credentials())) as link:
+        costs = MEASURES["requests"].read(person.context, [read_myself(link)])
+
+    assert [slot for slot, cost in costs.items() if cost] == [3168]
 
 
 def test_rebalance_reads_the_costs_of_every_server(cluster: ClusterFixture) -> None:

@@ -66,6 +66,7 @@ class Flag(enum.IntFlag):
     VOLATILE = 32  # Setting the same value again counts as a change: the file it names may have changed.
     OWN = 64  # Unknown to Redis. CONFIG REWRITE leaves it out at its default, so that Redis can read the file.
     ASKED_BY_TOOLS = 128  # CONFIG GET shows it by its full name in every dialect.
+    SET_FOR_TOOLS = 256  # CONFIG SET takes it in every dialect, except with strict-compatibility.
 
 
 class Effect(enum.Enum):
@@ -358,7 +359,7 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("cluster-announce-client-tls-port", _PORT, known=IN_VALKEY),
     _row("availability-zone", _TEXT, known=IN_VALKEY),
     _row("cluster-databases", _POSITIVE, IMMUTABLE | Flag.ASKED_BY_TOOLS, known=IN_VALKEY),
-    _row("cluster-slot-stats-enabled", _SWITCH, known=IN_VALKEY),
+    _row("cluster-slot-stats-enabled", _SWITCH, Flag.ASKED_BY_TOOLS | Flag.SET_FOR_TOOLS, known=IN_VALKEY),
     _row("cluster-ping-interval", _LONG, HIDDEN, known=IN_NEWER),
     _row("cluster-blacklist-ttl", _LONG, known=IN_VALKEY),
     _row("cluster-manual-failover-timeout", Number(1, INT_MAX), known=IN_VALKEY),

@@ -256,6 +256,15 @@ class Config:
         known = LATER_NAMES[name][1] if name in LATER_NAMES else row.known
         return row if known.of(self.settings) else None
 
+    def _offered(self, name: bytes) -> Directive | None:
+        """Return the row of a name in lower case that CONFIG SET takes although the dialect lacks it."""
+        row = BY_NAME.get(name)
+        return (
+            row
+            if row is not None and row.flags & Flag.SET_FOR_TOOLS and not self.settings.strict_compatibility
+            else None
+        )
+
     def _assign(self, row: Directive, arguments: Sequence[bytes]) -> None:
         """Parse and set a value. Raises ConfigError with the reason, and has then changed nothing."""
         value = row.kind.parse(arguments, self.settings, getattr(self.settings, row.attribute))
@@ -348,7 +357,7 @@ class Config:
         rows = []
         seen = set()
         for name, _ in pairs:
-            row = self._known(name.lower())
+            row = self._known(name.lower()) or self._offered(name.lower())
             if row is None:
                 text = b"ERR Unknown option or number of arguments for CONFIG SET - '%b'" % name.partition(b"\0")[0]
                 raise CommandError(_one_line(text))

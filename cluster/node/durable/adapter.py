@@ -57,6 +57,8 @@ class DurableMode:
         if not server.settings.strict_compatibility or server.settings.durable_writes != "no":
             server.commands.offer(b"client|durable")
             server.commands.offer_whole_moves()
+        if not server.settings.strict_compatibility:
+            server.commands.offer_slot_stats()
         server.config.on_change("durable-writes", self._apply_setting)
         if engine.is_wanted:
             server.durable = self
