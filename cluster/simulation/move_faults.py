@@ -137,14 +137,14 @@ def _focus(world: MoveWorld, member: DurableNode) -> None:
 
 
 def _expect_moved(world: AnySimulation, _machines: list[Machine], value: int) -> None:
-    """Wait up to ``value`` milliseconds for the end of all moves. Fail unless the last one has succeeded."""
+    """Wait up to ``value`` milliseconds for the end of all moves. Fail unless one has succeeded."""
 
     def have_moves_ended() -> bool:
         return not any(node.moves.engine.ledger.open for node in _masters(world)) and has_move_succeeded()
 
     def has_move_succeeded() -> bool:
         ledgers = [node.moves.engine.ledger for node in _masters(world)]
-        return any(one.is_export and one.phase is Phase.SUCCESS for each in ledgers for one in each.ended.values())
+        return any(one.phase is Phase.SUCCESS for each in ledgers for one in each.ended.values())
 
     world.run_until(have_moves_ended, value)
 

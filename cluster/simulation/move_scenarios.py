@@ -21,6 +21,7 @@ ROUND_MS: Final = 2500
 DURATION_MS: Final = 3 * ROUND_MS
 _SETTINGS: Final[Settings] = {"cluster_require_full_coverage": False, "cluster_allow_replica_migration": False}
 _SYNCED: Final[Settings] = _SETTINGS | {"appendfsync": "always"}
+_FOLLOWING: Final[Settings] = _SYNCED | {"cluster_allow_replica_migration": True}
 _FORGETFUL: Final[Settings] = _SYNCED | {"cluster_blacklist_ttl": 2}
 
 _USUAL: Final = [
@@ -102,13 +103,14 @@ def _rounds(
     return faults
 
 
-def _one_blow(rng: Random, cluster: Cluster, _duration_ms: int) -> list[Fault]:
+def _one_blow(rng: Random, cluster: Cluster, _duration_ms: int, *, drains_percent: int = 20) -> list[Fault]:
     """Hit one move once. It must succeed without an operator."""
     blow = _blow(rng, cluster)
     while blow[0][0] == "cancel-moves":
         blow = _blow(rng, cluster)
     return [
-        _order(rng, cluster, 0, list(BUSY_SLOTS), 20),
+        _order(rng, cluster, 0, list(BUSY_SLOTS), drains_percent),
+        Fault(0, "wait", (), 5),  # A plain shard can lose the order as it can any write, until a replica has it.
         Fault(0, rng.choice(("await-source", "await-target")), (), rng.choice(_USUAL[1:])),
         *[Fault(0, *fault) for fault in blow],
         Fault(2500, "mend"),
@@ -137,6 +139,10 @@ _ALL: Final = _PLAIN + _DURABLE + _MIXED
 
 _ROWS: Final = {
     "moves-once": (_row("one fault hits a whole move, which must succeed", _one_blow, duration_ms=0), _ALL),
+    "moves-last": (
+        _row("a shard gives away all slots, and follows them", partial(_one_blow, drains_percent=100), _FOLLOWING, 0),
+        [(("no", "no", "no", "no"), 1)],
+    ),
     "moves-plain": (_row("whole moves between plain shards, with faults in each state", _rounds), _PLAIN),
     "moves-everysec": (_row("the same with appendfsync everysec", _rounds, _SETTINGS), _PLAIN),
     "moves-durable": (_row("the same between durable shards", _rounds), _DURABLE),

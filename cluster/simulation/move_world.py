@@ -176,6 +176,11 @@ class MoveWorld(DenseWorld):
                 self.troubled_ms[node.index] = self.now_ms
         super().observe()
 
+    def _is_whole(self, team: Team) -> bool:
+        """Let a shard without slots follow another one, if the settings say so."""
+        has_left = not any(node.state.myself.slot_count for node in team.nodes)
+        return (has_left and bool(self.settings["cluster_allow_replica_migration"])) or super()._is_whole(team)
+
     def end_promise(self, team: Team, reason: str) -> None:
         if team.is_promised:
             self.trace("world", f"PROMISE ends for {team.nodes[0].name} and its shard: {reason}")

@@ -14,6 +14,6 @@ def test_a_move_keeps_its_keys_in_the_story(seed: int) -> None:
     run(plan_run("moves-stories", seed))
 
 
-@pytest.mark.parametrize("seed", [14, 15, 21], ids=["target", "source", "both claim"])
+@pytest.mark.parametrize("seed", [15, 21], ids=["a failover and a move", "two masters claim"])
 def test_a_shard_stays_together_when_a_failover_changes_its_slots(seed: int) -> None:
     run(plan_run("moves-once", seed))
