@@ -97,6 +97,9 @@ class ExportLinks:
             else:
                 connection.flush()
         self._begin_snapshot()
+        self._ask_for_effects()
+
+    def _ask_for_effects(self) -> None:
         passes = self._server.passes
         if self.wants_effects != (passes.export_writes is not None):
             passes.export_writes = self._writes.feed if self.wants_effects else None
@@ -111,8 +114,8 @@ class ExportLinks:
         if server.scripting.is_busy or server.saving.is_loading or server.keyspace.effects:
             return  # The data set has a part of a unit, whose effects would follow.
         self._writes.add(connection.link, connection.queue_write)  # After the fork, this would copy pages.
-        if not connection.begin_snapshot():
-            self._writes.remove(connection.link)
+        self._ask_for_effects()  # Before the fork, so that no error can leave a snapshot without its writes.
+        connection.begin_snapshot()
 
 
 class _Connection:
@@ -190,28 +193,27 @@ class _Connection:
             return True
         return 0 < limit.hard_bytes <= size
 
-    def begin_snapshot(self) -> bool:
-        """Fork the child. Return False if the link has ended."""
+    def begin_snapshot(self) -> None:
+        """Fork the child, unless the link has ended."""
         server, link, settings = self._server, self.link, self._server.settings
         self.wants_snapshot = False
         if self._life.cancel_called:
-            return False
+            return
         functions = server.scripting.functions.sources()
         order = SlotOrder(link.slots, functions, link.is_extended, settings.rdb_key_save_delay)
         try:
             self.snapshot = SlotSnapshot(server.keyspace, order)
         except OSError as problem:
             self._end(lost=f"Can't begin the snapshot: fork: {text_of(problem)}")
-            return False
+            return
         child = self.snapshot.child
+        server.reactor.tasks_at_work += 1
+        server.nursery.start_soon(self._collect, child)
+        self._wait.cancel()
         server.saving.saver.count_fork(child)
         server.latency.note(b"fork", child.fork_us)
         server.oom_score.adjust_child(child.pid)
         confine(settings.bgsave_cpulist, child.pid)
-        server.nursery.start_soon(self._collect, child)
-        server.reactor.tasks_at_work += 1
-        self._wait.cancel()
-        return True
 
     def close(self) -> None:
         """Send the last output as far as that needs no wait, and end the link."""
@@ -312,7 +314,7 @@ class _Connection:
                 self._ready.send(self._socket.send)
             except OSError as problem:
                 self._read()  # The target may have told its cause.
-                self._end(lost=f"Connection lost to the target: {text_of(problem)}")
+                self._lose(problem)
 
     async def _collect(self, child: ChildProcess) -> None:
         """Log the child's lines, and collect the child when it has ended."""
@@ -338,7 +340,7 @@ class _Connection:
         except BlockingIOError:
             return
         except (OSError, InvalidReply) as problem:
-            self._end(lost=f"Connection lost to the target: {text_of(problem)}")
+            self._lose(problem)
         self._wake()
 
     def _take(self, received: object) -> None:
@@ -359,6 +361,12 @@ class _Connection:
             raise InvalidReply("what it sends is not the protocol of slot migration")
 
     # The end ------------------------------------------------------------------------------------------------
+
+    def _lose(self, problem: Exception) -> None:
+        """End a connection that has failed. Valkey closes it without a word when it gives up an import."""
+        may_have_cause = self.link.reply and not self.link.is_extended
+        advice = " (CLUSTER GETSLOTMIGRATIONS at the target may tell why)" if may_have_cause else ""
+        self._end(lost=f"Connection lost to the target: {text_of(problem)}{advice}")
 
     def _end(self, *, lost: str = "", failure: str = "") -> None:
         """End the connection, and tell the engine the cause."""
