@@ -5,6 +5,7 @@ Source: cluster_migrateslots.c of Valkey 9.1. The fields from ``keys_total`` on 
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
@@ -14,7 +15,7 @@ from cluster.resp.encode import OK, array, bulk, integer
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
 from cluster.slots.exports import Export
-from cluster.slots.ledger import Entry, Phase
+from cluster.slots.ledger import ENDED_MAX, Entry, Phase
 from cluster.slots.move_requests import parse_orders
 from cluster.slots.ranges import bits_to_ranges
 
@@ -60,15 +61,24 @@ def cluster_getslotmigrations(client: Session, argv: list[bytes]) -> bytes:
     """List the open moves, then the ended ones. In both groups, the latest is first."""
     engine, myself = _moves(client).engine, cluster_state(client).myself
     my_id = (myself.master or myself).node_id
-    entries = [*reversed(engine.ledger.open.values()), *reversed(engine.ledger.ended.values())]
-    return array([_encode(client, _report(engine, entry, my_id)) for entry in entries])
+    reports = []
+    for entry in (*reversed(engine.ledger.open.values()), *reversed(engine.ledger.ended.values())):
+        is_final = entry.name in engine.ledger.ended and entry.name not in engine.jobs
+        pairs, fields = (_encode_final if is_final else _encode)(engine, entry, my_id)
+        reports.append(client.encoder.map_header(pairs) + fields)
+    return array(reports)
 
 
-def _encode(client: Session, report: dict[str, str | int]) -> bytes:
-    parts = [client.encoder.map_header(len(report))]
+def _encode(engine: Moves, entry: Entry, my_id: str) -> tuple[int, bytes]:
+    """Return the number of a report's fields, and their names and values."""
+    report, parts = _report(engine, entry, my_id), []
     for name, value in report.items():
-        parts += (bulk(name.encode()), integer(value) if isinstance(value, int) else bulk(value.encode()))
-    return b"".join(parts)
+        parts += [bulk(name.encode()), integer(value) if isinstance(value, int) else bulk(value.encode())]
+    return len(report), b"".join(parts)
+
+
+_encode_final: Final = lru_cache(maxsize=ENDED_MAX)(_encode)
+"""Tools ask many times a second, and the reports of ended moves do not change."""
 
 
 def _report(engine: Moves, entry: Entry, my_id: str) -> dict[str, str | int]:

@@ -267,7 +267,7 @@ def test_the_move_finishes_if_the_reply_to_its_first_message_is_lost() -> None:
 
 
 def test_a_durable_shard_confirms_the_order_when_a_majority_has_it() -> None:
-    with DurableCluster(masters=3, replicas=1) as cluster:
+    with DurableCluster(masters=2, replicas=1, durable_writes="on-request") as cluster:
         move = Move(cluster)
         (replica,) = cluster.replicas_of(move.source)
         order = ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", move.slot, move.slot, "NODE", cluster.node_id(move.target))
