@@ -24,6 +24,7 @@ from cluster.slots.move_effects import Link
 
 UNCLAIMED_MS: Final = 500
 """The time for which no master may claim the slots of a source of Valkey, before they count as granted."""
+_NEW_MASTER: Final = "The target's master has changed or restarted"
 
 
 class State(enum.Enum):
@@ -63,10 +64,26 @@ class Import(Job):
             # A master of Valkey has claimed the slots before its FINISH arrived. Its source has deleted the keys.
             self._record(entry._replace(phase=Phase.SUCCESS))
             self.state = State.CONFIRMING
+        elif entry.phase in (Phase.IMPORTING, Phase.DISCARDED) and entry.slots & ctx.owners.mine():
+            self._spare_own_slots()
         elif entry.phase is Phase.IMPORTING:
-            self._discard("The target's master has changed or restarted")
+            self._discard(_NEW_MASTER)
         else:
             self.state = _STATE_OF_PHASE.get(entry.phase, State.DENYING)
+
+    def _spare_own_slots(self) -> None:
+        """End a move whose slots the shard has got since the entry, and keep their keys. They may be the only copy.
+
+        The entry is from an old snapshot, or a master that does not know the ledger has led the shard meanwhile.
+        A source that still has the keys sends RESUME, and then gets the slots back.
+        """
+        if others := self.entry.slots & ~self._ctx.owners.mine():
+            self.entry = self.entry._replace(slots=others)
+            self._discard(_NEW_MASTER)
+        else:
+            self._record(self.entry._replace(phase=Phase.FAILED, message=_NEW_MASTER))
+            self._log("has ended. This shard has the slots, but may lack some of their keys.", is_warning=True)
+            self.state = State.DENYING
 
     def resume(self, link: Link) -> None:
         """Take a link on which the source has sent RESUME."""

@@ -96,6 +96,7 @@ def test_a_successor_with_all_keys_takes_the_slots_when_the_source_asks() -> Non
 @pytest.mark.parametrize("own", [0, SLOTS])
 def test_a_successor_with_some_keys_drops_them_and_the_slots(own: int) -> None:
     bench = Bench(own, Phase.IMPORTING)
+    bench.keys = 1
     bench.greet(resumes=True)
     assert bench.engine.restriction == Restrict(hidden=SLOTS, closed=own, doomed=SLOTS)
     bench.lag()
@@ -103,6 +104,15 @@ def test_a_successor_with_some_keys_drops_them_and_the_slots(own: int) -> None:
     assert not bench.sent
     bench.catch_up()
     assert (bench.owners.own, bench.sent) == (0, [wire.UNKNOWN])
+
+
+@pytest.mark.parametrize("phase", [Phase.IMPORTING, Phase.DISCARDED])
+@pytest.mark.parametrize("own", [0b0100, SLOTS])
+def test_an_old_entry_costs_no_key_of_the_slots_that_the_shard_has_since(phase: Phase, own: int) -> None:
+    bench = Bench(own, phase)
+    bench.keys = 1
+    bench.run()
+    assert bench.engine.restriction == Restrict(hidden=SLOTS & ~own, doomed=SLOTS & ~own)
 
 
 def test_a_successor_that_has_missed_the_move_drops_later_keys_with_the_slots() -> None:
