@@ -40,6 +40,8 @@ class Master(NamedTuple):
     is_working: bool
     is_hashslot: bool
     is_durable: bool
+    is_replica: bool = False
+    """True if no master of that shard is known but this node. The other fields then describe a replica."""
 
 
 class Copies(Protocol):

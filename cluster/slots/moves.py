@@ -146,7 +146,7 @@ class Moves:
                 raise CommandError(b"ERR Target node can not be this node.")
             if (peer := ctx.owners.peer(node_id)) is None:
                 raise CommandError(f"ERR Unknown node name: {node_id}".encode("latin-1"))
-            if (master := ctx.owners.master_of(peer)) is None or master.node_id != node_id:
+            if (master := ctx.owners.master_of(peer)) is None or master.node_id != node_id or master.is_replica:
                 raise CommandError(b"ERR Target node is not a primary")
             peers.append(peer)
             taken |= slots

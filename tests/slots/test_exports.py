@@ -104,6 +104,13 @@ def test_slots_take_part_in_one_move_at_a_time() -> None:
         source().engine.start([(0b1000, PEER.node_id)], 0)
 
 
+def test_a_replica_without_another_master_is_no_target() -> None:
+    bench = Bench(SLOTS)
+    bench.owners.master = Master(PEER.node_id, is_working=False, is_hashslot=True, is_durable=False, is_replica=True)
+    with pytest.raises(CommandError, match="not a primary"):
+        bench.engine.start([(SLOTS, PEER.node_id)], 0)
+
+
 def test_a_source_without_an_answer_asks_again_and_never_takes_the_slots_back() -> None:
     bench = granted()
     bench.lose_link()
