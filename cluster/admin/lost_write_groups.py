@@ -99,14 +99,14 @@ def _reads_by_pattern(command: Command) -> bool:
 
 def _join(unit: Group, by_key: dict[Key, Group]) -> None:
     """Join a unit and the groups of its keys. These have no key in common, so the order among them is free."""
-    parts = list(dict.fromkeys(by_key[key] for key in unit.keys if key in by_key))
+    parts = list(dict.fromkeys(by_key[key] for key in sorted(unit.keys) if key in by_key))
     joined = max(parts, key=lambda group: len(group.commands) + len(group.keys), default=None) or Group()
     for part in (*parts, unit):
         if part is not joined:
             joined.keys |= part.keys
             joined.commands += part.commands
             joined.doubt = joined.doubt or part.doubt
-            by_key.update(dict.fromkeys(part.keys, joined))
+            by_key.update(dict.fromkeys(sorted(part.keys), joined))
 
 
 def _doubt_about_keys(keys: set[Key], states: dict[Key, str], replaced: ReplacedDatabases, has_slots: bool) -> str:
