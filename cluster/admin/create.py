@@ -67,7 +67,7 @@ def create_cluster(
     try:
         carry_out(context, plan, nodes)
         if needs_durability:
-            durable_shards.turn_on(masters)
+            durable_shards.turn_on(context, masters)
         has_members = durable_shards.wait_for_members(context, [(node, sizes[node.node_id]) for node in masters])
     except AdminError as error:
         error.hint = "\n".join(filter(None, (error.hint, _START_OVER)))

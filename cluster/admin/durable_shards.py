@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence, Set
+from functools import partial
 
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call, call_text, info_field
@@ -13,7 +14,9 @@ from cluster.admin.view import ClusterNode, ClusterView
 
 _MEMBERS_TIMEOUT_MS = 60_000
 _REMOVAL_TIMEOUT_MS = 5000
+_LINK_TIMEOUT_MS = 10_000
 _POLL_MS = 100
+_TURN_ON = ("CONFIG", "SET", "durable-writes", "yes")
 NO_MAJORITY_ADVICE = (
     "start its members; if most are gone for good, send CLUSTER FAILOVER TAKEOVER to the node with the greatest "
     "durable_position"
@@ -39,11 +42,23 @@ def is_durable(node: ClusterNode) -> bool:
     return _field(node, "writes") is not None
 
 
-def turn_on(masters: Sequence[ClusterNode]) -> None:
+def turn_on(context: Context, masters: Sequence[ClusterNode]) -> None:
     """Set ``durable-writes yes`` on masters that have it off. Their replicas take it over, and nodes.conf keeps it."""
     for node in masters:
         if _field(node, "writes") is None:
-            call(node.link, "CONFIG", "SET", "durable-writes", "yes")
+            if not context.wait_until(partial(_accepts, node), _LINK_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None):
+                call(node.link, *_TURN_ON)
+
+
+def _accepts(master: ClusterNode) -> bool:
+    """Try the setting. A master renews its link to a new replica, and counts that replica as away meanwhile."""
+    try:
+        call(master.link, *_TURN_ON)
+    except ReplyError as error:
+        if " is away" not in error.text:
+            raise
+        return False
+    return True
 
 
 def wait_for_members(context: Context, shards: Sequence[tuple[ClusterNode, int]]) -> bool:
