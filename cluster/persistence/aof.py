@@ -133,6 +133,10 @@ class AppendOnlyFile:
         """Return whether a restart after a power failure finds all effects up to this position."""
         return self._state is AofState.ON and not self._sync_errno and position <= self._synced_position
 
+    def hurry_sync(self) -> None:
+        """Let the next flush begin an fsync, without the wait of ``appendfsync everysec``."""
+        self._last_sync_unix_s = 0
+
     # Writing ----------------------------------------------------------------------------------------------------
 
     def feed(self, effects: Sequence[tuple[int, list[bytes]]]) -> None:

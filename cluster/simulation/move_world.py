@@ -121,7 +121,8 @@ class MoveHistory(DenseHistory):
         for node in team.nodes:
             has_keys = self.old_keys[slot] in node.data.writes.get(slot, ())
             has_known_move = any(entry.slots >> slot & 1 for entry in node.moves.engine.ledger.ended.values())
-            if world.now_ms - world.troubled_ms.get(node.index, 0) < WORKING_MS:
+            is_away = not node.is_awake or node.is_loading
+            if is_away or world.now_ms - world.troubled_ms.get(node.index, 0) < WORKING_MS:
                 self._absent[slot].append(node)
             elif not has_keys and not has_known_move:
                 world.checker.fail(f"the source deletes slot {slot}, and {node} works and lacks the keys")

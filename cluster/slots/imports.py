@@ -22,6 +22,8 @@ from cluster.slots.ledger import Entry, Phase
 from cluster.slots.move_context import Job, MoveContext
 from cluster.slots.move_effects import Link
 
+FRESH_MS: Final = 250
+"""A grant within this time after the request finds a master that no automatic failover has replaced."""
 UNCLAIMED_MS: Final = 500
 """The time for which no master may claim the slots of a source of Valkey, before they count as granted."""
 _NEW_MASTER: Final = "The target's master has changed or restarted"
@@ -54,7 +56,7 @@ class Import(Job):
         super().__init__(ctx, entry)
         self.state = State.RECEIVING
         self._is_synced: Callable[[], bool] | None = None
-        self._is_granted = False
+        self._is_granted = self._has_probed = False
         self._was_claimed = True
         if link is not None:
             self.link, link.takes_data = link, True
@@ -88,7 +90,7 @@ class Import(Job):
     def resume(self, link: Link) -> None:
         """Take a link on which the source has sent RESUME."""
         self.close_link()
-        self.link, self._is_granted = link, True
+        self.link, self._is_granted, self._has_probed = link, True, False
         if self.state is State.REQUESTED:
             self._enter(State.IN_DOUBT)
         elif self.state in _LINKED:
@@ -119,6 +121,12 @@ class Import(Job):
     def _enter(self, state: State) -> None:
         self.state, self._is_synced = state, None
         self._entered()
+
+    def _is_stored(self) -> bool:
+        """Return whether the replicas and the disk have the stream as it was when the present state began."""
+        if self._is_synced is None and not self._ctx.effects:
+            self._is_synced = self._ctx.data.ask_for_sync()
+        return self._is_safe() and self._is_synced is not None and self._is_synced()
 
     # -- before the claim -------------------------------------------------------------------------------
 
@@ -155,12 +163,12 @@ class Import(Job):
             self._catching_up()
 
     def _catching_up(self) -> None:
-        """Let the replicas catch up before the source pauses its writes."""
-        if self._is_safe():
+        """Let the replicas and the disk catch up before the source pauses its writes."""
+        if self._is_stored():
             self._send(wire.REQUEST_PAUSE)
             self._enter(State.WAITING_FOR_PAUSED)
         elif self._age_ms() > self._ctx.silence_ms:
-            self._discard("A replica of the target does not acknowledge the keys")
+            self._discard("A replica of the target does not acknowledge the keys, or its disk fails")
 
     def _waiting_for_paused(self) -> None:
         assert self.link is not None
@@ -170,13 +178,18 @@ class Import(Job):
             self._enter(State.RECORDING_KEYS)
 
     def _recording_keys(self) -> None:
-        if self._is_safe():
+        if self._is_stored():  # nodes.conf has the claim at once, and must not have it without the keys.
             self._send(wire.REQUEST_FAILOVER)
             self._enter(State.REQUESTED)
 
     def _requested(self) -> None:
-        if self._has_heard(wire.FAILOVER_GRANTED):
+        if not self._has_heard(wire.FAILOVER_GRANTED):
+            return
+        if self._age_ms() <= FRESH_MS:
             self._claim()
+        else:
+            self._is_granted = True
+            self._enter(State.IN_DOUBT)
 
     def _in_doubt(self) -> None:
         ctx, entry = self._ctx, self.entry
@@ -191,13 +204,22 @@ class Import(Job):
         elif self.failure:
             self._discard(self.failure)
         elif self._is_granted:
-            self._claim()
+            self._claim_late()
         elif source is not None and not source.is_working:
             self._entered()
         elif is_claimed:
             if self._age_ms() > ctx.doubt_ms:
                 self._discard("The source has kept the slots")
         elif not (source and source.is_durable) and self._age_ms() > (UNCLAIMED_MS if is_foreign else ctx.doubt_ms):
+            self._claim()
+
+    def _claim_late(self) -> None:
+        """Claim when the replicas have acknowledged a new entry. A replaced master's epoch would oust its successor."""
+        if not self._has_probed:
+            self._has_probed = True
+            self._record(self.entry)
+            self._entered()
+        elif self._is_safe():
             self._claim()
 
     def _claim(self) -> None:
@@ -218,10 +240,7 @@ class Import(Job):
 
     def _confirming(self) -> None:
         if self.link is not None and self.link.is_extended:
-            if not self._is_safe():
-                return
-            self._is_synced = self._is_synced or self._ctx.data.ask_for_sync()
-            if not self._is_synced():
+            if not self._is_stored():
                 return
             self._send(wire.DONE)
         elif self.link is not None and self._age_ms() < self._ctx.settings.cluster_node_timeout:

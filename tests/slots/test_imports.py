@@ -6,11 +6,13 @@ import pytest
 
 from cluster.errors import CommandError
 from cluster.slots import move_effects as wire
-from cluster.slots.imports import UNCLAIMED_MS
+from cluster.slots.imports import FRESH_MS, UNCLAIMED_MS
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.move_context import Master, Size
 from cluster.slots.move_effects import Restrict
 from tests.slots.move_bench import DOUBT_MS, NAME, PEER, SLOTS, Bench
+
+ANSWERS = [((wire.PAUSED,), wire.REQUEST_FAILOVER), ((wire.PAUSED, wire.FAILOVER_GRANTED), wire.DONE)]
 
 
 def target(*messages: bytes) -> Bench:
@@ -29,9 +31,7 @@ def test_the_keys_are_hidden_until_the_grant() -> None:
     assert (bench.owners.own, bench.phase, bench.engine.is_busy) == (SLOTS, Phase.SUCCESS, False)
 
 
-@pytest.mark.parametrize(
-    ("messages", "answer"), [((wire.PAUSED,), wire.REQUEST_FAILOVER), ((wire.PAUSED, wire.FAILOVER_GRANTED), wire.DONE)]
-)
+@pytest.mark.parametrize(("messages", "answer"), ANSWERS)
 def test_the_target_answers_when_its_replicas_have_the_entry(messages: tuple[bytes, ...], answer: bytes) -> None:
     bench = target(*messages[:-1])
     bench.lag()
@@ -41,14 +41,25 @@ def test_the_target_answers_when_its_replicas_have_the_entry(messages: tuple[byt
     assert bench.sent[-1] == answer
 
 
-def test_the_target_is_done_when_its_file_is_synced() -> None:
-    bench = target(wire.PAUSED)
+@pytest.mark.parametrize(("messages", "answer"), ANSWERS)
+def test_the_target_answers_when_its_file_is_synced(messages: tuple[bytes, ...], answer: bytes) -> None:
+    bench = target(*messages[:-1])
     bench.is_synced = False
-    bench.hear(wire.FAILOVER_GRANTED)
-    assert wire.DONE not in bench.sent
+    bench.hear(messages[-1])
+    assert answer not in bench.sent
     bench.is_synced = True
     bench.run()
-    assert bench.sent[-1] == wire.DONE
+    assert bench.sent[-1] == answer
+
+
+def test_after_a_late_grant_the_target_makes_sure_that_it_is_still_the_master() -> None:
+    bench = target(wire.PAUSED)
+    bench.run(FRESH_MS + 1)
+    bench.lag()
+    bench.hear(wire.FAILOVER_GRANTED)
+    assert bench.owners.own == 0
+    bench.catch_up()
+    assert bench.owners.own == SLOTS
 
 
 @pytest.mark.parametrize(

@@ -60,7 +60,17 @@ class ServerData:
     def ask_for_sync(self) -> Callable[[], bool]:
         aof, settings = self._server.aof, self._server.settings
         position = aof.position
-        return lambda: aof.state is not AofState.ON or settings.appendfsync == "no" or aof.has_synced(position)
+
+        def is_synced() -> bool:
+            is_put_off = settings.no_appendfsync_on_rewrite and self._server.saving.child_is_active()
+            if aof.state is not AofState.ON or settings.appendfsync == "no" or is_put_off or aof.has_synced(position):
+                return True
+            aof.hurry_sync()  # The source's writers may be waiting.
+            return False
+
+        if not is_synced() and self._server.moves is not None:
+            self._server.moves.wake()
+        return is_synced
 
     def unix_s(self) -> int:
         return clock.unix_ms() // 1000

@@ -70,6 +70,8 @@ class ServerAofAdapter:
         async def run() -> None:
             with trio.CancelScope(shield=True):
                 done(await in_thread(sync))
+                if (moves := self._server.moves) is not None and moves.engine.is_busy:
+                    moves.wake()
                 if self._server.aof_waits.waiters:
                     self._server.reactor.request_flush()
 

@@ -89,8 +89,8 @@ MUTATIONS = [
     Mutation(
         "move-done-before-sync",
         _IMPORTS,
-        "if not self._is_synced():",
-        "if False:",
+        " and self._is_synced is not None and self._is_synced()",
+        "",
         "the source deletes keys that are on no disk of the target",
         "moves-stories",
     ),
