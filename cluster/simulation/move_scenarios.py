@@ -137,7 +137,7 @@ _DURABLE: Final[Shapes] = [(("yes", "yes"), 2), (("yes", "yes"), 2), (("yes", "y
 _MIXED: Final[Shapes] = [(("yes", "no", "no"), 2), (("yes", "yes", "no"), 2)]
 _ALL: Final = _PLAIN + _DURABLE + _MIXED
 
-_ROWS: Final = {
+_ROWS: Final[dict[str, tuple[Scenario, Shapes]]] = {
     "moves-once": (_row("one fault hits a whole move, which must succeed", _one_blow, duration_ms=0), _ALL),
     "moves-last": (
         _row("a shard gives away all slots, and follows them", partial(_one_blow, drains_percent=100), _FOLLOWING, 0),
