@@ -1,12 +1,17 @@
 """The plan of ``rebalance --by``: the slots that move so that each master has its share of a cost.
 
-Invariants  Costly slots are tried first, so that few move. A slot without a cost leaves only a master of weight 0.
+Invariants  Costly slots are tried first, so that few move. Ordinary slots move in ranges, because every range makes
+            CLUSTER SLOTS longer. A slot without a cost leaves only within such a range, or a master of weight 0.
             Each other move brings its two masters closer to their shares.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Set
+from itertools import pairwise
+
+_COSTLY_PART = 100
+"""A slot is costly if this many such slots exceed the average share."""
 
 
 def loads_of(slots_of: Mapping[str, Set[int]], costs: Mapping[int, int]) -> dict[str, int]:
@@ -27,7 +32,14 @@ def plan_by_cost(
     excess = {node_id: loads[node_id] - share for node_id, share in shares.items()}
     first_owners = {slot: node_id for node_id, slots in slots_of.items() for slot in slots}
     owners = dict(first_owners)
-    by_cost = sorted(owners, key=lambda slot: (-costs.get(slot, 0), slot))
+    costly = {slot: cost for slot, cost in costs.items() if cost * _COSTLY_PART * len(shares) > total}
+    by_cost = sorted(owners, key=lambda slot: (-costly.get(slot, 0), slot))
+
+    def taker_of(slot: int, last: str) -> str:
+        """Return the last taker while it has room for an ordinary slot, or else the master that lacks most."""
+        if slot not in costly and costs.get(slot, 0) <= -excess[last]:
+            return last
+        return min(excess, key=excess.__getitem__)
 
     def is_off(node_id: str) -> bool:
         return abs(excess[node_id]) > shares[node_id] * threshold_percent / 100
@@ -36,15 +48,19 @@ def plan_by_cost(
     if threshold_percent <= 0 or not (homeless or any(map(is_off, shares))):
         return None  # As without --by, a threshold of 0 turns the command off.
     takers = list(shares)
+    last = takers[0]
     for rank, slot in enumerate(homeless):
-        cost = costs.get(slot, 0)
-        owners[slot] = min(excess, key=excess.__getitem__) if cost else takers[rank * len(takers) // len(homeless)]
-        excess[owners[slot]] += cost
+        if cost := costs.get(slot, 0):
+            owners[slot] = last = taker_of(slot, last)
+            excess[last] += cost
+        else:
+            owners[slot] = takers[rank * len(takers) // len(homeless)]
 
     def sweep(*, may_overshoot: bool) -> bool:
         has_moved, taker = False, min(excess, key=excess.__getitem__)
         for slot in by_cost:
             cost, giver = costs.get(slot, 0), owners[slot]
+            taker = taker_of(slot, taker)
             if may_overshoot:
                 helps = excess[giver] > 0 and cost + 1 <= excess[giver] - excess[taker]
                 helps = helps and (is_off(giver) or is_off(taker))
@@ -54,13 +70,18 @@ def plan_by_cost(
                 owners[slot] = taker
                 excess[giver] -= cost
                 excess[taker] += cost
-                has_moved, taker = True, min(excess, key=excess.__getitem__)
+                has_moved = True
         return has_moved
 
     if any(map(is_off, shares)):
         sweep(may_overshoot=False)
         while sweep(may_overshoot=True):
             pass
+    for left, right in pairwise(slot for slot in sorted(owners) if costs.get(slot)):
+        between = range(left, right + 1)
+        is_one_move = owners[left] == owners[right] and len({first_owners.get(slot) for slot in between}) == 1
+        if is_one_move and left not in costly and right not in costly:
+            owners |= dict.fromkeys(between, owners[left])
     plan: dict[tuple[str, str], list[int]] = {}
     for slot in sorted(owners):
         if owners[slot] != first_owners[slot]:

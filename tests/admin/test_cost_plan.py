@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.admin.cost_plan import loads_of, plan_by_cost
+from cluster.slots.ranges import compress
 
 EQUAL = {"a": 1.0, "b": 1.0}
 
@@ -45,3 +47,13 @@ def test_every_master_ends_within_a_slot_of_its_share(slots: list[tuple[str, int
     for name, load in loads_of(slots_of, costs).items():
         assert weights[name] or not slots_of[name]
         assert abs(load - sum(costs.values()) * weights[name] / sum(parts)) <= max(costs.values(), default=0) + 1
+
+
+@pytest.mark.parametrize("weight", [0.0, 1.0])
+def test_ordinary_slots_move_in_ranges_with_the_empty_ones_between_them(weight: float) -> None:
+    slots_of, weights = {"a": set(range(3000)), "b": set(), "c": set()}, {"a": weight, "b": 1.0, "c": 1.0}
+
+    plan = plan_by_cost(slots_of, {slot: slot * 7 % 5 for slot in range(3000)}, weights, 2)
+
+    assert plan is not None and len(plan) == 2
+    assert all(len(slots) > 950 and len(compress(slots)) <= 3 for slots in plan.values())
