@@ -47,6 +47,8 @@ class Transfers:
     view: ClusterView
     options: MoveOptions
     _shards: list[Shard] = attrs.field(factory=list)
+    _named: set[str] = attrs.field(factory=set)
+    """The replicas of which the user has been warned."""
 
     def route(self, source_id: str, target_id: str, slots: Sequence[int]) -> Route:
         """Choose the way for some slots, and change nothing. Raises Refused if the slots cannot move."""
@@ -61,7 +63,8 @@ class Transfers:
         elif _has_stray_keys(route):
             self._give_way(route, stray_keys(target))
         for node in (*route.source.members, *route.target.members) if route.is_whole else ():
-            if node.is_replica and read_jobs(node.link) is None:
+            if node.is_replica and node.node_id not in self._named and read_jobs(node.link) is None:
+                self._named.add(node.node_id)
                 self.context.console.complain(f"*** {node.address} has no whole moves. It cannot finish one as master.")
         require_readable(source, target, set(slots), is_whole=route.is_whole)
         return route

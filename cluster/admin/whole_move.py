@@ -28,7 +28,7 @@ _POLL_MS = 100
 _FIRST_POLL_MS = 5
 _SEARCH_EVERY_MS = 1000
 _STARTS_MAX = 3
-_LOGIN_FAILURE = re.compile(r"NOAUTH|\bAUTH\b|WRONGPASS|NOPERM|unauthenticated")
+_LOGIN_FAILURE = re.compile(r"NOAUTH|\bAUTH\b|WRONGPASS|unauthenticated")
 _LOST_PEER = re.compile(r"connect|no longer|primary|demoted|does not (know|agree)|already being imported", re.I)
 """The messages of Valkey's jobs that a failover or a restart has ended."""
 _PASSING_REFUSAL = re.compile(r"TRYAGAIN|CLUSTERDOWN|LOADING|BUSY|.*(primary|already migrating)")
@@ -158,16 +158,27 @@ class WholeMove:
 
     def _judge(self, job: Job) -> None:
         """Raise the error for a job that has not moved its slots, unless another attempt can succeed."""
-        pair = f"from {self.source.master.address} to {self.target.master.address}"
+        source, target = self.source.master.address, self.target.master.address
+        pair = f"from {source} to {target}"
         if job.state == "cancelled":
             raise Refused(f"[ERR] The move {pair} was cancelled.")
+        if "NOPERM" in job.message:
+            raise Obstacle(
+                f"the masteruser of {source} lacks permissions at {target} ({job.message})",
+                "Allow that user CLUSTER SYNCSLOTS, SELECT, FUNCTION LOAD and all writes, with ACL SETUSER.",
+            )
         if _LOGIN_FAILURE.search(job.message):
             raise Obstacle(
-                f"{self.source.master.address} cannot log in at {self.target.master.address} ({job.message})",
+                f"{source} cannot log in at {target} ({job.message})",
                 "Set masterauth, and masteruser if needed, on all nodes.",
             )
         if "has keys in these slots" in job.message:
             raise stray_keys(self.target.master)
+        if re.search(r"\bOOM\b", job.message):
+            raise Refused(
+                f"[ERR] The move {pair} has failed: {job.message}",
+                hint=f"Raise maxmemory of {target}. If it is a cache that may evict keys instead, add --key-by-key.",
+            )
         # A source of Hashslot, which counts keys, has tried again by itself.
         if job.keys_total >= 0 or not _LOST_PEER.search(job.message) or self._starts >= _STARTS_MAX:
             raise Refused(f"[ERR] The move {pair} has failed: {job.message}")

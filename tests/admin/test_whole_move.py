@@ -145,13 +145,30 @@ def test_plain_shards_go_key_by_key_past_an_obstacle(failure: str, note: str) ->
     assert scene.nodes[1].data == {b"{06S}key": b"value"}
 
 
+def test_a_user_without_permissions_is_named_as_the_obstacle() -> None:
+    scene = Scene.make()
+    scene.nodes[0].is_durable, scene.nodes[0].failure = True, "NOPERM this user has no permissions"
+
+    with pytest.raises(Refused, match=f"the masteruser of {A} lacks permissions at {B}") as refused:
+        scene.reshard()
+    assert "ACL SETUSER" in refused.value.hint
+
+
+def test_a_replica_without_whole_moves_is_named_once() -> None:
+    scene = Scene.make(5)
+    scene.nodes[4].has_moves = False
+
+    assert scene.reshard(slot_count=100, sources="all")
+    assert scene.person.complaints.count(f"{B2} has no whole moves") == 1
+
+
 def test_any_other_failure_ends_the_command() -> None:
     scene = Scene.make()
     scene.nodes[0].failure = "OOM"
 
     with pytest.raises(Refused, match="has failed: OOM") as failed:
         scene.reshard()
-    assert failed.value.hint.endswith("--ranges 0-2")
+    assert failed.value.hint.startswith(f"Raise maxmemory of {B}") and failed.value.hint.endswith("--ranges 0-2")
     assert (scene.sent(b"MIGRATESLOTS"), scene.sent(b"SETSLOT")) == (1, 0)
 
 
