@@ -82,4 +82,10 @@ STORIES: Final = {
     "the target's shard loses power after the move": Story(
         PLAIN, [_target(Export.DELETING), ("cut-power", (0, 1, 2), 0), ("start", (0, 1, 2), 0), _wait(1500)], "everysec"
     ),
+    "the target is replaced just before its claim": Story(
+        PLAIN, [_target(Export.RECORDING_GRANT), ("failover-force", (1,), 0)]
+    ),
+    "the source loses power after its grant": Story(
+        PLAIN, [_source(Import.CONFIRMING), ("cut-power", (0,), 0), ("start", (0,), 0), _wait(1500)], "everysec"
+    ),
 }

@@ -121,7 +121,8 @@ class MoveHistory(DenseHistory):
         for node in team.nodes:
             has_keys = self.old_keys[slot] in node.data.writes.get(slot, ())
             has_known_move = any(entry.slots >> slot & 1 for entry in node.moves.engine.ledger.ended.values())
-            is_away = not node.is_awake or node.is_loading
+            stream = node.replication.state
+            is_away = not node.is_awake or node.is_loading or (stream.is_replica and not stream.link_up)
             if is_away or world.now_ms - world.troubled_ms.get(node.index, 0) < WORKING_MS:
                 self._absent[slot].append(node)
             elif not has_keys and not has_known_move:

@@ -225,9 +225,9 @@ class Export(Job):
             self._waiting_to_pause()
 
     def _waiting_to_pause(self) -> None:
-        """Pause when link and replicas have caught up, so that the pause is short."""
+        """Pause when link and replicas have caught up, and a restart would find the move in the append-only file."""
         assert self.link is not None
-        if self._is_safe() and self.link.unsent_bytes <= UNSENT_BYTES_MAX:
+        if self._is_stored() and self.link.unsent_bytes <= UNSENT_BYTES_MAX:
             self._send(wire.PAUSED)
             self.link.takes_data, self._paused_ms = False, self._ctx.now_ms
             self._enter(State.PAUSED)

@@ -55,7 +55,6 @@ class Import(Job):
         """Begin a move with its link, or take up one from the ledger."""
         super().__init__(ctx, entry)
         self.state = State.RECEIVING
-        self._is_synced: Callable[[], bool] | None = None
         self._is_granted = self._has_probed = False
         self._was_claimed = True
         if link is not None:
@@ -119,14 +118,8 @@ class Import(Job):
         self._keep_alive()
 
     def _enter(self, state: State) -> None:
-        self.state, self._is_synced = state, None
+        self.state = state
         self._entered()
-
-    def _is_stored(self) -> bool:
-        """Return whether the replicas and the disk have the stream as it was when the present state began."""
-        if self._is_synced is None and not self._ctx.effects:
-            self._is_synced = self._ctx.data.ask_for_sync()
-        return self._is_safe() and self._is_synced is not None and self._is_synced()
 
     # -- before the claim -------------------------------------------------------------------------------
 

@@ -119,12 +119,13 @@ class Job:
         """The times of the last change of the state, and of the beginning of the present copy."""
         self.is_over = False
         self._is_copied: Callable[[int], bool] | None = None
+        self._is_synced: Callable[[], bool] | None = None
 
     def _age_ms(self) -> int:
         return self._ctx.now_ms - self.updated_ms
 
     def _entered(self) -> None:
-        self.updated_ms, self._is_copied = self._ctx.now_ms, None
+        self.updated_ms, self._is_copied, self._is_synced = self._ctx.now_ms, None, None
 
     def _record(self, entry: Entry) -> None:
         self.entry = entry
@@ -140,6 +141,12 @@ class Job:
                 return False  # An entry is not in the stream yet. The adapter calls again at once.
             self._is_copied = ctx.copies.ask(ctx.now_ms)
         return self._is_copied(ctx.now_ms)
+
+    def _is_stored(self) -> bool:
+        """Return whether the replicas and the disk have the stream as it was when the present state began."""
+        if self._is_synced is None and not self._ctx.effects:
+            self._is_synced = self._ctx.data.ask_for_sync()
+        return self._is_safe() and self._is_synced is not None and self._is_synced()
 
     def _has_heard(self, message: bytes) -> bool:
         return self.link is not None and message in self.link.messages

@@ -14,12 +14,5 @@ def test_a_move_keeps_its_keys_in_the_story(seed: int) -> None:
     run(plan_run("moves-stories", seed))
 
 
-@pytest.mark.parametrize("seed", [15, 21], ids=["a failover and a move", "two masters claim"])
-def test_a_shard_stays_together_when_a_failover_changes_its_slots(seed: int) -> None:
-    run(plan_run("moves-once", seed))
-
-
-@pytest.mark.parametrize("seed", [104, 139], ids=["a power cut at the claim", "a replaced target reads the grant"])
-@pytest.mark.slow
-def test_a_claim_needs_stored_keys_and_a_present_master(seed: int) -> None:
-    run(plan_run("moves-everysec", seed))
+def test_a_shard_stays_together_when_both_of_its_masters_take_a_new_epoch() -> None:
+    run(plan_run("moves-stories", 43))

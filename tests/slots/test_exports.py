@@ -50,6 +50,13 @@ def test_writes_pause_only_when_the_link_has_drained() -> None:
     assert bench.engine.restriction == Restrict(paused=SLOTS)
 
 
+def test_writes_pause_only_when_the_move_is_on_disk() -> None:
+    bench = source()
+    bench.is_synced = False
+    bench.hear(wire.REQUEST_PAUSE)
+    assert wire.PAUSED not in bench.sent
+
+
 def test_the_grant_leaves_when_the_replicas_have_its_entry() -> None:
     bench = source(wire.REQUEST_PAUSE)
     bench.lag()

@@ -88,10 +88,18 @@ MUTATIONS = [
     ),
     Mutation(
         "move-done-before-sync",
-        _IMPORTS,
-        " and self._is_synced is not None and self._is_synced()",
-        "",
+        "cluster/slots/move_context.py",
+        "self._ctx.data.ask_for_sync()",
+        "lambda: True",
         "the source deletes keys that are on no disk of the target",
+        "moves-stories",
+    ),
+    Mutation(
+        "move-grants-unsynced",
+        _EXPORTS,
+        "if self._is_stored() and",
+        "if self._is_safe() and",
+        "after a power cut, the source has the moved keys and no entry about them",
         "moves-stories",
     ),
     Mutation(
@@ -132,6 +140,6 @@ MUTATIONS = [
         "if master.slot_bits & ~state.moving:",
         "if True:",
         "a former master does not follow a successor that has other slots",
-        "moves-once",
+        "moves-stories",
     ),
 ]
