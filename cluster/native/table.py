@@ -107,8 +107,8 @@ class Table:
         self._parked: dict[bytes, None] = {}
         self._slot_expiring: dict[int, int] | None = None
         """The number of expiring keys in each slot, while they are counted. It is void for those in ``_uncounted``."""
-        self._uncounted: set[int] = set()
-        self._large: set[bytes] = set()
+        self._uncounted: dict[int, None] = {}
+        self._large: dict[bytes, None] = {}  # An empty dict is smaller than an empty set.
         self._most_keys = 0
         """The most keys that a removal has left since the dicts were made."""
         self._bytes = 0
@@ -126,7 +126,7 @@ class Table:
             self._bytes += size - self._sizes[key]
             self._sizes[key] = size
             if size >= LARGE_BYTES:
-                self._large.add(self._long_keys.get(key, key))
+                self._large[self._long_keys.get(key, key)] = None
         self._lent.clear()  # A set that was large would stay slow.
         return self._bytes + _EXPIRY_BYTES * len(self._expiries)
 
@@ -134,7 +134,7 @@ class Table:
         if isinstance(value, (bytes, int)):
             self._bytes += (size := sys.getsizeof(value))
             if size >= LARGE_BYTES:
-                self._large.add(self._long_keys.get(key, key))
+                self._large[self._long_keys.get(key, key)] = None
         else:
             self._sizes[self._long_keys.get(key, key)] = 0
             self._lent.add(key)
@@ -214,7 +214,7 @@ class Table:
         if self._expiries.pop(key, None) is not None and (self._parked or self._slot_expiring is not None):
             self._expiry_removed(key)
         if self._large:
-            self._large.discard(key)
+            self._large.pop(key, None)
         if self._long_keys.pop(key, None) is not None:
             self._removed_bytes += len(key)
             if self._removed_bytes > _EXPIRY_BYTES * len(self._heap):
@@ -383,7 +383,7 @@ class Table:
         assert self._slots is not None
         if is_on != (self._slot_expiring is not None):
             self._slot_expiring = {} if is_on else None
-            self._uncounted = set(self._slots) if is_on and self._expiries else set()
+            self._uncounted = dict.fromkeys(self._slots) if is_on and self._expiries else {}
 
     def slot_expiring(self, slot: int, may_walk: bool) -> int | None:
         """Return the number of expiring keys in a hash slot. None: it is uncounted, and ``may_walk`` is False."""
@@ -395,7 +395,7 @@ class Table:
         count = sum(map(self._expiries.__contains__, self._slots.get(slot, ())))
         if self._slot_expiring is not None:
             self._slot_expiring[slot] = count
-            self._uncounted.remove(slot)
+            del self._uncounted[slot]
         return count
 
     def park(self, key: bytes) -> None:
