@@ -23,6 +23,9 @@ class SlotOwners:
     def my_id(self) -> str:
         return self._ctx.state.myself.node_id
 
+    def my_epoch(self) -> int:
+        return self._ctx.state.myself.config_epoch
+
     def is_master(self) -> bool:
         state = self._ctx.state
         return state.myself.is_master and not state.lacks_data

@@ -84,6 +84,9 @@ class Export(Job):
             self._log("begins.")
         elif entry.phase is Phase.EXPORTING:
             self._try_again("This master has taken up the move")
+        elif entry.slots & ctx.owners.mine() and ctx.owners.my_epoch() > entry.epoch:
+            # The entry is from an old snapshot. Slots return only with a new epoch.
+            self._fail("The slots have returned to this node")
         else:
             ctx.owners.give(entry.slots, entry.peer)  # After a power cut, nodes.conf can be older than the grant.
             self.state = State.DELETING if entry.phase is Phase.RELEASED else State.RESUMING
@@ -236,7 +239,7 @@ class Export(Job):
 
     def _paused(self) -> None:
         if self._has_heard(wire.REQUEST_FAILOVER):
-            self._record(self.entry._replace(phase=Phase.GRANTED))
+            self._record(self.entry._replace(phase=Phase.GRANTED, epoch=self._ctx.owners.my_epoch()))
             self._enter(State.RECORDING_GRANT)
 
     def _recording_grant(self) -> None:

@@ -64,6 +64,8 @@ class Entry(NamedTuple):
     """At the source: the name under which the target knows the present attempt. Only this attempt can be granted."""
     message: str = ""
     """The cause of a failure."""
+    epoch: int = 0
+    """At the source: its config epoch at the grant."""
 
 
 def format_entry(entry: Entry) -> str:
@@ -71,7 +73,7 @@ def format_entry(entry: Entry) -> str:
     ranges = ",".join(map(str, bits_to_ranges(entry.slots)))
     side = "export" if entry.is_export else "import"
     words = (entry.name, side, entry.phase.value, ranges, *entry.peer, str(entry.created_s), entry.attempt)
-    return " ".join([*words, quote(entry.message)])
+    return " ".join([*words, quote(entry.message), str(entry.epoch)])
 
 
 def entry_command(entry: Entry) -> list[bytes]:
@@ -81,12 +83,13 @@ def entry_command(entry: Entry) -> list[bytes]:
 
 def parse_entry(text: str) -> Entry:
     """Read the result of :func:`format_entry`. Further words are ignored, so that a later release can add some."""
-    name, side, phase, ranges, node_id, shard_id, created_s, attempt, message, *_ = text.split(" ")
+    name, side, phase, ranges, node_id, shard_id, created_s, attempt, message, epoch, *_ = text.split(" ")
     if len(name) != 40 or not all(is_node_id(word) for word in (node_id, shard_id, attempt) if word):
         raise ValueError("invalid name")
     slots = ranges_to_bits(map(parse_range, ranges.split(",")))
     peer = Peer(node_id, shard_id)
-    return Entry(name, side == "export", Phase(phase), slots, peer, int(created_s), attempt, unquote(message))
+    is_export = side == "export"
+    return Entry(name, is_export, Phase(phase), slots, peer, int(created_s), attempt, unquote(message), int(epoch))
 
 
 class Ledger:

@@ -166,6 +166,14 @@ def test_a_restarted_source_asks_for_the_outcome_although_its_nodes_conf_has_the
     assert (bench.owners.own, bench.sent) == (0, [wire.RESUME])
 
 
+@pytest.mark.parametrize("phase", [Phase.GRANTED, Phase.RELEASED])
+def test_a_source_keeps_slots_that_have_returned_since_its_snapshot(phase: Phase) -> None:
+    bench = Bench(SLOTS, phase, is_export=True)
+    bench.owners.epoch = 1
+    bench.run()
+    assert (bench.owners.own, bench.phase, bench.engine.restriction.doomed) == (SLOTS, Phase.FAILED, 0)
+
+
 def test_a_successor_that_has_missed_the_grant_deletes_its_stale_keys() -> None:
     bench = Bench(0, Phase.EXPORTING, is_export=True)
     bench.keys = 5
