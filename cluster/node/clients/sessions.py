@@ -36,7 +36,7 @@ class Sessions:
     def __init__(self, server: Server) -> None:
         self._server = server
         self.by_id: dict[int, Client] = {}
-        self.parser_limits = ParserLimits(max_bulk_bytes=server.settings.proto_max_bulk_len)
+        self.parser_limits: ParserLimits = ParserLimits(max_bulk_bytes=server.settings.proto_max_bulk_len)
         self._last_id = 0
         self._resuming: list[Session] = []
 
