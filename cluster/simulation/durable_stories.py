@@ -295,9 +295,9 @@ def _second_shard(_rng: Random) -> list[Fault]:
         Fault(1000, "begin-durable-writes", (1,)),
         Fault(1500, "join-shard", (5, 4)),
         Fault(2000, "give-up-slot", (1, 4), _FIRST_SLOT),
-        Fault(2000, "claim-slot", (4,), _FIRST_SLOT),
-        Fault(2500, "begin-durable-writes", (4,)),
-        Fault(4000, "expect-own-shard", (4,)),
+        Fault(2700, "claim-slot", (4,), _FIRST_SLOT),
+        Fault(3200, "begin-durable-writes", (4,)),
+        Fault(4700, "expect-own-shard", (4,)),
     ]
 
 
