@@ -196,7 +196,8 @@ class Durability:
             is_ready = myself.is_master and myself.replicas and state.health is ClusterHealth.OK
             if not is_ready or settings.durable_writes == "no" or self.absent_replica_id():
                 return
-            if any(Condition.IS_DURABLE in node.condition for node in myself.replicas):
+            has_ended_it = shard.charter.mode == "no" and shard.charter.members[:1] == (shard.my_id,)
+            if not has_ended_it and any(Condition.IS_DURABLE in node.condition for node in myself.replicas):
                 return  # After a reset of this master, the members of its former shard must elect another one.
             shard.log("this master begins durable writes.")
             shard.join(self._first_charter())

@@ -377,3 +377,14 @@ def test_a_master_that_begins_durable_writes_before_it_hears_of_its_replacement_
     shard.mend()
     shard.until(lambda: former.state.myself.is_replica)
     assert successor.state.myself.is_master
+
+
+def test_a_master_begins_again_before_its_replicas_have_reported_the_end() -> None:
+    """The reply to CONFIG SET waits for the shard, and would be dropped without one."""
+    shard = ShardHarness()
+    master = shard.nodes[0]
+    shard.cut(master)
+    for mode in ("no", "yes"):
+        master.settings.durable_writes = mode
+        master.sleep()
+    assert master.shard.leads
