@@ -193,15 +193,21 @@ class Operator:
             self._fix()  # A busy machine has caused a failover.
 
     def _interrupt_a_move(self) -> None:
-        """Open slot 0 and move most of its keys. Then kill one of the two masters, and let the CLI finish the move."""
+        """Begin to move slot 0, and kill one of the two masters. The CLI finishes a move that goes key by key."""
         source, target = eventually(self._ends_of_a_move, ignore=NOT_YET)
         with contextlib.suppress(OSError, ReplyError):  # A busy machine may cause a failover even earlier.
-            target.call("CLUSTER", "SETSLOT", 0, "IMPORTING", self._cluster.node_id(source))
-            source.call("CLUSTER", "SETSLOT", 0, "MIGRATING", self._cluster.node_id(target))
-            keys = [key for key in source.call("CLUSTER", "GETKEYSINSLOT", 0, 1000) if self._rng.random() < 0.8]
-            source.call("MIGRATE", "127.0.0.1", target.port, "", 0, 20_000, "REPLACE", "KEYS", *keys)
+            if isinstance(self._cluster, DurableCluster):
+                source.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", self._cluster.node_id(target))
+            else:
+                self._move_most_keys(source, target)
         self._harm_a_master(FAULTS["kill -9"], self._rng.choice((source, target)))
         self._fix()
+
+    def _move_most_keys(self, source: Server, target: Server) -> None:
+        target.call("CLUSTER", "SETSLOT", 0, "IMPORTING", self._cluster.node_id(source))
+        source.call("CLUSTER", "SETSLOT", 0, "MIGRATING", self._cluster.node_id(target))
+        keys = [key for key in source.call("CLUSTER", "GETKEYSINSLOT", 0, 1000) if self._rng.random() < 0.8]
+        source.call("MIGRATE", "127.0.0.1", target.port, "", 0, 20_000, "REPLACE", "KEYS", *keys)
 
     def _fix(self) -> None:
         """Close all open slots. After a failover of the source, redis-server's target may be down until then."""
