@@ -53,7 +53,7 @@ class Source:
         while not condition():
             self.bench.run()
             self.links.flush()
-            await trio.sleep(0.001)
+            await trio.sleep(0.001)  # The pause between two polls: tasks and the child run meanwhile.
             with contextlib.suppress(BlockingIOError):
                 while reads and not self.has_ended:
                     data = self.target.recv(1 << 20)
