@@ -55,7 +55,7 @@ class EmptyForeignMaster:
         if not is_heard or not master.slot_count or ctx.state.durable_members or ctx.state.backup is not Backup.NONE:
             return None
         facts = ctx.facts
-        if facts.is_in_sync() or master.repl_offset > facts.replication_offset() or facts.is_database_empty():
+        if facts.is_in_sync() or master.repl_offset > facts.replication_offset() or not facts.has_visible_keys():
             return None
         return master if election.has_data_of_shard(ctx) else None
 

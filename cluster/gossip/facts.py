@@ -62,6 +62,10 @@ class NodeFacts(Protocol):
         """Return whether database 0 holds no key."""
         ...
 
+    def has_visible_keys(self) -> bool:
+        """Return whether a key lies outside the slots that a whole move hides. DBSIZE counts only such keys."""
+        ...
+
     def was_flushed(self) -> bool:
         """Return whether FLUSHALL or FLUSHDB has run since the data was loaded."""
         ...

@@ -67,6 +67,9 @@ class ClusterAdapter(ReplicationFacts):
     def is_database_empty(self) -> bool:
         return not any(map(len, self._server.keyspace.databases))
 
+    def has_visible_keys(self) -> bool:
+        return any(database.count_visible() for database in self._server.keyspace.databases)
+
     def was_flushed(self) -> bool:
         return self._server.keyspace.was_flushed
 

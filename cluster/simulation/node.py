@@ -76,6 +76,9 @@ class SimulatedFacts(ReplicationFacts):
     def is_database_empty(self) -> bool:
         return not self._node.data.slots_with_keys
 
+    def has_visible_keys(self) -> bool:
+        return not self.is_database_empty()
+
     def was_flushed(self) -> bool:
         return self._node.was_flushed
 

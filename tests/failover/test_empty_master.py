@@ -185,6 +185,20 @@ def test_a_replica_keeps_its_data_and_takes_over_if_a_master_of_redis_restarts_e
     assert not bench.engine.is_master_unconfirmed() and not bench.state.manual.end_ms
 
 
+def test_a_replica_with_only_the_keys_of_an_import_does_not_doubt_its_master_of_valkey() -> None:
+    bench = EngineHarness()
+    master = bench.peer("a", slots=range(SLOT_COUNT - 1), epoch=1)
+    master.risk = risks.UNKNOWN
+    bench.replicate(master)
+    bench.data.is_link_up, bench.data.offset = False, 50
+    bench.data.slots_with_keys, bench.data.hides_all_keys = {SLOT_COUNT - 1}, True
+
+    effects = bench.answer(master, state=ClusterHealth.FAIL, repl_offset=0)
+
+    assert not of_kind(effects, OrderByCommand), "the master's DBSIZE leaves these keys out too"
+    assert not bench.engine.is_master_unconfirmed()
+
+
 @pytest.mark.parametrize("still_lacks_data", [True, False])
 def test_the_replica_requests_votes_without_a_link_if_the_master_confirms_the_order(still_lacks_data: bool) -> None:
     bench = EngineHarness(cluster_replica_no_failover=True)

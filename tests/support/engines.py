@@ -42,6 +42,7 @@ class FakeFacts:
     link_lost_ms: int = 0
     acknowledgements_ms: tuple[int, ...] = ()
     is_flushed: bool = False
+    hides_all_keys: bool = False
     is_link_up: bool = False
     is_complete: bool = True
     is_synchronised: bool = False
@@ -78,6 +79,9 @@ class FakeFacts:
 
     def is_database_empty(self) -> bool:
         return not self.slots_with_keys
+
+    def has_visible_keys(self) -> bool:
+        return bool(self.slots_with_keys) and not self.hides_all_keys
 
     def populated_slots(self) -> list[int]:
         return sorted(self.slots_with_keys)
