@@ -11,6 +11,7 @@ from cluster.gossip.engine_context import SAVE_UPDATE, Context
 from cluster.gossip.state import Condition, Node, Todo
 from cluster.slots.ledger import Peer
 from cluster.slots.move_context import Master
+from cluster.slots.ranges import lowest_slot
 
 
 class SlotOwners:
@@ -54,6 +55,14 @@ class SlotOwners:
                 if by is None or node is target or node.node_id == by.node_id or node.shard_id == by.shard_id:
                     bits |= node.slot_bits
         return slots & bits & ~state.not_claimed
+
+    def is_claimed_by_former_master(self, slots: int) -> bool:
+        """Return whether a master that this one has replaced claims all these slots."""
+        state = self._ctx.state
+        owner = state.owners[lowest_slot(slots)]
+        if owner is None or owner.is_myself or not self._is_of_my_shard(owner):
+            return False
+        return not slots & (~owner.slot_bits | state.not_claimed)
 
     def _is_of_my_shard(self, node: Node) -> bool:
         """A former master of this shard counts unless it has a greater epoch, because then it has replaced this one."""

@@ -257,6 +257,8 @@ class GossipEngine:
         extensions.process(ctx, sender, header, body)
         if sender.former_master is not None:
             succession.follow(ctx, sender, body.shard_id)
+        if sender is ctx.state.possible_successor:
+            succession.follow_unless_foreign(ctx, sender, body.shard_id)
 
     def _check_peer(self, link: Link, sender: Node | None, header: Header) -> Node | None:
         """Return the node that answered on an outbound link, or None if it is not the one that was expected.

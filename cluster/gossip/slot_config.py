@@ -75,7 +75,7 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
             continue
         if owner is myself and is_durable and ctx.hooks.keeps_slot(slot, claimant):
             continue
-        if owner is myself and _was_moved_here_lately(ctx, slot):
+        if owner is myself and _was_moved_here_lately(ctx, slot) and claimant.shard_id != myself.shard_id:
             kept_slots.append(slot)
             continue
         if owner is myself and ctx.facts.keys_in_slot(slot):
@@ -113,12 +113,14 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
         and not my_master.slot_count
         and not claimed & ~held & state.leaving
     )
-    # If the claimant has only slots of this shard, it is the successor of the master. Otherwise it is another shard to
-    # which the slots were moved, and cluster-allow-replica-migration decides whether to follow it.
-    is_successor = claimed.bit_count() == taken_from_my_master
+    # A successor has only slots of this shard, but so has an empty master that was given all of them at once.
+    # cluster-allow-replica-migration decides whether to follow a master of another shard.
+    may_be_successor = claimed.bit_count() == taken_from_my_master
+    is_successor = may_be_successor and claimant.shard_id == myself.shard_id
+    if lost_all and may_be_successor:
+        state.possible_successor = claimant
     if lost_all and (is_successor or ctx.settings.cluster_allow_replica_migration):
-        # An empty master that was given all slots at once looks like a successor, but its data is another shard's.
-        reconfigure_as_replica_of(ctx, claimant, is_successor=is_successor and claimant.shard_id == myself.shard_id)
+        reconfigure_as_replica_of(ctx, claimant, is_successor=is_successor)
     elif myself.master is not None and myself.master.master not in {None, myself}:
         _leave_sub_replica_position(ctx, myself.master)
     elif slots_with_my_keys:
@@ -304,6 +306,7 @@ def set_my_master(ctx: Context, master: Node, *, is_successor: bool = False) -> 
     """
     state, myself = ctx.state, ctx.state.myself
     assert master is not myself
+    state.possible_successor = None
     if master.node_id not in state.durable_members:
         state.durable_members = ()
     # Redis lets a replica that has just changed its shard be elected with the keys of the old shard.

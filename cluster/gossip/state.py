@@ -410,6 +410,8 @@ class ClusterState:
     """Bit set of the slots of all open whole moves of this node's shard, in either direction."""
     has_open_move: bool = False
     """True while this node's shard has an open whole move, in either direction."""
+    possible_successor: Node | None = attrs.field(default=None, repr=False)
+    """A master that has taken all slots of this node's shard, until succession.py has judged whether to follow it."""
     current_epoch: int = 0
     last_vote_epoch: int = 0
     size: int = 1

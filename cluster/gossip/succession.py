@@ -1,14 +1,18 @@
-"""A failover in a shard without slots, which imports its first ones. No claim to a slot shows such a failover.
+"""The failovers that claims to slots do not prove, and that the id of the shard does.
 
-Evidence    A replica has become a master, still names the id of its shard, and has a greater config epoch than its
-            former master. A replica that was reset names another id or none. Redis 7.0 never names one.
+No slots    A shard imports its first slots. A replica has become a master, still names the id of its shard, and has a
+            greater config epoch than its former master. A replica that was reset names another id or none. Redis 7.0
+            never names one.
+All slots   A master that is not known as a node of this shard has taken all its slots, and has no others. It has joined
+            the shard while this node was away, or it was empty and the slots were moved to it. Redis 7.0 follows it in
+            both cases, even under ``cluster-allow-replica-migration no``.
 """
 
 from __future__ import annotations
 
 from cluster.gossip import open_slots, slot_config
 from cluster.gossip.engine_context import Context
-from cluster.gossip.state import Node
+from cluster.gossip.state import Extensions, Node
 
 
 def follow(ctx: Context, sender: Node, shard_id: str) -> None:
@@ -23,3 +27,15 @@ def follow(ctx: Context, sender: Node, shard_id: str) -> None:
         open_slots.follow_target(ctx, former, sender)
     elif not state.durable_members:
         slot_config.reconfigure_as_replica_of(ctx, sender, is_successor=True)
+
+
+def follow_unless_foreign(ctx: Context, sender: Node, shard_id: str) -> None:
+    """Follow the possible successor, unless its message names the id of another shard."""
+    state, master = ctx.state, ctx.state.myself.shard_master
+    if not shard_id and sender.reads is not Extensions.REDIS_7:
+        return  # It names the id when it has heard from this node.
+    state.possible_successor = None
+    if master is None or master.slot_count or not sender.slot_count or state.durable_members:
+        return
+    if shard_id in ("", master.shard_id):
+        slot_config.reconfigure_as_replica_of(ctx, sender, is_successor=False)

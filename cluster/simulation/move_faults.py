@@ -149,6 +149,12 @@ def _expect_moved(world: AnySimulation, _machines: list[Machine], value: int) ->
     world.run_until(have_moves_ended, value)
 
 
+def _expect_whole(world: AnySimulation, _machines: list[Machine], value: int) -> None:
+    """Wait up to ``value`` milliseconds until all shards serve, each with one master and without an open move."""
+    assert isinstance(world, MoveWorld)
+    world.run_until(world.is_serving, value)
+
+
 MOVE_FAULTS: Final[dict[str, Perform]] = {
     "reshard": _reshard,
     "drain": _drain,
@@ -161,5 +167,6 @@ MOVE_FAULTS: Final[dict[str, Perform]] = {
     "await-source": _await(is_source=True),
     "await-target": _await(is_source=False),
     "expect-moved": _expect_moved,
+    "expect-whole": _expect_whole,
 }
 """The rows of ``faults.KINDS`` for whole moves."""

@@ -88,4 +88,10 @@ STORIES: Final = {
     "the source loses power after its grant": Story(
         PLAIN, [_source(Import.CONFIRMING), ("cut-power", (0,), 0), ("start", (0,), 0), _wait(1500)], "everysec"
     ),
+    "the target is replaced during its claim": Story(
+        PLAIN, [_target(Import.CLAIMED), ("take-over", (1,), 0), ("expect-whole", (), 3000)]
+    ),
+    "the target is replaced while the grant is under way": Story(
+        PLAIN, [_target(Export.GRANTED), ("take-over", (1,), 0), ("expect-whole", (), 3000)]
+    ),
 }

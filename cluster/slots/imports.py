@@ -7,7 +7,8 @@ Invariants  The target may discard a move at any time before its claim, because 
             answers UNKNOWN only when no successor can take the slots.
 Doubt       A master that finds the entry COMPLETE does not know whether the source has granted the slots. It waits for
             RESUME. A source of Valkey never sends that, and a plain shard can lose its ledger. For these, slots that no
-            master claims count as granted.
+            master claims count as granted. So do slots that the former master of a plain shard claims: a forced
+            failover has met the grant. That master follows its successor only when it has lost these slots too.
 Units       Monotonic milliseconds.
 """
 
@@ -196,7 +197,7 @@ class Import(Job):
             self._enter(State.CLAIMED)
         elif self.failure:
             self._discard(self.failure)
-        elif self._is_granted:
+        elif self._is_granted or (not ctx.copies.is_durable() and ctx.owners.is_claimed_by_former_master(entry.slots)):
             self._claim_late()
         elif source is not None and not source.is_working:
             self._entered()

@@ -301,6 +301,28 @@ def test_without_replica_migration_only_the_successor_of_the_whole_shard_is_foll
     assert bench.myself.is_replica is follows
 
 
+@pytest.mark.parametrize("is_reported", [False, True], ids=["claim", "update"])
+@pytest.mark.parametrize("is_of_my_shard", [False, True])
+def test_without_replica_migration_the_shard_id_tells_a_successor_from_a_master_that_was_empty(
+    is_of_my_shard: bool, is_reported: bool
+) -> None:
+    bench = EngineHarness(cluster_allow_replica_migration=False)
+    master, claimant = bench.peer("a", slots=[1, 2], epoch=1), bench.peer("b", epoch=2)
+    bench.replicate(master)
+    claim = {"slots": [1, 2], "config_epoch": 5, "flags": claimant.flags | NodeFlags.EXTENSIONS_SUPPORTED}
+
+    if is_reported:
+        bench.hear(bench.peer("c"), MessageType.UPDATE, Update(claimant.node_id, 5, slots_to_bitmap([1, 2])))
+    else:
+        bench.hear(claimant, MessageType.PONG, **claim)
+    assert owners(bench, 1, 2) == [claimant, claimant]
+    assert bench.myself.master is master
+
+    shard_id = master.shard_id if is_of_my_shard else claimant.shard_id
+    bench.hear(claimant, MessageType.PONG, Gossip(shard_id=shard_id), **claim)
+    assert bench.myself.master is (claimant if is_of_my_shard else master)
+
+
 def test_a_replica_follows_the_one_that_replaced_its_master() -> None:
     bench = EngineHarness()
     old = bench.peer("a", slots=[1, 2], epoch=1)

@@ -15,4 +15,4 @@ def test_a_move_keeps_its_keys_in_the_story(seed: int) -> None:
 
 
 def test_a_shard_stays_together_when_both_of_its_masters_take_a_new_epoch() -> None:
-    run(plan_run("moves-stories", 43))
+    run(plan_run("moves-stories", 64))

@@ -55,6 +55,9 @@ class Owners:
     def claimed(self, slots: int, by: Peer | None = None) -> int:
         return slots & (self.of_peer if by else self.of_peer | self.of_third)
 
+    def is_claimed_by_former_master(self, _slots: int) -> bool:
+        return False
+
     def master_of(self, _peer: Peer) -> Master | None:
         return self.master
 

@@ -81,8 +81,8 @@ MUTATIONS = [
     Mutation(
         "move-ignores-resume",
         _IMPORTS,
-        "        elif self._is_granted:\n",
-        "        elif False:\n",
+        "elif self._is_granted or (",
+        "elif (",
         "a target in doubt does not take the slots when the source asks",
         "moves-stories",
     ),
@@ -140,6 +140,22 @@ MUTATIONS = [
         "if master.slot_bits & ~state.moving:",
         "if True:",
         "a former master does not follow a successor that has other slots",
+        "moves-stories",
+    ),
+    Mutation(
+        "move-leaves-slots-with-former-master",
+        _IMPORTS,
+        "ctx.owners.is_claimed_by_former_master(entry.slots)",
+        "False",
+        "a target that was replaced during its claim stays a second master of its shard",
+        "moves-stories",
+    ),
+    Mutation(
+        "move-defends-slots-against-successor",
+        "cluster/gossip/slot_config.py",
+        " and claimant.shard_id != myself.shard_id:",
+        ":",
+        "a replaced target takes its successor's claim for one from before the move",
         "moves-stories",
     ),
 ]
