@@ -14,7 +14,7 @@ from tests.support.waiting import eventually
 def cluster() -> Iterator[ClusterFixture]:
     """Provide a cluster whose node 0 has failed. Its replica, node 3, was restarted without data."""
     with ClusterFixture(masters=3, replicas=1) as running:
-        master, replica = running.nodes[0], running.nodes[3]
+        master, replica = running.calm().nodes[0], running.nodes[3]
         master.call("SET", "{06S}", "lost")
         running.wait_in_sync()
         replica.kill9()
@@ -27,7 +27,8 @@ def cluster() -> Iterator[ClusterFixture]:
 def test_an_empty_replica_becomes_master_after_four_node_timeouts(cluster: ClusterFixture) -> None:
     replica = cluster.nodes[3]
 
-    eventually(lambda: cluster.is_master(replica), timeout=60)
+    with cluster.detecting_failures(node_timeout=1000):
+        eventually(lambda: cluster.is_master(replica))
     cluster.wait_ok()
 
     assert replica.call("SET", "{06S}", "new") == b"OK"
@@ -38,9 +39,10 @@ def test_an_empty_replica_becomes_master_after_four_node_timeouts(cluster: Clust
 
 def test_an_operator_need_not_wait(cluster: ClusterFixture) -> None:
     replica = cluster.nodes[3]
-    eventually(lambda: "fail" in cluster.view_of(cluster.nodes[0], on=replica).flags)
+    with cluster.detecting_failures():
+        eventually(lambda: "fail" in cluster.view_of(cluster.nodes[0], on=replica).flags)
 
     assert replica.call("CLUSTER", "FAILOVER", "FORCE") == b"OK"
 
-    eventually(lambda: cluster.is_master(replica), timeout=5)
+    eventually(lambda: cluster.is_master(replica))  # This wait is shorter than four calm node timeouts.
     assert "Forced failover user request accepted." in replica.log_text()

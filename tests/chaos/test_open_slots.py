@@ -28,17 +28,20 @@ def test_a_move_to_a_master_without_slots_outlasts_a_failover_on_each_side() -> 
         for node in (target, source):
             node.call("CLUSTER", "SETSLOT", "8192-16383", "NODE", cluster.node_id(source))
         cluster.wait_ok()
+        cluster.calm()
         source.call("RPUSH", "{b}moved", *range(6000))
         source.call("SET", "{b}left", "1")
         target.call("CLUSTER", "SETSLOT", SLOT, "IMPORTING", cluster.node_id(source))
         source.call("CLUSTER", "SETSLOT", SLOT, "MIGRATING", cluster.node_id(target))
         source.call("MIGRATE", "127.0.0.1", target.port, "{b}moved", 0, 20_000)
-        eventually(lambda: (reader.call("DBSIZE"), heir.call("DBSIZE")) == (1, 1))
+        cluster.wait_in_sync()
+        assert (reader.call("DBSIZE"), heir.call("DBSIZE")) == (1, 1)
         assert str(read(reader, "READONLY", "LLEN", "{b}moved")) == f"ASK {SLOT} {target.address}"
         assert b"[" not in reader.call("CLUSTER", "NODES")
 
         target.kill9()
-        eventually(lambda: str(read(reader, "READONLY", "LLEN", "{b}moved")) == f"ASK {SLOT} {heir.address}")
+        with cluster.detecting_failures():
+            eventually(lambda: str(read(reader, "READONLY", "LLEN", "{b}moved")) == f"ASK {SLOT} {heir.address}")
         target.restart()
         eventually(lambda: cluster.replicas_of(heir, on=target) == [target])
         reader.call("CLUSTER", "FAILOVER")

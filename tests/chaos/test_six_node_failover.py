@@ -1,8 +1,8 @@
 """Tests of failovers in a six-node cluster, as clients and the other nodes see them.
 
-Each test begins with a healthy cluster of three masters with one replica each, and a cluster-node-timeout of 2000. If a
-master hangs, the failover takes 2 to 4 seconds: the timeout, the gossip that turns PFAIL into FAIL, and the election.
-Nodes of Hashslot notice a killed master sooner (test_crashes.py).
+Each test begins with a healthy cluster of three masters with one replica each. While a test waits for a failure, the
+cluster-node-timeout is 2000. If a master hangs, the failover takes 2 to 4 seconds: the timeout, the gossip that turns
+PFAIL into FAIL, and the election. Nodes of Hashslot notice a killed master sooner (test_crashes.py).
 """
 
 from __future__ import annotations
@@ -77,8 +77,7 @@ def dump(node: Server, keys: list[str]) -> dict[str, bytes | None]:
 @pytest.mark.story
 def test_kill_9_of_a_master(cluster: ClusterFixture) -> None:
     """A replica takes over the slots. The old master returns as a replica and resynchronises."""
-    master = cluster.nodes[0]
-    replica = cluster.nodes[3]
+    master, replica = cluster.calm().nodes[0], cluster.nodes[3]
     slots = cluster.view_of(master, on=master).slots
     epoch = int(master.cluster_info()["cluster_current_epoch"])
     keys = keys_in(slots, 200)
@@ -90,7 +89,8 @@ def test_kill_9_of_a_master(cluster: ClusterFixture) -> None:
     with ContinuousWriter(others, keys[:100], key_slot, timeout=1.0, pause=0.001) as writer:
         writer.wait_for_writes(50)
         master.kill9()
-        wait_promoted(cluster, master, replica)
+        with cluster.detecting_failures():
+            wait_promoted(cluster, master, replica)
         writer.wait_for_writes(200)
         account = writer.stop()
 
@@ -122,7 +122,7 @@ def test_kill_9_of_a_master(cluster: ClusterFixture) -> None:
 
 def test_sigstop_of_a_master(cluster: ClusterFixture) -> None:
     """A master that was paused for longer than the node timeout steps down. Its late writes are not served."""
-    master, replica = cluster.nodes[1], cluster.nodes[4]
+    master, replica = cluster.calm().nodes[1], cluster.nodes[4]
     slots = cluster.view_of(master, on=master).slots
     kept, contested, only_old = keys_in(slots, 3)
     master.call("SET", kept, "kept")
@@ -130,12 +130,13 @@ def test_sigstop_of_a_master(cluster: ClusterFixture) -> None:
     cluster.wait_in_sync()
 
     with master.raw() as connection:
-        connection.call("PING")
+        connection.call("CONFIG", "SET", "cluster-node-timeout", 2000)
         master.pause()
         # These bytes wait in the socket buffer of the paused node. It reads them first when it continues.
         connection.send("SET", contested, "by the old master")
         connection.send("SET", only_old, "by the old master")
-        wait_promoted(cluster, master, replica)
+        with cluster.detecting_failures():
+            wait_promoted(cluster, master, replica)
         replica.call("SET", contested, "by the new master")
         master.resume()
         answers = [connection.reply(), connection.reply()]
@@ -167,16 +168,17 @@ def test_a_master_in_the_minority_refuses(cluster: ClusterFixture) -> None:
     for node in cluster.nodes[1:]:
         node.resume()
     cluster.wait_ok(FAILOVER)
-    owner = cluster.master_of(key_slot(key.encode()))
-    eventually(lambda: owner.call("SET", key, "value") == b"OK", FAILOVER, ignore=(ReplyError, OSError))
+    slot = key_slot(key.encode())  # An election can still give it another master.
+    eventually(lambda: cluster.master_of(slot).call("SET", key, "value") == b"OK", ignore=(ReplyError, OSError))
 
 
 def test_a_replica_that_dies_and_returns_resynchronises(cluster: ClusterFixture) -> None:
-    master, replica = cluster.nodes[2], cluster.nodes[5]
+    master, replica = cluster.calm().nodes[2], cluster.nodes[5]
     keys = keys_in(cluster.view_of(master, on=master).slots, 50)
     replica.kill9()
     for key in keys:
         master.call("SET", key, "while away")
+    master.call("CONFIG", "SET", "cluster-node-timeout", 2000)  # Without a majority for it, no master fails.
     eventually(lambda: cluster.view_of(replica, on=master).failed, FAILOVER, message="the dead replica marked")
     assert master.cluster_info()["cluster_state"] == "ok"
     replica.restart()
@@ -203,6 +205,7 @@ def test_manual_failover_loses_nothing(cluster: ClusterFixture) -> None:
 def test_restart_of_all_six_at_once(kind: Kind, how: str) -> None:
     """Slots, epochs and roles stay the same. After a clean shutdown with save points, so does the data."""
     with ClusterFixture(masters=3, replicas=1, kind=kind, save="900 1") as cluster:
+        cluster.calm()  # A master that starts later than its replica must not lose its slots.
         # Change roles and epochs, so that they differ from the initial ones.
         cluster.nodes[3].call("CLUSTER", "FAILOVER")
         wait_promoted(cluster, cluster.nodes[0], cluster.nodes[3])
@@ -216,7 +219,6 @@ def test_restart_of_all_six_at_once(kind: Kind, how: str) -> None:
         roles_before = roles(cluster)
         epochs_before = {node.cluster_info()["cluster_current_epoch"] for node in cluster.nodes}
         assert len(epochs_before) == 1
-        cluster.calm()  # A master that starts later than its replica must not lose its slots.
 
         if how == "SIGTERM":
             # Replicas first: on a busy machine, a master could pass its role on before its replica gets the signal.

@@ -6,7 +6,7 @@ import itertools
 import re
 import select
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from typing import Any
 
 import pytest
@@ -22,6 +22,8 @@ KEYS = 200
 SIDES = ("source", "target")
 PHASES = (b"SNAPSHOT-EOF", b"REQUEST-PAUSE", b"REQUEST-FAILOVER", b"FAILOVER-GRANTED", b"DONE")
 """The messages between source and target. A test stops a move by keeping one of them back."""
+PING_INTERVAL_MS = 250
+"""Only pings spread an announced port, and a calm cluster sends few of them by default."""
 _TAGS = (tag for number in itertools.count() if key_slot(tag := b"{%d}" % number) < 5000)
 
 
@@ -30,6 +32,7 @@ class Move:
 
     def __init__(self, cluster: ClusterFixture) -> None:
         self.cluster = cluster
+        cluster.wait_ok()
         self.source, self.target = cluster.master_of(5000), cluster.master_of(10_000)
         self.tag = next(tag for tag in _TAGS if cluster.master_of(key_slot(tag)) is self.source)
         self.slot = key_slot(self.tag)
@@ -43,10 +46,11 @@ class Move:
 
     @contextmanager
     def relayed(self) -> Iterator[Relay]:
-        """Let the source reach the target through a relay."""
+        """Let all nodes reach the target through a relay. The source's replica needs that after a failover."""
+        cluster = self.cluster
         with Relay(self.target.port) as relay:
             self.target.call("CONFIG", "SET", "cluster-announce-port", relay.port)
-            eventually(lambda: self.cluster.view_of(self.target, on=self.source).port == relay.port)
+            eventually(lambda: all(cluster.view_of(self.target, on=node).port == relay.port for node in cluster.nodes))
             yield relay
             if self.target.running:
                 self.target.call("CONFIG", "SET", "cluster-announce-port", 0)
@@ -93,8 +97,8 @@ class Move:
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[ClusterFixture]:
-    with ClusterFixture(masters=3, replicas=1, repl_diskless_sync_delay=0) as fixture:
-        yield fixture
+    with ClusterFixture(masters=3, replicas=1, cluster_ping_interval=PING_INTERVAL_MS) as fixture:
+        yield fixture.calm()
 
 
 def assert_silent(node: Server, *connections: RawConnection) -> None:
@@ -228,7 +232,8 @@ def test_the_move_finishes_after_a_change_of_master(
             heir.call("CLUSTER", "FAILOVER")
         else:
             getattr(victim, event)()
-        eventually(lambda: cluster.is_master(heir))
+        with cluster.detecting_failures() if event == "kill9" else nullcontext():
+            eventually(lambda: cluster.is_master(heir))
         relay.mend()
         relay.release()
         move.wait_for(b"success", heir if side == "source" else move.source)
@@ -241,8 +246,8 @@ def test_the_move_finishes_after_a_change_of_master(
     ("side", "message"), _cases(itertools.product(SIDES, PHASES), usual={("source", b"FAILOVER-GRANTED")})
 )
 def test_the_move_finishes_after_a_restart(side: str, message: bytes) -> None:
-    with ClusterFixture(masters=3, appendonly="yes", appendfsync="always") as cluster:
-        move = Move(cluster)
+    with ClusterFixture(3, appendonly="yes", appendfsync="always", cluster_ping_interval=PING_INTERVAL_MS) as cluster:
+        move = Move(cluster.calm())
         victim = getattr(move, side)
         with move.relayed() as relay:
             move.begin_until(relay, message)
@@ -257,7 +262,7 @@ def test_the_move_finishes_after_a_restart(side: str, message: bytes) -> None:
 
 
 def test_the_move_finishes_if_the_reply_to_its_first_message_is_lost() -> None:
-    with ClusterFixture(masters=2) as cluster:
+    with ClusterFixture(masters=2, cluster_ping_interval=PING_INTERVAL_MS) as cluster:
         move = Move(cluster.calm())
         with move.relayed() as relay:
             move.begin_until(relay, b"+OK")

@@ -16,7 +16,7 @@ import contextlib
 import functools
 import itertools
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from types import TracebackType
 from typing import Any, Final, Literal, Self
@@ -225,14 +225,25 @@ class ClusterFixture:
         A restart causes no failover then either. For tests without a failover. Call it after the cluster is formed,
         because a long timeout delays that.
         """
-        for node in self.nodes:
-            timeouts = {"cluster-node-timeout": CALM_NODE_TIMEOUT}
-            if node.kind == "ours":
-                timeouts["cluster-crash-timeout"] = 0
-            node.directives |= timeouts
-            for name, value in timeouts.items():
-                node.call("CONFIG", "SET", name, value)
+        self._set_timeouts(CALM_NODE_TIMEOUT, 0)
         return self
+
+    @contextlib.contextmanager
+    def detecting_failures(self, node_timeout: int = 2000) -> Iterator[None]:
+        """Set short timeouts (milliseconds) for a block that waits for a failover. Afterwards the cluster is calm."""
+        self._set_timeouts(node_timeout, 500)
+        yield
+        self.calm()
+
+    def _set_timeouts(self, node_timeout: int, crash_timeout: int) -> None:
+        """Set the timeouts of the running nodes, and those of all nodes for their next start."""
+        for node in self.nodes:
+            timeouts = {"cluster-node-timeout": node_timeout}
+            if node.kind == "ours":
+                timeouts["cluster-crash-timeout"] = crash_timeout
+            node.directives |= timeouts
+            for name, value in timeouts.items() if node in self.running else ():
+                node.call("CONFIG", "SET", name, value)
 
     # --- waiting ------------------------------------------------------------------------------------------------------
 
