@@ -100,6 +100,7 @@ def test_other_nodes_get_a_message_only_after_the_writes_before_it() -> None:
                 master.call("CONFIG", "SET", "cluster-node-timeout", 200)
                 assert writer.recv_until_closed() == b""
                 master.call("CONFIG", "SET", "cluster-node-timeout", 20_000)
+            cluster.wait_all_known()  # With the short timeout, the master may have closed a link.
             master.call("PUBLISH", "news", "last")
             assert subscriber.reply()[2] == b"last"
 
@@ -307,7 +308,9 @@ def test_a_replica_that_was_reset_starts_without_its_old_keys() -> None:
     with DurableCluster(appendonly="yes", appendfsync="always") as cluster:
         master, replica, _ = cluster.nodes
         master.call("SET", "k", "1")
-        replica.call("CLUSTER", "RESET")
+        eventually(lambda: replica.call("DBSIZE") == 1)
+        # The replica refuses while another member is late with an answer.
+        eventually(lambda: replica.call("CLUSTER", "RESET"), ignore=(ReplyError,))
         replica.kill9()
         replica.restart()
         assert (replica.call("DBSIZE"), replica.cluster_info()["cluster_slots_assigned"]) == (0, "0")

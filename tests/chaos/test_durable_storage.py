@@ -83,6 +83,9 @@ def test_a_start_with_a_wrong_setting_leaves_the_position_in_the_file() -> None:
         for node in cluster.nodes:
             node.restart()
             assert node.cluster_info()["durable_position"] != "none"
+            node.pause()  # After an election, the other member would have no position while it loads a snapshot.
+        for node in cluster.nodes:
+            node.resume()
         with cluster.elected().raw() as client:
             client.call("SELECT", 1)
             assert client.call("GET", "k") == b"1"
@@ -90,7 +93,7 @@ def test_a_start_with_a_wrong_setting_leaves_the_position_in_the_file() -> None:
 
 def test_a_replica_that_failed_a_command_earlier_joins_with_a_snapshot() -> None:
     with ClusterFixture(1, 1, repl_diskless_sync_delay=0) as cluster:
-        master, replica = cluster.nodes
+        master, replica = cluster.calm().nodes
         master.call("EVAL", HIDE, "1", "{k}hidden")
         master.call("RENAME", "{k}hidden", "{k}shown")
         eventually(lambda: "CRITICAL" in replica.log_text())

@@ -20,13 +20,15 @@ class DurableCluster(ClusterFixture):
         super().__init__(masters, replicas, **directives)
 
     def wait_in_sync(self, timeout: float = SETTLE_SECONDS) -> None:
-        """Wait until all running nodes serve, and each shard has all its members."""
+        """Wait until all running nodes serve, each shard has all its members, and their files are complete."""
 
         def is_ready(node: Server) -> bool:
             info = node.cluster_info()
-            is_linked = node.info("replication").get("master_link_status", "up") == "up"
+            usual = node.info()
+            is_linked = usual.get("master_link_status", "up") == "up"
+            is_stored = usual["aof_rewrite_in_progress"] == usual["aof_rewrite_scheduled"] == "0"
             is_complete = info.get("durable_members", "").count(",") == self.replicas
-            return is_linked and is_complete and info["cluster_state"] == info["durable_state"] == "ok"
+            return is_linked and is_stored and is_complete and info["cluster_state"] == info["durable_state"] == "ok"
 
         eventually(lambda: all(map(is_ready, self.running)), timeout, ignore=NOT_YET, message=self.describe)
 
