@@ -21,10 +21,14 @@ def cluster() -> Iterator[ClusterFixture]:
         yield running.calm()
 
 
-def key_of(master: int) -> str:
-    """Return a key of the first, second or third master."""
+def keys_of(master: int, count: int) -> list[str]:
+    """Return keys of the first, second or third master."""
     first, last = slot_ranges(3)[master]
-    return next(key for key in map(str, range(1000)) if first <= key_slot(key.encode()) <= last)
+    return [key for key in map(str, range(100)) if first <= key_slot(key.encode()) <= last][:count]
+
+
+def key_of(master: int) -> str:
+    return keys_of(master, 1)[0]
 
 
 def wait_ended(node: Server) -> None:
@@ -32,20 +36,28 @@ def wait_ended(node: Server) -> None:
 
 
 def test_a_rolling_restart_shows_no_error_and_loses_nothing(cluster: ClusterFixture) -> None:
-    keys = [f"key{number}" for number in range(100)]
-    with ContinuousWriter([node.port for node in cluster.nodes], keys, key_slot) as writer:
-        writer.wait_for_writes(len(keys))
+    """A replaced master redirects only for a moment. So each shard has its own writer, which no other shard delays."""
+    ports = [node.port for node in cluster.nodes]
+    shards = [[f"{{{tag}}}{number}" for number in range(10) for tag in keys_of(master, 3)] for master in range(3)]
+    writers = [ContinuousWriter(ports, keys, key_slot, pause=0.001) for keys in shards]
+
+    def wait_for_all_keys() -> None:
+        for writer, keys in zip(writers, shards, strict=True):
+            writer.wait_for_writes(len(keys))
+
+    with writers[0], writers[1], writers[2]:
+        wait_for_all_keys()
         for node in cluster.nodes:
             assert node.stop() == 0
-            writer.wait_for_writes(len(keys))
+            wait_for_all_keys()
             node.start()
             cluster.wait_ok()
             cluster.wait_in_sync()
-        account = writer.stop()
 
-    assert account.failures == []
-    for key, value in account.acknowledged.items():
-        assert cluster.master_of(key_slot(key.encode())).call("GET", key) == value.encode()
+    for writer in writers:
+        assert writer.account.failures == []
+        for key, value in writer.account.acknowledged.items():
+            assert cluster.master_of(key_slot(key.encode())).call("GET", key) == value.encode()
 
 
 def test_a_stopped_master_that_starts_with_a_backup_restores_it_and_one_that_starts_empty_does_not() -> None:
@@ -85,10 +97,12 @@ def test_a_backup_may_be_put_in_place_before_the_stop_but_a_received_snapshot_is
         master.start()
         eventually(lambda: master.call("GET", "key") == b"backup", ignore=(ReplyError,))
         eventually(lambda: replica.info("replication").get("master_link_status") == "up")
+        cluster.wait_agreement()  # A master ignores the order of a node that it does not know as its replica.
 
         replica.call("CLUSTER", "FAILOVER")
         eventually(lambda: replica.call("SET", "key", "new"), ignore=(ReplyError,))
         cluster.wait_in_sync()
+        cluster.wait_agreement()
         assert replica.stop() == 0
         assert cluster.is_master(master)
         replica.start()
