@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 from collections.abc import Iterator
 from typing import Any
@@ -190,7 +191,9 @@ def test_an_import_evicts_nothing(source: HandSource) -> None:
     limit = int(target.info("memory")["used_memory"]) + 1_000_000
     target.call("CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", "allkeys-random")
     try:
-        source.establish().send(*[("SET", f"{{}}k{number}", bytes(1000)) for number in range(1500)])
+        source.establish()
+        with contextlib.suppress(ConnectionError):  # The target closes the link a second after its refusal.
+            source.send(*[("SET", f"{{}}k{number}", bytes(1000)) for number in range(1500)])
         assert source.has_failed() == OUT_OF_MEMORY
         assert target.info("stats")["evicted_keys"] == "0"
     finally:
