@@ -16,6 +16,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 import cluster
+import hashslot
 from cluster import clock
 from hashslot.processes import ForkServer
 from tests.persistence.kernel import with_kernel
@@ -51,9 +52,10 @@ collect_ignore = ["clients"]  # make test-clients installs the libraries that th
 
 # Hypothesis uses constants of the imported modules as values. Import all modules now, so that the examples do not
 # depend on the tests that ran before.
-for _module in pkgutil.walk_packages(cluster.__path__, "cluster."):
-    if not _module.name.endswith(".__main__"):
-        importlib.import_module(_module.name)
+for _package in (cluster, hashslot):
+    for _module in pkgutil.walk_packages(_package.__path__, f"{_package.__name__}."):
+        if not _module.name.endswith(".__main__"):
+            importlib.import_module(_module.name)
 
 
 @pytest.fixture(scope="module", params=["Python", "C"])
