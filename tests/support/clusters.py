@@ -104,6 +104,29 @@ def nodes_seen_by(server: Server) -> dict[str, NodeView]:
     return {view.node_id: view for view in views}
 
 
+def meet(first: Server, *others: Server, timeout: float = PATIENCE) -> None:
+    """Introduce `first` to each other node, and wait until both know each other.
+
+    A node gives up a handshake after the node timeout, which a busy machine can exceed. That node gets MEET again.
+    """
+    ids = {node: node.call("CLUSTER", "MYID").decode() for node in (first, *others)}
+    for other in others:
+        first.call("CLUSTER", "MEET", "127.0.0.1", other.port)
+
+    def knows(node: Server, other: Server) -> bool:
+        views = nodes_seen_by(node)
+        if ids[other] not in views and not any("handshake" in view.flags for view in views.values()):
+            node.call("CLUSTER", "MEET", "127.0.0.1", other.port)
+        return ids[other] in views
+
+    eventually(
+        lambda: all(knows(first, other) and knows(other, first) for other in others),
+        timeout,
+        ignore=NOT_YET,
+        message=f"{first} and {others} to know each other",
+    )
+
+
 def key_slot(key: bytes) -> int:
     """Return the slot of a key, with its hash tag. The CRC16 is Python's, not that of the package under test."""
     opening = key.find(b"{")
@@ -189,8 +212,7 @@ class ClusterFixture:
         ):
             node.call("CLUSTER", "ADDSLOTSRANGE", first, last)
             node.call("CLUSTER", "SET-CONFIG-EPOCH", index + 1)
-        for node in self.nodes[1:]:
-            self.nodes[0].call("CLUSTER", "MEET", "127.0.0.1", node.port)
+        meet(self.nodes[0], *self.nodes[1:], timeout=timeout)
         self.wait_all_known(timeout)
         for index, node in enumerate(self.nodes[self.masters :]):
             master_id = self.node_id(self.nodes[index % self.masters])
@@ -397,4 +419,4 @@ class ClusterFixture:
             print(f"----- {node} ({node.kind}), at {time.strftime('%H:%M:%S')} -----\n{tail}")
 
 
-__all__ = ["SLOTS", "ClusterFixture", "NodeView", "key_slot", "nodes_seen_by", "slot_ranges"]
+__all__ = ["SLOTS", "ClusterFixture", "NodeView", "key_slot", "meet", "nodes_seen_by", "slot_ranges"]

@@ -18,6 +18,7 @@ from cluster.node.clients import listening
 from cluster.node.clients.listening import raise_descriptor_limit
 from cluster.node.monitoring.log import Log
 from cluster.settings import Settings
+from tests.support.clusters import meet
 from tests.support.failing_calls import FailingNode
 from tests.support.servers import REPOSITORY, OurNode
 from tests.support.sessions import ServerHarness
@@ -77,12 +78,12 @@ def test_nodes_find_one_another_without_options_of_their_connections(cluster: bo
             # New listening sockets need setsockopt, but this node's exist already.
             node.fail({name: errno.EPERM for name in [*OPTIONAL, "setsockopt"] if not name.startswith("get")})
             node.call("CONFIG", "SET", "tcp-keepalive", 100)  # Sets the options that new clients inherit.
-        master.call("SET", "key", "value") if not cluster else master.call("CLUSTER", "MEET", "127.0.0.1", other.port)
         if cluster:
-            eventually(lambda: other.cluster_info()["cluster_known_nodes"] == "2")
+            meet(master, other)
             myid = master.call("CLUSTER", "MYID")
             eventually(lambda: other.call("CLUSTER", "REPLICATE", myid) == b"OK", ignore=(ReplyError,))
         else:
+            master.call("SET", "key", "value")
             other.call("REPLICAOF", "127.0.0.1", master.port)
         eventually(lambda: other.info("replication").get("master_link_status") == "up")
         assert "Traceback" not in master.log_text() + other.log_text()

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from tests.support.certificates import shared_certificates
+from tests.support.clusters import meet
 from tests.support.sentinels import OurSentinel
 from tests.support.servers import OurNode, package_path
 from tests.support.waiting import eventually
@@ -103,9 +104,8 @@ def test_a_cluster_and_its_sentinel_work_without_their_files(monkeypatch: pytest
         with contextlib.closing(sentinel):
             lose_program(sentinel, monkeypatch)
             node.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
-            node.call("CLUSTER", "MEET", "127.0.0.1", other.port)
+            meet(node, other)
             eventually(lambda: node.cluster_info()["cluster_state"] == "ok")
-            eventually(lambda: other.cluster_info()["cluster_known_nodes"] == "2")
             for subcommand in ("INFO", "NODES", "SLOTS", "SHARDS", "LINKS"):
                 node.call("CLUSTER", subcommand)
             for request in (("MASTERS",), ("REPLICAS", "main"), ("CKQUORUM", "main"), ("FLUSHCONFIG",), ("DEBUG",)):
