@@ -1,8 +1,9 @@
 """A server in the test's own process, which works only when the test sends a request.
 
 The server has no listening socket, no trio and no cron. The reactor runs its passes when a client sends something, or
-when the test calls `run`. The clock is the real one. Each client is one end of a socket pair, so it reads what a real
-client would read, and sees when the server closes the connection.
+when the test calls `run`. The clock is the real one, but a busy machine ends no pass and adds nothing to the slow log.
+Each client is one end of a socket pair, so it reads what a real client would read, and sees when the server closes the
+connection.
 
     bench = ServerHarness(requirepass="sesame")
     client = bench.connect()
@@ -14,8 +15,9 @@ from __future__ import annotations
 import contextlib
 import os
 import socket
+import time
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Final, Self
 
 from cluster.node.clients.connection import Client
 from cluster.node.config.apply_changes import SettingsListeners
@@ -24,6 +26,9 @@ from cluster.node.monitoring.log import Log
 from cluster.node.server import Server
 from cluster.settings import Settings
 from tests.support.wire import Argument, encode
+
+_AMPLE_S: Final = 600
+"""A time that no command and no pass takes."""
 
 
 class BenchClient:
@@ -86,7 +91,8 @@ class ServerHarness:
     """The server in the test's process. Keyword arguments are attributes of Settings."""
 
     def __init__(self, **settings: Any) -> None:
-        values = Settings(logfile=os.devnull, set_proc_title=False)
+        # The slow log counts as used memory, which tests compare exactly.
+        values = Settings(logfile=os.devnull, set_proc_title=False, slowlog_log_slower_than=_AMPLE_S * 10**6)
         for name, value in settings.items():
             assert hasattr(values, name), name
             setattr(values, name, value)
@@ -107,7 +113,7 @@ class ServerHarness:
         reactor = self.server.reactor
         while True:
             events = reactor.poller.poll(0, 1024)
-            reactor._run_pass(events)
+            reactor._run_pass(events, time.perf_counter_ns() + _AMPLE_S * 10**9)
             if not events:
                 return
 
