@@ -57,6 +57,7 @@ class Relay:
 
     def mend(self) -> None:
         """Pass data again, on new connections. Close the old ones."""
+        self.stall()  # An old connection has lost data, so it must pass nothing before it is closed.
         self._is_cut = False
         self._close_all()
 
