@@ -82,9 +82,9 @@ def test_a_restart_keeps_process_and_arguments(how: str, keys: int) -> None:
             client.call("CONFIG", "SET", "maxclients", 1234)
             client.send("DEBUG", how, 50)
             assert client.recv_until_closed() == b""
-        eventually(lambda: node.info("server")["run_id"] != run_id, 20)
+        eventually(lambda: node.info("server")["run_id"] != run_id)
         assert node.info("server")["process_id"] == pid
-        eventually(lambda: node.info("persistence")["loading"] == "0", 20)
+        eventually(lambda: node.info("persistence")["loading"] == "0")
         assert node.call("DBSIZE") == keys
         assert node.call("CONFIG", "GET", "maxclients")[1] == (b"1234" if keys else b"10000")
 
@@ -99,7 +99,7 @@ def test_a_restart_that_cannot_save_is_refused() -> None:
 
 def test_populate_is_not_replicated(node: OurNode) -> None:
     with OurNode(replicaof=f"127.0.0.1 {node.port}") as replica:
-        eventually(lambda: replica.info("replication")["master_link_status"] == "up", 20)
+        eventually(lambda: replica.info("replication")["master_link_status"] == "up")
         node.call("DEBUG", "POPULATE", 10, "made", 5)
         assert node.call("GET", "made:3") == b"value"
         assert node.call("DBSIZE") == 10
@@ -138,7 +138,7 @@ def test_object_tells_where_a_value_is(node: OurNode) -> None:
 
 def test_replicate_reaches_replicas_alone(node: OurNode) -> None:
     with OurNode(replicaof=f"127.0.0.1 {node.port}") as replica:
-        eventually(lambda: replica.info("replication")["master_link_status"] == "up", 20)
+        eventually(lambda: replica.info("replication")["master_link_status"] == "up")
         node.call("DEBUG", "REPLICATE", "SET", "only there", "x")
         eventually(lambda: replica.call("GET", "only there") == b"x")
         assert node.call("EXISTS", "only there") == 0

@@ -100,8 +100,8 @@ def test_the_longest_bulk_string(node: OurNode) -> None:
         assert client.recv_until_closed() == b"-ERR Protocol error: invalid bulk length\r\n"
 
 
-def test_the_slow_log_gets_shorter(node: OurNode) -> None:
-    with node.raw() as client:
+def test_the_slow_log_gets_shorter() -> None:
+    with OurNode(slowlog_log_slower_than=-1) as node, node.raw() as client:  # Any earlier command could be slow.
         client.call("CONFIG", "SET", "slowlog-log-slower-than", 0)
         for _ in range(20):
             client.call("PING")
@@ -123,7 +123,7 @@ def test_an_announced_hostname_is_told_at_once() -> None:
 
 def test_the_backlog_is_resized(node: OurNode) -> None:
     with OurNode(replicaof=f"127.0.0.1 {node.port}") as replica:
-        eventually(lambda: replica.info("replication")["master_link_status"] == "up", 20)
+        eventually(lambda: replica.info("replication")["master_link_status"] == "up")
         node.call("CONFIG", "SET", "repl-backlog-size", 20_000)
         assert node.info("replication")["repl_backlog_size"] == "20000"
         for number in range(30):
@@ -236,12 +236,12 @@ def test_only_a_cluster_has_a_failover_at_a_shutdown(client: BenchClient) -> Non
 
 def test_a_shutdown_waits_for_replicas_and_can_be_aborted(node: OurNode) -> None:
     with OurNode(replicaof=f"127.0.0.1 {node.port}") as replica, node.raw() as client, node.raw() as other:
-        eventually(lambda: replica.info("replication")["master_link_status"] == "up", 20)
+        eventually(lambda: replica.info("replication")["master_link_status"] == "up")
         replica.pause()
         other.call("SET", "k", "v")
         other.call("CONFIG", "SET", "shutdown-timeout", 600)
         client.send("SHUTDOWN")
-        eventually(lambda: "shutdown_in_milliseconds" in node.info("server"), 10)
+        eventually(lambda: "shutdown_in_milliseconds" in node.info("server"))
         assert other.call("SHUTDOWN", "ABORT") == b"OK"
         assert str(client.reply()) == "ERR Errors trying to SHUTDOWN. Check logs."
         assert "shutdown_in_milliseconds" not in node.info("server")

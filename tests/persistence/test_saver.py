@@ -22,7 +22,7 @@ from cluster.persistence.snapshot import KeyspaceSink, SnapshotOptions, load_fil
 from cluster.settings import SavePoint, Settings
 from cluster.slots.hashing import key_slot
 from tests.support.still_time import StillTime
-from tests.support.waiting import eventually
+from tests.support.waiting import PATIENCE, eventually
 
 pytestmark = pytest.mark.usefixtures("each_build")
 
@@ -82,7 +82,7 @@ def given_saver(tmp_path: Path, keyspace: Keyspace, place: Place | None = None) 
 
 
 def ended(saver: SnapshotScheduler) -> ChildProcess:
-    result = eventually(saver.poll, 10, message="the child to end")
+    result = eventually(saver.poll, message="the child to end")
     assert result is not None
     return result[0]
 
@@ -271,7 +271,7 @@ def test_a_killed_child_leaves_nothing_behind(tmp_path: Path, number: int, count
     saver.settings.rdb_key_save_delay = 10_000
     assert saver.start_background_save()
     assert saver.child is not None
-    eventually(lambda: list(tmp_path.glob("temp-*.rdb")), 10, message="the child to open its file")
+    eventually(lambda: list(tmp_path.glob("temp-*.rdb")), message="the child to open its file")
 
     saver.child.kill(number)
     ended(saver)
@@ -301,7 +301,7 @@ def test_a_stream_child_sends_the_snapshot_through_a_pipe(tmp_path: Path) -> Non
                 return True
             received.extend(chunk)
 
-    eventually(read, 10, message="the end of the stream")
+    eventually(read, message="the end of the stream")
     os.close(child.data_fd)
     assert ended(saver).exit is not None
 
@@ -463,11 +463,11 @@ def test_the_report_descriptor_stays_open_until_the_end_is_told() -> None:
         os._exit(0)
 
     child = fork_child(ChildKind.AOF, work, label="AOF rewrite", title="test", keep_descriptors=[release_read])
-    eventually(lambda: select.select([child.report_fd], [], [], 0)[0], 10)
+    eventually(lambda: select.select([child.report_fd], [], [], 0)[0])
     assert child.poll() is None
     assert child.report_fd >= 0
     os.write(release_write, b"x")
-    ended_by = eventually(child.poll, 10)
+    ended_by = eventually(child.poll)
     assert ended_by is not None
     assert ended_by.success
     assert child.report_fd == -1
@@ -488,7 +488,7 @@ def test_forking_inside_trio_leaves_the_loop_as_it_was(tmp_path: Path) -> None:
             await trio.sleep(0.001)
 
     async def main() -> None:
-        with trio.fail_after(20):
+        with trio.fail_after(PATIENCE):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(tick)
                 await trio.to_thread.run_sync(lambda: None)
@@ -500,7 +500,8 @@ def test_forking_inside_trio_leaves_the_loop_as_it_was(tmp_path: Path) -> None:
                         await trio.lowlevel.wait_readable(saver.child.report_fd)
                         await trio.sleep(0.001)
                     assert saver.last_bgsave_ok
-                    assert ticks > before
+                    while ticks == before:  # The child may have ended before this task waited for it.
+                        await trio.sleep(0.001)
                 nursery.cancel_scope.cancel()
 
     trio.run(main)

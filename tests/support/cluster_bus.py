@@ -23,10 +23,11 @@ from cluster.gossip.nodes_conf import NodesConfFile
 from cluster.gossip.state import ClusterState, Link, NodeFlags, new_state
 from cluster.gossip.wire import encode
 from cluster.settings import Settings
+from tests.support.waiting import PATIENCE
 
 ME = "a" * 40
 PEER = "b" * 40
-DEADLINE_S = 10
+DEADLINE_S = PATIENCE
 NOBODYS_PORT = 1
 
 

@@ -203,6 +203,7 @@ def test_clients_in_their_handshake_count_for_maxclients(bench: ServerHarness) -
 
 
 @pytest.mark.parametrize("has_begun", [False, True])
+@pytest.mark.usefixtures("still_time")
 def test_a_handshake_may_take_as_long_as_a_client_may_be_idle(bench: ServerHarness, has_begun: bool) -> None:
     """redis-benchmark connects all its clients at once, and finishes their handshakes one after the other."""
 

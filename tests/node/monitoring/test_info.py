@@ -173,7 +173,7 @@ def test_rates_follow_the_load(node: OurNode) -> None:
                 client.reply()
             return int(node.info("stats")["instantaneous_ops_per_sec"]) > 100
 
-        eventually(is_busy, 10)
+        eventually(is_busy)
 
 
 def test_reads_and_writes_are_counted() -> None:
@@ -211,7 +211,7 @@ def test_what_replication_sends_and_receives_is_counted_by_itself(node: OurNode)
                 for stats, name in zip(rates, ("output", "input"), strict=True)
             )
 
-        eventually(is_seen, 10)
+        eventually(is_seen)
 
 
 def test_a_new_node_uses_some_memory() -> None:

@@ -278,7 +278,7 @@ def test_a_promoted_replica_logs_again_if_its_synchronisation_failed() -> None:
         master.call("DEBUG", "POPULATE", 500)  # The load takes nearly two minutes. The master is killed before.
         with OurNode(appendonly="yes", repl_diskless_load="on-empty-db") as replica:
             replica.call("REPLICAOF", "127.0.0.1", master.port)
-            eventually(lambda: info(replica)["aof_enabled"] == "0", 20)
+            eventually(lambda: info(replica)["aof_enabled"] == "0")
             master.kill9()
             # The replica answers LOADING until it has noticed the loss of its master.
             eventually(lambda: replica.call("REPLICAOF", "NO", "ONE"), ignore=(ReplyError,))

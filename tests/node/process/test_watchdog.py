@@ -36,10 +36,12 @@ def alarms(monkeypatch: pytest.MonkeyPatch) -> list[tuple[float, float]]:
 
 def test_a_loop_that_stands_still_is_reported_with_its_place(node: OurNode) -> None:
     assert node.call("CONFIG", "SET", "watchdog-period", 300) == b"OK"
-    node.call("DEBUG", "SLEEP", 1)
-    log = node.log_text()
-    assert REPORT in log
-    assert "stand_still" in log
+
+    def names_the_place() -> bool:  # On a busy machine, the one alarm may go off before the command begins.
+        node.call("DEBUG", "SLEEP", 0.5)
+        return "stand_still" in node.log_text().partition(REPORT)[2]
+
+    eventually(names_the_place)
 
 
 def test_an_alarm_goes_off_once_and_is_put_off_whenever_the_loop_comes_round(alarms: list[tuple[float, float]]) -> None:
@@ -95,7 +97,7 @@ def test_a_restart_takes_no_alarm_along() -> None:
         with node.raw() as client:
             client.send("DEBUG", "CRASH-AND-RECOVER", 300)  # This takes longer than the rest of the alarm's time.
             assert client.recv_until_closed() == b""
-        eventually(lambda: node.info("server")["run_id"] != run_id, 20)
+        eventually(lambda: node.info("server")["run_id"] != run_id)
         assert node.running
 
 
