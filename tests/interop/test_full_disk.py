@@ -98,6 +98,12 @@ def persistence(server: Server) -> dict[str, str]:
     return server.info("persistence")
 
 
+def has_tried_to_write(server: Server) -> bool:
+    """Return whether all commands are in the append-only file, or its last write has failed."""
+    fields = persistence(server)
+    return fields["aof_buffer_length"] == "0" or fields["aof_last_write_status"] == "err"
+
+
 def write_until(server: Server, refusal: type[Exception], match: str | None = None) -> list[bytes]:
     """Write keys of 200 bytes until the server refuses one with this error. Return the acknowledged keys."""
     acknowledged: list[bytes] = []
@@ -106,6 +112,8 @@ def write_until(server: Server, refusal: type[Exception], match: str | None = No
             key = b"key:%d" % number
             assert client.call("SET", key, "x" * 200) == b"OK"
             acknowledged.append(key)
+            if number % 100 == 99:  # With everysec, writes could all wait for one slow fsync, and none would fail.
+                eventually(lambda: has_tried_to_write(server))
     return acknowledged
 
 
