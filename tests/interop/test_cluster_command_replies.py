@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.clusters import CALM_NODE_TIMEOUT
 from tests.support.servers import Kind, OurNode, RealRedis, Server, make_server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
@@ -278,11 +279,10 @@ def test_migrate_dump_and_restore_answer_as_redis(pair: tuple[RealRedis, OurNode
     assert ours_said == theirs_said
 
 
-def test_cluster_info_has_the_same_fields(pair: tuple[RealRedis, OurNode]) -> None:
-    theirs, ours = pair
-    with RealRedis(cluster=True) as third:
-        for server in pair:
-            server.call("CLUSTER", "RESET", "HARD")
+def test_cluster_info_has_the_same_fields() -> None:
+    calm: dict[str, Any] = {"cluster": True, "cluster_node_timeout": CALM_NODE_TIMEOUT}  # A FAIL message adds a field.
+    with RealRedis(**calm) as theirs, OurNode(**calm) as ours, RealRedis(**calm) as third:
+        for server in (theirs, ours):
             server.call("CLUSTER", "MEET", "127.0.0.1", third.port)
 
         def fields(server: Server) -> list[str]:
@@ -290,8 +290,6 @@ def test_cluster_info_has_the_same_fields(pair: tuple[RealRedis, OurNode]) -> No
 
         eventually(lambda: "cluster_stats_messages_meet_sent" in fields(ours))
         eventually(lambda: fields(ours) == fields(theirs))
-    for server in pair:
-        server.call("CLUSTER", "RESET", "HARD")
 
 
 def test_without_cluster_mode_everything_is_refused(kind: Kind) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
@@ -70,11 +71,19 @@ def replies(server: Server, script: str) -> list[str]:
         return [f"{' '.join(request)}: {connection.ask(*request)!r}" for request in requests]
 
 
+def info_fields(server: Server) -> list[str]:
+    """Return the names in CLUSTER INFO, without the counters of each type of message.
+
+    A server also counts messages for a connection that is refused a moment later, so these counters appear by chance.
+    """
+    return [name for name in server.cluster_info() if not re.fullmatch(r"cluster_stats_messages_[^_]+_sent", name)]
+
+
 @pytest.mark.parametrize("dialect", NEWER_KINDS)
 def test_replies_and_nodes_conf(dialect: Kind) -> None:
     with pair(dialect) as (real, ours):
         assert replies(ours, FOR_BOTH) == replies(real, FOR_BOTH)
-        assert list(ours.cluster_info()) == list(real.cluster_info())
+        assert info_fields(ours) == info_fields(real)
 
         ours.call("CLUSTER", "SAVECONFIG")
         real.stop()
