@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -26,11 +27,9 @@ class Example:
         self.directory = directory
         self.leases = [lease_port() for _ in PORTS]
         shutil.copytree(EXAMPLE, directory, ignore=shutil.ignore_patterns("data", "__pycache__"))
-        for path in directory.iterdir():
-            text = path.read_text()
-            for port, lease in zip(PORTS, self.leases, strict=True):
-                text = text.replace(str(port), str(lease.port))
-            path.write_text(text)
+        ports = {str(port): str(lease.port) for port, lease in zip(PORTS, self.leases, strict=True)}
+        for path in directory.iterdir():  # In one pass, because a new port such as 17101 contains an old one.
+            path.write_text(re.sub("|".join(ports), lambda old: ports[old[0]], path.read_text()))
 
     def run(self, word: str) -> str:
         environment = {**os.environ, "PYTHONPATH": str(REPOSITORY)}

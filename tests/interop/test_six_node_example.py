@@ -9,13 +9,15 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from hashslot.ports import lease_ports
 from tests.support.servers import REPOSITORY
-from tests.support.wire import RawConnection
+from tests.support.waiting import PATIENCE
+from tests.support.writers import RedirectingClient
 
 EXAMPLE = REPOSITORY / "examples" / "six-node"
 PORTS = range(7000, 7006)
@@ -29,11 +31,11 @@ class Example:
         self.lease = lease_ports(len(PORTS), "127.0.0.1")
         self.ports = [self.lease[index] for index in range(len(PORTS))]
         shutil.copytree(EXAMPLE, directory, ignore=shutil.ignore_patterns("data", "__pycache__"))
-        for path in directory.iterdir():
-            text = path.read_text()
-            for old, new in zip(PORTS, self.ports, strict=True):
-                text = text.replace(str(old), str(new))
-            path.write_text(text)
+        changes = {str(old): str(new) for old, new in zip(PORTS, self.ports, strict=True)}
+        changes["socket_timeout=0.5"] = f"socket_timeout={PATIENCE}"  # A busy machine causes no failed write.
+        old_texts = re.compile("|".join(map(re.escape, changes)))
+        for path in directory.iterdir():  # In one pass, because a new port such as 17001 contains an old one.
+            path.write_text(old_texts.sub(lambda old: changes[old[0]], path.read_text()))
 
     def run(self, script: str, *words: str) -> subprocess.CompletedProcess[str]:
         with self.start(script, *words) as process:
@@ -98,8 +100,8 @@ def test_the_example_from_start_to_clean(example: Example) -> None:
     again = example.run("six_node.py", "start")
     assert again.returncode == 0, again.stdout + again.stderr
     assert "Performing hash slots allocation" not in again.stdout
-    with RawConnection(example.ports[0]) as connection:
-        assert connection.call("GET", "visits:Bologna") == b"1"
+    with closing(RedirectingClient(example.ports)) as reader:  # The replica of a master that starts late takes over.
+        assert reader.call("visits:Bologna", "GET", "visits:Bologna", slot=1579) == b"1"
 
     cleaned = example.run("six_node.py", "clean")
     assert cleaned.returncode == 0
