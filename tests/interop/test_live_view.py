@@ -19,7 +19,7 @@ from cluster.admin.live_text import verdict
 from tests.support import processes
 from tests.support.clusters import ClusterFixture
 from tests.support.ports import lease_port
-from tests.support.sentinels import NAME, SentinelGroup
+from tests.support.sentinels import CALM, NAME, SentinelGroup
 from tests.support.servers import REPOSITORY, Kind, RealRedis
 from tests.support.waiting import PATIENCE, eventually
 
@@ -74,7 +74,7 @@ def look_until(model: LiveModel, condition: Callable[[], bool]) -> None:
 
 @pytest.mark.parametrize("servers", ["ours", "real"])
 def test_a_sentinel_set_is_seen(servers: Kind) -> None:
-    with SentinelGroup(sentinels=[servers] * 3, nodes=["real"] * 2) as group:
+    with SentinelGroup(sentinels=[servers] * 3, nodes=["real"] * 2, sentinel_lines=[CALM]) as group:
         model = SentinelModel(Address("localhost", group.sentinels[0].port))
 
         def see(state: str) -> None:

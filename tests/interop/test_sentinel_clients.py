@@ -14,8 +14,8 @@ import redis.sentinel
 
 from tests.support import processes, real_servers
 from tests.support.ports import lease_port
-from tests.support.sentinels import NAME, SentinelGroup
-from tests.support.waiting import eventually
+from tests.support.sentinels import CALM, NAME, SentinelGroup
+from tests.support.waiting import PATIENCE, eventually
 
 PASSWORD = "a-good-one"
 WATCHER = (
@@ -25,13 +25,13 @@ WATCHER = (
 """The user of the Sentinels, with the permissions that docs/sentinel.md names."""
 PASSWORDS = {
     "node_directives": {"requirepass": PASSWORD, "masterauth": PASSWORD, "user": WATCHER},
-    "sentinel_lines": [f"auth-pass {NAME} another-one", f"auth-user {NAME} watcher"],
+    "sentinel_lines": [f"auth-pass {NAME} another-one", f"auth-user {NAME} watcher", CALM],
 }
 
 
 @pytest.fixture(params=["open", "passwords"])
 def group(request: pytest.FixtureRequest) -> Iterator[SentinelGroup]:
-    options = PASSWORDS if request.param == "passwords" else {}
+    options = PASSWORDS if request.param == "passwords" else {"sentinel_lines": [CALM]}
     with SentinelGroup(sentinels=["ours"] * 3, nodes=["ours"] * 3, **options) as group:  # type: ignore[arg-type]
         yield group
 
@@ -43,7 +43,7 @@ def password_of(group: SentinelGroup) -> str | None:
 def test_redis_py_follows_a_failover(group: SentinelGroup) -> None:
     addresses = [("127.0.0.1", sentinel.port) for sentinel in group.sentinels]
     password = password_of(group)
-    finder = redis.sentinel.Sentinel(addresses, socket_timeout=5.0, password=password)
+    finder = redis.sentinel.Sentinel(addresses, socket_timeout=PATIENCE, password=password)
     client = finder.master_for(NAME)
     client.set("key", "before")
     replicas = sorted(("127.0.0.1", node.port) for node in group.nodes[1:])
@@ -51,7 +51,7 @@ def test_redis_py_follows_a_failover(group: SentinelGroup) -> None:
     eventually(lambda: finder.slave_for(NAME).get("key") == b"before")
 
     async def use_asyncio(value: str) -> bytes:
-        async_finder = redis.asyncio.sentinel.Sentinel(addresses, socket_timeout=5.0, password=password)
+        async_finder = redis.asyncio.sentinel.Sentinel(addresses, socket_timeout=PATIENCE, password=password)
         async_client = async_finder.master_for(NAME)
         try:
             await async_client.set("other", value)
@@ -63,6 +63,7 @@ def test_redis_py_follows_a_failover(group: SentinelGroup) -> None:
 
     assert asyncio.run(use_asyncio("before")) == b"before"
     group.master.kill9()
+    group.detect_failures()
     group.await_new_master(group.master)
 
     unreachable = (redis.ConnectionError, redis.TimeoutError, redis.ReadOnlyError)
@@ -114,13 +115,14 @@ def test_haproxy_follows_a_failover(group: SentinelGroup, tmp_path: Path) -> Non
     try:
 
         def ask(port: int, *words: str) -> object:
-            with redis.Redis(port=port, password=password, socket_timeout=5.0) as client:
+            with redis.Redis(port=port, password=password, socket_timeout=PATIENCE) as client:
                 return client.execute_command(*words)
 
         ignored = (redis.RedisError,)
         eventually(lambda: ask(writing.port, "SET", "key", "before"), ignore=ignored)
         eventually(lambda: ask(reading.port, "GET", "key") == b"before", ignore=ignored)
         group.master.kill9()
+        group.detect_failures()
         group.await_new_master(group.master)
 
         eventually(

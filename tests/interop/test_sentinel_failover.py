@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from tests.support.sentinels import NAME, SentinelGroup
+from tests.support.sentinels import CALM, NAME, SentinelGroup
 from tests.support.servers import Kind
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
@@ -33,9 +33,7 @@ def test_a_killed_master_is_replaced_and_comes_back_as_a_replica(sentinels: list
 
 @pytest.mark.parametrize("nodes", ["ours", pytest.param("real", marks=pytest.mark.real_redis)])
 def test_a_coordinated_failover_loses_no_write(nodes: Kind) -> None:
-    # With a longer time until a master is down, no other failover can lose writes here.
-    lines = [f"down-after-milliseconds {NAME} 60000"]
-    with SentinelGroup(sentinels=["ours"] * 3, nodes=[nodes] * 3, sentinel_lines=lines) as group:
+    with SentinelGroup(sentinels=["ours"] * 3, nodes=[nodes] * 3, sentinel_lines=[CALM]) as group:
         old = group.master
         is_over = threading.Event()
         acknowledged = 0

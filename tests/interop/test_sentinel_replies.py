@@ -242,7 +242,7 @@ def test_the_requests_have_the_same_effects(pair: tuple[Sentinel, Sentinel]) -> 
     """Log and configuration file are alike after the requests above."""
     logs, files = [], []
     for sentinel in pair:
-        events = re.findall(r" # ([+-](?!sdown|odown).*)", sentinel.log_text())
+        events = re.findall(r" # ([+-](?!sdown|odown|tilt).*)", sentinel.log_text())
         lines = re.findall("^sentinel (?!myid).*", (sentinel.directory / "redis.conf").read_text(), re.MULTILINE)
         logs.append(sorted(events))
         files.append(sorted(lines))

@@ -39,8 +39,8 @@ def test_scripts_are_told_what_happens_and_inherit_no_sockets(tmp_path: Path) ->
         assert sentinel.call("PUBLISH", "__sentinel__:hello", hello) == 1
         other = Path(f"{reconfigure}.told")
         eventually(lambda: other.exists() and other.read_text() == "one observer start 127.0.0.1 1 127.0.0.1 2\n")
-    assert "+monitor master one 127.0.0.1 1 quorum 1" in told.read_text()
-    assert "+switch-master one 127.0.0.1 1 127.0.0.1 2" in told.read_text()
+        for event in ("+monitor master one 127.0.0.1 1 quorum 1", "+switch-master one 127.0.0.1 1 127.0.0.1 2"):
+            eventually(lambda event=event: event in told.read_text())  # Scripts run at the same time, in any order.
     # These are standard input, output and error, and the directory that ls reads.
     assert set(Path(f"{notify}.descriptors").read_text().split()) == {"4"}
 

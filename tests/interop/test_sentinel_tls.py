@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.support.certificates import shared_certificates
-from tests.support.sentinels import NAME, SentinelGroup
+from tests.support.sentinels import CALM, NAME, SentinelGroup
 
 pytestmark = pytest.mark.real_redis
 
@@ -16,6 +16,7 @@ def test_a_mixed_group_replaces_its_master_over_tls() -> None:
     with SentinelGroup(
         sentinels=["ours", "real", "ours"],
         nodes=["real", "ours", "real"],
+        sentinel_lines=[CALM],
         node_directives=encrypted,
         sentinel_directives=encrypted,
     ) as group:
@@ -23,6 +24,7 @@ def test_a_mixed_group_replaces_its_master_over_tls() -> None:
         known = group.sentinels[0].call("SENTINEL", "SENTINELS", NAME)
         assert {int(each[5]) for each in known} == {sentinel.port for sentinel in group.sentinels[1:]}
         old.kill9()
+        group.detect_failures()
 
         new = group.await_new_master(old)
         group.await_replica(next(node for node in group.nodes if node not in (old, new)))

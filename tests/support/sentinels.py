@@ -24,6 +24,8 @@ MIXED_DOWN_AFTER_MS = 2000
 """The down-after time with a redis-sentinel in the group. It sends the first PING to a new master 1000 ms after it has
 learned the address, so with 1000 ms it can take the new master for down at once, and fail over a second time."""
 FAILOVER_TIMEOUT_MS = 10_000
+CALM = f"down-after-milliseconds {NAME} 60000"
+"""A line for ``sentinel_lines``. With it, a busy machine causes no failover until `SentinelGroup.detect_failures`."""
 
 
 class _KeepsItsFile(Server):
@@ -88,6 +90,7 @@ class SentinelGroup:
         self.relays: dict[Server, Relay] = {}
         self._is_relayed = is_relayed
         self.sentinels: list[Sentinel] = [SENTINELS[kind](**(sentinel_directives or {})) for kind in sentinels]
+        self._down_after_ms = MIXED_DOWN_AFTER_MS if "real" in sentinels else DOWN_AFTER_MS
 
     @property
     def master(self) -> Server:
@@ -107,6 +110,11 @@ class SentinelGroup:
         ports = {sentinel.master_port() for sentinel in self._living()}
         assert len(ports) == 1, ports
         return self.node_at(ports.pop())
+
+    def detect_failures(self) -> None:
+        """End the effect of CALM: set the short time after which a silent server is down."""
+        for sentinel in self._living():
+            sentinel.call("SENTINEL", "SET", NAME, "down-after-milliseconds", self._down_after_ms)
 
     def _living(self) -> list[Sentinel]:
         return [sentinel for sentinel in self.sentinels if sentinel.running and not sentinel.paused]
@@ -131,12 +139,10 @@ class SentinelGroup:
         for node in self.nodes:
             node.wait_ready()
         eventually(self._replicas_are_online, message="all replicas to be online")
-        is_mixed = any(isinstance(sentinel, RealSentinel) for sentinel in self.sentinels)
-        down_after_ms = MIXED_DOWN_AFTER_MS if is_mixed else DOWN_AFTER_MS
         for sentinel in self.sentinels:
             sentinel.directives["sentinel"] = [
                 f"monitor {NAME} 127.0.0.1 {self.port_of(self.master)} {self._quorum}",
-                f"down-after-milliseconds {NAME} {down_after_ms}",
+                f"down-after-milliseconds {NAME} {self._down_after_ms}",
                 f"failover-timeout {NAME} {FAILOVER_TIMEOUT_MS}",
                 *self._lines,
             ]
