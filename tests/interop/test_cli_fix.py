@@ -21,7 +21,10 @@ KINDS = [
 def cluster(request: pytest.FixtureRequest) -> Iterator[ClusterFixture]:
     """Provide two shards. The first has slot 0, and the hash tag ``{06S}`` belongs to it."""
     databases = {} if request.param == "real" else {"cluster_databases": 2}
-    with ClusterFixture(masters=2, replicas=1, kind=request.param, **databases) as running:
+    with ClusterFixture(masters=2, replicas=1, kind=request.param, create="none", **databases) as running:
+        for epoch, replica in enumerate(running.nodes[2:], start=3):  # A TAKEOVER needs epochs that differ.
+            replica.call("CLUSTER", "SET-CONFIG-EPOCH", epoch)
+        running.form()
         yield running.calm()
 
 
@@ -53,7 +56,7 @@ def test_fix_keeps_the_values_that_clients_see(cluster: ClusterFixture) -> None:
     # A move to that target is interrupted, and the target dies.
     target.call("CLUSTER", "SETSLOT", 0, "IMPORTING", cluster.node_id(source))
     source.call("CLUSTER", "SETSLOT", 0, "MIGRATING", cluster.node_id(target))
-    ask(source, database, "MIGRATE", "127.0.0.1", str(target.port), "{06S}c", str(database), "5000")
+    ask(source, database, "MIGRATE", "127.0.0.1", str(target.port), "{06S}c", str(database), "60000")
     cluster.wait_in_sync()
     target.kill9()
     refused = hashslot_cli("fix", source.address, "--fix-with-unreachable-masters")

@@ -108,7 +108,7 @@ def write_until(server: Server, refusal: type[Exception], match: str | None = No
     """Write keys of 200 bytes until the server refuses one with this error. Return the acknowledged keys."""
     acknowledged: list[bytes] = []
     with pytest.raises(refusal, match=match), server.raw() as client:
-        for number in range(10_000):
+        for number in range(1_000_000):  # With everysec, a slow fsync delays the failing write by up to two seconds.
             key = b"key:%d" % number
             assert client.call("SET", key, "x" * 200) == b"OK"
             acknowledged.append(key)
@@ -197,8 +197,10 @@ def test_a_rewrite_that_fails_harms_nothing(disk: str, kind: Kind, new_disk: Cal
     place = new_disk(disk)
     with make_server(kind, appendonly="yes", auto_aof_rewrite_percentage=0, **place.directives) as server:
         server.call("SET", "big", DATA)
+        all_is_written(server)
         place.fill(server, len(DATA) + 200)
         server.call("SET", "big:2", "")  # This still fits, because the last page is not full.
+        all_is_written(server)
         if disk == "limit":
             place.fill(server)
         with contextlib.suppress(ReplyError):

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from tests.support.clusters import CALM_NODE_TIMEOUT
 from tests.support.servers import Kind, OurNode, RealRedis, Server, make_server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
@@ -134,6 +135,7 @@ class TestOpenSlots:
             source.call("CLUSTER", "MEET", "127.0.0.1", target.port)
             for node in (source, target):
                 eventually(lambda node=node: node.cluster_info()["cluster_state"] == "ok")
+                node.call("CONFIG", "SET", "cluster-node-timeout", CALM_NODE_TIMEOUT)
             yield source, target
 
     def test_the_whole_move(self, nodes: tuple[Server, Server]) -> None:
@@ -225,9 +227,11 @@ def hang_up_once(sock: socket.socket, number: int) -> None:
 
 
 def acknowledge_one(sock: socket.socket, number: int) -> None:
-    """Answer SELECT and the first key, then nothing."""
+    """Answer SELECT and the first key, then close the sending side. Unread data would reset the connection."""
     sock.recv(65536)
     sock.sendall(b"+OK\r\n+OK\r\n")
+    sock.shutdown(socket.SHUT_WR)
+    silence(sock, number)
 
 
 @pytest.fixture
@@ -279,7 +283,7 @@ def test_a_replica_hears_of_exactly_the_keys_that_left(kind: Kind) -> None:
         source.call("MSET", "a", "1", "b", "2", "c", "3")
         eventually(lambda: replica.call("DBSIZE") == 3)
         with fake_target(acknowledge_one) as port:
-            migrate(source, port, "", "KEYS", "a", "b", timeout_ms=500)
+            migrate(source, port, "", "KEYS", "a", "b")
         with RealRedis() as target:
             assert migrate(source, target.port, "", "COPY", "KEYS", "b", "c") == b"OK"
         eventually(lambda: sorted(replica.call("KEYS", "*")) == [b"b", b"c"])
@@ -368,7 +372,7 @@ def test_an_error_for_one_of_many_keys_does_not_stop_the_others() -> None:
 def test_only_acknowledged_keys_of_many_are_gone(behaviour: Callable[[socket.socket, int], None], left: int) -> None:
     with OurNode() as source, fake_target(behaviour) as port:
         store_many(source)
-        answer = str(migrate(source, port, "", "KEYS", *MANY, timeout_ms=300))
+        answer = str(migrate(source, port, "", "KEYS", *MANY, timeout_ms=300 if behaviour is silence else 30_000))
         assert answer.startswith("IOERR error or timeout")
         assert source.call("DBSIZE") == left
         assert source.call("SET", MANY[0], "writes go on") == b"OK"
@@ -380,6 +384,7 @@ def form_pair(source: Server, target: Server) -> None:
     source.call("CLUSTER", "MEET", "127.0.0.1", target.port)
     for node in (source, target):
         eventually(lambda node=node: node.cluster_info()["cluster_state"] == "ok")
+        node.call("CONFIG", "SET", "cluster-node-timeout", CALM_NODE_TIMEOUT)
 
 
 def open_slot(source: Server, target: Server, slot: int) -> None:

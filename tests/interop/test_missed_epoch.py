@@ -20,7 +20,8 @@ def test_a_replica_that_missed_an_epoch_is_elected(voters: Kind, candidate: Kind
     ):
         master, *others = cluster.nodes
         master_id, heir_id = cluster.node_id(master), heir.call("CLUSTER", "MYID").decode()
-        master.call("SET", "b", "kept")
+        heir.call("CONFIG", "SET", "cluster-replica-no-failover", "yes")  # Until its restart, also on a busy machine.
+        eventually(lambda: master.call("SET", "b", "kept"), ignore=(ReplyError,))
         for node in cluster.nodes:
             node.call("CLUSTER", "MEET", "127.0.0.1", heir.port)
         eventually(lambda: heir.call("CLUSTER", "REPLICATE", master_id), ignore=(ReplyError,))

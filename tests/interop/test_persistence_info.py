@@ -100,10 +100,11 @@ def fields(server: Server) -> list[str]:
     return [line for line in lines if not VARIES.fullmatch(line)]
 
 
-def all_is_on_disk(server: Server) -> bool:
-    """Return whether no fsync is running, for which a write would have to wait."""
-    told = server.info("persistence")
-    return all(told.get(name, "0") == "0" for name in ("aof_pending_bio_fsync", "aof_buffer_length"))
+def fields_at_rest(server: Server) -> list[str]:
+    """Return the fields; none while an fsync is running or a write waits for it. An fsync can begin at any time."""
+    lines = fields(server)
+    is_busy = any(re.match(r"(aof_pending_bio_fsync|aof_buffer_length):[^0]", line) for line in lines)
+    return [] if is_busy else lines
 
 
 def life_of(kind: Kind) -> list[Any]:
@@ -116,8 +117,7 @@ def life_of(kind: Kind) -> list[Any]:
             if words[0] == "wait":
                 eventually(lambda words=words: server.info("persistence")[words[1]] == words[2])  # type: ignore[misc]
             elif words[0] == "look":
-                eventually(lambda: all_is_on_disk(server))
-                told.append(fields(server))
+                told.append(eventually(lambda: fields_at_rest(server)))
             else:
                 told.append((line.strip(), str(client.ask(*words))))
         told.append(fields(server))

@@ -428,6 +428,7 @@ def test_a_snapshot_that_nobody_wants_any_more_is_given_up(start: Start) -> None
     master.call("CONFIG", "SET", "rdb-key-save-delay", "0")
     connection, _replid, _offset, snapshot = synchronise(master, eof=True)
     assert snapshot.startswith(b"REDIS")
+    eventually(lambda: "transfer terminated with success" in master.log_text())  # The child ends after its last byte.
     connection.close()
     lines = re.findall(r"[*#] ((?:Fork CoW|Diskless rdb|Background (?:RDB )?transfer [dt]).*)", master.log_text())
     assert [re.sub(r"(?<=RDB: ).*", "", line) for line in lines] == [
@@ -435,5 +436,5 @@ def test_a_snapshot_that_nobody_wants_any_more_is_given_up(start: Start) -> None
         "Background transfer terminated by signal 10",
         "Fork CoW for RDB: ",
         "Diskless rdb transfer, done reading from pipe, 1 replicas still up.",
-        *["Background RDB transfer terminated with success"][: len(lines) - 4],  # It may have been logged before.
+        "Background RDB transfer terminated with success",
     ]

@@ -119,6 +119,7 @@ def test_partial_after_a_restart_of_either(kinds: tuple[Kind, Kind], start: Star
     before = master.info("replication")["master_replid"]
     in_step(master, replica)
     master.restart()
+    eventually(lambda: any(syncs(master)))  # The offsets are equal before the replica notices the restart.
     same_data(master, replica)
     assert syncs(master) == (0, 1)
     assert master.info("replication")["master_replid2"] == before

@@ -464,6 +464,7 @@ def test_the_log_tells_the_same_story(diskless: str, start: Start) -> None:
         # Both notice the end of their connection by themselves. The top server must do so before it becomes a replica.
         eventually(lambda top=top: top.info("replication")["connected_slaves"] == "0")
         follow(top, middle)
+        middle.call("PING")  # A master of Redis answers PSYNC first, and logs that afterwards.
         stories.append([replication_lines(server) for server in servers])
     for real, ours in zip(*stories, strict=True):
         assert ours == real
@@ -521,7 +522,7 @@ def test_a_failover_command_moves_the_role(start: Start) -> None:
     first, second = start("ours"), start("real")
     fill(first, 30)
     follow(second, first)
-    in_step(first, second)
+    eventually(lambda: is_done_with(first, second))  # FAILOVER refuses a replica that is not online yet.
     for master, replica in ((first, second), (second, first)):
         assert master.call("FAILOVER", "TO", "127.0.0.1", replica.port, "TIMEOUT", "60000") == b"OK"
         eventually(lambda replica=replica: replica.call("ROLE")[0] == b"master")

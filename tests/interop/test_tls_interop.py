@@ -41,7 +41,7 @@ def test_stock_clients() -> None:
         assert redis_cli(port, "PING", options=["--tls", "--cacert", str(certificates.ca)]).stdout == "PONG\n"
 
         assert "PONG" not in redis_cli(port, "PING").stdout
-        assert "Error accepting a client connection: wrong version number" in node.log_text()
+        eventually(lambda: "Error accepting a client connection: wrong version number" in node.log_text())
 
         # The port can move, and TLS can end and begin, while clients stay connected.
         node.call("CONFIG", "SET", "tls-port", 0)
