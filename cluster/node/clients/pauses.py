@@ -15,6 +15,7 @@ from cluster.housekeeping import attempt
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
+    from cluster.sessions.registry import Command
 
 
 class ClientPauses:
@@ -124,6 +125,13 @@ class ClientPauses:
         self.paused_slots, self.closed_slots = paused, closed
         if is_relaxed:
             self.retry_postponed()
+
+    def holds_keyless(self, row: Command) -> bool:
+        """Return whether a command is a write without keys that can change the paused slots or the functions.
+
+        CLUSTER FLUSHSLOT refuses the slots of a move by itself.
+        """
+        return self.paused_slots != 0 and row.is_write and not row.has_keys and row.name != b"cluster|flushslot"
 
     def retry_postponed(self) -> None:
         """Let the postponed requests pass the checks again, because the reason for their wait may have ended."""

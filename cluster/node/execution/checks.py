@@ -119,7 +119,7 @@ class CommandChecks:
             raise self._rejected(row, _NOT_IN_TRANSACTION.of(server.settings).replace(b"{name}", row.name))
         self._check_permission(client, row, argv)
         if (server.pauses.paused_slots or server.pauses.closed_slots) and client.replica is None and not obeys:
-            if self._waits_for_move(client, row, argv, is_write=is_write, may_replicate=may_replicate):
+            if self._waits_for_move(client, row, argv):
                 self._postpone(client, argv)
                 return None
         self._redirect(client, row, argv, is_exec=is_exec, is_write=is_write)
@@ -179,22 +179,20 @@ class CommandChecks:
                 return None
         return row
 
-    def _waits_for_move(
-        self, client: Client, row: Command, argv: list[bytes], *, is_write: bool, may_replicate: bool
-    ) -> bool:
+    def _waits_for_move(self, client: Client, row: Command, argv: list[bytes]) -> bool:
         """Return whether a request must wait for the switch of a whole move.
 
-        Scripts that may write wait in each pause, because they can use keys that they have not declared.
+        Only the declared keys of a script count. cluster.node.execution.script_calls refuses its other late writes.
         """
-        pauses, transaction = self._server.pauses, client.transaction
-        held = pauses.closed_slots | (pauses.paused_slots if may_replicate else 0)
-        if any(held >> key_slot(key) & 1 for key in self._keys_of(client, row, argv)):
-            return True
-        if not (pauses.paused_slots and may_replicate):
-            return False
-        if transaction is None or row.name != b"exec":
-            return row.runs_script or (is_write and not row.has_keys)
-        return any(one.runs_script or (one.is_write and not one.has_keys) for one, _ in transaction.queue)
+        pauses = self._server.pauses
+        transaction = client.transaction if row.name == b"exec" else None
+        held = pauses.closed_slots
+        for one, words in transaction.queue if transaction is not None else [(row, argv)]:
+            if pauses.holds_keyless(one):
+                return True
+            if one.is_write or (one.runs_script and self._server.scripting.script_flags(one, words).may_replicate):
+                held |= pauses.paused_slots
+        return any(held >> key_slot(key) & 1 for key in self._keys_of(client, row, argv))
 
     def _may_use_data(self, client: Client, row: Command) -> bool:
         """Return False if a request must wait for the master of a durable shard. Raises CommandError."""

@@ -189,6 +189,8 @@ class ScriptCalls:
         if row.is_may_replicate:
             if run.is_read_only:
                 raise self._refused(row, b"ERR Write commands are not allowed from read-only scripts.")
+            if server.pauses.paused_slots and self._writes_paused_slot(row, argv):
+                raise self._refused(row, _NOT_LOCAL)
             if row.is_write and not run.has_written:
                 self._check_first_write(run, row, needs_memory=traits.needs_memory)
         cluster = server.cluster
@@ -210,6 +212,13 @@ class ScriptCalls:
             row.rejected_calls += 1
         self._server.statistics.count_error(message)
         return ScriptFailure(message, is_counted=True)
+
+    def _writes_paused_slot(self, row: Command, argv: list[bytes]) -> bool:
+        """Return whether a command writes to a slot that a whole move is about to give away. A script cannot wait."""
+        pauses = self._server.pauses
+        if pauses.holds_keyless(row):
+            return True
+        return row.is_write and any(pauses.paused_slots >> key_slot(key) & 1 for key in keys_of(row, argv))
 
     def _check_first_write(self, run: ScriptRun, row: Command, *, needs_memory: bool) -> None:
         """Refuse the script's first write if the node accepts none. Raises ScriptFailure."""
