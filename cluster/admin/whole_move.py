@@ -31,7 +31,7 @@ _STARTS_MAX = 3
 _LOGIN_FAILURE = re.compile(r"NOAUTH|\bAUTH\b|WRONGPASS|unauthenticated")
 _LOST_PEER = re.compile(r"connect|no longer|primary|demoted|does not (know|agree)|already being imported", re.I)
 """The messages of Valkey's jobs that a failover or a restart has ended."""
-_PASSING_REFUSAL = re.compile(r"TRYAGAIN|CLUSTERDOWN|LOADING|BUSY|.*(primary|already migrating)")
+_PASSING_REFUSAL = re.compile(r"TRYAGAIN|CLUSTERDOWN|LOADING|BUSY|UNBLOCKED|.*(primary|already migrating)")
 
 
 class Obstacle(Refused):

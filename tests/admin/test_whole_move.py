@@ -199,6 +199,22 @@ def test_the_tool_follows_a_failover(victim: int, keeps_job: bool, starts: int) 
     assert scene.sent(b"MIGRATESLOTS") == starts
 
 
+@pytest.mark.parametrize("losses", [1, 3])
+def test_the_tool_orders_a_lost_move_again_or_says_why(monkeypatch: pytest.MonkeyPatch, losses: int) -> None:
+    scene, order = Scene.make(), MovingNode.do_cluster_migrateslots
+    replies: list[Reply] = [b"OK"] * losses + [ErrorReply("UNBLOCKED force unblock from blocking operation")]
+    monkeypatch.setattr(
+        MovingNode, "do_cluster_migrateslots", lambda node, command: replies.pop() if replies else order(node, command)
+    )
+
+    if losses == 1:
+        assert scene.reshard()
+        assert {0, 1, 2} <= scene.nodes[1].slots
+    else:
+        with pytest.raises(Refused, match="has lost the move 3 times"):
+            scene.reshard()
+
+
 def test_a_later_source_may_fail_over_during_the_first_job() -> None:
     scene = Scene.make(5)
 
