@@ -35,7 +35,7 @@ def _moves(client: Session) -> MoveAdapter:
 
 
 @command("cluster|migrateslots", Flag.MAY_REPLICATE, Flag.NOSCRIPT)
-def cluster_migrateslots(client: Session, argv: list[bytes]) -> bytes:
+def cluster_migrateslots(client: Session, argv: list[bytes]) -> bytes | None:
     """Handle CLUSTER MIGRATESLOTS (SLOTSRANGE (<start> <end>)... NODE <node-id>)..."""
     moves = _moves(client)
     moves.engine.start(parse_orders(argv[2:]), clock.monotonic_ms())
@@ -43,17 +43,20 @@ def cluster_migrateslots(client: Session, argv: list[bytes]) -> bytes:
 
 
 @command("cluster|cancelslotmigrations", Flag.MAY_REPLICATE, Flag.NOSCRIPT)
-def cluster_cancelslotmigrations(client: Session, argv: list[bytes]) -> bytes:
+def cluster_cancelslotmigrations(client: Session, argv: list[bytes]) -> bytes | None:
     moves = _moves(client)
     moves.engine.cancel()
     return _ordered(client, moves)
 
 
-def _ordered(client: Session, moves: MoveAdapter) -> bytes:
-    """Return the reply to an order. In a durable shard, it waits until a majority has the order's entries."""
+def _ordered(client: Session, moves: MoveAdapter) -> bytes | None:
+    """Answer an order when the working replicas have its entries; in a durable shard, when a majority has them."""
     client.is_durable_once = client.server.durable is not None
     moves.wake()
-    return OK
+    if client.is_durable_once or client.in_exec:
+        return OK
+    moves.orders.hold(client)
+    return None
 
 
 @command("cluster|getslotmigrations")

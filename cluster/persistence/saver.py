@@ -64,6 +64,11 @@ class SnapshotScheduler:
     """True if BGSAVE SCHEDULE waits until no child runs."""
     saves: int = 0
     """Number of snapshots requested by SAVE or from a child. Those of FLUSHALL and SHUTDOWN do not count."""
+    files_begun: int = 0
+    """The number of snapshot files that this process has begun to write. Each file has its place in this count."""
+    file_on_disk: int = 0
+    """The place of the latest file that was completed."""
+    _file_of_child: int = 0
     last_cow_bytes: int = 0
     last_aof_cow_bytes: int = 0
     last_fork_us: int = 0
@@ -125,10 +130,12 @@ class SnapshotScheduler:
         """
         options = self.options(self.place()) if has_place else self.options(None, bookmark="")
         unix_s = clock.unix_ms() // 1000
+        self.files_begun += 1
         is_saved = save_file(self.keyspace, self.folder, self.settings.dbfilename, options, unix_s, self.log)
         self.note_own_file()  # A save can fail after it has replaced the file.
         if not is_saved:
             return False
+        self.file_on_disk = self.files_begun
         self.keyspace.dirty = self.dirty_before_bgsave = 0  # A running child's snapshot has no later changes.
         self.last_save_unix_s = clock.unix_ms() // 1000
         self.last_bgsave_ok = True
@@ -153,6 +160,7 @@ class SnapshotScheduler:
             self.last_bgsave_ok = False
             return False
         self._own_file = None
+        self._file_of_child = self.files_begun = self.files_begun + 1
         self.log("notice", f"Background saving started by pid {child.pid}")
         self.bgsave_started_unix_s = now_unix_s
         return True
@@ -247,6 +255,7 @@ class SnapshotScheduler:
         self.note_own_file()
         if ended.success:
             self.log("notice", "Background saving terminated with success")
+            self.file_on_disk = self._file_of_child
             self.keyspace.dirty -= self.dirty_before_bgsave
             self.last_save_unix_s = clock.unix_ms() // 1000
             self.last_bgsave_ok = True

@@ -199,6 +199,13 @@ class TrackingTable:
             self._invalidate(key, holders)
             self._stop_if_idle()
 
+    def forget(self, key: bytes) -> None:
+        """Invalidate a key that another shard serves from now on, if it is remembered."""
+        holders = self.keys.pop(key, None)
+        if holders is not None:
+            self._invalidate(key, holders, at_once=True)
+            self._stop_if_idle()
+
     def _invalidate(self, key: bytes, holders: int | set[int], *, at_once: bool = False) -> None:
         client_ids = sorted(holders) if isinstance(holders, set) else (holders,)
         self.item_count -= len(client_ids)

@@ -277,6 +277,9 @@ class MoveAdapter:
         node.after(SYNC_MS, sync)
         return lambda: bool(done)
 
+    def ask_for_save(self) -> Callable[[], bool]:
+        return lambda: True
+
     def unix_s(self) -> int:
         return (self._node.now_ms + self._node.unix_offset_ms) // 1000
 

@@ -6,6 +6,7 @@ Steps       The source sends a snapshot of the slots and their later writes, and
 Invariants  After the grant, the source serves the slots again only if the target's shard has answered UNKNOWN, or has
             left the cluster. Each attempt has a name of its own, so a late message belongs to no later attempt.
 Valkey      Valkey answers neither. Its claim on the bus counts as DONE, and GRANT_MS without one as UNKNOWN.
+            Valkey does not wait for its replicas, so the source does that before the pause.
 Units       Monotonic milliseconds.
 """
 
@@ -77,7 +78,7 @@ class Export(Job):
         """The cause for which the last link has ended."""
         self._connect_ms = 0
         self._paused_ms = self._granted_ms = ctx.now_ms
-        self._goes_by_claims = False
+        self._goes_by_claims = self._has_probed = False
         self._taken_back = 0
         if entry.name not in ctx.ledger.open:
             self._record(entry)
@@ -115,7 +116,7 @@ class Export(Job):
             self._keep_alive()
 
     def _enter(self, state: State) -> None:
-        self.state = state
+        self.state, self._has_probed = state, False
         self._entered()
 
     # -- before the grant -------------------------------------------------------------------------------
@@ -230,12 +231,12 @@ class Export(Job):
     def _waiting_to_pause(self) -> None:
         """Pause when link and replicas have caught up, and a restart would find the move in the append-only file."""
         assert self.link is not None
-        if self._is_stored() and self.link.unsent_bytes <= UNSENT_BYTES_MAX:
+        if self._is_stored() and self.link.unsent_bytes <= UNSENT_BYTES_MAX and not self.link.awaits_replicas:
             self._send(wire.PAUSED)
             self.link.takes_data, self._paused_ms = False, self._ctx.now_ms
             self._enter(State.PAUSED)
         elif self._age_ms() > self._ctx.silence_ms:
-            self._fail("The target, or a replica of the source, does not catch up with the writes")
+            self._fail("The target, or a replica of either side, does not catch up with the writes")
 
     def _paused(self) -> None:
         if self._has_heard(wire.REQUEST_FAILOVER):
@@ -290,8 +291,16 @@ class Export(Job):
             self._take_back("The target has not claimed the slots")
 
     def _take_back(self, cause: str) -> None:
-        """Claim the slots again, except for those that a third master has meanwhile."""
+        """Claim the slots again, except for those that a third master has meanwhile. Call this until that is done.
+
+        The replicas first acknowledge a new entry, because a replaced master's epoch would oust its successor.
+        """
         owners, entry = self._ctx.owners, self.entry
+        if not self._has_probed:
+            self._has_probed, self._is_copied = True, None
+            self._record(entry)
+        if not self._is_safe():
+            return
         self.close_link()
         moved_on = owners.claimed(entry.slots) & ~owners.claimed(entry.slots, entry.peer)
         self._taken_back, self.problem = entry.slots & ~moved_on, cause

@@ -2,7 +2,7 @@
 
 Steps       The target runs the source's commands, and keeps the keys hidden. It asks for the grant when every successor
             has the keys and the entry COMPLETE. It claims the slots at the grant, and answers DONE when every successor
-            knows that.
+            knows that. A master with only save points first writes a snapshot file.
 Invariants  The target may discard a move at any time before its claim, because the source still has the keys. It
             answers UNKNOWN only when no successor can take the slots.
 Doubt       A master that finds the entry COMPLETE does not know whether the source has granted the slots. It waits for
@@ -58,6 +58,7 @@ class Import(Job):
         self.state = State.RECEIVING
         self._is_granted = self._has_probed = False
         self._was_claimed = True
+        self._is_saved: Callable[[], bool] | None = None
         if link is not None:
             self.link, link.takes_data = link, True
             self._record(entry)
@@ -234,7 +235,8 @@ class Import(Job):
 
     def _confirming(self) -> None:
         if self.link is not None and self.link.is_extended:
-            if not self._is_stored():
+            self._is_saved = self._is_saved or self._ctx.data.ask_for_save()
+            if not (self._is_stored() and self._is_saved()):
                 return
             self._send(wire.DONE)
         elif self.link is not None and self._age_ms() < self._ctx.settings.cluster_node_timeout:

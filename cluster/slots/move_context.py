@@ -77,6 +77,9 @@ class DataFacts(Protocol):
     def ask_for_sync(self) -> Callable[[], bool]:
         """Return a function that tells whether the append-only file, as far as it is ever synced, has all writes."""
 
+    def ask_for_save(self) -> Callable[[], bool]:
+        """Return a function that tells whether a snapshot file has all writes, if save points alone keep the data."""
+
     def unix_s(self) -> int: ...
 
 

@@ -57,6 +57,8 @@ class Link:
     is_snapshot_sent: bool = False
     unsent_bytes: int = 0
     """At the source: the bytes that wait for the socket."""
+    awaits_replicas: bool = False
+    """At the source: True from REQUEST-PAUSE of a target of Valkey until its working replicas have the snapshot."""
     keys: int = 0
     data_bytes: int = 0
     """The keys and the bytes that the link has carried."""

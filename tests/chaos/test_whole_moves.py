@@ -5,12 +5,14 @@ from __future__ import annotations
 import itertools
 import re
 import select
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from typing import Any
 
 import pytest
 
+from cluster.node.moves.held_orders import WAIT_MS
 from tests.support.clusters import NOT_YET, ClusterFixture, key_slot, nodes_seen_by
 from tests.support.durable import DurableCluster
 from tests.support.relay import Relay
@@ -110,6 +112,22 @@ def wait_for_blocked(node: Server, count: int) -> None:
     eventually(lambda: len(re.findall(rb" flags=x?b ", node.call("CLIENT", "LIST"))) == count)
 
 
+def _assert_only_writes_to_the_slot_pause(client: RawConnection, paused: bytes, other: bytes) -> None:
+    run, scratch = "return redis.call(unpack(ARGV))", other + b"scratch"
+    assert client.call("PFCOUNT", paused + b"hll") == 0
+    assert client.call("EVAL_RO", run, 1, paused, "GET", paused) == paused
+    assert client.call("EVAL", run, 1, scratch, "GET", paused) == paused
+    assert client.call("EVAL", run, 1, scratch, "INCR", scratch) == 1
+    assert client.call("EVAL", run, 0, "INCR", scratch) == 2
+    client.call("MULTI")
+    client.call("EVAL", run, 1, scratch, "DEL", scratch)
+    assert client.call("EXEC") == [1]
+    for words in (("DEL", paused), ("RENAME", paused, paused + b"new"), ("FLUSHALL",)):
+        assert "non local key" in str(client.ask("EVAL", run, 1, scratch, *words))
+    second_write = "redis.call('DEL', KEYS[1]) return redis.call('DEL', ARGV[1])"
+    assert "non local key" in str(client.ask("EVAL", second_write, 1, scratch, paused))
+
+
 def test_clients_wait_at_the_switch_and_get_one_redirection(cluster: ClusterFixture) -> None:
     move = Move(cluster)
     source, key, other = move.source, move.keys[0], next(_TAGS)
@@ -118,6 +136,10 @@ def test_clients_wait_at_the_switch_and_get_one_redirection(cluster: ClusterFixt
         writer, script, transaction, keyless, reader, blocked, subscriber = (
             stack.enter_context(source.raw()) for _ in range(7)
         )
+        cacher = stack.enter_context(source.raw())
+        cacher.call("HELLO", 3)
+        cacher.call("CLIENT", "TRACKING", "ON")
+        cacher.call("GET", other + b"stays")
         subscriber.call("SSUBSCRIBE", move.tag)
         blocked.send("BLPOP", move.tag + b"list", 0)
         transaction.call("MULTI")
@@ -131,6 +153,8 @@ def test_clients_wait_at_the_switch_and_get_one_redirection(cluster: ClusterFixt
         wait_for_blocked(source, 5)
         assert reader.call("GET", key) == key
         assert reader.call("SET", other, 1) == b"OK"
+        _assert_only_writes_to_the_slot_pause(reader, key, other)
+        cacher.call("MGET", key, move.tag + b"missing")
         assert move.target.call("KEYS", move.tag + b"*") == []
         report = move.report(source)
         assert (report[b"state"], report[b"keys_total"], report[b"keys_done"]) == (b"failover-paused", KEYS, KEYS)
@@ -139,6 +163,7 @@ def test_clients_wait_at_the_switch_and_get_one_redirection(cluster: ClusterFixt
         relay.release_until(b"FAILOVER-GRANTED")
         eventually(lambda: relay.is_holding)
         assert keyless.reply() == b"OK"
+        assert {cacher.reply()[1][0] for _ in range(2)} == {key, move.tag + b"missing"}
         reader.send("GET", key)
         wait_for_blocked(source, 5)
         assert source.call("INCR", other) == 2
@@ -146,7 +171,7 @@ def test_clients_wait_at_the_switch_and_get_one_redirection(cluster: ClusterFixt
             replica_reader.call("READONLY")
             assert str(replica_reader.ask("GET", key)).startswith("MOVED")
         redirected = (writer, script, transaction, reader, blocked)
-        assert_silent(source, subscriber, *redirected)
+        assert_silent(source, cacher, subscriber, *redirected)
 
         relay.release()
         assert {str(one.reply()) for one in redirected} == {f"MOVED {move.slot} 127.0.0.1:{relay.port}"}
@@ -269,6 +294,28 @@ def test_the_move_finishes_if_the_reply_to_its_first_message_is_lost() -> None:
             relay.mend()
             relay.release()
             move.wait_for(b"success", move.source)
+
+
+def test_a_plain_shard_confirms_the_order_late_while_its_replica_is_silent() -> None:
+    with ClusterFixture(masters=2, replicas=1, repl_diskless_sync_delay=0) as cluster:
+        move = Move(cluster.calm())
+        (replica,) = cluster.replicas_of(move.source)
+        replica.pause()
+        began_s = time.monotonic()
+        move.begin()
+        assert time.monotonic() - began_s > WAIT_MS / 1000 / 2
+        replica.resume()
+        move.wait_for(b"success", move.source)
+
+
+def test_a_target_with_only_save_points_has_the_keys_after_a_crash() -> None:
+    with ClusterFixture(masters=2, save="3600 1") as cluster:
+        move = Move(cluster.calm())
+        move.begin()
+        move.wait_for(b"success", move.source)
+        move.target.kill9()
+        move.target.start()
+        eventually(lambda: move.target.call("DBSIZE") == KEYS, ignore=NOT_YET)
 
 
 def test_a_durable_shard_confirms_the_order_when_a_majority_has_it() -> None:

@@ -89,7 +89,7 @@ class Bench:
         self.stream: list[Entry] = []
         self.acknowledged: int | None = None
         """The number of entries that the replicas have. None: they do not lag."""
-        self.is_synced = True
+        self.is_synced = self.is_saved = True
         self.keys = 0
         self.room: int | None = None
 
@@ -176,6 +176,9 @@ class Bench:
 
     def ask_for_sync(self) -> Callable[[], bool]:
         return lambda: self.is_synced
+
+    def ask_for_save(self) -> Callable[[], bool]:
+        return lambda: self.is_saved
 
     def unix_s(self) -> int:
         return 0

@@ -50,6 +50,16 @@ def test_writes_pause_only_when_the_link_has_drained() -> None:
     assert bench.engine.restriction == Restrict(paused=SLOTS)
 
 
+def test_writes_pause_only_when_the_replicas_of_valkey_have_caught_up() -> None:
+    bench = source(is_valkey=True)
+    bench.link.awaits_replicas = True
+    bench.hear(wire.REQUEST_PAUSE)
+    assert bench.engine.restriction == Restrict()
+    bench.link.awaits_replicas = False
+    bench.run()
+    assert bench.engine.restriction == Restrict(paused=SLOTS)
+
+
 def test_writes_pause_only_when_the_move_is_on_disk() -> None:
     bench = source()
     bench.is_synced = False
@@ -129,6 +139,27 @@ def test_the_source_begins_again_if_the_target_has_lost_the_keys() -> None:
     bench = granted()
     bench.hear(wire.UNKNOWN)
     assert (bench.owners.own, bench.phase, bench.engine.restriction) == (SLOTS, Phase.EXPORTING, Restrict())
+
+
+@pytest.mark.parametrize("is_valkey", [False, True])
+def test_a_source_takes_slots_back_only_when_its_replicas_still_follow_it(is_valkey: bool) -> None:
+    bench = granted(is_valkey=is_valkey)
+    bench.lag()
+    if not is_valkey:
+        bench.hear(wire.UNKNOWN)
+    bench.run(GRANT_MS + 1)
+    assert bench.owners.own == 0
+    bench.catch_up()
+    assert bench.owners.own == SLOTS
+
+
+def test_a_late_claim_of_valkey_counts_while_the_source_asks_its_replicas() -> None:
+    bench = granted(is_valkey=True)
+    bench.lag()
+    bench.run(GRANT_MS + 1)
+    bench.owners.of_peer = SLOTS
+    bench.catch_up()
+    assert (bench.owners.own, bench.phase) == (0, Phase.RELEASED)
 
 
 def test_the_source_takes_no_slot_back_from_a_third_master() -> None:

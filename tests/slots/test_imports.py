@@ -52,6 +52,16 @@ def test_the_target_answers_when_its_file_is_synced(messages: tuple[bytes, ...],
     assert bench.sent[-1] == answer
 
 
+def test_a_target_with_only_save_points_serves_at_once_and_answers_when_it_has_saved() -> None:
+    bench = target(wire.PAUSED)
+    bench.is_saved = False
+    bench.hear(wire.FAILOVER_GRANTED)
+    assert (bench.owners.own, bench.sent[-1]) == (SLOTS, wire.REQUEST_FAILOVER)
+    bench.is_saved = True
+    bench.run()
+    assert bench.sent[-1] == wire.DONE
+
+
 def test_after_a_late_grant_the_target_makes_sure_that_it_is_still_the_master() -> None:
     bench = target(wire.PAUSED)
     bench.run(FRESH_MS + 1)

@@ -16,7 +16,9 @@ from cluster.durability.copies import StreamCopies
 from cluster.failover.slot_owners import SlotOwners
 from cluster.housekeeping import attempt
 from cluster.node.moves import ledger_records
+from cluster.node.moves.cached_keys import invalidate_slots
 from cluster.node.moves.export_link import ExportLinks
+from cluster.node.moves.held_orders import HeldOrders
 from cluster.node.moves.import_link import ImportLinks
 from cluster.node.moves.trimming import Trimming
 from cluster.persistence.aof_adapter import AofState
@@ -72,6 +74,20 @@ class ServerData:
             self._server.moves.wake()
         return is_synced
 
+    def ask_for_save(self) -> Callable[[], bool]:
+        server, saver = self._server, self._server.saving.saver
+        wanted = saver.files_begun + 1
+
+        def is_saved() -> bool:
+            has_other_copy = server.aof.state is AofState.ON or bool(server.replication.feed.replicas)
+            if has_other_copy or not server.settings.save or saver.file_on_disk >= wanted:
+                return True
+            if saver.files_begun < wanted or saver.child is None:
+                saver.bgsave_scheduled = True
+            return False
+
+        return is_saved
+
     def unix_s(self) -> int:
         return clock.unix_ms() // 1000
 
@@ -87,9 +103,12 @@ class MoveAdapter:
         self.exports: ExportLinks = ExportLinks(server)
         self.imports: ImportLinks = ImportLinks(server)
         self.trimming: Trimming = Trimming(server)
+        self.orders: HeldOrders = HeldOrders(server, copies)
         self._tick: Timer | None = None
         self._has_acted = False
         self._has_new_role = False
+        self._unread_slots = 0
+        """The hidden slots that no client can read."""
         self._slots_with_subscribers = 0
         """The closed slots that the shard has given away. Their subscribers stay until the new owner serves."""
 
@@ -119,13 +138,15 @@ class MoveAdapter:
         if self._has_new_role:
             self._has_new_role = False
             self._restrict(self.engine.restriction)
+        if self.orders.waiting:
+            attempt(server.report_exception, self.orders.answer)
 
     def flush(self) -> None:
         """Send the queued bytes of the links, and arrange for the next pass."""
         server = self._server
         attempt(server.report_exception, self.exports.flush)
         attempt(server.report_exception, self.imports.flush)
-        is_busy = server.passes.has_moves = self.engine.is_busy
+        is_busy = server.passes.has_moves = self.engine.is_busy or bool(self.orders.waiting)
         assert server.bus is not None
         server.bus.on_input = self.wake if is_busy else None
         if is_busy and (self._tick is None or not self._tick.is_pending):
@@ -169,6 +190,8 @@ class MoveAdapter:
         server.dispatcher.restrict_slots(restriction.hidden | restriction.paused | restriction.closed)
         self.trimming.doom(restriction.doomed)
         server.blocking.redirect(at_once=True)
+        former, self._unread_slots = self._unread_slots, restriction.hidden & ~restriction.paused
+        invalidate_slots(server, self._unread_slots & ~former)
         gone = self._slots_with_subscribers & ~restriction.closed & ~self._owners.mine()
         self._slots_with_subscribers &= restriction.closed
         if gone:

@@ -22,6 +22,7 @@ from cluster.gossip.sockets import open_connection
 from cluster.node.moves.byte_queue import ByteQueue
 from cluster.node.moves.slot_writes import SlotWrites
 from cluster.node.moves.snapshot_child import SlotSnapshot
+from cluster.node.moves.valkey_replicas import wait_for_replicas
 from cluster.node.process.cpu_affinity import confine
 from cluster.node.tls.context import encrypt_link
 from cluster.node.tls.socket import text_of
@@ -30,7 +31,7 @@ from cluster.persistence.slot_snapshot import SlotOrder, UnfitValue
 from cluster.replication.unit_encoding import encode_command
 from cluster.resp.replies import INCOMPLETE, LINE_BYTES_MAX, InvalidReply, ReplyReader
 from cluster.settings import encode_text
-from cluster.slots.move_effects import ABORT, ACK, SNAPSHOT_EOF, Link
+from cluster.slots.move_effects import ABORT, ACK, REQUEST_PAUSE, SNAPSHOT_EOF, Link
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -129,6 +130,7 @@ class _Connection:
         """The snapshot, while it flows."""
         self.is_closing = False
         self._socket: socket.socket | None = None
+        self._address = ("", 0)
         self._reader = ReplyReader(reply_bytes_max=LINE_BYTES_MAX)
         self._queued = ByteQueue()
         """The output of the present pass."""
@@ -140,6 +142,7 @@ class _Connection:
         self._over_soft_limit_ms: int | None = None
         self._life = trio.CancelScope()
         self._wait = trio.CancelScope()
+        self._wait_for_replicas: trio.CancelScope | None = None
         self._is_idle = False
         """True while the task waits for neither the socket nor the child."""
 
@@ -254,7 +257,7 @@ class _Connection:
         sock = await open_connection(node.ip, port, settings.bind_source_addr)
         if settings.tls_replication:
             sock = await encrypt_link(server, sock, is_server=False)
-        self._socket = sock
+        self._socket, self._address = sock, (node.ip, port)
         server.reactor.watch(sock.fileno(), self._read)
         self.link.heard_ms = clock.monotonic_ms()
         if settings.masterauth:
@@ -324,6 +327,15 @@ class _Connection:
             for level, text in child.log_lines():
                 self._server.log.of_child(child.pid, level, text)
 
+    async def _await_replicas(self, scope: trio.CancelScope) -> None:
+        with scope:
+            try:
+                await wait_for_replicas(self._server, *self._address)
+            except Exception:
+                self._server.report_exception()
+            self.link.awaits_replicas = False
+            self._wake()
+
     # Input --------------------------------------------------------------------------------------------------
 
     def _read(self) -> None:
@@ -357,6 +369,10 @@ class _Connection:
         elif isinstance(received, list) and link.reply and all(isinstance(word, bytes) for word in received):
             if tuple(word.upper() for word in received[:2]) == _SYNCSLOTS:
                 link.hear(received[2:])
+            if REQUEST_PAUSE in link.messages and not link.is_extended and self._wait_for_replicas is None:
+                link.awaits_replicas, self._wait_for_replicas = True, trio.CancelScope()
+                self._server.nursery.start_soon(self._await_replicas, self._wait_for_replicas)
+                self._server.reactor.let_tasks_run()
         else:
             raise InvalidReply("what it sends is not the protocol of slot migration")
 
@@ -383,6 +399,8 @@ class _Connection:
 
     def _release(self) -> None:
         self._life.cancel()  # This ends the task's wait at once, so that the descriptors may be closed.
+        if self._wait_for_replicas is not None:
+            self._wait_for_replicas.cancel()
         self._drop_snapshot()
         sock, self._socket = self._socket, None
         if sock is not None:

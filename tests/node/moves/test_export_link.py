@@ -16,6 +16,7 @@ import trio
 from cluster.node.moves import export_link
 from cluster.node.moves.export_link import ExportLinks
 from cluster.persistence.child import ChildProcess
+from cluster.resp.encode import bulk
 from cluster.resp.replies import INCOMPLETE, ReplyReader
 from cluster.settings import OutputBufferLimit
 from cluster.slots.move_effects import Link
@@ -68,8 +69,13 @@ class Source:
         self.links.connect(self.link)
         await trio.lowlevel.wait_readable(self._listener)
         self.server.cluster = None
-        self.target = self._listener.accept()[0]
-        self.target.setblocking(False)
+        self.target = await self.accept()
+
+    async def accept(self) -> socket.socket:
+        await trio.lowlevel.wait_readable(self._listener)
+        connection = self._listener.accept()[0]
+        connection.setblocking(False)
+        return connection
 
     async def establish(self) -> None:
         await self.connect()
@@ -128,6 +134,41 @@ def test_output_is_messages_snapshot_and_then_writes_and_messages_in_their_order
         assert source.received == [[*SYNCSLOTS, b"FIRST"], snapshot, writes[0], [*SYNCSLOTS, b"SECOND"], writes[1]]
         assert (link.keys, link.is_snapshot_sent, link.unsent_bytes) == (1, True, 0)
         assert link.data_bytes == sum(len(encode(*command)) for command in (snapshot, *writes))
+
+    play(story)
+
+
+def _info(own_offset: int, acknowledged: int) -> bytes:
+    lines = (
+        f"slave0:ip=127.0.0.1,port=1,state=online,offset={acknowledged},lag=1,type=replica",
+        "slave1:ip=127.0.0.1,port=2,state=online,offset=0,lag=50,type=replica",
+        "slave2:ip=127.0.0.1,port=3,state=wait_bgsave,offset=0,lag=0,type=replica",
+        f"master_repl_offset:{own_offset}",
+    )
+    return bulk("\r\n".join(lines).encode())
+
+
+@pytest.mark.parametrize("last_reply", [_info(200, 100), b"-NOPERM no\r\n", None], ids=["in step", "refusal", "end"])
+def test_the_source_waits_for_the_working_replicas_of_valkey(last_reply: bytes | None) -> None:
+    async def story(source: Source) -> None:
+        source.link.is_extended = False
+        await source.establish()
+        source.target.send(encode(*SYNCSLOTS, b"REQUEST-PAUSE"))
+        await source.until(lambda: source.link.messages)
+        with await source.accept() as second:
+            for reply in (_info(100, 99), last_reply):
+                await trio.lowlevel.wait_readable(second)
+                assert second.recv(100) == encode("INFO", "replication")
+                assert source.link.awaits_replicas
+                second.send(reply or b"")
+            if last_reply is None:
+                source.links.close(source.link)
+                source.links.flush()
+                await trio.lowlevel.wait_readable(second)
+                assert second.recv(100) == b""
+            else:
+                await source.until(lambda: not source.link.awaits_replicas)
+        assert not source.link.lost
 
     play(story)
 

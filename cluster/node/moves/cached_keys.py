@@ -1,0 +1,37 @@
+"""The invalidation of the keys that clients have cached from slots which the shard has granted (CLIENT TRACKING).
+
+The target changes these keys before the source has deleted its copies, and it can create keys that a client has cached
+as missing. So the deletions would tell too late, and too little. The work runs in slices.
+
+Units: monotonic ms. Sets of slots are numbers with one bit for each slot.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from cluster import clock
+from cluster.slots.hashing import key_slot
+from cluster.slots.ranges import bits_to_slots
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+KEYS_AT_ONCE: Final = 500
+
+
+def invalidate_slots(server: Server, slots: int) -> None:
+    """Begin to invalidate the remembered keys of these slots."""
+    if slots and server.tracking.keys:
+        _run_slice(server, set(bits_to_slots(slots)), list(server.tracking.keys))
+
+
+def _run_slice(server: Server, slots: set[int], keys: list[bytes]) -> None:
+    for key in keys[-KEYS_AT_ONCE:]:
+        if key_slot(key) in slots:
+            server.tracking.forget(key)
+    del keys[-KEYS_AT_ONCE:]
+    server.reactor.request_flush()
+    if keys:
+        server.timers.call_at(clock.monotonic_ms() + 1, partial(_run_slice, server, slots, keys))

@@ -1,0 +1,46 @@
+"""The source's wait for the replicas of a target of Valkey, which does not wait for them itself.
+
+Method      The source reads ``INFO replication`` on a second connection, until the working replicas have acknowledged
+            the offset of the first reply. A replica works if it is online, and was heard within a node timeout.
+Limit       If the target does not tell, the move goes on, as one from Valkey would.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from cluster.node.replication.peer_commands import PeerConnection
+from cluster.node.tls.socket import text_of
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+_LOOK_S: Final = 0.05
+_OFFSET: Final = re.compile(rb"^master_repl_offset:(\d{1,19})", re.MULTILINE)
+_REPLICA: Final = re.compile(rb"^slave\d+:.*,state=online,offset=(\d{1,19}),lag=(\d{1,19})", re.MULTILINE)
+
+
+def have_acknowledged(info: bytes, offset: int, node_timeout_ms: int) -> bool:
+    """Return whether all working replicas in a reply to INFO have this offset."""
+    silence_s = max(node_timeout_ms // 1000, 2)  # A replica acknowledges once a second, and ``lag`` is rounded.
+    return all(int(acked) >= offset or int(lag_s) > silence_s for acked, lag_s in _REPLICA.findall(info))
+
+
+async def wait_for_replicas(server: Server, host: str, port: int) -> None:
+    """Return when the replicas of the master at this address have its present stream, or if it does not tell."""
+    settings, offset = server.settings, None
+    try:
+        with await PeerConnection.open(server, host, port, uses_tls=settings.tls_replication) as target:
+            while True:
+                (info,) = await target.ask((b"INFO", b"replication"))
+                if not isinstance(info, bytes) or (found := _OFFSET.search(info)) is None:
+                    raise ConnectionAbortedError(f"it answers INFO with {str(info)[:200]}")
+                offset = int(found[1]) if offset is None else offset
+                if have_acknowledged(info, offset, settings.cluster_node_timeout):
+                    return
+                await trio.sleep(_LOOK_S)
+    except OSError as problem:
+        server.log.warning(f"A slot migration does not wait for the replicas of {host}:{port}: {text_of(problem)}")
