@@ -3,4 +3,5 @@
 The package is a client of the cluster. It imports no server code, only the leaf modules and ``cluster.slots``.
 Reading order: ``address`` and ``connection`` (one node), ``node_table`` and ``view`` (the cluster as its nodes describe
 it), ``console`` (the terminal), ``cli_context`` (the argument of all operations), then one module per operation.
+``command_table`` lists the commands and their options, and ``command_line`` parses them.
 """

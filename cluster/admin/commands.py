@@ -14,8 +14,9 @@ from typing import Final
 from cluster.admin import check, doctor
 from cluster.admin.address import Address, parse_address, parse_contact
 from cluster.admin.cli_context import Context
+from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import Link, call_text, info_field
-from cluster.admin.console import PROGRAM, Console
+from cluster.admin.console import Console
 from cluster.admin.create import create_cluster
 from cluster.admin.errors import Refused, ReplyError, UsageError
 from cluster.admin.fix import FixOptions, fix_cluster

@@ -18,11 +18,11 @@ from typing import TextIO
 
 import attrs
 
+from cluster.admin.command_table import PROGRAM
 from cluster.admin.errors import Aborted
 from cluster.admin.printable import printable, printable_name
 from cluster.clock import monotonic_ms
 
-PROGRAM = "redis-cluster-cli"
 _BOLD = "\033[29;1m"
 _RED = "\033[31;1m"
 _GREEN = "\033[32;1m"

@@ -7,8 +7,8 @@ from collections.abc import Sequence, Set
 from functools import partial
 
 from cluster.admin.cli_context import Context
+from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import call, call_text, info_field
-from cluster.admin.console import PROGRAM
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.view import ClusterNode, ClusterView
 

@@ -13,8 +13,8 @@ from collections import Counter
 from cluster.admin.address import Address
 from cluster.admin.check import check_cluster
 from cluster.admin.cli_context import Context
+from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import call
-from cluster.admin.console import PROGRAM
 from cluster.admin.durable_shards import remove_member
 from cluster.admin.errors import NodeError, Refused, ReplyError
 from cluster.admin.move_jobs import jobs_of

@@ -1,0 +1,404 @@
+"""The commands of ``redis-cluster-cli`` with their options and help texts.
+
+Invariants  Only the standard library is imported, so that the help answers at once.
+Source      The options are those of redis-cli, without their prefix ``--cluster-``.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+from collections.abc import Callable
+from typing import Any
+
+PROGRAM = "redis-cluster-cli"
+_CONTACT = "<host:port> or <host> <port>"
+TLS_VALUES = {
+    "--sni": ("HOST", "server name to ask for"),
+    "--cacert": ("FILE", "certificate of the authority that signed those of the nodes"),
+    "--cacertdir": ("DIR", "folder with such certificates (default: those of this system)"),
+    "--cert": ("FILE", "client certificate"),
+    "--key": ("FILE", "private key of the client certificate"),
+    "--tls-ciphers": ("LIST", "ciphers for TLS 1.2 and older, with colons between"),
+    "--tls-ciphersuites": ("LIST", "cipher suites for TLS 1.3, with colons between"),
+}
+"""The options for TLS that take a value, with the value's name and the help. They are those of redis-cli."""
+
+
+class Command:
+    """The syntax and the help of one command. ``cluster.admin.commands`` has the function that runs it."""
+
+    def __init__(
+        self,
+        synopsis: str,
+        summary: str,
+        *,
+        at_least: int = 1,
+        at_most: int | None = None,
+        add_options: Callable[[argparse.ArgumentParser], None] = lambda _parser: None,
+        example: str = "",
+        more: str = "",
+        is_local: bool = False,
+    ) -> None:
+        self.synopsis = synopsis
+        self.summary = summary
+        self.at_least = at_least
+        self.at_most = at_most
+        self.add_options = add_options
+        self.example = example
+        self.more = more
+        self.is_local = is_local  # It is about servers that ``up`` started on this machine.
+
+
+# The options of the commands
+
+
+def common_options(*, connects: bool = True) -> argparse.ArgumentParser:
+    """Return a parser for the options of all commands, which can stand before or after the command's name.
+
+    They have no defaults. The words are parsed twice, and a default would overwrite the first result.
+    Commands for servers on this machine need no options for connecting, so their help leaves these out.
+    """
+    parser = argparse.ArgumentParser(add_help=False, argument_default=argparse.SUPPRESS)
+    group = parser.add_argument_group("connecting")
+
+    def add(*flags: str, help: str, **details: Any) -> None:
+        group.add_argument(*flags, help=help if connects else argparse.SUPPRESS, **details)
+
+    add("-a", "--pass", dest="password", metavar="PASSWORD", help="password (or set REDISCLI_AUTH)")
+    add("--user", metavar="NAME", help="ACL user to log in as; needs a password")
+    add("--askpass", action="store_true", help="ask for the password")
+    add("--no-auth-warning", action="store_true", help="no warning about -a")
+    add("--tls", action="store_true", help="connect to all nodes with TLS")
+    for option, (value, explanation) in TLS_VALUES.items():
+        add(option, metavar=value, help=explanation)
+    add("--insecure", action="store_true", help="accept any certificate")
+    parser.add_argument("--no-hints", action="store_true", help="print no advice on what to do next")
+    parser.add_argument("--yes", action="store_true", help="accept the plan without asking (REDISCLI_CLUSTER_YES=1)")
+    return parser
+
+
+def _create_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--replicas", type=int, default=0, metavar="N", help="replicas per master (default 0)")
+
+
+def _check_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--search-multiple-owners", action="store_true", help="also look for slots that several masters hold"
+    )
+
+
+def _key_options(
+    parser: argparse.ArgumentParser, replace_help: str = "overwrite keys that the target has with another value"
+) -> None:
+    parser.add_argument(
+        "--timeout", type=int, default=60_000, metavar="MS", help="time-out of one MIGRATE (default 60000)"
+    )
+    parser.add_argument("--pipeline", type=int, default=10, metavar="N", help="keys per MIGRATE (default 10)")
+    parser.add_argument("--replace", action="store_true", help=replace_help)
+
+
+def _move_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--key-by-key", action="store_true", help="use MIGRATE even if both nodes have whole moves")
+    _key_options(parser)
+
+
+def _fix_options(parser: argparse.ArgumentParser) -> None:
+    _check_options(parser)
+    parser.add_argument(
+        "--fix-with-unreachable-masters",
+        action="store_true",
+        help="repair although masters do not answer; their keys are lost, and their slots given away",
+    )
+    _key_options(parser, replace_help="no effect: fix always keeps the value that clients see")
+
+
+def _reshard_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--from", dest="from_", metavar="NODES", help="masters that give: ids or host:port, with commas between; or all"
+    )
+    parser.add_argument("--to", metavar="NODE", help="the master that takes: id or host:port")
+    parser.add_argument("--slots", type=int, metavar="N", help="number of slots to move")
+    parser.add_argument("--ranges", metavar="SLOTS", help="slots such as 0-99,120, instead of --slots and --from")
+    _move_options(parser)
+
+
+def _rebalance_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--weight", nargs="+", action="extend", metavar="NODE=W", help="weight of a master (default 1; 0 empties it)"
+    )
+    parser.add_argument("--use-empty-masters", action="store_true", help="give slots to masters without any, too")
+    parser.add_argument(
+        "--threshold", type=float, default=2.0, metavar="PERCENT", help="leave smaller differences alone (default 2)"
+    )
+    parser.add_argument(
+        "--by", choices=("slots", "keys", "memory", "requests"), default="slots", help="what to balance (default slots)"
+    )
+    parser.add_argument("--simulate", action="store_true", help="only show what would be moved")
+    _move_options(parser)
+
+
+def _del_node_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--move-slots", action="store_true", help="give its slots to the other masters first")
+    _move_options(parser)
+
+
+def _add_node_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--slave", action="store_true", help="add it as a replica, of the master with the fewest")
+    parser.add_argument("--master-id", metavar="NODE", help="add it as a replica of this master: id or host:port")
+
+
+def _lost_writes_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--write-back", action="store_true", help="write back what is provably safe")
+
+
+def _call_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--only-masters", action="store_true", help="leave the replicas out")
+    parser.add_argument("--only-replicas", action="store_true", help="leave the masters out")
+
+
+def _watch_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--web", action="store_true", help="show it in a browser instead of this terminal")
+    parser.add_argument(
+        "--bind", default="127.0.0.1", metavar="HOST", help="listen here with --web (default 127.0.0.1)"
+    )
+    parser.add_argument("--port", type=int, default=8000, metavar="N", help="on this port with --web (default 8000)")
+
+
+def _local_options(parser: argparse.ArgumentParser) -> None:
+    port = os.environ.get("HASHSLOT_PORT") or "7000"  # run sets it for its program.
+    parser.add_argument("--port", type=int, default=port, metavar="N", help="first port of the servers (default 7000)")
+    parser.add_argument("--json", action="store_true", help="print the result as JSON")
+
+
+def _set_options(parser: argparse.ArgumentParser) -> None:
+    kinds = parser.add_mutually_exclusive_group()
+    for kind, text in (("cluster", "a cluster (default)"), ("sentinel", "with Sentinels"), ("single", "one server")):
+        kinds.add_argument(f"--{kind}", dest="kind", action="store_const", const=kind, help=text)
+    add = parser.add_argument
+    add("--masters", type=int, metavar="N", help="masters of the cluster (default 3)")
+    add("--replicas", type=int, metavar="N", help="replicas per master (default 1; 2 with --sentinel)")
+    add("--sentinels", type=int, metavar="N", help="Sentinels (default 3)")
+    add("--service-name", metavar="NAME", help="name of the master at the Sentinels (default mymaster)")
+    add("--sentinel-port", type=int, metavar="N", help="first port of the Sentinels (default: after the replicas)")
+    add("--sentinel-password", metavar="PASSWORD", help="password of the Sentinels")
+    add("-a", "--pass", "--password", dest="password", help="password of masters and replicas")
+    add("--user", dest="username", metavar="NAME", help="the user who has that password")
+    add("--tls", action="store_const", const=True, help="encrypt all connections, with new certificates")
+    add("--unix-socket", action="store_const", const=True, help="with --single: REDIS_URL names a Unix socket")
+    add("--server", metavar="PROGRAM", help="hashslot (default), redis-server, valkey-server or a path")
+    add("--version", help="let Hashslot answer like redis-7.0 (default), redis-8.0 or valkey-9.1")
+    add("--strict", action="store_const", const=True, help="refuse the commands and options that this version lacks")
+    add("--directory", metavar="DIR", help="keep the data here at the end (default: it is deleted)")
+    add("--set", action="append", metavar="NAME=VALUE", help="a directive of redis.conf for all servers")
+    parser.set_defaults(no_auth_warning=True)
+
+
+def _option(flag: str, text: str, **details: Any) -> Callable[[argparse.ArgumentParser], object]:
+    return lambda parser: parser.add_argument(flag, help=text, **details)
+
+
+_BY_KEY = _option("--key", "choose the node by a key that it holds", dest="node_of", metavar="KEY")
+_UNNOTICED = _option("--unnoticed", "let the others find out by their timeouts", dest="noticed", action="store_false")
+_NOTICED = _option("--noticed", "tell the others at once, so that a replica takes over", action="store_true")
+_REAL = _option("--real", "kill the master, and wait until the others find out", action="store_true")
+_TO = _option("--to", "the master that takes the slot", metavar="NODE")
+_AGAIN = _option("--back-and-forth", "go on moving it until 'heal'", action="store_true")
+_FREE_PORT = _option("--port", "first port of the servers (default: free ports)", type=int, default=0, metavar="N")
+_NEXT = (
+    _option("--count", "hit that many commands (default 1)", type=int, metavar="N"),
+    _option("--command", "hit only this command", dest="only_command", metavar="NAME"),
+    _option("--key", "hit only commands with this key", dest="only_key", metavar="KEY"),
+    _option("--node", "the server (default: the master of the key, or the only master)"),
+)
+
+
+def _local(
+    synopsis: str, summary: str, example: str, *options: Callable[[argparse.ArgumentParser], object], more: str = ""
+) -> Command:
+    """Describe a command for servers on this machine. The synopsis tells how many words it takes."""
+
+    def add_options(parser: argparse.ArgumentParser) -> None:
+        for add in options if _FREE_PORT in options else (*options, _local_options):
+            add(parser)
+
+    words = synopsis.split()
+    at_least, at_most = sum(word[0].isalpha() for word in words), None if "..." in words else len(words)
+    details: dict[str, Any] = {"add_options": add_options, "example": example, "more": more, "is_local": True}
+    return Command(synopsis, summary, at_least=at_least, at_most=at_most, **details)
+
+
+COMMANDS: dict[str, Command] = {
+    "create": Command(
+        "host1:port1 ... hostN:portN",
+        "make a cluster of empty nodes",
+        at_least=2,
+        add_options=_create_options,
+        example="create --replicas 1 127.0.0.1:7000 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003 127.0.0.1:7004 "
+        "127.0.0.1:7005",
+        more="The nodes must run in cluster mode, hold no keys and know no others; at least three become masters.\n"
+        "With --replicas 2 or more, one or two masters are enough: their shards get durable-writes yes,\n"
+        "which is experimental. Replicas are put on other hosts than their masters where possible.",
+    ),
+    "check": Command(
+        _CONTACT,
+        "check that every slot is covered and all nodes agree",
+        at_most=2,
+        add_options=_check_options,
+        example="check 127.0.0.1:7000",
+    ),
+    "info": Command(
+        _CONTACT, "show keys, slots and replicas of every master", at_most=2, example="info 127.0.0.1:7000"
+    ),
+    "watch": Command(
+        _CONTACT,
+        "show slots, nodes, load and failovers live",
+        at_most=2,
+        add_options=_watch_options,
+        example="watch 127.0.0.1:7000",
+        more="The address can also be a Sentinel's. Needs Textual: pip install textual textual-serve",
+    ),
+    "reshard": Command(
+        _CONTACT,
+        "move slots between masters while clients write",
+        at_most=2,
+        add_options=_reshard_options,
+        example="reshard 127.0.0.1:7000 --from all --to 127.0.0.1:7001 --slots 1000 --yes",
+        more="You are asked for missing options. Ctrl-C leaves no slot open, and prints the command for the rest.",
+    ),
+    "rebalance": Command(
+        _CONTACT,
+        "give every master its share of the slots",
+        at_most=2,
+        add_options=_rebalance_options,
+        example="rebalance 127.0.0.1:7000 --use-empty-masters",
+    ),
+    "fix": Command(
+        _CONTACT,
+        "close open slots, cover uncovered ones",
+        at_most=2,
+        add_options=_fix_options,
+        example="fix 127.0.0.1:7000",
+    ),
+    "doctor": Command(
+        _CONTACT,
+        "look for problems on every node, with advice",
+        at_most=2,
+        example="doctor 127.0.0.1:7000",
+        more="Reports more than check: masters without replicas, replicas that are behind or on their master's host,\n"
+        "suspected nodes, settings that differ.",
+    ),
+    "lost-writes": Command(
+        "host:port [file ...]",
+        "list writes that failovers lost, and write them back",
+        add_options=_lost_writes_options,
+        example="lost-writes 127.0.0.1:7000 --write-back",
+        more="A master that was cut off saves the writes that its successor does not have, in its directory. Files on\n"
+        "this machine are found. Copy others here and name them.",
+    ),
+    "meet": Command(
+        "host:port new_host:new_port ...",
+        "join nodes to a cluster",
+        at_least=2,
+        example="meet 127.0.0.1:7000 127.0.0.1:7006",
+    ),
+    "replicate": Command(
+        "host:port master",
+        "make a node the replica of a master (id or host:port)",
+        at_least=2,
+        at_most=2,
+        example="replicate 127.0.0.1:7006 127.0.0.1:7000",
+    ),
+    "add-node": Command(
+        "new_host:new_port host:port",
+        "add an empty node to a cluster, as master or replica",
+        at_least=2,
+        at_most=2,
+        add_options=_add_node_options,
+        example="add-node 127.0.0.1:7006 127.0.0.1:7000 --slave",
+    ),
+    "del-node": Command(
+        "host:port node",
+        "remove a node without slots (id or host:port)",
+        at_least=2,
+        at_most=2,
+        add_options=_del_node_options,
+        example="del-node 127.0.0.1:7000 127.0.0.1:7006",
+    ),
+    "hand-over": Command(
+        "host:port new_host:new_port ...",
+        "replace the nodes by others while clients work",
+        at_least=2,
+        example="hand-over 127.0.0.1:7000 127.0.0.1:7001=127.0.0.1:8001",
+        more="Hashslot by redis-server, or back, or old machines by new ones. Give as many new nodes as the cluster\n"
+        "has, or old=new for each node to replace. The new nodes are empty and run in cluster mode. The old ones\n"
+        "redirect clients until you stop them.",
+    ),
+    "set-timeout": Command(
+        "host:port milliseconds",
+        "set cluster-node-timeout on every node",
+        at_least=2,
+        at_most=2,
+        example="set-timeout 127.0.0.1:7000 5000",
+    ),
+    "call": Command(
+        "host:port command arg ...",
+        "send a command to every node",
+        at_least=2,
+        add_options=_call_options,
+        example="call --only-masters 127.0.0.1:7000 CONFIG GET maxmemory",
+    ),
+    "run": _local(
+        "-- program ...",
+        "start servers, run a program, and end the servers",
+        "run --cluster -- npm test",
+        _set_options,
+        _FREE_PORT,
+        more="The program finds the servers in REDIS_URL and other variables. Its exit status is returned.",
+    ),
+    "up": _local(
+        "",
+        "start a cluster, a master with Sentinels, or a single server",
+        "up --masters 3 --replicas 1 --port 7000",
+        _set_options,
+        more="The servers go on until 'down'. Called again, it starts those that were killed.\n"
+        "--port 0 takes free ports.",
+    ),
+    "status": _local("", "show who is master and who is replica", "status --json"),
+    "reset": _local("", "delete all data, end all faults, and restore the first roles", "reset"),
+    "down": _local("", "end the servers", "down"),
+    "kill": _local(
+        "[node]",
+        "end a server as a crash would",
+        "kill --key order:17",
+        _BY_KEY,
+        _UNNOTICED,
+        more="A node is named by its port, its address, or the role it was started in, such as master-2.",
+    ),
+    "pause": _local("[node]", "stop a server's process, with open connections", "pause 7001", _BY_KEY, _NOTICED),
+    "resume": _local("[node]", "let it go on", "resume 7001"),
+    "restart": _local("[node]", "start a server again, running or killed", "restart 7001", _BY_KEY),
+    "partition": _local(
+        "node,node ...",
+        "cut servers off from the others",
+        "partition 7000,7003",
+        _UNNOTICED,
+        more="Each word is a group; the nodes that are not named are another one. Clients still reach all of them.",
+    ),
+    "delay": _local("[node] milliseconds", "have a server answer that much later", "delay 7001 200", _BY_KEY),
+    "refuse": _local("[node]", "have a server refuse its clients", "refuse 7001", _BY_KEY),
+    "loading": _local("[node]", "have a server answer LOADING", "loading 7001", _BY_KEY),
+    "read-only": _local("[node]", "have a server answer READONLY to writes", "read-only 7001", _BY_KEY),
+    "out-of-memory": _local("[node]", "have a server answer OOM to writes", "out-of-memory 7001", _BY_KEY),
+    "lag": _local("[node]", "have a replica apply no more writes", "lag replica-1", _BY_KEY),
+    "fail-over": _local("[node]", "have a replica take over from a master", "fail-over 7001", _BY_KEY, _REAL),
+    "half-migrate": _local("key", "move half of a key's slot, so that clients get ASK", "half-migrate order:17", _TO),
+    "move-slot": _local("key", "move a key's slot to another master", "move-slot order:17", _TO, _AGAIN),
+    "without-quorum": _local("[node]", "have one node or all answer CLUSTERDOWN", "without-quorum", _BY_KEY),
+    "lose-reply": _local("", "do the next write, and disconnect before its reply", "lose-reply --key order:17", *_NEXT),
+    "fail-next": _local("[error]", "refuse the next commands", "fail-next TRYAGAIN --count 3 --key order:17", *_NEXT),
+    "slow-next": _local("milliseconds", "answer the next commands late", "slow-next 2000 --key order:17", *_NEXT),
+    "heal": _local("", "end all faults but the death of servers", "heal"),
+    "advance": _local("seconds", "move the servers' clocks forward, so that keys expire", "advance 3600"),
+    "record": _local("start|show|stop", "list the commands that clients send", "record show --json"),
+}
