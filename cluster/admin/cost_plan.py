@@ -2,6 +2,7 @@
 
 Invariants  Costly slots are tried first, so that few move. Ordinary slots move in ranges, because every range makes
             CLUSTER SLOTS longer. A slot without a cost leaves only within such a range, or a master of weight 0.
+            A slot that costs more than any share gets a master of its own, and the others share the rest.
             Each other move brings its two masters closer to their shares.
 """
 
@@ -19,6 +20,11 @@ def loads_of(slots_of: Mapping[str, Set[int]], costs: Mapping[int, int]) -> dict
     return {node_id: sum(costs.get(slot, 0) for slot in slots) for node_id, slots in slots_of.items()}
 
 
+def _shares(total: int, weights: Mapping[str, float]) -> dict[str, float]:
+    total_weight = sum(weights.values())
+    return {node_id: total * weight / total_weight for node_id, weight in weights.items() if weight}
+
+
 def plan_by_cost(
     slots_of: Mapping[str, Set[int]], costs: Mapping[int, int], weights: Mapping[str, float], threshold_percent: float
 ) -> dict[tuple[str, str], list[int]] | None:
@@ -27,8 +33,8 @@ def plan_by_cost(
     The plan is empty if no move helps, as when one slot costs more than a master's share.
     """
     loads = loads_of(slots_of, costs)
-    total, total_weight = sum(loads.values()), sum(weights.values())
-    shares = {node_id: total * weight / total_weight for node_id, weight in weights.items() if weight}
+    total = sum(loads.values())
+    shares = _shares(total, weights)
     excess = {node_id: loads[node_id] - share for node_id, share in shares.items()}
     first_owners = {slot: node_id for node_id, slots in slots_of.items() for slot in slots}
     owners = dict(first_owners)
@@ -44,9 +50,21 @@ def plan_by_cost(
     def is_off(node_id: str) -> bool:
         return abs(excess[node_id]) > shares[node_id] * threshold_percent / 100
 
-    homeless = [slot for slot in by_cost if owners[slot] not in shares]
-    if threshold_percent <= 0 or not (homeless or any(map(is_off, shares))):
+    if threshold_percent <= 0 or (set(owners.values()) <= shares.keys() and not any(map(is_off, shares))):
         return None  # As without --by, a threshold of 0 turns the command off.
+    sharing = {node_id: weights[node_id] for node_id in shares}
+    while by_cost and len(sharing) > 1:
+        slot, cost = by_cost[0], costs.get(by_cost[0], 0)
+        keeper = max(sharing, key=lambda node_id: (sharing[node_id], node_id == owners[slot], -loads[node_id]))
+        if cost <= shares[keeper]:
+            break
+        loads[owners[slot]] -= cost
+        loads[keeper] += cost
+        owners[slot], shares[keeper], total = keeper, cost, total - cost
+        del sharing[keeper], by_cost[0]
+        shares |= _shares(total, sharing)
+        excess |= {node_id: loads[node_id] - share for node_id, share in shares.items()}
+    homeless = [slot for slot in by_cost if owners[slot] not in shares]
     takers = list(shares)
     last = takers[0]
     for rank, slot in enumerate(homeless):

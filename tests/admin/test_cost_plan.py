@@ -57,3 +57,17 @@ def test_ordinary_slots_move_in_ranges_with_the_empty_ones_between_them(weight: 
 
     assert plan is not None and len(plan) == 2
     assert all(len(slots) > 950 and len(compress(slots)) <= 3 for slots in plan.values())
+
+
+@pytest.mark.parametrize("hot_slots", [{0}, {0, 1}])
+def test_the_other_masters_share_what_the_hot_slots_leave(hot_slots: set[int]) -> None:
+    slots_of = {"a": set(range(200)), "b": set(range(200, 600)), "c": {600}, "d": {601}}
+    costs = dict.fromkeys(range(602), 1) | dict.fromkeys(hot_slots, 10_000)
+
+    for (source, target), moved in (plan_by_cost(slots_of, costs, dict.fromkeys("abcd", 1.0), 2) or {}).items():
+        slots_of[source] -= set(moved)
+        slots_of[target] |= set(moved)
+
+    loads = sorted(loads_of(slots_of, costs).values())
+    others = loads[: -len(hot_slots)]
+    assert slots_of["a"] >= {0} and loads[-1] <= 10_001 and max(others) - min(others) <= 1
