@@ -49,6 +49,8 @@ class ReshardPlan:
 
     target_id: str
     moves: tuple[SlotMove, ...]
+    is_by_ranges: bool = False
+    """True if the user has named the slots."""
 
     def by_source(self) -> dict[str, list[int]]:
         """Return the slots that each source gives."""
@@ -179,7 +181,7 @@ def _plan_by_ranges(
     moves = [
         SlotMove(slot, node.node_id) for node in sources for slot in sorted(owners) if owners[slot] == node.node_id
     ]
-    plan = ReshardPlan(target.node_id, tuple(moves))
+    plan = ReshardPlan(target.node_id, tuple(moves), is_by_ranges=True)
     show_plan(context, plan, len(moves), sources, target)
     return plan
 
@@ -401,9 +403,12 @@ def _stopped_early(view: ClusterView, plan: ReshardPlan, done: int) -> Aborted:
     left = plan.moves[done:]
     sources = ",".join(dict.fromkeys(move.source_id for move in left))
     options = f"--from {sources} --to {plan.target_id} --slots {len(left)}"
+    command = f"redis-cluster-cli reshard {view.contact.address} {options}"
+    if plan.is_by_ranges:  # --slots would take the lowest slots.
+        command = _ranges_command(view, plan.target_id, {move.slot for move in left})
     return Aborted(
         f"*** Stopped: {done} of {len(plan.moves)} slots moved, none left open.",
-        hint=f"To move the rest:\n  redis-cluster-cli reshard {view.contact.address} {options}",
+        hint=f"To move the rest:\n  {command}",
     )
 
 

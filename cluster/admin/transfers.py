@@ -48,7 +48,7 @@ class Transfers:
     options: MoveOptions
     _shards: list[Shard] = attrs.field(factory=list)
     _named: set[str] = attrs.field(factory=set)
-    """The replicas of which the user has been warned."""
+    """The nodes of which the user has been warned."""
 
     def route(self, source_id: str, target_id: str, slots: Sequence[int]) -> Route:
         """Choose the way for some slots, and change nothing. Raises Refused if the slots cannot move."""
@@ -67,6 +67,12 @@ class Transfers:
                 self._named.add(node.node_id)
                 self.context.console.complain(f"*** {node.address} has no whole moves. It cannot finish one as master.")
         require_readable(source, target, set(slots), is_whole=route.is_whole)
+        if target.node_id not in self._named and is_durable(source) and not is_durable(target):
+            self._named.add(target.node_id)
+            self.context.console.complain(
+                f"*** The shard of {target.address} is not durable, unlike that of {source.address}. "
+                "A failover there can lose writes."
+            )
         return route
 
     def _go_key_by_key(self, route: Route, cause: str, lacking: Sequence[ClusterNode], remedy: str) -> None:

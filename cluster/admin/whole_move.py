@@ -165,7 +165,7 @@ class WholeMove:
         if "NOPERM" in job.message:
             raise Obstacle(
                 f"the masteruser of {source} lacks permissions at {target} ({job.message})",
-                "Allow that user CLUSTER SYNCSLOTS, SELECT, FUNCTION LOAD and all writes, with ACL SETUSER.",
+                "Allow that user CLUSTER SYNCSLOTS, SELECT, FUNCTION LOAD and writes to all keys, with ACL SETUSER.",
             )
         if _LOGIN_FAILURE.search(job.message):
             raise Obstacle(

@@ -285,3 +285,22 @@ def test_del_node_can_move_the_slots_first() -> None:
     assert delete_node(scene.person.context, scene.nodes[2].address, A, MoveOptions())
     assert (scene.sizes(), scene.sent(b"MIGRATESLOTS")) == ([0, 8192, 8192], 2)
     assert scene.nodes[0].node_id not in scene.nodes[1].known
+
+
+def test_the_command_for_the_rest_names_the_slots_that_the_user_has_named() -> None:
+    scene = Scene.make()
+    scene.during_job(scene.nodes[0], interrupt(1))
+
+    with pytest.raises(Aborted) as stopped:
+        scene.reshard(slot_count=None, sources=None, ranges="100-199,300")
+    assert stopped.value.hint.endswith(f"--to {scene.nodes[1].node_id} --ranges 100-199,300")
+
+
+@pytest.mark.parametrize(("durable", "notes"), [({0, 1}, 1), ({0, 1, 2}, 0), ({2}, 0)])
+def test_a_plain_target_of_durable_shards_is_named_once(durable: set[int], notes: int) -> None:
+    scene = Scene.make()
+    for index in durable:
+        scene.nodes[index].is_durable = True
+
+    assert scene.reshard(slot_count=100, sources="all", target=C)
+    assert scene.person.complaints.count(f"The shard of {C} is not durable") == notes
