@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import gc
 import importlib
 import os
 import pkgutil
@@ -18,6 +19,7 @@ from hypothesis import HealthCheck, settings
 import cluster
 import hashslot
 from cluster import clock
+from cluster.keyspace.reclaim import RECLAIMER
 from hashslot.processes import ForkServer
 from tests.persistence.kernel import with_kernel
 from tests.support import processes
@@ -139,6 +141,18 @@ def still_time(monkeypatch: pytest.MonkeyPatch) -> StillTime:
     still = StillTime()
     monkeypatch.setattr(clock, "time", still)
     return still
+
+
+@pytest.fixture
+def own_reclaimer() -> Iterator[None]:
+    """Keep the large values of earlier tests out of RECLAIMER, which all servers of a process share.
+
+    The garbage collector is off, because it would add the values of earlier servers at any moment.
+    """
+    gc.disable()
+    RECLAIMER.drain(60_000_000)
+    yield
+    gc.enable()
 
 
 @pytest.fixture

@@ -22,6 +22,8 @@ from cluster.keyspace.reclaim import RECLAIMER
 from tests.support.costs import allocated_bytes, counted_calls
 from tests.support.sessions import BenchClient, ServerHarness
 
+pytestmark = pytest.mark.usefixtures("own_reclaimer")
+
 SMALL, LARGE = 600, 9_600
 """The numbers of elements in the two values. A string has STRING_FACTOR times as many bytes."""
 STRING_FACTOR = 100

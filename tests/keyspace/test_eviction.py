@@ -121,9 +121,8 @@ def test_large_containers_are_freed_in_pieces() -> None:
     assert (reclaimer.pending_objects, reclaimer.freed_objects) == (0, 7)
 
 
+@pytest.mark.usefixtures("own_reclaimer")
 def test_a_large_value_ends_in_pieces_however_it_ends() -> None:
-    while RECLAIMER.drain(1_000_000):
-        pass
     for count in (2 * LARGE, 300):
         table: MemberTable[None] | None = MEMBER_TABLE()
         for number in range(count):
@@ -135,9 +134,8 @@ def test_a_large_value_ends_in_pieces_however_it_ends() -> None:
         assert not RECLAIMER
 
 
+@pytest.mark.usefixtures("own_reclaimer")
 def test_unlink_counts_values_of_many_elements() -> None:
-    while RECLAIMER.drain(1_000_000):
-        pass
     before = RECLAIMER.freed_objects
     database = keyspace_at().databases[0]
     value = HashValue()

@@ -16,6 +16,8 @@ from cluster.slots.hashing import key_slot
 from tests.support.sessions import ServerHarness
 from tests.support.still_time import StillTime
 
+pytestmark = pytest.mark.usefixtures("own_reclaimer")
+
 
 @pytest.fixture(autouse=True)
 def _without_connections(bench: ServerHarness) -> None:

@@ -10,6 +10,7 @@ code copies.
 
 from __future__ import annotations
 
+import gc
 import sys
 import tracemalloc
 from collections.abc import Callable, Iterable, Iterator
@@ -42,12 +43,15 @@ def counted_calls(at_most: int | None = None) -> Iterator[Calls]:
             if at_most is not None and calls.count > at_most:
                 raise TooManyCalls(f"more than {at_most} calls")
 
-    before = sys.getprofile()
+    before, was_collecting = sys.getprofile(), gc.isenabled()
+    gc.disable()  # A collection would add the calls that free the garbage of earlier tests.
     sys.setprofile(note)
     try:
         yield calls
     finally:
         sys.setprofile(before)
+        if was_collecting:
+            gc.enable()
 
 
 def allocated_bytes(steps: Iterable[Callable[[], object]]) -> int:
