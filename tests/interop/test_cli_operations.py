@@ -10,10 +10,11 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.support.clusters import ClusterFixture, key_slot, nodes_seen_by
+from tests.support.clusters import CALM_NODE_TIMEOUT, ClusterFixture, key_slot, nodes_seen_by
 from tests.support.servers import KINDS, REPOSITORY, Kind, Server, hashslot_cli, parse_info
 from tests.support.waiting import PATIENCE, eventually
 
@@ -111,7 +112,7 @@ def reshard_of(cluster: ClusterFixture, count: int) -> list[str]:
 def test_a_new_node_is_met_made_a_replica_and_removed_again(shared: ClusterFixture, kind: Kind) -> None:
     written = fill(shared, 100)
     first = shared.nodes[0]
-    with KINDS[kind](cluster=True) as node:
+    with KINDS[kind](cluster=True, cluster_node_timeout=CALM_NODE_TIMEOUT) as node:
         met = hashslot_cli("meet", first.address, node.address)
         assert (met.returncode, met.stderr) == (0, ""), met.stderr
         assert met.stdout.endswith(f"[OK] {first.address} now knows 4 nodes, itself included.\n")
@@ -134,7 +135,7 @@ def test_a_new_node_is_met_made_a_replica_and_removed_again(shared: ClusterFixtu
 @pytest.mark.parametrize("options", [[], ["--slave"]])
 def test_an_empty_node_is_added_and_removed_again(shared: ClusterFixture, kind: Kind, options: list[str]) -> None:
     first = shared.nodes[0]
-    with KINDS[kind](cluster=True) as node:
+    with KINDS[kind](cluster=True, cluster_node_timeout=CALM_NODE_TIMEOUT) as node:
         added = hashslot_cli("add-node", node.address, first.address, *options)
         assert added.returncode == 0, added.stdout + added.stderr
         assert added.stdout.endswith("[OK] New node added correctly.\n")
@@ -154,7 +155,7 @@ def test_replicate_refuses_a_master_with_slots(shared: ClusterFixture) -> None:
 def test_rebalance_fills_a_new_master_and_empties_it_again(masters: ClusterFixture, kind: Kind) -> None:
     written = fill(masters.calm(), 300)
     first = masters.nodes[0]
-    with KINDS[kind](cluster=True) as node:
+    with KINDS[kind](cluster=True, cluster_node_timeout=CALM_NODE_TIMEOUT) as node:
         assert hashslot_cli("add-node", node.address, first.address).returncode == 0
         filled = hashslot_cli("rebalance", first.address, "--use-empty-masters", "--weight", f"{node.address}=0.1")
         assert filled.returncode == 0, filled.stdout + filled.stderr
@@ -180,6 +181,7 @@ def test_the_node_timeout_is_set_everywhere_and_kept(shared: ClusterFixture) -> 
         assert node.call("CONFIG", "GET", "cluster-node-timeout") == [b"cluster-node-timeout", b"2500"]
         assert "cluster-node-timeout 2500" in (node.directory / "redis.conf").read_text()
     assert hashslot_cli("set-timeout", shared.nodes[0].address, "99").returncode == 1
+    shared.calm()
 
 
 # Passwords
@@ -200,6 +202,9 @@ def test_a_cluster_with_passwords(kind: Kind, way: str, monkeypatch: pytest.Monk
         addresses = [server.address for server in servers]
         created = hashslot_cli(*login, "create", "--yes", *addresses)
         assert (created.returncode, created.stderr) == (0, ""), created.stdout + created.stderr
+        for server in servers:
+            with server.client(password=PASSWORD) as client:
+                client.config_set("cluster-node-timeout", CALM_NODE_TIMEOUT)
         with servers[0].raw() as connection:
             connection.call("AUTH", PASSWORD)
             connection.call("SET", "{06S}key", "value")  # Slot 0.
@@ -279,7 +284,7 @@ def test_a_tool_killed_in_the_middle_is_followed_by_fix(masters: ClusterFixture)
         cli.process.wait()
 
     assert hashslot_cli("check", first.address).returncode == 1
-    fixed = hashslot_cli("fix", first.address)
+    fixed = hashslot_cli("fix", first.address, "--pipeline", "1000")
     assert fixed.returncode == 0, fixed.stdout + fixed.stderr
     assert ">>> Case 1: Moving slot 0 from" in fixed.stdout
     masters.wait_agreement()
@@ -311,15 +316,16 @@ def test_a_node_that_dies_during_a_reshard(masters: ClusterFixture, victim: int)
 def test_a_master_that_dies_while_one_of_its_slots_moves(kind: Kind) -> None:
     """The target of the move goes on serving. With Redis, it answers CLUSTERDOWN until ``fix``."""
     with ClusterFixture(masters=3, replicas=1, kind=kind) as cluster:
-        source, target, third, successor = cluster.nodes[:4]
+        source, target, third, successor = cluster.calm().nodes[:4]
         keys = [f"{{06S}}{number}" for number in range(20)]
         source.call("MSET", *(word for key in keys for word in (key, key)))
         target.call("CLUSTER", "SETSLOT", 0, "IMPORTING", cluster.node_id(source))
         source.call("CLUSTER", "SETSLOT", 0, "MIGRATING", cluster.node_id(target))
         source.call("MIGRATE", "127.0.0.1", target.port, "", 0, 5000, "KEYS", *keys[:5])
         cluster.wait_in_sync()
-        source.kill9()
-        eventually(lambda: len(cluster.view_of(successor, on=third).slots) > 5000, message="its replica to take over")
+        with cluster.detecting_failures():
+            source.kill9()
+            eventually(lambda: len(cluster.view_of(successor, on=third).slots) > 5000, message="a failover")
 
         if kind == "ours":
             eventually(lambda: target.cluster_info()["cluster_state"] == "ok")
@@ -336,16 +342,18 @@ def test_a_master_that_dies_while_one_of_its_slots_moves(kind: Kind) -> None:
 def test_a_failover_elsewhere_does_not_stop_a_reshard(kind: Kind) -> None:
     """Until a replica takes over, all nodes answer MIGRATE with CLUSTERDOWN."""
     with ClusterFixture(masters=3, replicas=1, kind=kind) as cluster:
-        written = fill(cluster, 3000)
+        written = fill(cluster.calm(), 3000)
+        cluster.wait_in_sync()
         dying = cluster.nodes[2]
         with RunningCli(*reshard_of(cluster, 5000), "--key-by-key") as cli:
             cli.wait_for_lines("Moving slot ", 20)
-            dying.kill9()
-            status, out, err = cli.finish()
+            with cluster.detecting_failures():
+                dying.kill9()
+                status, out, err = cli.finish()
+                eventually(lambda: cluster.master_of(16383) is not dying, message="its replica to take over")
 
         assert status == 0, out[-1000:] + err
         assert f"Going on without {dying.address}" in err
-        eventually(lambda: cluster.master_of(16383) is not dying, message="its replica to take over")
         cluster.wait_ok()
         assert_no_open_slots(cluster)
         assert read_back(cluster, list(written)) == written
@@ -355,8 +363,8 @@ def test_a_silent_node_is_named_within_seconds(masters: ClusterFixture) -> None:
     masters.calm()  # The other nodes do not mark the silent node as failed during the test.
     masters.nodes[1].pause()
     started = time.monotonic()
-    done = hashslot_cli("check", masters.nodes[0].address)
-    straight = hashslot_cli("info", masters.nodes[1].address)
+    with ThreadPoolExecutor() as pool:
+        done, straight = pool.map(hashslot_cli, ("check", "info"), (node.address for node in masters.nodes))
 
     assert time.monotonic() - started < 20
     assert done.returncode == straight.returncode == 1
@@ -367,7 +375,7 @@ def test_a_silent_node_is_named_within_seconds(masters: ClusterFixture) -> None:
 
 
 def test_ctrl_c_at_a_question(masters: ClusterFixture) -> None:
-    with RunningCli("reshard", masters.nodes[0].address, stdin=subprocess.PIPE) as cli:
+    with RunningCli("reshard", masters.calm().nodes[0].address, stdin=subprocess.PIPE) as cli:
         cli.wait_for_lines("[OK] All 16384 slots covered.", 1)
         # The CLI may not have asked yet. The test cannot wait for a question without a line end, but the result is the
         # same.
@@ -408,7 +416,7 @@ def in_the_way(cluster: ClusterFixture, value: str) -> None:
 
 def test_a_key_on_both_sides_with_two_values(masters: ClusterFixture) -> None:
     assert key_slot(b"{06S}key") == 0
-    in_the_way(masters, "the target's")
+    in_the_way(masters.calm(), "the target's")
     stopped = hashslot_cli(*reshard_of(masters, 1))
     assert stopped.returncode == 1
     assert "*** Found 1 key(s) in both source node and target node having different values." in stopped.stdout
@@ -421,7 +429,7 @@ def test_a_key_on_both_sides_with_two_values(masters: ClusterFixture) -> None:
 @pytest.mark.parametrize("kind_of_debug", ["local", "no"])
 def test_a_key_on_both_sides_with_one_value(kind: Kind, kind_of_debug: str) -> None:
     with ClusterFixture(masters=3, kind=kind, enable_debug_command=kind_of_debug) as cluster:
-        in_the_way(cluster, "the source's")
+        in_the_way(cluster.calm(), "the source's")
         moved = hashslot_cli(*reshard_of(cluster, 1))
 
         assert moved.returncode == 0, moved.stdout + moved.stderr

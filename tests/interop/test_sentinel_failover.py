@@ -26,6 +26,9 @@ def test_a_killed_master_is_replaced_and_comes_back_as_a_replica(sentinels: list
         old = group.current_master()
         old.kill9()
         group.await_new_master(old)
+
+        for sentinel in group.sentinels:  # By default, each of the next two steps waits ten seconds for an INFO.
+            sentinel.call("SENTINEL", "DEBUG", "info-period", 1000)
         old.start()
         group.await_replica(old)
         eventually(group.is_known_to_all)

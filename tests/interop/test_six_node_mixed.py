@@ -113,6 +113,7 @@ def test_a_node_restarts_into_a_mixed_cluster(trio_of_nodes: ClusterFixture) -> 
 def test_failover_across_kinds(kinds: Sequence[str]) -> None:
     """A master of each kind fails in turn. Masters of both kinds elect its replica, which is of the other kind."""
     with ClusterFixture(masters=3, replicas=1, kind=cast(Sequence[Kind], kinds)) as cluster:
+        cluster.calm()
         for master, replica in zip(cluster.nodes[:2], cluster.nodes[3:5], strict=True):
             assert master.kind != replica.kind
             fail_over(cluster, master, replica)
@@ -125,7 +126,7 @@ def fail_over(cluster: ClusterFixture, master: Server, replica: Server) -> None:
         master.call("SET", key, "before")
     cluster.wait_in_sync()
     others = [node.port for node in cluster.nodes if node is not master]
-    with ContinuousWriter(others, keys[:20], key_slot, timeout=1.0, pause=0.001) as writer:
+    with ContinuousWriter(others, keys[:20], key_slot, pause=0.001) as writer, cluster.detecting_failures():
         master.kill9()
         eventually(
             lambda: all(cluster.view_of(replica, on=node).slots for node in cluster.running),
