@@ -224,7 +224,8 @@ class Moves:
             entry = ctx.ledger.find(name)
             # Another attempt may have brought the slots, and some may have moved on since.
             # A durable shard gets slots only with their keys.
-            kept = ctx.owners.mine() & (-1 if entry is None and ctx.copies.is_durable() else ctx.ledger.imported())
+            imported = ctx.ledger.imported() | ctx.ledger.slots_in(Phase.COMPLETE)
+            kept = ctx.owners.mine() & (-1 if entry is None and ctx.copies.is_durable() else imported)
             if entry is None or entry.phase is Phase.FAILED:
                 phase = Phase.SUCCESS if greeting.slots & kept else Phase.FAILED
                 entry = Entry(name, False, phase, greeting.slots, peer, 0)

@@ -150,6 +150,16 @@ def test_an_old_attempt_is_done_if_a_later_one_has_brought_slots_that_have_partl
     assert (bench.owners.own, bench.sent) == (0b0100, [wire.DONE])
 
 
+def test_a_question_about_an_old_attempt_costs_no_key_of_slots_that_were_just_claimed() -> None:
+    bench = target(wire.PAUSED)
+    bench.keys, bench.acknowledged = 1, 0
+    bench.hear(wire.FAILOVER_GRANTED)
+    bench.greet(resumes=True, name="f" * 40)
+    assert bench.engine.restriction == Restrict()
+    bench.catch_up()
+    assert (bench.owners.own, bench.sent[-2:]) == (SLOTS, [wire.DONE, wire.DONE])
+
+
 def test_keys_in_doubt_are_dropped_if_the_source_keeps_the_slots() -> None:
     bench = Bench(0, Phase.COMPLETE)
     bench.run(DOUBT_MS)
