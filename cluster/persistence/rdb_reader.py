@@ -514,7 +514,7 @@ def describe_aux(name: bytes, text: bytes, unix_s: int | None) -> tuple[str, str
             return ("notice", "RDB is base AOF") if atoll(text) else None
         case b"redis-bits" | b"lua" | b"repl-stream-db" | b"repl-id" | b"repl-offset" | b"slot-info":
             return None
-        case b"cluster-slot-states" | b"durable-bookmark" | b"hashslot-moves":
+        case b"cluster-slot-states" | b"durable-bookmark" | b"hashslot-moves" | b"hashslot-open-slots":
             return None
     return "debug", f"Unrecognized RDB AUX field: '{_readable(name)}'"
 

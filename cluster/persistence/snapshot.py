@@ -122,7 +122,7 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
         yield b"repl-id", place.replid.encode()
         yield b"repl-offset", b"%d" % place.offset
         if place.open_slots:
-            yield b"cluster-slot-states", place.open_slots.encode()
+            yield place.open_slots_field, place.open_slots.encode()
     if options.bookmark:
         yield BOOKMARK_FIELD, options.bookmark.encode()
     if options.ledger and options.include_keys:

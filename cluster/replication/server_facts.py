@@ -8,9 +8,13 @@ Invariants  Every call returns at once and describes this instant.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol
+from typing import Final, Protocol
 
 import attrs
+
+OPEN_SLOTS_FIELD: Final = b"cluster-slot-states"
+NOTED_SLOTS_FIELD: Final = b"hashslot-open-slots"
+"""The field of a master that closes slots by a note in a PING. A replica that ignores the note ignores this too."""
 
 
 class ReplicaSession(Protocol):
@@ -39,6 +43,7 @@ class SaveInfo:
     stream_database: int
     open_slots: str = ""
     """The slots that the shard imports or migrates at this position. Only snapshots for replicas have them."""
+    open_slots_field: bytes = OPEN_SLOTS_FIELD
 
 
 class ServerFacts(Protocol):

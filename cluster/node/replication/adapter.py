@@ -11,11 +11,12 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, assert_never
+from typing import TYPE_CHECKING, Any, Final, assert_never
 
 import attrs
 
 from cluster import clock
+from cluster.dialects import IN_VALKEY
 from cluster.families import Family
 from cluster.gossip import open_slots
 from cluster.node.replication.master_link import ReplicaLink
@@ -48,7 +49,7 @@ from cluster.replication.effects import (
 from cluster.replication.feed import ReplicationFeed
 from cluster.replication.manager import Replication
 from cluster.replication.replica import Replica
-from cluster.replication.server_facts import ReplicaSession
+from cluster.replication.server_facts import NOTED_SLOTS_FIELD, OPEN_SLOTS_FIELD, ReplicaSession
 from cluster.replication.state import ReplicationState
 from cluster.resp.encode import integer
 from cluster.sessions.channels import Kind
@@ -59,6 +60,8 @@ if TYPE_CHECKING:
 
 _FOREVER_MS = 1 << 60
 _SENTINELS_CHANNEL = b"__sentinel__:hello"
+
+_REPLICATES_SETSLOT: Final = IN_VALKEY
 
 
 class ReplicationAdapter:
@@ -174,7 +177,8 @@ class ReplicationAdapter:
         server = self._server
         cluster, info = server.cluster, order.info
         if cluster is not None and not cluster.durable_members:
-            info = attrs.evolve(info, open_slots=open_slots.encode(cluster))
+            field = OPEN_SLOTS_FIELD if _REPLICATES_SETSLOT.of(server.settings) else NOTED_SLOTS_FIELD
+            info = attrs.evolve(info, open_slots=open_slots.encode(cluster), open_slots_field=field)
         if order.is_streamed:
             started = server.saving.start_stream_snapshot(info, order.replicas, order.requirement)
         else:

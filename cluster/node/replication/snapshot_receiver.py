@@ -29,6 +29,7 @@ from cluster.keyspace.database import Keyspace
 from cluster.node.execution.threads import in_thread
 from cluster.persistence.rdb_reader import SHORT_READ, LoadPolicy, Progress, RdbParser
 from cluster.persistence.snapshot import BOOKMARK_FIELD, KeyspaceSink, load_file
+from cluster.replication.server_facts import NOTED_SLOTS_FIELD, OPEN_SLOTS_FIELD
 from cluster.scripting.functions import Collection
 
 if TYPE_CHECKING:
@@ -352,7 +353,7 @@ def _follow_open_slots(server: Server, parser: RdbParser | None) -> None:
         server.ledger_records.snapshot_loaded(parser)
     engine = server.engine
     if engine is not None and parser is not None and not engine.state.durable_members:
-        text = parser.aux.get(b"cluster-slot-states", b"").decode("latin-1")
+        text = (parser.aux.get(OPEN_SLOTS_FIELD) or parser.aux.get(NOTED_SLOTS_FIELD, b"")).decode("latin-1")
         engine.operations.follow_snapshot(text, clock.monotonic_ms())
 
 
