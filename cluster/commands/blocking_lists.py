@@ -21,7 +21,14 @@ _Take = Callable[[bytes, ListValue], tuple[bytes, list[bytes]]]
 """Function ``take(key, value)`` that takes the elements and returns the reply and the command to replicate."""
 
 
-def _run(client: Session, keys: list[bytes], deadline_ms: int | None, take: _Take, if_nothing: bytes) -> bytes | None:
+def _run(
+    client: Session,
+    keys: list[bytes],
+    deadline_ms: int | None,
+    take: _Take,
+    if_nothing: bytes,
+    destination: bytes | None = None,
+) -> bytes | None:
     """Take elements from the first key that has any, or block the client."""
     db = client.db
     for key in keys:
@@ -39,7 +46,8 @@ def _run(client: Session, keys: list[bytes], deadline_ms: int | None, take: _Tak
         return reply
 
     client.server.blocking.wait(
-        KeyWaiter(client, db, "list", tuple(dict.fromkeys(keys)), ListValue, serve), deadline_ms
+        KeyWaiter(client, db, "list", tuple(dict.fromkeys(keys)), ListValue, serve, destination=destination),
+        deadline_ms,
     )
     return None
 
@@ -94,7 +102,7 @@ def _move(
         element = move_element(client, key, target_key, value, from_left=from_left, to_left=to_left)
         return bulk(element), words
 
-    return _run(client, [argv[1]], parse_deadline(client, timeout), take, client.encoder.null)
+    return _run(client, [argv[1]], parse_deadline(client, timeout), take, client.encoder.null, target_key)
 
 
 @command("blmove")

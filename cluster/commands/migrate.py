@@ -378,7 +378,8 @@ class _SlicedMigration:
 
     def _hold(self, prepared: _Slice) -> None:
         self._under_way.append(prepared)
-        prepared.hold = self._client.server.pauses.hold_slots(set(map(key_slot, prepared.keys)))
+        server, slots = self._client.server, set(map(key_slot, prepared.keys))
+        prepared.hold = server.pauses.hold_slots(server.blocking.with_sources(slots))
 
     def connected(self, selected_database: int | None) -> None:
         preamble = _preamble(self._migration, selected_database)

@@ -37,6 +37,10 @@ class SlotOwners:
             return b"ERR Slots are being manually imported"
         return b"ERR Slots are being manually migrated" if self._ctx.state.migrating else b""
 
+    def slots_under_way(self) -> int:
+        """Return the slots from which a MIGRATE is about to delete keys."""
+        return self._ctx.facts.slots_under_way()
+
     def mine(self) -> int:
         """Return the slots of this node's shard."""
         master = self._ctx.state.myself.shard_master

@@ -66,6 +66,10 @@ class NodeFacts(Protocol):
         """Return whether a key lies outside the slots that a whole move hides. DBSIZE counts only such keys."""
         ...
 
+    def slots_under_way(self) -> int:
+        """Return a bit for each slot from which a MIGRATE has sent keys that it has not deleted yet."""
+        ...
+
     def was_flushed(self) -> bool:
         """Return whether FLUSHALL or FLUSHDB has run since the data was loaded."""
         ...

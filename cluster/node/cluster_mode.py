@@ -70,6 +70,9 @@ class ClusterAdapter(ReplicationFacts):
     def has_visible_keys(self) -> bool:
         return any(database.count_visible() for database in self._server.keyspace.databases)
 
+    def slots_under_way(self) -> int:
+        return self._server.pauses.slots_under_way()
+
     def was_flushed(self) -> bool:
         return self._server.keyspace.was_flushed
 

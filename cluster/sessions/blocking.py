@@ -63,6 +63,8 @@ class KeyWaiter:
     is_write: bool = True
     if_gone: Callable[[bytes, bool], bytes] | None = None
     """Returns the error when a key no longer has ``value_type``, given whether it exists; None: the client waits on."""
+    destination: bytes | None = None
+    """A further key to which ``serve`` writes."""
 
 
 class BlockingTable:
@@ -119,6 +121,20 @@ class BlockingTable:
     def _release(self, waiter: KeyWaiter, reply: bytes) -> None:
         self._remove(waiter)
         self._server.sessions.unblock(waiter.client, reply)
+
+    def with_sources(self, slots: set[int]) -> set[int]:
+        """Return these slots, and those from which blocked clients would move elements into them (BLMOVE)."""
+        if self._server.cluster is not None:
+            return slots  # Both keys have one slot.
+        ways = {
+            (key_slot(key), key_slot(waiter.destination))
+            for (_, key), queue in self.waiters.items()
+            for waiter in queue
+            if waiter.destination is not None
+        }
+        while sources := {source for source, destination in ways if destination in slots} - slots:
+            slots = slots | sources
+        return slots
 
     # Serving --------------------------------------------------------------------------------------------------
 

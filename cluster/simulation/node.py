@@ -79,6 +79,9 @@ class SimulatedFacts(ReplicationFacts):
     def has_visible_keys(self) -> bool:
         return not self.is_database_empty()
 
+    def slots_under_way(self) -> int:
+        return 0
+
     def was_flushed(self) -> bool:
         return self._node.was_flushed
 

@@ -230,6 +230,8 @@ class Export(Job):
 
     def _waiting_to_pause(self) -> None:
         """Pause when link and replicas have caught up, and a restart would find the move in the append-only file."""
+        if self._ctx.owners.slots_under_way() & self.entry.slots:
+            return  # In the pause, the target would not hear that a MIGRATE deletes its keys.
         assert self.link is not None
         if self._is_stored() and self.link.unsent_bytes <= UNSENT_BYTES_MAX and not self.link.awaits_replicas:
             self._send(wire.PAUSED)

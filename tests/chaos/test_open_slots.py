@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from contextlib import ExitStack
 
 import pytest
 
@@ -59,3 +60,36 @@ def test_a_silent_target_does_not_stop_other_clients(node: OurNode) -> None:
         with connection:
             assert connection.recv(1)
             assert (node.call("GET", "moving"), node.call("INCR", "other")) == (b"1", 1)
+
+
+@pytest.mark.parametrize(
+    "write",
+    [("EVAL", "return redis.call('RPUSH', 'moving', 'late')", 1, "other"), ("RPUSH", "first", "late")],
+    ids=["script", "blocked clients"],
+)
+def test_no_write_is_lost_while_a_key_is_under_way(node: OurNode, write: tuple[str | int, ...]) -> None:
+    node.call("RPUSH", "moving", "early")
+    with ExitStack() as stack:
+        listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        first, second, mover, writer = (stack.enter_context(node.raw()) for _ in range(4))
+        first.send("BRPOPLPUSH", "first", "second", 0)
+        second.send("BRPOPLPUSH", "second", "moving", 0)
+        eventually(lambda: node.info("clients")["blocked_clients"] == "2")
+        mover.send("MIGRATE", "127.0.0.1", listener.getsockname()[1], "moving", 0, 600_000)
+        target = stack.enter_context(listener.accept()[0])
+        assert target.recv(1)
+        writer.send(*write)
+        eventually(lambda: node.info("clients")["blocked_clients"] == "4")
+        target.sendall(b"+OK\r\n+OK\r\n")
+        eventually(lambda: node.call("LRANGE", "moving", 0, -1) == [b"late"])
+
+
+def test_only_replicas_that_hear_of_their_end_get_the_open_slots_of_a_snapshot() -> None:
+    """Valkey and earlier releases read ``cluster-slot-states``, and ignore the note that closes a slot."""
+    with OurNode(cluster=True, repl_diskless_sync="no") as node, node.raw() as replica:
+        node.call("CLUSTER", "SETSLOT", SLOT, "IMPORTING", node.call("CLUSTER", "MYID"))
+        replica.send("SYNC")
+        path = node.directory / "dump.rdb"
+        eventually(path.exists)
+        assert b"hashslot-open-slots" in path.read_bytes()
+        assert b"cluster-slot-states" not in path.read_bytes()

@@ -234,6 +234,15 @@ def test_the_master_pauses_and_says_at_which_offset() -> None:
     assert ping.header.repl_offset == 777
 
 
+def test_the_master_names_no_offset_while_a_migrate_is_about_to_delete_keys() -> None:
+    bench = given_master()
+    bench.data.migrating_slots = 1
+
+    (ping,) = sent(bench.hear(bench.find("r"), MessageType.MFSTART), MessageType.PING)
+
+    assert not ping.header.mflags & MessageFlags.PAUSED
+
+
 def test_it_says_so_with_every_tick() -> None:
     bench = given_master()
     replica = bench.find("r")

@@ -29,7 +29,10 @@ class Owners:
         self.own, self.of_peer, self.of_third = own, SLOTS & ~own, 0
         self.master: Master | None = Master(PEER.node_id, is_working=True, is_hashslot=True, is_durable=False)
         self.is_replica = False
-        self.epoch = 0
+        self.epoch = self.under_way = 0
+
+    def slots_under_way(self) -> int:
+        return self.under_way
 
     def my_epoch(self) -> int:
         return self.epoch

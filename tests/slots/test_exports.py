@@ -60,6 +60,16 @@ def test_writes_pause_only_when_the_replicas_of_valkey_have_caught_up() -> None:
     assert bench.engine.restriction == Restrict(paused=SLOTS)
 
 
+def test_writes_pause_only_when_no_migrate_is_about_to_delete_keys_of_the_slots() -> None:
+    bench = source()
+    bench.owners.under_way = 0b0110
+    bench.hear(wire.REQUEST_PAUSE)
+    assert wire.PAUSED not in bench.sent
+    bench.owners.under_way = 0b0010
+    bench.run()
+    assert wire.PAUSED in bench.sent
+
+
 def test_writes_pause_only_when_the_move_is_on_disk() -> None:
     bench = source()
     bench.is_synced = False

@@ -42,6 +42,7 @@ class FakeFacts:
     link_lost_ms: int = 0
     acknowledgements_ms: tuple[int, ...] = ()
     is_flushed: bool = False
+    migrating_slots: int = 0
     hides_all_keys: bool = False
     is_link_up: bool = False
     is_complete: bool = True
@@ -61,6 +62,9 @@ class FakeFacts:
 
     def replicas_heard_since(self, since_ms: int) -> int:
         return sum(at_ms >= since_ms for at_ms in self.acknowledgements_ms)
+
+    def slots_under_way(self) -> int:
+        return self.migrating_slots
 
     def was_flushed(self) -> bool:
         return self.is_flushed

@@ -29,7 +29,7 @@ class ClientPauses:
         self._before_shutdown = False
         self._until_exit = False
         self._held_slots: list[set[int]] = []
-        """The slots from which a MIGRATE is moving large values. Writes to them wait."""
+        """The slots from which a MIGRATE is moving keys. Writes to them wait."""
         self.paused_slots = 0
         """A bit for each slot whose writes wait for the switch of a whole move."""
         self.closed_slots = 0
@@ -99,6 +99,10 @@ class ClientPauses:
         """Return whether writes are paused. Expiry and eviction must then wait too."""
         return self.holds(may_replicate=True)
 
+    def holds_stream(self) -> bool:
+        """Return whether a failover or a shutdown waits for the replicas to reach the end of the stream."""
+        return self._before_shutdown or (self._failover_until_ms > 0 and clock.monotonic_ms() < self._failover_until_ms)
+
     def hold_slots(self, slots: set[int]) -> set[int]:
         """Let writes to these slots wait. Return the object to pass to :meth:`release_slots`."""
         self._held_slots.append(slots)
@@ -114,6 +118,10 @@ class ClientPauses:
     def holds_slots(self) -> bool:
         """True while writes to some slots wait."""
         return bool(self._held_slots)
+
+    def slots_under_way(self) -> int:
+        """Return a bit for each slot from which a MIGRATE is moving keys."""
+        return sum(1 << slot for slot in set[int]().union(*self._held_slots))
 
     def holds_write_to(self, slots: set[int]) -> bool:
         """Return whether a write to these slots must wait. A write without keys can reach all slots."""

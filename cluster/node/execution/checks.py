@@ -160,10 +160,12 @@ class CommandChecks:
             if server.pauses.holds(may_replicate=may_replicate):
                 self._postpone(client, argv)
                 return None
-            if is_write and server.pauses.holds_slots:
-                if server.pauses.holds_write_to(set(map(key_slot, self._keys_of(client, row, argv)))):
-                    self._postpone(client, argv)
-                    return None
+            if may_replicate and server.pauses.holds_slots and self._waits_for_migrate(client, row, argv):
+                self._postpone(client, argv)
+                return None
+            if row.name == b"cluster|setslot" and server.pauses.holds_stream():  # Its note would lengthen the stream.
+                self._postpone(client, argv)
+                return None
             if server.fast_path.has_faults and server.faults.must_wait(client, row, argv, is_write=is_write):
                 return None
         if row.uses_data and not self._may_use_data(client, row):
@@ -193,6 +195,21 @@ class CommandChecks:
             if one.is_write or (one.runs_script and self._server.scripting.script_flags(one, words).may_replicate):
                 held |= pauses.paused_slots
         return any(held >> key_slot(key) & 1 for key in self._keys_of(client, row, argv))
+
+    def _waits_for_migrate(self, client: Client, row: Command, argv: list[bytes]) -> bool:
+        """Return whether a request could change a key that a MIGRATE has sent, and is about to delete.
+
+        Without cluster mode, a script can use any key. With it, script_calls.py refuses the undeclared ones.
+        """
+        server = self._server
+        transaction = client.transaction if row.name == b"exec" else None
+        for one, words in transaction.queue if transaction is not None else [(row, argv)]:
+            is_script = one.runs_script and server.scripting.script_flags(one, words).may_replicate
+            if one.is_write or is_script:
+                keys = [] if is_script and server.cluster is None else keys_of(one, words)
+                if server.pauses.holds_write_to(set(map(key_slot, keys))):
+                    return True
+        return False
 
     def _may_use_data(self, client: Client, row: Command) -> bool:
         """Return False if a request must wait for the master of a durable shard. Raises CommandError."""

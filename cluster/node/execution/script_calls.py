@@ -268,7 +268,10 @@ class ScriptCalls:
             raise self._refused(
                 row, _CLUSTER_REFUSALS.of(server.settings).get(outcome, _NOT_LOCAL).replace(b"{name}", row.name)
             )
-        run.served_slot = slot if server.dispatcher.fast_slots()[slot] else -1
+        is_held = server.pauses.holds_slots and server.pauses.holds_write_to({slot})
+        if is_held and row.is_write:  # The key is undeclared, and MIGRATE could delete it after this write.
+            raise self._refused(row, _NOT_LOCAL)
+        run.served_slot = slot if server.dispatcher.fast_slots()[slot] and not is_held else -1
         if not run.allows_cross_slot:
             if run.slot is None:
                 run.slot = slot

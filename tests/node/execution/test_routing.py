@@ -131,3 +131,32 @@ def test_a_replica_with_the_data_of_another_shard_serves_no_reads_and_is_not_off
     stream.has_synchronised = True
     assert client.ask("GET", "b") == b"$-1\r\n"
     assert my_id in Reporter.of(client.session, state).slots()
+
+
+@pytest.mark.usefixtures("state")
+def test_a_script_waits_for_a_migrate_of_its_declared_keys(bench: ServerHarness, client: BenchClient) -> None:
+    hold = bench.server.pauses.hold_slots({SLOT})
+    assert client.ask("EVAL", "return redis.call('INCR', KEYS[1])", 1, "b") == b""
+    assert bench.connect().ask("EVAL_RO", "return redis.call('EXISTS', KEYS[1])", 1, "b") == b":0\r\n"
+    bench.server.pauses.release_slots(hold)
+    bench.run()
+    assert client.read() == b":1\r\n"
+
+
+def test_a_script_cannot_change_an_undeclared_key_that_a_migrate_has_sent(
+    bench: ServerHarness, state: ClusterState, client: BenchClient
+) -> None:
+    state.assign_slot(15495, state.myself)  # Of the key a.
+    bench.server.pauses.hold_slots({SLOT})
+    script = "redis.call('INCR', 'a') redis.call('GET', 'b') redis.call('INCR', 'b')"
+    assert b"non local key" in client.ask("EVAL", script, 1, "a")
+    assert client.pipeline(("EXISTS", "a"), ("EXISTS", "b")) == b":1\r\n:0\r\n"
+
+
+@pytest.mark.usefixtures("state")
+def test_setslot_waits_while_a_replica_catches_up_for_a_failover(bench: ServerHarness, client: BenchClient) -> None:
+    bench.server.pauses.pause_for_failover(1 << 60)
+    assert client.ask("CLUSTER", "SETSLOT", SLOT, "STABLE") == b""
+    bench.server.pauses.pause_for_failover(None)
+    bench.run()
+    assert client.read()
