@@ -87,7 +87,10 @@ class Export(Job):
             self._try_again("This master has taken up the move")
         elif entry.slots & ctx.owners.mine() and ctx.owners.my_epoch() > entry.epoch:
             # The entry is from an old snapshot. Slots return only with a new epoch.
-            self._fail("The slots have returned to this node")
+            if moved := ctx.owners.claimed(entry.slots):
+                self._release(moved, "Some slots have returned to this node")
+            else:
+                self._fail("The slots have returned to this node")
         else:
             ctx.owners.give(entry.slots, entry.peer)  # After a power cut, nodes.conf can be older than the grant.
             self.state = State.DELETING if entry.phase is Phase.RELEASED else State.RESUMING

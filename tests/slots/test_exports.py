@@ -215,6 +215,13 @@ def test_a_source_keeps_slots_that_have_returned_since_its_snapshot(phase: Phase
     assert (bench.owners.own, bench.phase, bench.engine.restriction.doomed) == (SLOTS, Phase.FAILED, 0)
 
 
+def test_a_source_drops_the_old_keys_of_those_slots_that_have_not_returned() -> None:
+    bench = Bench(0b0100, Phase.RELEASED, is_export=True)
+    bench.owners.epoch = 1
+    bench.run()
+    assert (bench.owners.own, bench.engine.restriction) == (0b0100, Restrict(hidden=0b1000, doomed=0b1000))
+
+
 def test_a_successor_that_has_missed_the_grant_deletes_its_stale_keys() -> None:
     bench = Bench(0, Phase.EXPORTING, is_export=True)
     bench.keys = 5
