@@ -87,9 +87,7 @@ def pair(request: pytest.FixtureRequest) -> Iterator[Pair]:
 @given(data=st.data())
 def test_any_requests_have_the_same_effect(pair: Pair, data: st.DataObject) -> None:
     steps = data.draw(_steps(cluster=pair.cluster))
-    pair.begin()
-    for step in steps:
-        step(pair)
+    pair.play(steps)
     pair.compare_state()
 
 

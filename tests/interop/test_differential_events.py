@@ -8,6 +8,7 @@ each request, the messages must be equal on both servers. Other tests compare th
 from __future__ import annotations
 
 from collections.abc import Iterator
+from operator import methodcaller
 
 import pytest
 from hypothesis import given
@@ -163,14 +164,8 @@ _steps = st.lists(
 
 @given(steps=_steps)
 def test_any_requests_are_followed_by_the_same_events(pair: EventPair, steps: list[tuple]) -> None:  # type: ignore[type-arg]
-    pair.begin()
-    for what, connection, *arguments in steps:
-        if what == "ask":
-            pair.ask(connection, arguments[0])
-        elif what == "expire":
-            pair.let_expire(connection, arguments[0])
-        else:
-            pair.exchange_payloads(connection, *arguments)
+    methods = {"ask": "ask", "expire": "let_expire", "restore": "exchange_payloads"}
+    pair.play([methodcaller(methods[what], *arguments) for what, *arguments in steps])
     pair.same("pushes", *pair.stop_listening())
 
 

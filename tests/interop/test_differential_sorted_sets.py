@@ -182,11 +182,7 @@ _geo_steps = st.lists(
 
 
 def _run(pair: Pair, beginnings: list[Request], steps: list[Step]) -> None:
-    pair.begin()
-    for request in beginnings:
-        pair.ask(0, request)
-    for step in steps:
-        step(pair)
+    pair.play([*(ask(0, request) for request in beginnings), *steps])
     pair.compare_state()
 
 

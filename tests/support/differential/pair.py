@@ -13,7 +13,8 @@ from __future__ import annotations
 import select
 import socket
 import time
-from typing import Any
+from collections.abc import Callable, Sequence
+from typing import Any, Self
 
 from hypothesis import assume
 
@@ -37,6 +38,10 @@ _SETTINGS: dict[str, Any] = {
 _COUNTERS = ("keyspace_hits", "keyspace_misses", "expired_keys")
 _SHORT_LIFE_MS = 20
 _MARKER = b"{t}end of the run"
+
+
+class _ToldTooLateError(Exception):
+    """A time of expiry that had passed before both servers got it."""
 
 
 class RawReplies:
@@ -155,6 +160,7 @@ class Pair(BothServers):
         self._followed = followed
         self.sides: list[Side] = []
         self._dirty_before = [0, 0]
+        self._life_ms = _SHORT_LIFE_MS
         self.history: list[str] = []
 
     def connect(self) -> None:
@@ -179,6 +185,21 @@ class Pair(BothServers):
             side.observer.ask(b"CONFIG", b"RESETSTAT")
             self._end_of_stream(side)
         self.count_changes_from_here()
+
+    def play(self, steps: Sequence[Callable[[Self], object]]) -> None:
+        """Begin a run and take its steps. If the machine was too slow for :meth:`let_expire`, begin again.
+
+        To reject the example instead would change all later examples of the test.
+        """
+        self._life_ms = _SHORT_LIFE_MS
+        while True:
+            self.begin()
+            try:
+                for step in steps:
+                    step(self)
+                return
+            except _ToldTooLateError:
+                self._life_ms *= 2
 
     def count_changes_from_here(self) -> None:
         """Count only the changes from here on in :meth:`compare_state`."""
@@ -209,9 +230,10 @@ class Pair(BothServers):
 
     def let_expire(self, connection: int, key: bytes) -> None:
         """Let a key expire after a few milliseconds, and wait. The servers have not noticed the expiry yet."""
-        due_ms = int(time.time() * 1000) + _SHORT_LIFE_MS
+        due_ms = int(time.time() * 1000) + self._life_ms
         self.ask(connection, (b"PEXPIREAT", key, b"%d" % due_ms))
-        assume(time.time() * 1000 < due_ms)  # Otherwise, one server may have deleted the key at once, the other not.
+        if time.time() * 1000 >= due_ms:  # One server may have deleted the key at once, the other not.
+            raise _ToldTooLateError
         time.sleep(max(due_ms + 2 - time.time() * 1000, 0) / 1000)
 
     def exchange_payloads(self, connection: int, source: bytes, target: bytes) -> None:
