@@ -29,6 +29,8 @@ from cluster.slots.ranges import compress
 
 DEFAULT_THRESHOLD_PERCENT = 2.0
 _RANGES_SHOWN = 12
+_WEIGHT_MAX = 1e30
+"""The limit within which shares can be computed with C's ``float``, as redis-cli does."""
 _AGAIN = "Run the command again to continue."
 
 Plan: TypeAlias = dict[tuple[str, str], list[int]]
@@ -264,7 +266,7 @@ def parse_weights(texts: Sequence[str]) -> dict[str, float]:
             weight = float(number)
         except ValueError:
             weight = -1.0
-        if not equals or not 0 <= weight < float("inf"):
+        if not equals or not (weight == 0 or 1 / _WEIGHT_MAX <= weight <= _WEIGHT_MAX):
             raise Refused(f"*** invalid input {text}")
         weights[name] = weight
     return weights

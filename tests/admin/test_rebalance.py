@@ -124,7 +124,7 @@ def test_reading_weights() -> None:
     assert parse_weights(["abcd=2", "10.0.0.1:7000=0.5"]) == {"abcd": 2.0, "10.0.0.1:7000": 0.5}
 
 
-@pytest.mark.parametrize("text", ["abcd", "abcd=", "abcd=x", "abcd=-1", "abcd=inf", "abcd=nan"])
+@pytest.mark.parametrize("text", ["abcd", "abcd=", "abcd=x", "abcd=-1", "abcd=inf", "abcd=nan", "a=1e308", "a=1e-320"])
 def test_bad_weights(text: str) -> None:
     with pytest.raises(Refused, match="invalid input"):
         parse_weights([text])
