@@ -78,7 +78,7 @@ class DatabaseAgainstModel(RuleBasedStateMachine):
 
     @rule()
     def sweep(self) -> None:
-        expire_due(self.keyspace, 1_000_000)
+        expire_due(self.keyspace, 60_000_000)
         if self.keyspace.expiry_policy is ExpiryPolicy.DELETE:
             assert {key for key, _value in self.database.items()} == set(self.model)
 

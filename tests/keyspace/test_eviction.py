@@ -147,5 +147,5 @@ def test_unlink_counts_values_of_many_elements() -> None:
     assert database.unlink(b"small", key_slot(b"small"))
     assert not database.unlink(b"none", key_slot(b"none"))
     assert RECLAIMER.pending_objects == 1
-    RECLAIMER.drain(1_000_000)
+    RECLAIMER.drain(60_000_000)
     assert RECLAIMER.freed_objects - before == 1
