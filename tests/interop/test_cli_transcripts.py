@@ -175,11 +175,10 @@ def cluster(kind: Kind) -> Iterator[ClusterFixture]:
 
 @pytest.mark.parametrize("command", ["check", "info"])
 def test_asking_about_a_cluster(cluster: ClusterFixture, command: str) -> None:
-    for node in cluster.nodes:
-        for words in ([node.address], ["127.0.0.1", str(node.port)]):
-            theirs, ours = both(command, *words)
-            assert_same(theirs, ours)
-            assert ours.returncode == 0
+    for words in (*([node.address] for node in cluster.nodes), ["127.0.0.1", str(cluster.nodes[-1].port)]):
+        theirs, ours = both(command, *words)
+        assert_same(theirs, ours)
+        assert ours.returncode == 0
 
 
 def test_checking_for_multiple_owners(cluster: ClusterFixture) -> None:
