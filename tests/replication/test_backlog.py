@@ -12,11 +12,13 @@ from cluster.replication.backlog import CHUNK_BYTES, MIN_SIZE_BYTES, Backlog, ob
 from tests.support.costs import traced_memory
 
 SIZES = st.one_of(st.integers(1, 60), st.integers(1, 4_000), st.integers(1, 3 * CHUNK_BYTES))
+PERIOD = bytes(position * 31 % 251 for position in range(251))
 
 
 def pattern(start: int, length: int) -> bytes:
     """Return bytes that depend on their position in the stream."""
-    return bytes((start + i) * 31 % 251 for i in range(length))
+    first = start % len(PERIOD)
+    return (PERIOD * (length // len(PERIOD) + 2))[first : first + length]
 
 
 @given(start=st.integers(0, 1 << 40), sizes=st.lists(SIZES, max_size=60), data=st.data())

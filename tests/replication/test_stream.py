@@ -26,6 +26,8 @@ TREACHEROUS = [
 ]
 WORDS = st.one_of(st.binary(max_size=40), st.sampled_from(TREACHEROUS))
 COMMANDS = st.lists(st.lists(WORDS, min_size=1, max_size=5), max_size=12)
+USUAL = [[b"SET", b"key:%d" % number, b"v" * (number % 60)] for number in range(4000)]
+USUAL_ENCODED = [command(*words) for words in USUAL]
 
 
 def cuts(draw: st.DataObject, data: bytes) -> list[bytes]:
@@ -143,10 +145,9 @@ def test_a_big_value_in_small_pieces_is_joined_once() -> None:
 @given(data=st.data(), words=st.lists(WORDS, min_size=1, max_size=4))
 def test_a_long_stream_in_chunks_like_a_sockets(data: st.DataObject, words: list[bytes]) -> None:
     """Pieces end anywhere inside commands, and some commands have an unusual form."""
-    usual = [[b"SET", b"key:%d" % number, b"v" * (number % 60)] for number in range(4000)]
-    position = data.draw(st.integers(0, len(usual)))
-    commands = [*usual[:position], words, *usual[position:]]
-    stream = b"".join(command(*each) for each in commands)
+    position = data.draw(st.integers(0, len(USUAL)))
+    commands = [*USUAL[:position], words, *USUAL[position:]]
+    stream = b"".join([*USUAL_ENCODED[:position], command(*words), *USUAL_ENCODED[position:]])
     parser = StreamParser()
     size = data.draw(st.integers(5_000, 100_000))
     taken: list[list[bytes]] = []
