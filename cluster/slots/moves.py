@@ -247,18 +247,21 @@ class Moves:
     # -- the data set -----------------------------------------------------------------------------------
 
     def follow(self, entry: Entry) -> None:
-        """Take an entry from the master's stream or from the append-only file."""
+        """Take an entry from the master's stream or from the append-only file.
+
+        A successor applies the rest of the stream after its promotion, so this node can be a master already.
+        """
         owners, former = self._ctx.owners, self.ledger.open.get(entry.name)
         self.ledger.put(entry)
         self._note_moves()
-        if self._ctx.data.is_loading() or owners.is_master():
+        if self._ctx.data.is_loading():
             return
         # The bus tells the same, but a failover can come first.
         is_imported = former is not None and entry.phase is Phase.SUCCESS and not entry.is_export
         is_taken_back = former is not None and former.phase is Phase.GRANTED and entry.phase is Phase.EXPORTING
-        if entry.phase is Phase.RELEASED:
+        if entry.phase is Phase.RELEASED or (entry.phase is Phase.GRANTED and owners.is_master()):
             owners.give(entry.slots, entry.peer)
-        elif is_imported or is_taken_back:
+        elif (is_imported or is_taken_back) and (entry.slots & ~owners.mine() or not owners.is_master()):
             owners.take(entry.slots, None)
 
     def follow_establish(self, name: str, slots: int) -> None:

@@ -236,3 +236,16 @@ def test_a_replica_sees_in_the_stream_whether_granted_slots_return(phase: Phase,
     bench.owners.is_replica = True
     bench.engine.follow(Entry(NAME, True, phase, SLOTS, PEER, 0))
     assert bench.owners.own == own
+
+
+@pytest.mark.parametrize(
+    ("found", "late", "own"), [(Phase.EXPORTING, Phase.GRANTED, 0), (Phase.GRANTED, Phase.EXPORTING, SLOTS)]
+)
+def test_a_successor_obeys_entries_that_it_applies_after_its_promotion(found: Phase, late: Phase, own: int) -> None:
+    bench = Bench(SLOTS, found, is_export=True)
+    bench.owners.epoch = 1
+    for hook in bench.owners.hooks.on_promotion:
+        hook()
+    bench.engine.follow(Entry(NAME, True, late, SLOTS, PEER, 0, NAME))
+    bench.run()
+    assert (bench.owners.own, bench.engine.ledger.open[NAME].phase) == (own, late)

@@ -210,3 +210,9 @@ def test_a_target_whose_keys_a_claim_has_deleted_is_not_done() -> None:
     bench.delete_keys()
     bench.greet(resumes=True)
     assert (bench.owners.own, bench.sent[-1]) == (0, wire.UNKNOWN)
+
+
+def test_a_successor_claims_slots_whose_import_it_applies_after_its_promotion() -> None:
+    bench = Bench(0, Phase.COMPLETE)
+    bench.engine.follow(bench.engine.ledger.open[NAME]._replace(phase=Phase.SUCCESS))
+    assert bench.owners.own == SLOTS
