@@ -61,10 +61,13 @@ class SlotOwners:
         return slots & bits & ~state.not_claimed
 
     def is_claimed_by_former_master(self, slots: int) -> bool:
-        """Return whether a master that this one has replaced claims all these slots."""
+        """Return whether a master that this one has replaced claims all these slots.
+
+        Between equal epochs, the collision has yet to decide which master stays.
+        """
         state = self._ctx.state
         owner = state.owners[lowest_slot(slots)]
-        if owner is None or owner.is_myself or not self._is_of_my_shard(owner):
+        if owner is None or owner.shard_id != state.myself.shard_id or owner.config_epoch >= state.myself.config_epoch:
             return False
         return not slots & (~owner.slot_bits | state.not_claimed)
 

@@ -16,3 +16,8 @@ def test_a_move_keeps_its_keys_in_the_story(seed: int) -> None:
 
 def test_a_shard_stays_together_when_both_of_its_masters_take_a_new_epoch() -> None:
     run(plan_run("moves-stories", 64))
+
+
+@pytest.mark.slow
+def test_a_successor_claims_no_slots_of_its_former_master_while_their_epochs_are_equal() -> None:
+    run(plan_run("moves-plain", 11431))
