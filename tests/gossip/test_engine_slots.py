@@ -289,6 +289,17 @@ def test_a_newer_owner_gets_a_slot_that_was_moved_here() -> None:
     assert owners(bench, 1, 5, 6) == [bench.myself, replica, replica]
 
 
+def test_a_moved_slot_is_not_defended_against_a_successor_that_has_other_slots_too() -> None:
+    bench, _ = given_moved_slot()
+    successor = bench.peer("r")  # Its promotion was heard before the slot came.
+    successor.own_shard_id = bench.myself.shard_id
+
+    bench.hear(successor, MessageType.PONG, slots=[1, 5, 9], master_id=None, config_epoch=7)
+
+    assert owners(bench, 1, 5) == [successor, successor]
+    assert bench.myself.master is successor
+
+
 @pytest.mark.parametrize(("others", "follows"), [([], True), ([9], False)])
 def test_without_replica_migration_only_the_successor_of_the_whole_shard_is_followed(
     others: list[int], follows: bool

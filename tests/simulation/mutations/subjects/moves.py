@@ -150,12 +150,4 @@ MUTATIONS = [
         "a target that was replaced during its claim stays a second master of its shard",
         "moves-stories",
     ),
-    Mutation(
-        "move-defends-slots-against-successor",
-        "cluster/gossip/slot_config.py",
-        " and claimant.shard_id != myself.shard_id:",
-        ":",
-        "a replaced target takes its successor's claim for one from before the move",
-        "moves-stories",
-    ),
 ]
