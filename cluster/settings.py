@@ -289,7 +289,7 @@ class Settings:
     cluster_port: int = 0  # port of the bus; 0: port + 10000
     cluster_node_timeout: int = 15_000  # ms of silence after which a node is suspected to have failed
     cluster_crash_timeout: int = 500  # ms for which a crashed master refuses connections before it is suspected; 0: off
-    durable_writes: str = "no"  # experimental: reply when a majority of the shard has the write; see durability.md
+    durable_writes: str = "no"  # reply when a majority of the shard has the write; see durability.md
     cluster_replica_validity_factor: int = 10  # age of its data, in node timeouts, that bars a replica from election
     cluster_migration_barrier: int = 1  # replicas a master keeps when one moves to an orphaned master
     cluster_allow_replica_migration: bool = True  # let replicas move at all

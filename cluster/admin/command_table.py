@@ -237,8 +237,8 @@ COMMANDS: dict[str, Command] = {
         example="create --replicas 1 127.0.0.1:7000 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003 127.0.0.1:7004 "
         "127.0.0.1:7005",
         more="The nodes must run in cluster mode, hold no keys and know no others; at least three become masters.\n"
-        "With --replicas 2 or more, one or two masters are enough: their shards get durable-writes yes,\n"
-        "which is experimental. Replicas are put on other hosts than their masters where possible.",
+        "With --replicas 2 or more, one or two masters are enough: their shards get durable-writes yes.\n"
+        "Replicas are put on other hosts than their masters where possible.",
     ),
     "check": Command(
         _CONTACT,
