@@ -74,7 +74,8 @@ class Durability:
         self.members = Members(self.shard, self.commits)
         self.stream_watch = StreamWatch(self.shard)
         self._charters = Charters(self.shard, self.commits, self.members)
-        self._is_outbid = False
+        self._outbid_ms: int | None = None
+        """The time since which another node claims slots of this master under a greater epoch."""
         """True if another node claims slots of this master under a greater config epoch."""
         self._defended_ms = 0
         self._reminded_ms = 0
@@ -249,12 +250,28 @@ class Durability:
         if (is_awaited or ctx.age_ms(commits.marked_ms) >= heartbeat_ms) and not self.shard.has_resigned:
             commits.is_mark_due = True
         # A predecessor can have taken an epoch of which the voters had not heard. Its claims would win.
-        self._is_outbid |= any(node.config_epoch > ctx.state.myself.config_epoch for node in self.shard.peers())
-        if self._is_outbid and ctx.age_ms(commits.answered_ms) < OUTBID_MS <= ctx.age_ms(self._defended_ms):
-            self._is_outbid, self._defended_ms = False, ctx.now_ms
+        if any(node.config_epoch > ctx.state.myself.config_epoch for node in self.shard.peers()):
+            self._note_rival_claim()
+        if self._outbid_ms is not None and ctx.age_ms(self._defended_ms) >= OUTBID_MS:
+            self._defend_slots(self._outbid_ms)
+
+    def _note_rival_claim(self) -> None:
+        if self._outbid_ms is None:
+            self._outbid_ms = self._ctx.now_ms
+
+    def _defend_slots(self, outbid_ms: int) -> None:
+        """Take a new epoch when a majority has acknowledged a mark that is later than the claim, and recent.
+
+        Older acknowledgements can arrive after a partition, in which a successor has moved the slots away.
+        """
+        ctx = self._ctx
+        if self.commits.has_majority_since(max(outbid_ms, ctx.now_ms - max(OUTBID_MS, ctx.node_timeout_ms // 2))):
+            self._outbid_ms, self._defended_ms = None, ctx.now_ms
             ctx.take_next_epoch()
             self.shard.log(f"another node claims my slots. New configEpoch set to {ctx.state.myself.config_epoch}")
             ctx.todo(Todo.ANNOUNCE)
+        elif not self.shard.has_resigned:
+            self.commits.is_mark_due = True
 
     def _lead(self, nodes: list[Node]) -> None:
         """Name this master's stream. After a resignation a poll follows, so that the nodes miss their master."""
@@ -289,7 +306,8 @@ class Durability:
         if slots.may_give_up(self.shard, slot, claimant):
             self._ctx.state.set_migrating(slot, None)
             return False
-        self._is_outbid = self.shard.leads
+        if self.shard.leads:
+            self._note_rival_claim()
         return True
 
     def _on_message(self, link: Link, sender: Node | None, message: Message) -> None:

@@ -21,3 +21,8 @@ def test_a_shard_stays_together_when_both_of_its_masters_take_a_new_epoch() -> N
 @pytest.mark.slow
 def test_a_successor_claims_no_slots_of_its_former_master_while_their_epochs_are_equal() -> None:
     run(plan_run("moves-plain", 11431))
+
+
+@pytest.mark.slow
+def test_a_replaced_durable_source_takes_no_epoch_on_late_acknowledgements() -> None:
+    run(plan_run("moves-once", 12452))

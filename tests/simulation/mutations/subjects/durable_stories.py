@@ -210,8 +210,8 @@ MUTATIONS = [
     Mutation(
         "durable-keeps-smaller-epoch",
         "cluster/durability/engine.py",
-        "self._is_outbid |= any(",
-        "self._is_outbid |= False and any(",
+        "if any(node.config_epoch > ctx",
+        "if False and any(node.config_epoch > ctx",
         "a master keeps a smaller config epoch than its predecessor's",
         "durable-epochs",
     ),
