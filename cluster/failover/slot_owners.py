@@ -100,8 +100,8 @@ class SlotOwners:
         nodes = [node for node in nodes if not node.is_myself]
         return max(nodes, key=lambda one: (one.is_master, one.config_epoch, not one.is_suspected), default=None)
 
-    def give(self, slots: int, peer: Peer) -> None:
-        """Stop claiming the slots, and send clients to the peer's shard."""
+    def give(self, slots: int, peer: Peer, epoch: int = 0) -> None:
+        """Stop claiming the slots, and send clients to the peer's shard. ``epoch``: that of the master's last claim."""
         ctx, target = self._ctx, self._master(peer)
         slots &= ~self.claimed(slots)
         if not slots:
@@ -109,6 +109,7 @@ class SlotOwners:
         ctx.assign_slots(slots, target if target is not None and target.is_master else None)
         if target is not None and target.is_master:
             ctx.state.not_claimed |= slots
+            ctx.state.given, ctx.state.given_epoch = ctx.state.given | slots, max(ctx.state.given_epoch, epoch)
         # The target's claim follows at once, and the entry in the ledger keeps the grant. So no sync delays it.
         ctx.todo(SAVE_UPDATE)
 

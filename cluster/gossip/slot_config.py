@@ -55,6 +55,8 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
     slots_with_my_keys = []
     kept_slots = []
     news = claimed & ~held
+    if claimant is my_master and config_epoch <= state.given_epoch:
+        news &= ~state.given  # The message is older than the grant. A successor would serve the slots without keys.
     former = state.owners[(news & -news).bit_length() - 1] if news else None
     is_durable = bool(state.durable_members)  # Then the shard decides about its roles and slots.
     if is_durable and former is myself:
@@ -221,6 +223,7 @@ def note_claims(ctx: Context, owner: Node, config_epoch: int, claimed_slots: byt
     state = ctx.state
     claimed = int.from_bytes(claimed_slots, "little")
     held = int.from_bytes(owner.slots, "little")
+    state.given &= state.not_claimed
     if config_epoch >= owner.config_epoch:  # Otherwise it is an old message.
         state.not_claimed |= held & ~claimed
     state.not_claimed &= ~(claimed & held)

@@ -402,6 +402,10 @@ class ClusterState:
     slot_config.py uses them."""
     not_claimed: int = attrs.field(default=0, repr=False)
     """Bit set of slots that their owner no longer claims. UPDATE messages leave them out."""
+    given: int = attrs.field(default=0, repr=False)
+    """Bit set of the slots that this node's shard has given away in a whole move, until another master claims them."""
+    given_epoch: int = 0
+    """The config epoch of this shard's master when it gave them. The slots return only under a greater one."""
     awaited: int = attrs.field(default=0, repr=False)
     """Bit set of the importing slots that this node takes as soon as their durable source gives them up."""
     leaving: int = attrs.field(default=0, repr=False)

@@ -325,7 +325,8 @@ class Export(Job):
 
     def _release(self, slots: int, message: str = "") -> None:
         self.close_link()
-        self._record(self.entry._replace(phase=Phase.RELEASED, slots=slots, message=message))
+        epoch = self._ctx.owners.my_epoch()
+        self._record(self.entry._replace(phase=Phase.RELEASED, slots=slots, message=message, epoch=epoch))
         self._enter(State.DELETING)
 
     def _deleting(self) -> None:

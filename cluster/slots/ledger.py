@@ -65,7 +65,7 @@ class Entry(NamedTuple):
     message: str = ""
     """The cause of a failure."""
     epoch: int = 0
-    """At the source: its config epoch at the grant."""
+    """At the source: its config epoch at the grant, and then at the release."""
 
 
 def format_entry(entry: Entry) -> str:

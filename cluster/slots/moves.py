@@ -260,7 +260,7 @@ class Moves:
         is_imported = former is not None and entry.phase is Phase.SUCCESS and not entry.is_export
         is_taken_back = former is not None and former.phase is Phase.GRANTED and entry.phase is Phase.EXPORTING
         if entry.phase is Phase.RELEASED or (entry.phase is Phase.GRANTED and owners.is_master()):
-            owners.give(entry.slots, entry.peer)
+            owners.give(entry.slots, entry.peer, entry.epoch)
         elif (is_imported or is_taken_back) and (entry.slots & ~owners.mine() or not owners.is_master()):
             owners.take(entry.slots, None)
 

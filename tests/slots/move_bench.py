@@ -64,7 +64,7 @@ class Owners:
     def master_of(self, _peer: Peer) -> Master | None:
         return self.master
 
-    def give(self, slots: int, _peer: Peer) -> None:
+    def give(self, slots: int, _peer: Peer, _epoch: int = 0) -> None:
         self.own &= ~slots
 
     def take(self, slots: int, _former: Peer | None) -> None:
