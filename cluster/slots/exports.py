@@ -46,6 +46,7 @@ _PASSING_ERRORS: Final = (
     b"-ERR Requested slots span multiple shards",
 )
 """The replies of a target that starts, fails over, or has not yet heard of the source's failover."""
+_LOGIN_ERRORS: Final = (b"-NOAUTH", b"-ERR Protocol error: unauthenticated")
 
 
 class State(enum.Enum):
@@ -204,6 +205,8 @@ class Export(Job):
         problem = link.failure or self._loss_of_link() or ("The target does not answer" if is_late else "")
         if link.reply:
             problem = f"The target refuses: {link.reply[1:300].decode('utf-8', 'replace')}"
+            if link.reply.startswith(_LOGIN_ERRORS):
+                problem = f"{problem.rstrip('.')}. Set masterauth at the source"
         if problem:
             self.problem, self._connect_ms = problem, ctx.now_ms + RETRY_MS
             self.close_link()

@@ -111,6 +111,13 @@ def test_only_a_lasting_refusal_ends_the_move(reply: bytes, phase: Phase) -> Non
     assert bench.phase is phase
 
 
+def test_a_target_with_a_password_ends_the_move_with_the_remedy() -> None:
+    bench = source()
+    bench.lose_link()
+    bench.accept(b"-ERR Protocol error: unauthenticated multibulk length")
+    assert bench.stream[-1].message.endswith("multibulk length. Set masterauth at the source")
+
+
 def test_a_flush_ends_the_move_before_the_grant() -> None:
     bench = source(wire.REQUEST_PAUSE)
     bench.engine.data_flushed()
