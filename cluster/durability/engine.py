@@ -76,7 +76,6 @@ class Durability:
         self._charters = Charters(self.shard, self.commits, self.members)
         self._outbid_ms: int | None = None
         """The time since which another node claims slots of this master under a greater epoch."""
-        """True if another node claims slots of this master under a greater config epoch."""
         self._defended_ms = 0
         self._reminded_ms = 0
         self._foreign_id = ""

@@ -108,8 +108,11 @@ class SlotOwners:
             return
         ctx.assign_slots(slots, target if target is not None and target.is_master else None)
         if target is not None and target.is_master:
-            ctx.state.not_claimed |= slots
-            ctx.state.given, ctx.state.given_epoch = ctx.state.given | slots, max(ctx.state.given_epoch, epoch)
+            state = ctx.state
+            earlier = state.given & state.not_claimed if ctx.now_ms < state.given_until_ms else 0
+            state.given, state.given_epoch = earlier | slots, max(state.given_epoch if earlier else 0, epoch)
+            state.given_until_ms = ctx.now_ms + 2 * ctx.node_timeout_ms
+            state.not_claimed |= slots
         # The target's claim follows at once, and the entry in the ledger keeps the grant. So no sync delays it.
         ctx.todo(SAVE_UPDATE)
 

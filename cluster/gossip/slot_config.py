@@ -55,7 +55,7 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
     slots_with_my_keys = []
     kept_slots = []
     news = claimed & ~held
-    if claimant is my_master and config_epoch <= state.given_epoch:
+    if claimant is my_master and config_epoch <= state.given_epoch and ctx.now_ms < state.given_until_ms:
         news &= ~state.given  # The message is older than the grant. A successor would serve the slots without keys.
     former = state.owners[(news & -news).bit_length() - 1] if news else None
     is_durable = bool(state.durable_members)  # Then the shard decides about its roles and slots.

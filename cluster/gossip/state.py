@@ -405,7 +405,9 @@ class ClusterState:
     given: int = attrs.field(default=0, repr=False)
     """Bit set of the slots that this node's shard has given away in a whole move, until another master claims them."""
     given_epoch: int = 0
-    """The config epoch of this shard's master when it gave them. The slots return only under a greater one."""
+    """The config epoch of this shard's master when it gave them."""
+    given_until_ms: int = 0
+    """Until this time, the slots return only under a greater epoch. CLUSTER ADDSLOTS takes no new one."""
     awaited: int = attrs.field(default=0, repr=False)
     """Bit set of the importing slots that this node takes as soon as their durable source gives them up."""
     leaving: int = attrs.field(default=0, repr=False)
