@@ -15,7 +15,6 @@ from cluster.gossip.messages import MessageType
 from cluster.housekeeping import next_beat
 from cluster.keyspace.reclaim import LARGE, Reclaimer
 from cluster.node.cron import Cron
-from cluster.slots.hashing import key_slot
 from tests.replication.fakes import World, session_of
 from tests.support.engines import TIMEOUT_MS, EngineHarness, receivers
 from tests.support.sessions import ServerHarness
@@ -104,7 +103,7 @@ def test_effects_that_cannot_be_replicated_do_not_stop_the_others(bench: ServerH
     bench.server.keyspace.collects_effects = True
     database = bench.server.keyspace.databases[0]
     for number in range(4):
-        database.put(b"k%d" % number, key_slot(b"k%d" % number), b"v")
+        database.put(b"k%d" % number, b"v")
         database.set_expiry(b"k%d" % number, number + 1)
     Cron(bench.server)._expire_slice()
     assert told == [(0, [b"DEL", b"k%d" % number]) for number in (0, 2, 3)]

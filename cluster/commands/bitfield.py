@@ -131,7 +131,7 @@ def bitfield_ro(client: Session, argv: list[bytes]) -> bytes:
 
 
 def _read_all(client: Session, key: bytes, operations: list[_Operation]) -> bytes:
-    value = string_or_none(client.db.lookup_for_read(key, client.slot))
+    value = string_or_none(client.db.lookup_for_read(key))
     content = b"" if value is None else content_of(value)
     return array([integer(operation.read(content)) for operation in operations])
 
@@ -156,12 +156,12 @@ def bitfield(client: Session, argv: list[bytes]) -> bytes:
     ends = [operation.offset + operation.width for operation in operations if operation.name != b"GET"]
     if not ends:
         return _read_all(client, argv[1], operations)
-    db, key, slot = client.db, argv[1], client.slot
-    value = string_or_none(db.lookup_for_write(key, slot))
+    db, key = client.db, argv[1]
+    value = string_or_none(db.lookup_for_write(key))
     size = max(ends) + 7 >> 3
     if value is None:
         content, missing = bytearray(size), size
-        db.put(key, slot, content)
+        db.put(key, content)
         db.keyspace.dirty -= 1  # The change is counted below, if an operation changes the value.
     else:
         content = value if isinstance(value, bytearray) else bytearray(to_bytes(value))

@@ -17,7 +17,6 @@ from cluster.resp.encode import MINUS_ONE, ONE, ZERO, integer
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
 
 BAD_OFFSET = b"ERR bit offset is not an integer or out of range"
 _BAD_BIT = b"ERR bit is not an integer or out of range"
@@ -41,13 +40,13 @@ def setbit(client: Session, argv: list[bytes]) -> bytes:
     wanted = parse_integer(argv[3], _BAD_BIT)
     if wanted not in (0, 1):
         raise CommandError(_BAD_BIT)
-    db, key, slot = client.db, argv[1], client.slot
-    value = string_or_none(db.lookup_for_write(key, slot))
+    db, key = client.db, argv[1]
+    value = string_or_none(db.lookup_for_write(key))
     index, mask = offset >> 3, 0x80 >> (offset & 7)
     if value is None:
         bits = bytearray(index + 1)
         bits[index] = mask if wanted else 0
-        db.put(key, slot, bits)
+        db.put(key, bits)
         db.notify("$", b"setbit", key)
         return ZERO
     if isinstance(value, bytearray):
@@ -69,7 +68,7 @@ def setbit(client: Session, argv: list[bytes]) -> bytes:
 @command("getbit")
 def getbit(client: Session, argv: list[bytes]) -> bytes:
     offset = _parse_offset(client, argv[2])
-    value = string_or_none(client.db.lookup_for_read(argv[1], client.slot))
+    value = string_or_none(client.db.lookup_for_read(argv[1]))
     bits = b"" if value is None else content_of(value)
     return ONE if offset >> 3 < len(bits) and bits[offset >> 3] & 0x80 >> (offset & 7) else ZERO
 
@@ -114,7 +113,7 @@ def bitcount(client: Session, argv: list[bytes]) -> bytes:
     if _CHECKS_RANGE_FIRST.of(client.server.settings):
         _bitcount_range(client, argv)
         _unit(argv, 4)
-    value = string_or_none(client.db.lookup_for_read(argv[1], client.slot))
+    value = string_or_none(client.db.lookup_for_read(argv[1]))
     if value is None:
         return ZERO
     content = content_of(value)
@@ -132,7 +131,7 @@ def bitpos(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(b"ERR The bit argument must be 1 or 0.")
     if _CHECKS_RANGE_FIRST.of(client.server.settings):
         _bitpos_range(argv)
-    value = string_or_none(client.db.lookup_for_read(argv[1], client.slot))
+    value = string_or_none(client.db.lookup_for_read(argv[1]))
     if value is None:
         return MINUS_ONE if wanted else ZERO
     content = content_of(value)
@@ -153,14 +152,13 @@ def bitop(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(errors.SYNTAX)
     if operation == b"NOT" and len(argv) != 4:
         raise CommandError(b"ERR BITOP NOT must be called with a single source key.")
-    found = [string_or_none(db.lookup_for_read(key, key_slot(key))) for key in argv[3:]]
+    found = [string_or_none(db.lookup_for_read(key)) for key in argv[3:]]
     sources = [b"" if value is None else content_of(value) for value in found]
     result = bit_strings.invert(sources[0]) if operation == b"NOT" else bit_strings.combine(operation, sources)
-    slot = key_slot(target)
     if result:
-        db.put(target, slot, result)
+        db.put(target, result)
         db.notify("$", b"set", target)
-    elif db.lookup_for_write(target, slot) is not None:
-        db.delete(target, slot)
+    elif db.lookup_for_write(target) is not None:
+        db.delete(target)
         db.notify("g", b"del", target)
     return integer(len(result))

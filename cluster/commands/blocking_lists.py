@@ -15,7 +15,6 @@ from cluster.resp.encode import bulk, bulk_array
 from cluster.sessions.blocking import KeyWaiter, may_block, parse_deadline
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
 
 _Take = Callable[[bytes, ListValue], tuple[bytes, list[bytes]]]
 """Function ``take(key, value)`` that takes the elements and returns the reply and the command to replicate."""
@@ -32,7 +31,7 @@ def _run(
     """Take elements from the first key that has any, or block the client."""
     db = client.db
     for key in keys:
-        value = checked_list(db.lookup_for_write(key, key_slot(key)))
+        value = checked_list(db.lookup_for_write(key))
         if value is not None:
             reply, effect = take(key, value)
             client.propagated_commands = [effect]
@@ -57,7 +56,7 @@ def _pop(client: Session, argv: list[bytes], *, left: bool) -> bytes | None:
 
     def take(key: bytes, value: ListValue) -> tuple[bytes, list[bytes]]:
         element = value.pop_left() if left else value.pop_right()
-        after_removal(client, key, key_slot(key), value, 1, b"lpop" if left else b"rpop")
+        after_removal(client, key, value, 1, b"lpop" if left else b"rpop")
         return bulk_array((key, element)), [b"LPOP" if left else b"RPOP", key]
 
     deadline_ms, place = parse_deadline(client, argv[-1]), 0 if left else -1

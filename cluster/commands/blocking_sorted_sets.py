@@ -13,7 +13,6 @@ from cluster.resp.encode import array, bulk
 from cluster.sessions.blocking import KeyWaiter, may_block, parse_deadline
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
 
 _Take = Callable[[bytes, SortedSetValue], tuple[bytes, list[bytes]]]
 """Function ``take(key, value)`` that removes members and returns the reply and the command to replicate."""
@@ -23,7 +22,7 @@ def _run(client: Session, keys: list[bytes], deadline_ms: int | None, take: _Tak
     """Take members from the first key that has any, or block the client."""
     db = client.db
     for key in keys:
-        value = checked_sorted_set(db.lookup_for_write(key, key_slot(key)))
+        value = checked_sorted_set(db.lookup_for_write(key))
         if value is not None:
             reply, effect = take(key, value)
             client.propagated_commands = [effect]
@@ -44,7 +43,7 @@ def _run(client: Session, keys: list[bytes], deadline_ms: int | None, take: _Tak
 
 def _pop(client: Session, argv: list[bytes], *, greatest: bool) -> bytes | None:
     def take(key: bytes, value: SortedSetValue) -> tuple[bytes, list[bytes]]:
-        ((member, score),) = pop_members(client.db, key, key_slot(key), value, 1, greatest=greatest)
+        ((member, score),) = pop_members(client.db, key, value, 1, greatest=greatest)
         return array([bulk(key), bulk(member), client.encoder.double(score)]), [pop_word(greatest=greatest), key]
 
     return _run(client, argv[1:-1], parse_deadline(client, argv[-1]), take)

@@ -280,7 +280,7 @@ def cluster_flushslot(client: Session, argv: list[bytes]) -> bytes:
     for database in keyspace.databases:
         for key in database.table.slot_keys(slot, -1):
             keyspace.propagate(database.index, [b"UNLINK", key])
-            database.delete(key, slot, lazily=lazily)
+            database.delete(key, lazily=lazily)
             database.notify("g", b"del", key)
     client.propagated_commands = []
     return OK

@@ -90,8 +90,8 @@ def _scan_slot(db: Database, slot: int, position: int, count: int) -> tuple[int,
 
 def _is_visible(db: Database, key: bytes, wanted_type: bytes | None) -> bool:
     if wanted_type is None:
-        return db.exists(key, key_slot(key))
-    value = db.lookup_without_touch(key, key_slot(key))
+        return db.exists(key)
+    value = db.lookup_without_touch(key)
     return value is not None and values.type_name(value) == wanted_type
 
 

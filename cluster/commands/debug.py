@@ -31,7 +31,6 @@ from cluster.sessions.arguments import parse_bounded, parse_integer, read_double
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import REPLY_BUFFER_KEPT_MS, Session
-from cluster.slots.hashing import key_slot
 
 if TYPE_CHECKING:
     from cluster.gossip.state import Node
@@ -250,7 +249,7 @@ def _digest_value(client: Session, arguments: list[bytes]) -> bytes:
     db = client.db
     parts = []
     for key in arguments:
-        value = db.claim(key, key_slot(key))
+        value = db.claim(key)
         found = digest.EMPTY_DIGEST
         if value is not None:
             found = values.mix_value(found, value, expires=db.expire_at(key) is not None)
@@ -269,10 +268,9 @@ def _populate(client: Session, arguments: list[bytes]) -> bytes:
     dirty = db.keyspace.dirty
     for number in range(count):
         key = b"%b:%d" % (prefix, number)
-        slot = key_slot(key)
-        if db.claim(key, slot) is None:
+        if db.claim(key) is None:
             value = b"value:%d" % number
-            db.put(key, slot, value[:size].ljust(size, b"\0") if size else value)
+            db.put(key, value[:size].ljust(size, b"\0") if size else value)
     db.keyspace.collects_effects = collected
     db.keyspace.dirty = dirty
     client.propagated_commands = []
@@ -327,7 +325,7 @@ def _object(client: Session, arguments: list[bytes]) -> bytes:
 
 @subcommand(b"sdslen", 1)
 def _sdslen(client: Session, arguments: list[bytes]) -> bytes:
-    value = client.db.lookup_for_write(arguments[0], key_slot(arguments[0]))
+    value = client.db.lookup_for_write(arguments[0])
     if value is None:
         raise CommandError(errors.NO_SUCH_KEY)
     if not isinstance(value, (bytes, bytearray)) or values.encoding(value) == b"int":
@@ -358,7 +356,7 @@ def _htstats(client: Session, arguments: list[bytes]) -> bytes:
 def _htstats_key(client: Session, arguments: list[bytes]) -> bytes:
     if len(arguments) > _MOST_HTSTATS_ARGUMENTS.of(client.server.settings):
         raise _UnknownSubcommand
-    value = client.db.lookup_for_write(arguments[0], key_slot(arguments[0]))
+    value = client.db.lookup_for_write(arguments[0])
     if value is None:
         raise CommandError(errors.NO_SUCH_KEY)
     if reported_encoding(client, arguments[0], value) not in (b"hashtable", b"skiplist"):
@@ -370,7 +368,7 @@ def _htstats_key(client: Session, arguments: list[bytes]) -> bytes:
 def _listpack(client: Session, arguments: list[bytes]) -> bytes:
     """Print the entries of a value with a compact encoding in their order, one in each line."""
     key = arguments[0]
-    value = client.db.lookup_for_write(key, key_slot(key))
+    value = client.db.lookup_for_write(key)
     if value is None or not reported_encoding(client, key, value).startswith(b"listpack"):
         raise _other_layout(client, key, b"listpack")
     entries: Iterable[bytes | float] = value
@@ -390,7 +388,7 @@ def _quicklist(client: Session, arguments: list[bytes]) -> bytes:
 
 def _other_layout(client: Session, key: bytes, layout: bytes) -> CommandError:
     """Return the error for a question about Redis's memory layout, which does not apply here."""
-    if client.db.claim(key, key_slot(key)) is None:
+    if client.db.claim(key) is None:
         return CommandError(errors.NO_SUCH_KEY)
     return CommandError(b"ERR Not a %b encoded object." % layout)
 

@@ -34,7 +34,7 @@ _MAY_UNLINK_REPLACED = IN_NEWER
 @command("dump")
 def dump(client: Session, argv: list[bytes]) -> bytes:
     """Handle DUMP key."""
-    value = client.db.lookup_for_read(argv[1], client.slot)
+    value = client.db.lookup_for_read(argv[1])
     if value is None:
         return client.encoder.null
     return bulk(dump_value(value, client.server.settings))
@@ -111,10 +111,10 @@ def _restore_options(words: list[bytes]) -> RestoreOptions:
 
 def _restore(client: Session, argv: list[bytes], assembled: object = None) -> bytes:
     """Store the value of the payload, or else ``assembled``, which has arrived in pieces."""
-    key, db, slot = argv[1], client.db, client.slot
+    key, db = argv[1], client.db
     keyspace = db.keyspace
     options = _restore_options(argv[4:]) if len(argv) > 4 else _NO_OPTIONS
-    if not options.replace and db.exists(key, slot):
+    if not options.replace and db.exists(key):
         raise CommandError(errors.BUSYKEY)
     ttl_ms = 0 if argv[2] == b"0" else parse_integer(argv[2])
     if ttl_ms < 0:
@@ -126,7 +126,7 @@ def _restore(client: Session, argv: list[bytes], assembled: object = None) -> by
     if family is not None:
         client.server.replication.note_command_for(family, client)
 
-    replaced = options.replace and db.remove(key, slot)
+    replaced = options.replace and db.remove(key)
     expire_at_ms = ttl_ms
     if ttl_ms and not options.absolute_ttl:
         expire_at_ms = min(ttl_ms + keyspace.now_ms, INT64_MAX)
@@ -140,7 +140,7 @@ def _restore(client: Session, argv: list[bytes], assembled: object = None) -> by
             client.propagated_commands = [[b"UNLINK" if unlinks else b"DEL", key]]
         return OK
 
-    db.put(key, slot, value)
+    db.put(key, value)
     db.set_use(key, options.idle_seconds, options.frequency)
     if expire_at_ms:
         db.set_expiry(key, expire_at_ms)

@@ -8,7 +8,6 @@ from cluster.keyspace.database import Database, Value
 from cluster.resp.encode import integer
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
 
 
 @command("del", Flag.FAST_PATH)
@@ -29,9 +28,8 @@ def _delete(client: Session, argv: list[bytes], *, lazily: bool) -> bytes:
         if index == seen:
             seen = db.look_ahead(argv, index)
         key = argv[index]
-        slot = key_slot(key)
-        if db.exists(key, slot):
-            db.delete(key, slot, lazily=lazily)
+        if db.exists(key):
+            db.delete(key, lazily=lazily)
             db.notify("g", b"del", key)
             count += 1
     return integer(count)
@@ -47,13 +45,13 @@ def touch(client: Session, argv: list[bytes]) -> bytes:
     return _count(client.db, argv, client.db.lookup_for_read)
 
 
-def _count(db: Database, argv: list[bytes], look_up: Callable[[bytes, int], Value | None]) -> bytes:
+def _count(db: Database, argv: list[bytes], look_up: Callable[[bytes], Value | None]) -> bytes:
     count = 0
     seen = 1
     for index in range(1, len(argv)):
         if index == seen:
             seen = db.look_ahead(argv, index)
         key = argv[index]
-        if look_up(key, key_slot(key)) is not None:
+        if look_up(key) is not None:
             count += 1
     return integer(count)

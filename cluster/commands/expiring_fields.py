@@ -108,7 +108,7 @@ def _expire_at(value: HashValue, field: bytes) -> int | None:
 
 def _removed(client: Session, key: bytes, value: HashValue, fields: list[bytes], event: bytes) -> None:
     if not len(value):
-        client.db.remove(key, client.slot)
+        client.db.remove(key)
     client.db.members_removed(key, len(fields), "h", event)
 
 

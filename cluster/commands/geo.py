@@ -21,7 +21,6 @@ from cluster.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, integer
 from cluster.sessions.arguments import parse_double, parse_int32, parse_integer
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
 
 _UNITS_M: Final = {b"m": 1.0, b"km": 1000.0, b"ft": 0.3048, b"mi": 1609.34}
 _ADD_OPTIONS: Final = frozenset({b"NX", b"XX", b"CH"})
@@ -426,7 +425,7 @@ def geosearch(client: Session, argv: list[bytes]) -> bytes:
 
 @command("geosearchstore")
 def geosearchstore(client: Session, argv: list[bytes]) -> bytes:
-    source = checked_sorted_set(client.db.lookup_for_read(argv[2], key_slot(argv[2])))
+    source = checked_sorted_set(client.db.lookup_for_read(argv[2]))
     search = Search(client, source, is_geosearch=True, store_key=argv[1])
     search.parse_options(argv[3:])
     return _run(client, search, argv[0])

@@ -37,7 +37,7 @@ _INFINITE_WORDS: Final = frozenset({b"inf", b"infinity"})
 
 def hash_to_read(client: Session, key: bytes) -> HashValue | None:
     """Return the hash at ``key`` for a reading command. Raises CommandError (WRONGTYPE)."""
-    value = client.db.lookup_for_read(key, client.slot)
+    value = client.db.lookup_for_read(key)
     if value is None or isinstance(value, HashValue):
         return value
     raise CommandError(errors.WRONGTYPE)
@@ -48,7 +48,7 @@ def hash_to_change(client: Session, key: bytes, fields: list[bytes], found: obje
 
     ``found``: what a method of the table has returned, which may be the hash.
     """
-    value = found if isinstance(found, HashValue) else client.db.lookup_for_write(key, client.slot)
+    value = found if isinstance(found, HashValue) else client.db.lookup_for_write(key)
     if type(value) is ExpiringHash:
         delete_expired(client.db, key, value, fields)
         return value if len(value) else None
@@ -92,7 +92,7 @@ def set_fields(
         else:
             created += target.put(argv[index], argv[index + 1], settings)
     if value is None:
-        client.db.put(key, client.slot, target)
+        client.db.put(key, target)
         changes -= 1
     _changed(client, key, changes, event)
     return target, created
@@ -184,7 +184,7 @@ def hdel(client: Session, argv: list[bytes]) -> bytes:
             return ZERO
         removed = sum([value.remove(field) for field in argv[2:]])
         if not value:
-            db.remove(key, client.slot)
+            db.remove(key)
     if removed:
         db.members_removed(key, removed, "h", b"hdel")
     return integer(removed)

@@ -12,7 +12,6 @@ from cluster.keyspace.hyperloglog import CorruptedError
 from cluster.resp.encode import OK, ONE, ZERO, array, bulk, integer, simple
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
 
 _NOT_ONE: Final = b"WRONGTYPE Key is not a valid HyperLogLog string value."
 _CORRUPTED: Final = b"INVALIDOBJ Corrupted HLL object detected"
@@ -30,7 +29,7 @@ def _checked(value: Value | None) -> bytes | bytearray | None:
     return content
 
 
-def _mutable(client: Session, key: bytes, slot: int, content: bytes | bytearray) -> bytearray:
+def _mutable(client: Session, key: bytes, content: bytes | bytearray) -> bytearray:
     """Return the content as a bytearray; if it is none yet, replace the value by one (dbUnshareStringValue)."""
     if isinstance(content, bytearray):
         return content
@@ -41,13 +40,13 @@ def _mutable(client: Session, key: bytes, slot: int, content: bytes | bytearray)
 
 @command("pfadd")
 def pfadd(client: Session, argv: list[bytes]) -> bytes:
-    db, key, slot = client.db, argv[1], client.slot
-    found = _checked(db.lookup_for_write(key, slot))
+    db, key = client.db, argv[1]
+    found = _checked(db.lookup_for_write(key))
     if found is None:
         content = hyperloglog.new()
-        db.put(key, slot, content)
+        db.put(key, content)
     else:
-        content = _mutable(client, key, slot, found)
+        content = _mutable(client, key, found)
     try:
         updates = hyperloglog.add_many(content, argv[2:], client.server.settings.hll_sparse_max_bytes)
     except CorruptedError:
@@ -65,11 +64,11 @@ def pfcount(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 2:
         values = _union(client, argv[1:])[0]
         return _cardinality_reply(hyperloglog.estimate(values))
-    db, key, slot = client.db, argv[1], client.slot
-    found = _checked(db.lookup_for_read(key, slot))
+    db, key = client.db, argv[1]
+    found = _checked(db.lookup_for_read(key))
     if found is None:
         return ZERO
-    content = _mutable(client, key, slot, found)
+    content = _mutable(client, key, found)
     cardinality = hyperloglog.cached_cardinality(content)
     if cardinality is None:
         try:
@@ -96,7 +95,7 @@ def _union(client: Session, keys: list[bytes]) -> tuple[bytes, bool]:
     values = bytes(hyperloglog.REGISTER_COUNT)
     has_dense = False
     for key in keys:
-        content = _checked(client.db.lookup_for_read(key, key_slot(key)))
+        content = _checked(client.db.lookup_for_read(key))
         if content is None:
             continue
         has_dense = has_dense or content[4] == hyperloglog.DENSE
@@ -109,15 +108,15 @@ def _union(client: Session, keys: list[bytes]) -> tuple[bytes, bool]:
 
 @command("pfmerge")
 def pfmerge(client: Session, argv: list[bytes]) -> bytes:
-    db, key, slot = client.db, argv[1], client.slot
+    db, key = client.db, argv[1]
     values, has_dense = _union(client, argv[1:])
-    found = _checked(db.lookup_for_write(key, slot))
+    found = _checked(db.lookup_for_write(key))
     if found is None:
         content = hyperloglog.new()
-        db.put(key, slot, content)
+        db.put(key, content)
         db.keyspace.dirty -= 1
     else:
-        content = _mutable(client, key, slot, found)
+        content = _mutable(client, key, found)
     if has_dense:
         hyperloglog.make_dense(content)
     hyperloglog.store(content, values, client.server.settings.hll_sparse_max_bytes)
@@ -131,11 +130,11 @@ def pfmerge(client: Session, argv: list[bytes]) -> bytes:
 
 @command("pfdebug")
 def pfdebug(client: Session, argv: list[bytes]) -> bytes:
-    db, key, slot = client.db, argv[2], client.slot
-    found = _checked(db.lookup_for_write(key, slot))
+    db, key = client.db, argv[2]
+    found = _checked(db.lookup_for_write(key))
     if found is None:
         raise CommandError(b"ERR The specified key does not exist")
-    content = _mutable(client, key, slot, found)
+    content = _mutable(client, key, found)
     word = argv[1].lower()
     if word not in (b"getreg", b"decode", b"encoding", b"todense"):
         raise CommandError(b"ERR Unknown PFDEBUG subcommand '%b'" % argv[1].partition(b"\0")[0])

@@ -33,7 +33,6 @@ from cluster.sessions.help import help_reply
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.scanning import parse_cursor, parse_scan_options
 from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
 
 # Types and random keys ------------------------------------------------------------------------------------------------
 _SHARES_INTEGERS: Final = IN_REDIS
@@ -43,7 +42,7 @@ _SCAN_PEEKS_AT_TYPE = IN_VALKEY
 
 @command("type")
 def type_(client: Session, argv: list[bytes]) -> bytes:
-    value = client.db.lookup_without_touch(argv[1], client.slot)
+    value = client.db.lookup_without_touch(argv[1])
     return simple(b"none" if value is None else values.type_name(value))
 
 
@@ -77,7 +76,7 @@ def pexpiretime(client: Session, argv: list[bytes]) -> bytes:
 
 def _time_to_live(client: Session, key: bytes, *, in_seconds: bool, absolute: bool) -> bytes:
     db = client.db
-    if db.lookup_without_touch(key, client.slot) is None:
+    if db.lookup_without_touch(key) is None:
         return MINUS_TWO
     at_ms = db.expire_at(key)
     if at_ms is None:
@@ -140,7 +139,7 @@ def _expire(client: Session, argv: list[bytes], *, in_seconds: bool, relative_to
         command=client.server.commands.find(argv[0]).name,  # type: ignore[union-attr]
     )
     db, key = client.db, argv[1]
-    if db.claim(key, client.slot) is None or not expire_condition_holds(conditions, db.expire_at(key), at_ms):
+    if db.claim(key) is None or not expire_condition_holds(conditions, db.expire_at(key), at_ms):
         return ZERO
     if client.is_already_expired(at_ms):
         expire_by_command(client, key)
@@ -156,7 +155,7 @@ def _expire(client: Session, argv: list[bytes], *, in_seconds: bool, relative_to
 @command("persist")
 def persist(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
-    if db.claim(key, client.slot) is None or not db.persist(key):
+    if db.claim(key) is None or not db.persist(key):
         return ZERO
     db.changed(key)
     db.notify("g", b"persist", key)
@@ -178,29 +177,28 @@ def renamenx(client: Session, argv: list[bytes]) -> bytes:
 
 def _rename(client: Session, argv: list[bytes], *, only_if_absent: bool) -> bool:
     db, source, target = client.db, argv[1], argv[2]
-    source_slot, target_slot = key_slot(source), key_slot(target)
-    value = db.claim(source, source_slot)
+    value = db.claim(source)
     if value is None:
         raise CommandError(errors.NO_SUCH_KEY)
     if source == target:
         return not only_if_absent
-    if db.claim(target, target_slot) is not None and only_if_absent:
+    if db.claim(target) is not None and only_if_absent:
         return False
     at_ms, frequency = db.expire_at(source), db.table.frequency(source)
     client.server.blocking.key_changed(db, target)  # As in Redis, the new key is served first.
-    db.remove(source, source_slot)
+    db.remove(source)
     db.touched(source)
-    _place(db, target, target_slot, value, at_ms)
+    _place(db, target, value, at_ms)
     db.set_use(target, None, frequency)
     db.notify("g", b"rename_from", source)
     db.notify("g", b"rename_to", target)
     return True
 
 
-def _place(db: Database, key: bytes, slot: int, value: Value, at_ms: int | None) -> None:
+def _place(db: Database, key: bytes, value: Value, at_ms: int | None) -> None:
     """Store a value with its expiry time under ``key``, after removing the old value."""
-    db.remove(key, slot)
-    db.put(key, slot, value)
+    db.remove(key)
+    db.put(key, value)
     if at_ms is not None:
         db.set_expiry(key, at_ms)
 
@@ -239,11 +237,10 @@ def copy(client: Session, argv: list[bytes]) -> bytes:
     source, target = argv[1], argv[2]
     if db is target_db and source == target:
         raise CommandError(errors.SAME_OBJECT)
-    value = db.lookup_for_read(source, key_slot(source))
-    target_slot = key_slot(target)
-    if value is None or (target_db.claim(target, target_slot) is not None and not replace):
+    value = db.lookup_for_read(source)
+    if value is None or (target_db.claim(target) is not None and not replace):
         return ZERO
-    _place(target_db, target, target_slot, values.copy(value), db.expire_at(source))
+    _place(target_db, target, values.copy(value), db.expire_at(source))
     target_db.notify("g", b"copy_to", target)
     return ONE
 
@@ -252,17 +249,17 @@ def copy(client: Session, argv: list[bytes]) -> bytes:
 def move(client: Session, argv: list[bytes]) -> bytes:
     if forbids_other_databases(client):
         raise CommandError(b"ERR MOVE is not allowed in cluster mode")
-    db, key, slot = client.db, argv[1], client.slot
+    db, key = client.db, argv[1]
     target_db = db.keyspace.databases[database_index(client, argv[2])]
     if target_db is db:
         raise CommandError(errors.SAME_OBJECT)
-    value = db.claim(key, slot)
-    if value is None or target_db.claim(key, slot) is not None:
+    value = db.claim(key)
+    if value is None or target_db.claim(key) is not None:
         return ZERO
     at_ms = db.expire_at(key)
-    _place(target_db, key, slot, value, at_ms)
+    _place(target_db, key, value, at_ms)
     target_db.set_use(key, None, db.table.frequency(key))
-    db.remove(key, slot)
+    db.remove(key)
     db.touched(key)
     db.notify("g", b"move_from", key)
     target_db.notify("g", b"move_to", key)
@@ -298,10 +295,10 @@ def scan(client: Session, argv: list[bytes]) -> bytes:
     for key in found:
         # As in Redis, checking the type counts as a read.
         if wanted_type is None:
-            if db.exists(key, key_slot(key)):
+            if db.exists(key):
                 visible.append(key)
             continue
-        value = db.lookup_without_touch(key, key_slot(key))
+        value = db.lookup_without_touch(key)
         if value is not None and values.type_name(value) == wanted_type:
             visible.append(key)
     return array([bulk(b"%d" % cursor), bulk_array(visible) if visible else EMPTY_ARRAY])
@@ -424,9 +421,9 @@ def _object(client: Session, argv: list[bytes]) -> Value | None:
 
     This does not count as a use of the key. A missing key counts as a miss but raises no keymiss event.
     """
-    db, key, slot = client.db, argv[2], key_slot(argv[2])
-    if db.exists(key, slot):
-        return db.lookup_without_touch(key, slot)
+    db, key = client.db, argv[2]
+    if db.exists(key):
+        return db.lookup_without_touch(key)
     db.keyspace.misses += 1
     return None
 

@@ -23,7 +23,6 @@ from cluster.resp.encode import array, bulk, integer
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
 
 _CELL_BYTES = 4
 """Cell size of Redis's table. Requests whose table would be too large are refused."""
@@ -71,7 +70,7 @@ def lcs(client: Session, argv: list[bytes]) -> bytes:
 
 def _string(client: Session, key: bytes) -> bytes | None:
     """Return the content of a string key, empty if the key is missing; None for another type."""
-    value = client.db.lookup_for_read(key, key_slot(key))
+    value = client.db.lookup_for_read(key)
     if value is None:
         return b""
     return to_bytes(value) if is_string(value) else None

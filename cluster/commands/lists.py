@@ -15,7 +15,6 @@ from cluster.resp.encode import EMPTY_ARRAY, MINUS_ONE, OK, ZERO, array, bulk, b
 from cluster.sessions.arguments import parse_integer, parse_pop
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
 
 _BAD_RANK: Final = (
     b"ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start "
@@ -33,7 +32,7 @@ def checked_list(value: object) -> ListValue | None:
 
 
 def _lookup_for_read(client: Session, key: bytes) -> ListValue | None:
-    return checked_list(client.db.lookup_for_read(key, client.slot))
+    return checked_list(client.db.lookup_for_read(key))
 
 
 def _found(client: Session, key: bytes, found: object) -> ListValue | None:
@@ -45,7 +44,7 @@ def _found(client: Session, key: bytes, found: object) -> ListValue | None:
 
 
 def _lookup_for_write(client: Session, key: bytes) -> ListValue | None:
-    return checked_list(client.db.lookup_for_write(key, client.slot))
+    return checked_list(client.db.lookup_for_write(key))
 
 
 def _range(value: ListValue, start: int, end: int) -> tuple[int, int]:
@@ -76,7 +75,7 @@ def _push(client: Session, argv: list[bytes], *, left: bool, only_existing: bool
         if db.keyspace.notifier is not None:
             db.notify("l", b"lpush" if left else b"rpush", key)
         return integer(found)
-    value = found if type(found) is ListValue else db.lookup_for_write(key, client.slot)
+    value = found if type(found) is ListValue else db.lookup_for_write(key)
     if type(value) is ListValue:
         if left:
             value.push_left(argv, 2)
@@ -89,7 +88,7 @@ def _push(client: Session, argv: list[bytes], *, left: bool, only_existing: bool
         return ZERO
     else:
         value = ListValue.of(argv[:1:-1] if left else argv[2:])
-        db.put(key, client.slot, value)
+        db.put(key, value)
         db.keyspace.dirty += len(argv) - 3
     value.check_growth(settings, _ENCODE)
     if db.keyspace.notifier is not None:
@@ -152,7 +151,7 @@ def lset(client: Session, argv: list[bytes]) -> bytes:
 # Removing -------------------------------------------------------------------------------------------------------
 
 
-def after_removal(client: Session, key: bytes, slot: int, value: ListValue, count: int, event: bytes) -> None:
+def after_removal(client: Session, key: bytes, value: ListValue, count: int, event: bytes) -> None:
     """Count the changes, publish the keyspace event, and delete the key if the list is empty."""
     db = client.db
     if db.keyspace.notifier is not None:
@@ -161,7 +160,7 @@ def after_removal(client: Session, key: bytes, slot: int, value: ListValue, coun
         value.check_shrinkage(client.server.settings)
         db.changed(key, count)
     else:
-        db.delete(key, slot)
+        db.delete(key)
         db.keyspace.dirty += count - 1
         db.notify("g", b"del", key)
 
@@ -180,7 +179,7 @@ def _pop(client: Session, argv: list[bytes], *, left: bool) -> bytes:
         if value is None:
             return client.encoder.null
         element = value.pop_left() if left else value.pop_right()
-        after_removal(client, key, client.slot, value, 1, b"lpop" if left else b"rpop")
+        after_removal(client, key, value, 1, b"lpop" if left else b"rpop")
         return bulk(element)
     count = parse_integer(argv[2], errors.OUT_OF_RANGE_POSITIVE)
     if count < 0:
@@ -190,13 +189,13 @@ def _pop(client: Session, argv: list[bytes], *, left: bool) -> bytes:
         return client.encoder.null_array
     if count == 0:
         return EMPTY_ARRAY
-    return bulk_array(_take(client, key, client.slot, value, count, left=left))
+    return bulk_array(_take(client, key, value, count, left=left))
 
 
-def _take(client: Session, key: bytes, slot: int, value: ListValue, count: int, *, left: bool) -> list[bytes]:
+def _take(client: Session, key: bytes, value: ListValue, count: int, *, left: bool) -> list[bytes]:
     """Remove up to ``count`` elements from one side, then do what :func:`after_removal` does."""
     taken = value.pop_many_left(count) if left else value.pop_many_right(count)
-    after_removal(client, key, slot, value, len(taken), b"lpop" if left else b"rpop")
+    after_removal(client, key, value, len(taken), b"lpop" if left else b"rpop")
     return taken
 
 
@@ -221,7 +220,7 @@ class PopRequest:
 
     def take(self, client: Session, key: bytes, value: ListValue) -> tuple[bytes, list[bytes]]:
         """Remove elements from the list at ``key``; return the reply and the command to replicate."""
-        taken = _take(client, key, key_slot(key), value, self.count, left=self.left)
+        taken = _take(client, key, value, self.count, left=self.left)
         effect = [b"LPOP" if self.left else b"RPOP", key, b"%d" % len(taken)]
         return array([bulk(key), bulk_array(taken)]), effect
 
@@ -230,7 +229,7 @@ class PopRequest:
 def lmpop(client: Session, argv: list[bytes]) -> bytes:
     request = PopRequest(argv[1:])
     for key in request.keys:
-        value = checked_list(client.db.lookup_for_write(key, key_slot(key)))
+        value = checked_list(client.db.lookup_for_write(key))
         if value is not None:
             reply, effect = request.take(client, key, value)
             client.propagated_commands = [effect]
@@ -253,7 +252,7 @@ def lrem(client: Session, argv: list[bytes]) -> bytes:
         return ZERO
     removed = value.remove(argv[3], count)
     if removed:
-        after_removal(client, key, client.slot, value, removed, b"lrem")
+        after_removal(client, key, value, removed, b"lrem")
     return integer(removed)
 
 
@@ -266,7 +265,7 @@ def ltrim(client: Session, argv: list[bytes]) -> bytes:
     before = len(value)
     first, stop = _range(value, start, end)
     value.trim(first, stop)
-    after_removal(client, argv[1], client.slot, value, before - len(value), b"ltrim")
+    after_removal(client, argv[1], value, before - len(value), b"ltrim")
     return OK
 
 
@@ -283,8 +282,8 @@ def move_element(
     to_left: bool,
 ) -> bytes:
     """Move an element to another list or within the same one, and return it. Raises CommandError (WRONGTYPE)."""
-    db, source_slot, target_slot = client.db, key_slot(source_key), key_slot(target_key)
-    target = checked_list(db.lookup_for_write(target_key, target_slot))
+    db = client.db
+    target = checked_list(db.lookup_for_write(target_key))
     element = source.pop_left() if from_left else source.pop_right()
     is_new = target is None
     if target is None:
@@ -295,12 +294,12 @@ def move_element(
         target.push_right([element])
     target.check_growth(client.server.settings, _ENCODE)
     if is_new:
-        db.put(target_key, target_slot, target)
+        db.put(target_key, target)
         db.keyspace.dirty -= 1
     else:
         db.changed(target_key, 0)
     db.notify("l", b"lpush" if to_left else b"rpush", target_key)
-    after_removal(client, source_key, source_slot, source, 1, b"lpop" if from_left else b"rpop")
+    after_removal(client, source_key, source, 1, b"lpop" if from_left else b"rpop")
     return element
 
 
@@ -314,7 +313,7 @@ def _move(client: Session, argv: list[bytes], *, from_left: bool, to_left: bool)
         db.notify("l", b"lpush" if to_left else b"rpush", target_key)
         db.members_removed(source_key, 1, "l", b"lpop" if from_left else b"rpop")
         return bulk(found[0])
-    source = checked_list(client.db.lookup_for_write(argv[1], key_slot(argv[1])))
+    source = checked_list(client.db.lookup_for_write(argv[1]))
     if source is None:
         return client.encoder.null
     return bulk(move_element(client, argv[1], argv[2], source, from_left=from_left, to_left=to_left))

@@ -107,7 +107,7 @@ def migrate(client: Session, argv: list[bytes]) -> bytes | None:
     """
     migration = _parse(client, argv)
     client.propagated_commands = []  # The DEL is added for the keys that were moved.
-    keys = [key for key in migration.keys if client.db.lookup_without_touch(key, key_slot(key)) is not None]
+    keys = [key for key in migration.keys if client.db.lookup_without_touch(key) is not None]
     if not keys:
         return NO_KEY
     keys.reverse()
@@ -250,7 +250,7 @@ def _delete_accepted(client: Session, migration: Migration, database: Database, 
     frees_later = len(moved.data) > SLICE_BYTES or moved.steps is not None
     deleted: list[bytes] = []
     for key in moved.accepted:
-        if database.delete(key, key_slot(key), lazily=frees_later):  # MIGRATE KEYS may name a key twice.
+        if database.delete(key, lazily=frees_later):  # MIGRATE KEYS may name a key twice.
             database.notify("g", b"del", key)
             deleted.append(key)
     if deleted:

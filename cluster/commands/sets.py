@@ -24,7 +24,6 @@ from cluster.sessions.scanning import (
     scan_step,
 )
 from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
 
 _REBUILD_FACTOR: Final = 5
 """SPOP builds a new set if fewer members stay than a fifth of those it removes (SPOP_MOVE_STRATEGY_MUL)."""
@@ -32,9 +31,9 @@ _MEMBERS_PER_SREM: Final = changed_after_7_0(1, 1024)
 _SPOP_MAY_UNLINK: Final = IN_NEWER
 
 
-def _lookup_for_read(client: Session, key: bytes, slot: int) -> SetValue | None:
+def _lookup_for_read(client: Session, key: bytes) -> SetValue | None:
     """Return the set at ``key`` for a reading command. Raises CommandError (WRONGTYPE)."""
-    value = client.db.lookup_for_read(key, slot)
+    value = client.db.lookup_for_read(key)
     if value is None or type(value) is SetValue:
         return value
     raise CommandError(errors.WRONGTYPE)
@@ -45,7 +44,7 @@ def _found(client: Session, key: bytes, found: object) -> SetValue | None:
     if type(found) is SetValue:
         client.db.keyspace.hits += 1
         return found
-    return _lookup_for_read(client, key, client.slot)
+    return _lookup_for_read(client, key)
 
 
 def _checked(value: object) -> SetValue | None:
@@ -71,7 +70,7 @@ def sadd(client: Session, argv: list[bytes]) -> bytes:
     if type(found) is int:
         added = found
     else:
-        value = found if type(found) is SetValue else _checked(db.lookup_for_write(key, client.slot))
+        value = found if type(found) is SetValue else _checked(db.lookup_for_write(key))
         target = SetValue() if value is None else value
         # Reading the setting takes about as long as adding a member, and a hashtable needs no limit.
         most_integers = 0 if target.integers is None else settings.set_max_intset_entries
@@ -80,7 +79,7 @@ def sadd(client: Session, argv: list[bytes]) -> bytes:
             added += target.add(argv[index], most_integers)
         if value is None:
             target.choose_encoding(settings)
-            db.put(key, client.slot, target)
+            db.put(key, target)
             db.keyspace.dirty -= 1  # It is counted below.
         elif added and target.is_listpack:
             target.check_growth(argv[2:], settings)
@@ -99,29 +98,28 @@ def srem(client: Session, argv: list[bytes]) -> bytes:
     if type(found) is int:
         removed = found
     else:
-        value = found if type(found) is SetValue else _checked(db.lookup_for_write(key, client.slot))
+        value = found if type(found) is SetValue else _checked(db.lookup_for_write(key))
         if value is None:
             return ZERO
         removed = sum([value.remove(member) for member in argv[2:]])
         if not value:
-            db.remove(key, client.slot)
+            db.remove(key)
     if removed:
         db.members_removed(key, removed, "s", b"srem")
     return integer(removed)
 
 
-def _after_removal(client: Session, key: bytes, slot: int, value: SetValue, event: bytes) -> None:
+def _after_removal(client: Session, key: bytes, value: SetValue, event: bytes) -> None:
     """Count one change, publish the keyspace event, and delete the key if the set is empty."""
     if not value:
-        client.db.remove(key, slot)
+        client.db.remove(key)
     client.db.members_removed(key, 1, "s", event)
 
 
 @command("smove")
 def smove(client: Session, argv: list[bytes]) -> bytes:
     db, source_key, target_key, member = client.db, argv[1], argv[2], argv[3]
-    source_slot, target_slot = key_slot(source_key), key_slot(target_key)
-    found, other = db.lookup_for_write(source_key, source_slot), db.lookup_for_write(target_key, target_slot)
+    found, other = db.lookup_for_write(source_key), db.lookup_for_write(target_key)
     if found is None:
         return ZERO
     source, target = _checked(found), _checked(other)
@@ -130,12 +128,12 @@ def smove(client: Session, argv: list[bytes]) -> bytes:
         return ONE if member in source else ZERO
     if not source.remove(member):
         return ZERO
-    _after_removal(client, source_key, source_slot, source, b"srem")
+    _after_removal(client, source_key, source, b"srem")
     settings = client.server.settings
     if target is None:
         target = SetValue.of([member], settings.set_max_intset_entries)
         target.choose_encoding(settings)
-        db.put(target_key, target_slot, target)
+        db.put(target_key, target)
     elif target.add(member, settings.set_max_intset_entries):
         target.check_growth([member], settings)
         db.changed(target_key)
@@ -157,12 +155,12 @@ def spop(client: Session, argv: list[bytes]) -> bytes:
         place = int(rng.random() * found)
         member: bytes = db.table.pop(key, SET, place, place)[0]
     else:
-        value = found if type(found) is SetValue else _checked(db.lookup_for_write(key, client.slot))
+        value = found if type(found) is SetValue else _checked(db.lookup_for_write(key))
         if value is None:
             return client.encoder.null
         member = value.pop_random(rng)
         if not value:
-            db.remove(key, client.slot)
+            db.remove(key)
     if db.keyspace.collects_effects:
         client.propagated_commands = [[b"SREM", key, member]]
     db.members_removed(key, 1, "s", b"spop")
@@ -170,17 +168,17 @@ def spop(client: Session, argv: list[bytes]) -> bytes:
 
 
 def _spop_several(client: Session, argv: list[bytes]) -> bytes:
-    db, key, slot = client.db, argv[1], client.slot
+    db, key = client.db, argv[1]
     count = parse_integer(argv[2], errors.OUT_OF_RANGE_POSITIVE)
     if count < 0:
         raise CommandError(errors.OUT_OF_RANGE_POSITIVE)
-    value = _checked(db.lookup_for_write(key, slot))
+    value = _checked(db.lookup_for_write(key))
     if value is None or count == 0:
         return _set_reply(client, [])
     size = len(value)
     if count >= size:
         db.keyspace.hits += 1  # Redis handles this case as a SUNION of the key, which counts a hit.
-        db.delete(key, slot)
+        db.delete(key)
         db.keyspace.dirty += size - 1
         db.notify("s", b"spop", key)
         db.notify("g", b"del", key)
@@ -200,7 +198,7 @@ def _spop_several(client: Session, argv: list[bytes]) -> bytes:
         popped = list(value)
         rest = SetValue.of(kept, client.server.settings.set_max_intset_entries)
         rest.choose_encoding(client.server.settings)
-        db.put(key, slot, rest, keep_ttl=True)
+        db.put(key, rest, keep_ttl=True)
         db.keyspace.dirty += count - 1
     db.notify("s", b"spop", key)
     step = _MEMBERS_PER_SREM.of(client.server.settings)
@@ -223,7 +221,7 @@ def sismember(client: Session, argv: list[bytes]) -> bytes:
 
 @command("smismember")
 def smismember(client: Session, argv: list[bytes]) -> bytes:
-    value = _lookup_for_read(client, argv[1], client.slot)
+    value = _lookup_for_read(client, argv[1])
     if value is None:
         return array([ZERO] * (len(argv) - 2))
     return array([ONE if member in value else ZERO for member in argv[2:]])
@@ -244,12 +242,12 @@ def srandmember(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 3:
         raise CommandError(errors.SYNTAX)
     if len(argv) == 2:
-        value = _lookup_for_read(client, argv[1], client.slot)
+        value = _lookup_for_read(client, argv[1])
         if value is None:
             return client.encoder.null
         return bulk(value.random_member(client.server.rng))
     count = parse_draw_count(argv[2])
-    value = _lookup_for_read(client, argv[1], client.slot)
+    value = _lookup_for_read(client, argv[1])
     if value is None or count == 0:
         return EMPTY_ARRAY
     check_repeated_draws(client, count)
@@ -260,7 +258,7 @@ def srandmember(client: Session, argv: list[bytes]) -> bytes:
 @command("sscan")
 def sscan(client: Session, argv: list[bytes]) -> bytes:
     cursor = parse_cursor(client, argv[2])
-    value = _lookup_for_read(client, argv[1], client.slot)
+    value = _lookup_for_read(client, argv[1])
     if value is None:
         return EMPTY_SCAN
     options = parse_scan_options(client, b"SSCAN", argv[3:])
@@ -273,7 +271,7 @@ def sscan(client: Session, argv: list[bytes]) -> bytes:
 
 def _lookup_all_for_read(client: Session, keys: list[bytes]) -> list[SetValue | None]:
     """Return the sets at several keys. Raises CommandError (WRONGTYPE)."""
-    return [_lookup_for_read(client, key, key_slot(key)) for key in keys]
+    return [_lookup_for_read(client, key) for key in keys]
 
 
 def _intersect(client: Session, keys: list[bytes], most: int | None = None) -> list[bytes]:
@@ -296,13 +294,13 @@ def _subtract(client: Session, keys: list[bytes]) -> SetValue:
 
 def _store(client: Session, key: bytes, result: SetValue, event: bytes) -> bytes:
     """Store the result of a ...STORE command at ``key``; an empty result deletes the key."""
-    db, slot = client.db, key_slot(key)
+    db = client.db
     if result:
         result.choose_encoding(client.server.settings)
-        db.put(key, slot, result)
+        db.put(key, result)
         db.notify("s", event, key)
-    elif db.claim(key, slot) is not None:
-        db.delete(key, slot)
+    elif db.claim(key) is not None:
+        db.delete(key)
         db.notify("g", b"del", key)
     return integer(len(result))
 

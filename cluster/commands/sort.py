@@ -128,7 +128,7 @@ def _look_up(client: Session, pattern: bytes, element: bytes) -> bytes | None:
     if arrow >= 0 and arrow + 2 < len(seen):
         field, end = pattern[arrow + 2 :], arrow
     key = pattern[:star] + element + pattern[star + 1 : end]
-    value = client.db.lookup_for_read(key, key_slot(key))
+    value = client.db.lookup_for_read(key)
     if field is None:
         return to_bytes(value) if is_string(value) else None
     if type(value) is ExpiringHash:
@@ -227,7 +227,7 @@ def _select(client: Session, value: Any, options: _Options) -> list[bytes]:
 
 def _sort(client: Session, argv: list[bytes], *, may_store: bool) -> bytes:
     options = _parse_options(client, argv, may_store=may_store)
-    value = client.db.lookup_for_read(argv[1], client.slot)
+    value = client.db.lookup_for_read(argv[1])
     if value is None:
         value = ListValue()
     elif type(value) not in (ListValue, SetValue, SortedSetValue):
@@ -248,15 +248,15 @@ def _sort(client: Session, argv: list[bytes], *, may_store: bool) -> bytes:
 
 
 def _store(client: Session, elements: list[bytes], options: _Options, target: bytes) -> bytes:
-    db, slot = client.db, key_slot(target)
+    db = client.db
     if options.get:
         elements = [_look_up(client, pattern, element) or b"" for element in elements for pattern in options.get]
     if elements:
-        db.put(target, slot, list_of(elements, client.server.settings))
+        db.put(target, list_of(elements, client.server.settings))
         db.keyspace.dirty += len(elements) - 1
         db.notify("l", b"sortstore", target)
-    elif db.claim(target, slot) is not None:
-        db.delete(target, slot)
+    elif db.claim(target) is not None:
+        db.delete(target)
         db.notify("g", b"del", target)
     return integer(len(elements))
 

@@ -23,7 +23,6 @@ from cluster.resp.encode import EMPTY_ARRAY, bulk_array, integer
 from cluster.sessions.arguments import parse_double, parse_integer
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
 
 Aggregate = Callable[[float, float], float]
 
@@ -97,7 +96,7 @@ class Request:
         if count > len(words) - 1:
             raise CommandError(errors.SYNTAX)
         for key in words[1 : count + 1]:
-            value = client.db.lookup_for_read(key, key_slot(key))
+            value = client.db.lookup_for_read(key)
             if value is not None and type(value) is not SortedSetValue and type(value) is not SetValue:
                 raise CommandError(errors.WRONGTYPE)
             self.sources.append(Source(value))

@@ -30,7 +30,6 @@ from cluster.resp.encode import EMPTY_ARRAY, ZERO, bulk_array, integer
 from cluster.sessions.arguments import parse_integer, strtod
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
 
 Span = tuple[int, int]
 """A half-open range of ranks; empty if the second is not greater than the first."""
@@ -355,12 +354,12 @@ def store_result(client: Session, key: bytes, scores: dict[bytes, float], event:
 
     ``changes`` is the number of changes to count for snapshots.
     """
-    db, slot = client.db, key_slot(key)
+    db = client.db
     if scores:
-        db.put(key, slot, SortedSetValue.of(scores, client.server.settings))
+        db.put(key, SortedSetValue.of(scores, client.server.settings))
         db.keyspace.dirty += changes - 1
         db.notify("z", event, key)
-    elif db.delete(key, slot):  # An expired key counts too: no lookup has deleted it yet.
+    elif db.delete(key):  # An expired key counts too: no lookup has deleted it yet.
         db.notify("g", b"del", key)
     return integer(len(scores))
 
@@ -369,7 +368,7 @@ def store_result(client: Session, key: bytes, scores: dict[bytes, float], event:
 def zrangestore(client: Session, argv: list[bytes]) -> bytes:
     selection = Selection()
     selection.parse(argv[3:], storing=True)
-    value = checked_sorted_set(client.db.lookup_for_read(argv[2], key_slot(argv[2])))
+    value = checked_sorted_set(client.db.lookup_for_read(argv[2]))
     found = {} if value is None else dict(zip(*selection.select(value), strict=True))
     return store_result(client, argv[1], found, b"zrangestore")
 
@@ -406,12 +405,12 @@ def _remove(client: Session, argv: list[bytes], order: Order, event: bytes) -> b
         if removed:
             db.members_removed(key, removed, "z", event)
         return integer(removed)
-    value = size if type(size) is SortedSetValue else checked_sorted_set(db.lookup_for_write(key, client.slot))
+    value = size if type(size) is SortedSetValue else checked_sorted_set(db.lookup_for_write(key))
     if value is None:
         return ZERO
     removed = value.remove_span(*wanted.span(value, descending=False))
     if removed:
-        after_removal(db, key, client.slot, value, removed, event)
+        after_removal(db, key, value, removed, event)
     return integer(removed)
 
 

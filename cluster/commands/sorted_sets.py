@@ -31,7 +31,6 @@ from cluster.sessions.scanning import (
     scan_step,
 )
 from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
 
 _NX, _XX, _GT, _LT, _CH, _INCR = (1 << bit for bit in range(6))
 _OPTIONS: Final = {b"NX": _NX, b"XX": _XX, b"GT": _GT, b"LT": _LT, b"CH": _CH, b"INCR": _INCR}
@@ -50,7 +49,7 @@ def checked_sorted_set(value: object) -> SortedSetValue | None:
 
 def read_sorted_set(client: Session, key: bytes) -> SortedSetValue | None:
     """Return the sorted set at the request's first key for a reading command. Raises CommandError (WRONGTYPE)."""
-    value = client.db.lookup_for_read(key, client.slot)
+    value = client.db.lookup_for_read(key)
     if value is None or type(value) is SortedSetValue:
         return value
     raise CommandError(errors.WRONGTYPE)
@@ -65,16 +64,16 @@ def found_sorted_set(client: Session, key: bytes, found: object) -> SortedSetVal
 
 
 def _lookup_for_write(client: Session, key: bytes) -> SortedSetValue | None:
-    value = client.db.lookup_for_write(key, client.slot)
+    value = client.db.lookup_for_write(key)
     if value is None or type(value) is SortedSetValue:
         return value
     raise CommandError(errors.WRONGTYPE)
 
 
-def after_removal(db: Database, key: bytes, slot: int, value: SortedSetValue, removed: int, event: bytes) -> None:
+def after_removal(db: Database, key: bytes, value: SortedSetValue, removed: int, event: bytes) -> None:
     """Count the removed members, publish the keyspace event, and delete the key if the sorted set is empty."""
     if not value.scores:
-        db.remove(key, slot)
+        db.remove(key)
     db.members_removed(key, removed, "z", event)
 
 
@@ -157,7 +156,7 @@ def _add(client: Session, argv: list[bytes], flags: int, value: SortedSetValue |
         result = score
     if added or updated:
         if is_new:
-            db.put(key, client.slot, value)
+            db.put(key, value)
             db.keyspace.dirty -= 1  # It is counted below.
         db.changed(key, added + updated)
         if db.keyspace.notifier is not None:
@@ -181,7 +180,7 @@ def _add_one(client: Session, argv: list[bytes], score: float) -> bytes:
         value = current if type(current) is SortedSetValue else _lookup_for_write(client, key)
         if value is None:
             value = SortedSetValue()
-            db.put(key, client.slot, value)
+            db.put(key, value)
             db.keyspace.dirty -= 1  # It is counted below.
         current = value.score(member)
         if current is None:
@@ -229,7 +228,7 @@ def zrem(client: Session, argv: list[bytes]) -> bytes:
         return ZERO
     removed = sum([value.remove(member) for member in argv[2:]])
     if removed:
-        after_removal(db, key, client.slot, value, removed, b"zrem")
+        after_removal(db, key, value, removed, b"zrem")
     return integer(removed)
 
 
@@ -350,12 +349,12 @@ def zrandmember(client: Session, argv: list[bytes]) -> bytes:
 
 
 def pop_members(
-    db: Database, key: bytes, slot: int, value: SortedSetValue, count: int, *, greatest: bool
+    db: Database, key: bytes, value: SortedSetValue, count: int, *, greatest: bool
 ) -> list[tuple[bytes, float]]:
     """Remove up to ``count`` members, at least one, from one end of the sorted set."""
     count = min(count, len(value))
     taken = value.pop(count, greatest=greatest)
-    after_removal(db, key, slot, value, count, b"zpopmax" if greatest else b"zpopmin")
+    after_removal(db, key, value, count, b"zpopmax" if greatest else b"zpopmin")
     return taken
 
 
@@ -372,7 +371,7 @@ def _pop(client: Session, argv: list[bytes], *, greatest: bool) -> bytes:
     value = _lookup_for_write(client, argv[1])
     if value is None or count == 0:
         return EMPTY_ARRAY
-    taken = pop_members(client.db, argv[1], client.slot, value, count, greatest=greatest)
+    taken = pop_members(client.db, argv[1], value, count, greatest=greatest)
     return scored_reply(client, [member for member, _score in taken], [score for _member, score in taken])
 
 
@@ -387,7 +386,7 @@ def _pop_one(client: Session, key: bytes, *, greatest: bool) -> bytes:
         if value is None:
             return EMPTY_ARRAY
         [(member, score)] = value.pop(1, greatest=greatest)
-        after_removal(db, key, client.slot, value, 1, event)
+        after_removal(db, key, value, 1, event)
     return b"*2\r\n" + bulk(member) + client.encoder.double(score)
 
 
@@ -412,7 +411,7 @@ class PopRequest:
 
     def take(self, client: Session, key: bytes, value: SortedSetValue) -> tuple[bytes, list[bytes]]:
         """Remove members from the sorted set at ``key``; return the reply and the command to replicate."""
-        taken = pop_members(client.db, key, key_slot(key), value, self.count, greatest=self.greatest)
+        taken = pop_members(client.db, key, value, self.count, greatest=self.greatest)
         double = client.encoder.double
         pairs = array([array([bulk(member), double(score)]) for member, score in taken])
         return array([bulk(key), pairs]), [pop_word(greatest=self.greatest), key, b"%d" % len(taken)]
@@ -427,7 +426,7 @@ def pop_word(*, greatest: bool) -> bytes:
 def zmpop(client: Session, argv: list[bytes]) -> bytes:
     request = PopRequest(argv[1:])
     for key in request.keys:
-        value = checked_sorted_set(client.db.lookup_for_write(key, key_slot(key)))
+        value = checked_sorted_set(client.db.lookup_for_write(key))
         if value is not None:
             reply, effect = request.take(client, key, value)
             client.propagated_commands = [effect]

@@ -33,7 +33,6 @@ from cluster.sessions.arguments import parse_bounded, parse_integer
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
 
 _AUTOCLAIM_COUNT: Final = 100
 _AUTOCLAIM_COUNT_MAX: Final = (2**63 - 1) // 16
@@ -78,7 +77,7 @@ def syntax_error(argv: list[bytes]) -> CommandError:
 
 def _stream_of(client: Session, key: bytes) -> StreamValue:
     """Return the stream that an XGROUP subcommand names. Raises CommandError."""
-    stream = checked_stream(client.db.lookup_for_write(key, key_slot(key)))
+    stream = checked_stream(client.db.lookup_for_write(key))
     if stream is None:
         raise CommandError(
             b"ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the "
@@ -107,8 +106,7 @@ def xgroup_create(client: Session, argv: list[bytes]) -> bytes:
     """Handle XGROUP CREATE key group id|$ [MKSTREAM] [ENTRIESREAD entries-read]."""
     options = _parse_group_options(argv, is_create=True)
     db, key, name = client.db, argv[2], argv[3]
-    slot = key_slot(key)
-    stream = checked_stream(db.lookup_for_write(key, slot)) if options.makes_stream else _stream_of(client, key)
+    stream = checked_stream(db.lookup_for_write(key)) if options.makes_stream else _stream_of(client, key)
     if len(argv) > 8:
         raise syntax_error(argv)
     if argv[4] == b"$":
@@ -117,7 +115,7 @@ def xgroup_create(client: Session, argv: list[bytes]) -> bytes:
         last_id = parse_id(argv[4])
     if stream is None:
         stream = StreamValue()
-        db.put(key, slot, stream)
+        db.put(key, stream)
         db.keyspace.dirty -= 1
     elif name in stream.groups:
         raise CommandError(b"BUSYGROUP Consumer Group name already exists")
@@ -203,7 +201,7 @@ def xgroup_help(client: Session, argv: list[bytes]) -> bytes:
 @command("xack")
 def xack(client: Session, argv: list[bytes]) -> bytes:
     """Handle XACK key group id [id ...]."""
-    stream = checked_stream(client.db.lookup_for_read(argv[1], client.slot))
+    stream = checked_stream(client.db.lookup_for_read(argv[1]))
     group = None if stream is None else stream.groups.get(argv[2])
     if group is None:
         return ZERO
@@ -244,7 +242,7 @@ def _parse_pending_query(argv: list[bytes]) -> _PendingQuery | None:
 def xpending(client: Session, argv: list[bytes]) -> bytes:
     """Handle XPENDING key group [[IDLE min-idle-time] start end count [consumer]]."""
     query = _parse_pending_query(argv)
-    _stream, group = _claimed_from(client.db.lookup_for_read(argv[1], client.slot), argv)
+    _stream, group = _claimed_from(client.db.lookup_for_read(argv[1]), argv)
     if query is None:
         return _pending_summary(client, group)
     pending_list: PendingList = group.pending
@@ -419,7 +417,7 @@ def xclaim(client: Session, argv: list[bytes]) -> bytes:
 
     They are [IDLE ms] [TIME ms] [RETRYCOUNT n] [FORCE] [JUSTID] [LASTID id].
     """
-    stream, group = _claimed_from(client.db.lookup_for_read(argv[1], client.slot), argv)
+    stream, group = _claimed_from(client.db.lookup_for_read(argv[1]), argv)
     least_idle_ms = _parse_least_idle(argv[4], b"XCLAIM")
     keyspace = client.db.keyspace
     now_ms = keyspace.now_ms
@@ -452,7 +450,7 @@ def xclaim(client: Session, argv: list[bytes]) -> bytes:
 @command("xautoclaim")
 def xautoclaim(client: Session, argv: list[bytes]) -> bytes:
     """Handle XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]."""
-    value = client.db.lookup_for_read(argv[1], client.slot)
+    value = client.db.lookup_for_read(argv[1])
     least_idle_ms = _parse_least_idle(argv[4], b"XAUTOCLAIM")
     start = parse_start(argv[5])
     count, just_ids = _parse_autoclaim_options(argv[6:])

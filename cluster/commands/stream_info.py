@@ -19,7 +19,6 @@ from cluster.sessions.arguments import parse_integer
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
 
 _FULL_COUNT: Final = 10
 """Default COUNT of XINFO STREAM FULL: the number of entries shown per list."""
@@ -27,7 +26,7 @@ _SHOWS_ACTIVITY: Final = IN_NEWER
 
 
 def _read_stream(client: Session, key: bytes) -> StreamValue:
-    stream = checked_stream(client.db.lookup_for_read(key, key_slot(key)))
+    stream = checked_stream(client.db.lookup_for_read(key))
     if stream is None:
         raise CommandError(errors.NO_SUCH_KEY)
     return stream

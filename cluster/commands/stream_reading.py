@@ -33,7 +33,6 @@ from cluster.sessions.arguments import parse_integer
 from cluster.sessions.blocking import KeyWaiter, may_block, parse_timeout_ms
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
 
 NOTES_EVERY_ATTEMPT: Final = IN_NEWER
 """Whether a read or a claim that finds nothing creates the consumer, and counts as seeing it."""
@@ -157,7 +156,7 @@ def _read(db: Database, request: ReadRequest, after: list[StreamId]) -> list[byt
     """Return the encoded keys of the streams with new entries, each followed by these entries."""
     found: list[bytes] = []
     for key, last_id in zip(request.keys, after, strict=True):
-        stream = db.lookup_for_read(key, key_slot(key))
+        stream = db.lookup_for_read(key)
         if stream is not None and stream.length and stream.greatest_id() > last_id:
             found += (bulk(key), array(encode_range(stream, last_id + 1, MAX_ID, request.count)))
     return found
@@ -165,7 +164,7 @@ def _read(db: Database, request: ReadRequest, after: list[StreamId]) -> list[byt
 
 def _last_known_id(client: Session, key: bytes, text: bytes) -> StreamId:
     """Return the id after which the client wants to read. Raises CommandError."""
-    stream = checked_stream(client.db.lookup_for_read(key, key_slot(key)))
+    stream = checked_stream(client.db.lookup_for_read(key))
     if text == b"$":
         return 0 if stream is None else stream.last_id
     if text == b"+" and not refuses(_READS_LAST_ENTRY, client.server.settings):
@@ -199,7 +198,7 @@ def _read_in_group(client: Session, request: ReadRequest, after: list[StreamId],
     db = client.db
     found: list[bytes] = []
     for key, last_id in zip(request.keys, after, strict=True):
-        stream: StreamValue | None = db.lookup_for_read(key, key_slot(key))
+        stream: StreamValue | None = db.lookup_for_read(key)
         if stream is None:
             continue
         group = stream.groups[request.group]
@@ -219,7 +218,7 @@ def _read_in_group(client: Session, request: ReadRequest, after: list[StreamId],
 
 
 def _group_read_id(client: Session, request: ReadRequest, key: bytes, text: bytes) -> StreamId:
-    stream = checked_stream(client.db.lookup_for_read(key, key_slot(key)))
+    stream = checked_stream(client.db.lookup_for_read(key))
     if stream is None or request.group not in stream.groups:
         raise CommandError(_no_group(request, key))
     if text in _NOT_FOR_GROUPS.of(client.server.settings):
@@ -384,7 +383,7 @@ def _read_again(client: Session, request: ReadRequest, after: list[StreamId]) ->
         found = _read_in_group(client, request, after, _propagate_at_once(db))
     else:
         for key in request.keys:
-            checked_stream(db.lookup_for_read(key, key_slot(key)))
+            checked_stream(db.lookup_for_read(key))
         found = _read(db, request, after)
     return _reply(client, found) if found else None
 

@@ -56,7 +56,7 @@ def xadd(client: Session, argv: list[bytes]) -> bytes:
     if options.says_sequence and entry_id == 0:
         raise CommandError(b"ERR The ID specified in XADD must be greater than 0-0")
     db, key = client.db, argv[1]
-    stream = checked_stream(db.lookup_for_write(key, client.slot))
+    stream = checked_stream(db.lookup_for_write(key))
     is_new = stream is None
     if stream is None:
         if not options.creates:
@@ -73,7 +73,7 @@ def xadd(client: Session, argv: list[bytes]) -> bytes:
     except OverflowError:
         raise CommandError(b"ERR Elements are too large to be stored") from None
     if is_new:
-        db.put(key, client.slot, stream)
+        db.put(key, stream)
     else:
         db.changed(key)
     if keyspace.notifier is not None:
@@ -130,7 +130,7 @@ def xsetid(client: Session, argv: list[bytes]) -> bytes:
             if last_id < max_deleted_id:
                 raise CommandError(b"ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id")
     db, key = client.db, argv[1]
-    stream = checked_stream(db.lookup_for_write(key, client.slot))
+    stream = checked_stream(db.lookup_for_write(key))
     if stream is None:
         raise CommandError(errors.NO_SUCH_KEY)
     is_below_top = stream.length > 0 and last_id < stream.greatest_id()
@@ -156,7 +156,7 @@ def xsetid(client: Session, argv: list[bytes]) -> bytes:
 
 @command("xlen")
 def xlen(client: Session, argv: list[bytes]) -> bytes:
-    stream = checked_stream(client.db.lookup_for_read(argv[1], client.slot))
+    stream = checked_stream(client.db.lookup_for_read(argv[1]))
     return ZERO if stream is None else integer(stream.length)
 
 
@@ -182,7 +182,7 @@ def _range(client: Session, argv: list[bytes], start_text: bytes, end_text: byte
             raise CommandError(errors.SYNTAX)
         # Redis keeps -1 for "no COUNT given". It turns a negative COUNT into 0, which returns no entries.
         most = max(parse_integer(argument), 0)
-    stream = checked_stream(client.db.lookup_for_read(argv[1], client.slot))
+    stream = checked_stream(client.db.lookup_for_read(argv[1]))
     if stream is None:
         return EMPTY_ARRAY
     if most == 0:
@@ -196,7 +196,7 @@ def _range(client: Session, argv: list[bytes], start_text: bytes, end_text: byte
 @command("xdel")
 def xdel(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
-    stream = checked_stream(db.lookup_for_write(key, client.slot))
+    stream = checked_stream(db.lookup_for_write(key))
     if stream is None:
         return ZERO
     deleted = stream.delete([parse_id(text) for text in argv[2:]])
@@ -212,7 +212,7 @@ def xtrim(client: Session, argv: list[bytes]) -> bytes:
     options = parse_trim_options(client, argv, is_xadd=False)
     assert options.trim is not None
     db, key = client.db, argv[1]
-    stream = checked_stream(db.lookup_for_write(key, client.slot))
+    stream = checked_stream(db.lookup_for_write(key))
     if stream is None:
         return ZERO
     deleted = stream.trim(options.trim)

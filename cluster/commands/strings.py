@@ -31,7 +31,6 @@ from cluster.resp.encode import EMPTY_BULK, OK, ONE, ZERO, array, bulk, integer
 from cluster.sessions.arguments import INT32_MAX, expire_time_ms, parse_bounded, parse_integer
 from cluster.sessions.registry import Flag, Positions, command
 from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
 
 _BIG_BYTES: Final = 64 * 1024
 """Size from which a value is sent from the keyspace instead of being copied into its reply.
@@ -62,7 +61,7 @@ def string_or_none(value: Value | None) -> StringValue | None:
 
 @command("get")
 def get(client: Session, argv: list[bytes]) -> bytes | None:
-    value = client.db.lookup_for_read(argv[1], client.slot)
+    value = client.db.lookup_for_read(argv[1])
     if type(value) is bytes:
         size = len(value)
         if size >= _BIG_BYTES and client.may_use_fast_path:
@@ -87,14 +86,14 @@ def mget(client: Session, argv: list[bytes]) -> bytes:
         if index == seen:
             seen = client.db.look_ahead(argv, index)
         key = argv[index]
-        value = read(key, key_slot(key))
+        value = read(key)
         parts.append(bulk(content_of(value)) if is_string(value) else null)
     return array(parts)
 
 
 @command("strlen")
 def strlen(client: Session, argv: list[bytes]) -> bytes:
-    value = string_or_none(client.db.lookup_for_read(argv[1], client.slot))
+    value = string_or_none(client.db.lookup_for_read(argv[1]))
     return ZERO if value is None else integer(string_length(value))
 
 
@@ -102,7 +101,7 @@ def strlen(client: Session, argv: list[bytes]) -> bytes:
 @command("substr")
 def getrange(client: Session, argv: list[bytes]) -> bytes:
     start, end = parse_integer(argv[2]), parse_integer(argv[3])
-    value = string_or_none(client.db.lookup_for_read(argv[1], client.slot))
+    value = string_or_none(client.db.lookup_for_read(argv[1]))
     if value is None:
         return EMPTY_BULK
     content = content_of(value)
@@ -199,7 +198,7 @@ def set_(client: Session, argv: list[bytes]) -> bytes:
     db = client.db
     key = argv[1]
     if len(argv) == 3:
-        db.put(key, client.slot, argv[2])
+        db.put(key, argv[2])
         if db.keyspace.notifier is not None:
             db.notify("$", b"set", key)
         return OK
@@ -215,18 +214,18 @@ def set_(client: Session, argv: list[bytes]) -> bytes:
 
 def _old_value(client: Session, key: bytes) -> StringValue | None:
     """Read the string that a command replaces. As in Redis, reading and writing are two uses of the key."""
-    value = string_or_none(client.db.lookup_for_read(key, client.slot))
+    value = string_or_none(client.db.lookup_for_read(key))
     client.db.keyspace.clock.begin_command()
     return value
 
 
 def _set(client: Session, argv: list[bytes], options: _SetOptions, at_ms: int | None) -> bytes:
-    db, slot, key, value = client.db, client.slot, argv[1], argv[2]
+    db, key, value = client.db, argv[1], argv[2]
     reply = OK
     if options.get:
         old_value = _old_value(client, key)
         reply = client.encoder.null if old_value is None else bulk(content_of(old_value))
-    found = db.lookup_for_write(key, slot)
+    found = db.lookup_for_write(key)
     if options.condition is not None and not _meets_condition(found, options):
         return reply if options.get else client.encoder.null
     settings = client.server.settings
@@ -234,7 +233,7 @@ def _set(client: Session, argv: list[bytes], options: _SetOptions, at_ms: int | 
         if found is not None:
             expire_by_command(client, key)
         return reply
-    db.put(key, slot, value, keep_ttl=options.keep_ttl)
+    db.put(key, value, keep_ttl=options.keep_ttl)
     db.notify("$", b"set", key)
     if at_ms is not None:
         db.set_expiry(key, at_ms)
@@ -264,7 +263,7 @@ def _equals(found: Value | None, expected: bytes) -> bool:
 def expire_by_command(client: Session, key: bytes) -> None:
     """Delete the request's key, which got an expiry time in the past, and propagate the deletion."""
     db = client.db
-    db.delete(key, client.slot)
+    db.delete(key)
     client.propagated_commands = [[db.keyspace.deletion_word, key]]
     if _COUNTS_PAST_TIME_AS_EXPIRY.of(client.server.settings):
         db.keyspace.expired_keys += 1
@@ -276,9 +275,9 @@ def expire_by_command(client: Session, key: bytes) -> None:
 @command("delifeq")
 def delifeq(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
-    if not _equals(db.lookup_for_write(key, client.slot), argv[2]):
+    if not _equals(db.lookup_for_write(key), argv[2]):
         return ZERO
-    db.delete(key, client.slot)
+    db.delete(key)
     db.notify("g", b"del", key)
     client.propagated_commands = [[b"DEL", key]]
     return ONE
@@ -286,9 +285,9 @@ def delifeq(client: Session, argv: list[bytes]) -> bytes:
 
 @command("setnx")
 def setnx(client: Session, argv: list[bytes]) -> bytes:
-    if client.db.claim(argv[1], client.slot) is not None:
+    if client.db.claim(argv[1]) is not None:
         return ZERO
-    client.db.put(argv[1], client.slot, argv[2])
+    client.db.put(argv[1], argv[2])
     client.db.notify("$", b"set", argv[1])
     return ONE
 
@@ -305,7 +304,7 @@ def psetex(client: Session, argv: list[bytes]) -> bytes:
 
 def _set_expiring(client: Session, argv: list[bytes], at_ms: int) -> bytes:
     db, key, value = client.db, argv[1], argv[3]
-    db.put(key, client.slot, value)
+    db.put(key, value)
     db.set_expiry(key, at_ms)
     if db.keyspace.collects_effects:
         client.propagated_commands = [[b"SET", key, value, b"PXAT", b"%d" % at_ms]]
@@ -318,7 +317,7 @@ def _set_expiring(client: Session, argv: list[bytes], at_ms: int) -> bytes:
 @command("getset")
 def getset(client: Session, argv: list[bytes]) -> bytes:
     old_value = _old_value(client, argv[1])
-    client.db.put(argv[1], client.slot, argv[2])
+    client.db.put(argv[1], argv[2])
     client.db.notify("$", b"set", argv[1])
     client.propagated_commands = [[b"SET", argv[1], argv[2]]]
     return client.encoder.null if old_value is None else bulk(content_of(old_value))
@@ -327,11 +326,11 @@ def getset(client: Session, argv: list[bytes]) -> bytes:
 @command("getdel")
 def getdel(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
-    value = string_or_none(db.lookup_for_read(key, client.slot))
+    value = string_or_none(db.lookup_for_read(key))
     if value is None:
         return client.encoder.null
     reply = bulk(content_of(value))
-    db.delete(key, client.slot)
+    db.delete(key)
     db.notify("g", b"del", key)
     settings = client.server.settings
     unlinks = settings.lazyfree_lazy_user_del and _GETDEL_MAY_UNLINK.of(settings)
@@ -345,7 +344,7 @@ def getex(client: Session, argv: list[bytes]) -> bytes:
     if options.expire_word and _GETEX_CHECKS_TIME_FIRST.of(client.server.settings):
         _absolute_expiry(client, options.expire_word, options.expire_text, b"getex")
     db, key = client.db, argv[1]
-    value = string_or_none(db.lookup_for_read(key, client.slot))
+    value = string_or_none(db.lookup_for_read(key))
     if value is None:
         return client.encoder.null
     at_ms = None
@@ -381,7 +380,7 @@ def mset(client: Session, argv: list[bytes]) -> bytes:
 def msetnx(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) % 2 == 0:
         raise errors.wrong_arity(b"msetnx")
-    if any(client.db.claim(key, key_slot(key)) is not None for key in argv[1::2]):
+    if any(client.db.claim(key) is not None for key in argv[1::2]):
         return ZERO
     _set_pairs(client, argv)
     return ONE
@@ -402,13 +401,13 @@ def msetex(client: Session, argv: list[bytes]) -> bytes:
         expiry = [b"PXAT", b"%d" % at_ms]
     db = client.db
     for key in argv[2:end:2]:
-        found = db.lookup_for_write(key, key_slot(key))
+        found = db.lookup_for_write(key)
         if options.condition is not None and not _meets_condition(found, options):
             return ZERO
     client.propagated_commands = [[b"SET", argv[index], argv[index + 1], *expiry] for index in range(2, end, 2)]
     for index in range(2, end, 2):
         key = argv[index]
-        db.put(key, key_slot(key), argv[index + 1], keep_ttl=options.keep_ttl)
+        db.put(key, argv[index + 1], keep_ttl=options.keep_ttl)
         db.notify("$", b"set", key)
         if at_ms is not None:
             db.set_expiry(key, at_ms)
@@ -420,14 +419,14 @@ def _set_pairs(client: Session, argv: list[bytes]) -> None:
     db = client.db
     if db.keyspace.notifier is not None:
         for index in range(1, len(argv), 2):
-            db.put(argv[index], key_slot(argv[index]), argv[index + 1])
+            db.put(argv[index], argv[index + 1])
             db.notify("$", b"set", argv[index])
     else:
         seen = 1
         for index in range(1, len(argv), 2):
             if index == seen:
                 seen = db.look_ahead(argv, index, 2)
-            db.put(argv[index], key_slot(argv[index]), argv[index + 1])
+            db.put(argv[index], argv[index + 1])
 
 
 # Changing -------------------------------------------------------------------------------------------------------
@@ -458,7 +457,7 @@ def decrby(client: Session, argv: list[bytes]) -> bytes:
 
 def _increment(client: Session, key: bytes, amount: int) -> bytes:
     db = client.db
-    value = db.lookup_for_write(key, client.slot)
+    value = db.lookup_for_write(key)
     if type(value) is not int:
         if value is None:
             value = 0
@@ -472,7 +471,7 @@ def _increment(client: Session, key: bytes, amount: int) -> bytes:
     total = value + amount
     if not -_FAR_FROM_OVERFLOW < total < _FAR_FROM_OVERFLOW and not INT64_MIN <= total <= INT64_MAX:
         raise CommandError(errors.OVERFLOW)
-    db.put(key, client.slot, total, keep_ttl=True)
+    db.put(key, total, keep_ttl=True)
     if db.keyspace.notifier is not None:
         db.notify("$", b"incrby", key)
     return integer(total)
@@ -481,7 +480,7 @@ def _increment(client: Session, key: bytes, amount: int) -> bytes:
 @command("incrbyfloat")
 def incrbyfloat(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
-    value = string_or_none(db.lookup_for_write(key, client.slot))
+    value = string_or_none(db.lookup_for_write(key))
     current = long_double.parse_long_double(b"0" if value is None else content_of(value))
     amount = long_double.parse_long_double(argv[2])
     if current is None or amount is None:
@@ -490,7 +489,7 @@ def incrbyfloat(client: Session, argv: list[bytes]) -> bytes:
         text = long_double.format_long_double(long_double.add(current, amount))
     except OverflowError:
         raise CommandError(b"ERR increment would produce NaN or Infinity") from None
-    db.put(key, client.slot, PlainText(text), keep_ttl=True)
+    db.put(key, PlainText(text), keep_ttl=True)
     db.notify("$", b"incrbyfloat", key)
     client.propagated_commands = [[b"SET", key, text, b"KEEPTTL"]]
     return bulk(text)
@@ -513,9 +512,9 @@ def _mutable(client: Session, key: bytes, value: StringValue) -> bytearray:
 @command("append")
 def append(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
-    value = string_or_none(db.lookup_for_write(key, client.slot))
+    value = string_or_none(db.lookup_for_write(key))
     if value is None:
-        db.put(key, client.slot, argv[2])
+        db.put(key, argv[2])
         size = len(argv[2])
     else:
         _check_length(client, string_length(value) + len(argv[2]))
@@ -533,14 +532,14 @@ def setrange(client: Session, argv: list[bytes]) -> bytes:
     offset = parse_integer(argv[2])
     if offset < 0:
         raise CommandError(b"ERR offset is out of range")
-    value = string_or_none(db.lookup_for_write(key, client.slot))
+    value = string_or_none(db.lookup_for_write(key))
     if not patch:
         return ZERO if value is None else integer(string_length(value))
     _check_length(client, offset + len(patch))
     if value is None:
         content = bytearray(offset + len(patch))
         memoryview(content)[offset:] = patch  # Without the view, Python would copy the patch first.
-        db.put(key, client.slot, content)
+        db.put(key, content)
     else:
         content = _mutable(client, key, value)
         if len(content) < offset:

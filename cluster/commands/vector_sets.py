@@ -103,11 +103,11 @@ def _checked(value: object) -> VectorSetValue | None:
 
 
 def _for_read(client: Session, key: bytes) -> VectorSetValue | None:
-    return _checked(client.db.lookup_for_read(key, client.slot))
+    return _checked(client.db.lookup_for_read(key))
 
 
 def _for_write(client: Session, key: bytes) -> VectorSetValue | None:
-    return _checked(client.db.lookup_for_write(key, client.slot))
+    return _checked(client.db.lookup_for_write(key))
 
 
 def _wrong_dimensions(count: int, shape: Shape) -> CommandError:
@@ -151,7 +151,7 @@ def vadd(client: Session, argv: list[bytes]) -> bytes:
     attributes = options.get(b"setattr", (value.get(name) or element).attributes)
     is_new = value.set(name, element._replace(attributes=attributes))
     if found is None:
-        client.db.put(key, client.slot, value)
+        client.db.put(key, value)
     else:
         client.db.changed(key)
     return client.encoder.boolean(is_new)
@@ -164,7 +164,7 @@ def vrem(client: Session, argv: list[bytes]) -> bytes:
     if value is None or not value.remove(argv[2]):
         return client.encoder.boolean(False)
     if not value:
-        client.db.remove(argv[1], client.slot)
+        client.db.remove(argv[1])
     client.db.changed(argv[1])
     return client.encoder.boolean(True)
 

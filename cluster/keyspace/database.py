@@ -30,7 +30,6 @@ from cluster.keyspace.values import effort, memory_bytes, mix_value
 from cluster.native.kernel import IS_COMPILED
 from cluster.native.members import RankedTable, ranked
 from cluster.native.table import EXPIRED, KEY_CLOCK, TABLE, KeyClock, PackedValue, Table
-from cluster.slots.hashing import key_slot
 from cluster.slots.move_context import Size
 from cluster.slots.ranges import bits_to_slots
 
@@ -197,7 +196,7 @@ class Keyspace:
 
 
 class Database:
-    """A numbered database. Methods take the slot of the key as well, because callers have computed it already."""
+    """A numbered database."""
 
     __slots__ = (
         "_memory_bytes",
@@ -253,14 +252,14 @@ class Database:
             return len(request)
         return self.table.look_ahead_in(request, first, step)
 
-    def lookup_for_read(self, key: bytes, slot: int) -> Value | None:
+    def lookup_for_read(self, key: bytes) -> Value | None:
         """Return the value for a command that reads it, or None. Counts a hit or a miss, and a use of the key.
 
         A change of the value may be lost.
         """
         value = self.table.read(key)
         if value is _EXPIRED:
-            value = self._expired_value(key, slot)
+            value = self._expired_value(key)
         if value is None:
             self._missed(key)
         else:
@@ -269,14 +268,14 @@ class Database:
                 value = unpack(value)
         return value
 
-    def lookup_without_touch(self, key: bytes, slot: int) -> Value | None:
+    def lookup_without_touch(self, key: bytes) -> Value | None:
         """Return the value without counting a use of the key: for TTL and TYPE, which do not change its idle time.
 
         Counts a hit or a miss. The value may be packed.
         """
         value = self.table.look(key)
         if value is _EXPIRED:
-            value = self._expired_value(key, slot)
+            value = self._expired_value(key)
         if value is None:
             self._missed(key)
         else:
@@ -288,15 +287,15 @@ class Database:
         if self.keyspace.notifier is not None:
             self.notify("m", b"keymiss", key)
 
-    def lookup_for_write(self, key: bytes, slot: int) -> Value | None:
+    def lookup_for_write(self, key: bytes) -> Value | None:
         """Return the value for a command that changes it, or None. Counts a use of the key, but no hit or miss."""
-        value = self.claim(key, slot)
+        value = self.claim(key)
         return self._unpacked(key, value) if type(value) is _PACKED else value
 
-    def claim(self, key: bytes, slot: int) -> Value | None:
+    def claim(self, key: bytes) -> Value | None:
         """Do the same as :meth:`lookup_for_write` for a command that leaves the value as it is, which may be packed."""
         value = self.table.read(key)
-        return self._expired_value(key, slot, for_write=True) if value is _EXPIRED else value
+        return self._expired_value(key, for_write=True) if value is _EXPIRED else value
 
     def unpacked_value(self, key: bytes) -> Value | None:
         """Return the value to change it, or None if there is no key. Ignores expiry."""
@@ -309,12 +308,12 @@ class Database:
         self.keyspace.unpacked.append((self, key))
         return value
 
-    def exists(self, key: bytes, slot: int) -> bool:
+    def exists(self, key: bytes) -> bool:
         """Return True if the key exists and is not expired, for any command. Does not count as a use of the key."""
         value = self.table.look(key)
-        return value is not None and not (value is _EXPIRED and self._hide_expired(key, slot, for_write=True))
+        return value is not None and not (value is _EXPIRED and self._hide_expired(key, for_write=True))
 
-    def contains(self, key: bytes, slot: int) -> bool:
+    def contains(self, key: bytes) -> bool:
         """Return the same as :meth:`exists`, but never delete an expired key."""
         return key in self.table and not self.is_expired(key)
 
@@ -322,25 +321,25 @@ class Database:
         """Return the time at which the key expires (Unix ms), or None."""
         return self.table.expire_at(key)
 
-    def _expired_value(self, key: bytes, slot: int, *, for_write: bool = False) -> Value | None:
+    def _expired_value(self, key: bytes, *, for_write: bool = False) -> Value | None:
         """Return the value of an expired key if the present command sees it, otherwise None."""
-        return None if self._hide_expired(key, slot, for_write=for_write) else self.table.peek(key)
+        return None if self._hide_expired(key, for_write=for_write) else self.table.peek(key)
 
-    def _hide_expired(self, key: bytes, slot: int, *, for_write: bool = False) -> bool:
+    def _hide_expired(self, key: bytes, *, for_write: bool = False) -> bool:
         """Return True if an expired key is not shown. Delete it if the policy says so (expireIfNeeded in db.c)."""
         policy = self.keyspace.expiry_policy
         if policy is _SHOW:
             return False
         if policy is _DELETE or (for_write and policy is _DELETE_ON_WRITE):
-            self.expire_now(key, slot)
+            self.expire_now(key)
         return True
 
-    def expire_now(self, key: bytes, slot: int) -> None:
+    def expire_now(self, key: bytes) -> None:
         """Delete an expired key, propagate the deletion and notify observers (event ``expired``)."""
         if self.keyspace.deletion_word == b"UNLINK":
-            self.unlink(key, slot)
+            self.unlink(key)
         else:
-            self.remove(key, slot)
+            self.remove(key)
         self._say_expired(key)
         if self.keyspace.observed:
             self.keyspace.is_housekeeping = True
@@ -359,10 +358,10 @@ class Database:
 
     # Writing ------------------------------------------------------------------------------------------------
 
-    def put(self, key: bytes, slot: int, value: Value, *, keep_ttl: bool = False) -> None:
+    def put(self, key: bytes, value: Value, *, keep_ttl: bool = False) -> None:
         """Store ``value``, replace the previous one and signal the change. Removes the expiry unless ``keep_ttl``."""
         if self.has_write_hooks:
-            self._before_put(key, slot)
+            self._before_put(key)
         keyspace = self.keyspace
         if self.table.put(key, value, keep_ttl) and keyspace.expiry_policy is not _SHOW:
             self._say_expired(key)
@@ -375,10 +374,10 @@ class Database:
         if keyspace.observed:
             self.touched(key)
 
-    def _before_put(self, key: bytes, slot: int) -> None:
+    def _before_put(self, key: bytes) -> None:
         self.keyspace.used[self.index] = self
         self.has_write_hooks = self.announces_new
-        if self.announces_new and self.claim(key, slot) is None:
+        if self.announces_new and self.claim(key) is None:
             self.notify("n", b"new", key)
 
     def load(self, key: bytes, value: Value, at_ms: int | None) -> None:
@@ -396,24 +395,24 @@ class Database:
         if at_ms is not None:
             self.set_expiry(key, at_ms)
 
-    def delete(self, key: bytes, slot: int, *, lazily: bool = False) -> bool:
+    def delete(self, key: bytes, *, lazily: bool = False) -> bool:
         """Remove a key and signal the change; return False if there is none. Look expired keys up before the call."""
-        if not (self.unlink(key, slot) if lazily else self.remove(key, slot)):
+        if not (self.unlink(key) if lazily else self.remove(key)):
             return False
         self.keyspace.dirty += 1
         self.touched(key)
         return True
 
-    def remove(self, key: bytes, slot: int) -> bool:
+    def remove(self, key: bytes) -> bool:
         """Remove a key without signalling the change; return False if there is none."""
         return self.table.remove(key)
 
-    def unlink(self, key: bytes, slot: int) -> bool:
+    def unlink(self, key: bytes) -> bool:
         """Remove a key like :meth:`remove`; free a large value later and count it as lazily freed (freeObjAsync)."""
         value = self.table.peek(key)
         if value is not None and effort(value) > LAZY_EFFORT:
             RECLAIMER.free_later([value], objects=1, size_bytes=memory_bytes(value, _SIZE_SAMPLES))
-        return self.remove(key, slot)
+        return self.remove(key)
 
     def changed(self, key: bytes, count: int = 1) -> None:
         """Signal that a value was changed in place: count ``count`` changes and call the observers."""
@@ -526,7 +525,7 @@ class Database:
         """Return a random visible key, or None. It may be expired if most keys are, and none may be deleted."""
         attempts = 0
         while (key := self._any_key()) is not None:
-            if not (self.is_expired(key) and self._hide_expired(key, key_slot(key))):
+            if not (self.is_expired(key) and self._hide_expired(key)):
                 return key
             attempts += 1
             if attempts >= _RANDOM_KEY_ATTEMPTS and key in self.table:

@@ -25,7 +25,6 @@ from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.keyspace.field_expiry import expire_due_fields, has_field_due_before, unpark_hashes
 from cluster.keyspace.reclaim import LARGE
 from cluster.keyspace.values import effort
-from cluster.slots.hashing import key_slot
 
 BATCH = 64
 """Number of keys that are removed between two checks of the time."""
@@ -68,7 +67,7 @@ def expire_due(keyspace: Keyspace, budget_us: int) -> Left:
                     table.replace(key, b"")  # The value must be freed first. The next sweep deletes the key.
                     return Left.LARGE_VALUES
                 else:
-                    database.expire_now(key, key_slot(key))
+                    database.expire_now(key)
             except Exception:
                 keyspace.report_exception()
                 table.remove(key)  # Otherwise it would be the next one again.
@@ -105,6 +104,6 @@ def _expire_own(keyspace: Keyspace) -> None:
         database = keyspace.databases[index]
         if database.expire_at(key) == at_ms:
             try:
-                database.expire_now(key, key_slot(key))
+                database.expire_now(key)
             except Exception:
                 keyspace.report_exception()

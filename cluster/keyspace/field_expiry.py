@@ -18,7 +18,6 @@ from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.keyspace.field_schedule import key_of
 from cluster.keyspace.hashes import HashValue
 from cluster.keyspace.hidden_slots import KEYS_TO_COUNT
-from cluster.slots.hashing import key_slot
 
 FIELDS_AT_ONCE: Final = 256
 """The most fields that the sweep deletes between two checks of the time."""
@@ -69,7 +68,7 @@ def delete_expired(db: Database, key: bytes, value: ExpiringHash, fields: list[b
     if not expired:
         return
     if not len(value):
-        db.remove(key, key_slot(key))
+        db.remove(key)
     keyspace.expired_fields += len(expired)
     for field in expired:
         keyspace.propagate(db.index, Housekeeping((b"HDEL", key, field)))

@@ -120,7 +120,7 @@ class ClusterAdapter(ReplicationFacts):
         for database, slot in product(server.keyspace.databases, slots):
             for key in database.table.slot_keys(slot, -1):
                 server.keyspace.propagate(database.index, Housekeeping((b"DEL", key)))
-                database.delete(key, slot)
+                database.delete(key)
                 database.notify("g", b"del", key)
         if server.keyspace.effects:
             server.dispatcher.end_unit()

@@ -164,7 +164,7 @@ class BlockingTable:
         database = self._keyspace.databases[index]
         slot = key_slot(key)
         is_left = database.is_expired(key) and _LEAVES_EXPIRED_KEY.of(self._server.settings)
-        value = None if is_left else database.lookup_for_write(key, slot)
+        value = None if is_left else database.lookup_for_write(key)
         for waiter in list(self.waiters[index, key]):
             if value is None:
                 break
@@ -213,7 +213,7 @@ class BlockingTable:
         """Return the key that serves a client which ``key`` has woken, and its value. Raises CommandError."""
         if waiter.kind != "stream" and _POPS_FROM_FIRST_KEY.of(self._server.settings):
             for earlier in waiter.keys[: waiter.keys.index(key)]:
-                found = waiter.database.lookup_for_write(earlier, key_slot(earlier))
+                found = waiter.database.lookup_for_write(earlier)
                 if type(found) is waiter.value_type:
                     return earlier, found
                 if found is not None:

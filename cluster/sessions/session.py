@@ -152,7 +152,6 @@ class Session:
         "request",
         "server",
         "shows_data",
-        "slot",
         "subscriptions",
         "tracking",
         "transaction",
@@ -169,8 +168,6 @@ class Session:
         self.id = session_id
         self.db: Database = server.keyspace.databases[0]
         self.encoder: Encoder = ENCODERS.of(server.settings)[2]
-        self.slot = 0
-        """Hash slot of the request's first key, computed once by the dispatcher."""
         self.out: list[bytes] = []
         """Encoded replies since the last write; the reactor sends them together."""
         self.defers_messages = False

@@ -135,9 +135,9 @@ class RoutingPolicy:
 
 
 def route(
-    table: SlotTable[NodeT], request: Request, has_key: Callable[[bytes, int], bool], policy: RoutingPolicy
+    table: SlotTable[NodeT], request: Request, has_key: Callable[[bytes], bool], policy: RoutingPolicy
 ) -> Outcome[NodeT]:
-    """Decide which node runs ``request``. ``has_key(key, slot)`` returns True if this node has the key, not expired."""
+    """Decide which node runs ``request``. ``has_key(key)`` returns True if this node has the key, not expired."""
     keys = request.keys
     if not keys:
         return Serve.HERE
@@ -171,7 +171,7 @@ def route(
             return Serve.HERE  # MIGRATE works on the keys that are here, whichever node owns the slot.
         missing = existing = 0
         if not request.is_shard_pubsub:  # The owner serves the channels until the slot changes hands.
-            existing = sum(has_key(key, slot) for key in keys)
+            existing = sum(has_key(key) for key in keys)
             missing = len(keys) - existing
         if migrating_to is not None and missing:
             return Refusal.TRY_AGAIN if existing else Ask(slot, migrating_to)

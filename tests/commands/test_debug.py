@@ -10,7 +10,6 @@ import pytest
 from cluster.keyspace.database import Keyspace
 from cluster.keyspace.digest import EMPTY_DIGEST
 from cluster.keyspace.values import mix_value
-from cluster.slots.hashing import key_slot
 from tests.support.servers import OurNode
 from tests.support.sessions import ServerHarness
 from tests.support.waiting import eventually
@@ -20,7 +19,7 @@ from tests.support.wire import ReplyError
 def keyspace_with(*pairs: tuple[bytes, object]) -> Keyspace:
     keyspace = Keyspace(2)
     for key, value in pairs:
-        keyspace.databases[0].put(key, key_slot(key), value)
+        keyspace.databases[0].put(key, value)
     return keyspace
 
 
@@ -40,7 +39,7 @@ def test_digests_depend_on_key_value_database_and_expiry() -> None:
     digests.add(keyspace_with((b"b", b"1")).digest())
     digests.add(keyspace_with((b"a", b"2")).digest())
     moved = Keyspace(2)
-    moved.databases[1].put(b"a", key_slot(b"a"), b"1")
+    moved.databases[1].put(b"a", b"1")
     digests.add(moved.digest())
     base.databases[0].set_expiry(b"a", 2**42)
     digests.add(base.digest())

@@ -27,7 +27,6 @@ from cluster.persistence.saver import SnapshotScheduler
 from cluster.persistence.snapshot import KeyspaceSink, SnapshotOptions, load_file, save_file
 from cluster.persistence.stream_layout import stream_layout
 from cluster.settings import Settings
-from cluster.slots.hashing import key_slot
 from tests.persistence.compact_samples import stored, stream, stream_node, ziplist, zipmap
 from tests.persistence.rdb_samples import every_kind_loadable, parse, shown
 from tests.support.servers import RealRedis
@@ -76,7 +75,7 @@ class Place:
 
 def put(keyspace: Keyspace, index: int, key: bytes, value: Any, expire_ms: int | None = None) -> None:
     database = keyspace.databases[index]
-    database.put(key, key_slot(key), value)
+    database.put(key, value)
     if expire_ms is not None:
         database.set_expiry(key, expire_ms)
 

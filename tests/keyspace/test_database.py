@@ -34,22 +34,20 @@ class DatabaseAgainstModel(RuleBasedStateMachine):
 
     @rule(key=_KEYS, value=st.integers(0, 9), keep_ttl=st.booleans())
     def put(self, key: bytes, value: int, keep_ttl: bool) -> None:
-        slot = key_slot(key)
-        self.database.lookup_for_write(key, slot)
+        self.database.lookup_for_write(key)
         if self.database.is_expired(key):
             return  # A replica does not overwrite an expired key, because only its master may delete it.
         before = self.model.get(key)
-        self.database.put(key, slot, value, keep_ttl=keep_ttl)
+        self.database.put(key, value, keep_ttl=keep_ttl)
         self.model[key] = (value, before[1] if before is not None and keep_ttl else None)
         assert self.changed[-1] == key
 
     @rule(key=_KEYS)
     def delete(self, key: bytes) -> None:
-        slot = key_slot(key)
-        found = self.database.lookup_for_write(key, slot) is not None
+        found = self.database.lookup_for_write(key) is not None
         assert found == (key in self.model)
         if found:
-            assert self.database.delete(key, slot)
+            assert self.database.delete(key)
             del self.model[key]
 
     @rule(key=_KEYS, after_ms=_TIMES, times=st.integers(1, 2))
@@ -97,7 +95,7 @@ class DatabaseAgainstModel(RuleBasedStateMachine):
     @rule(key=_KEYS)
     def read(self, key: bytes) -> None:
         hits, misses = self.keyspace.hits, self.keyspace.misses
-        value = self.database.lookup_for_read(key, key_slot(key))
+        value = self.database.lookup_for_read(key)
         assert value == (self.model[key][0] if key in self.model else None)
         assert (self.keyspace.hits - hits, self.keyspace.misses - misses) == ((1, 0) if value is not None else (0, 1))
 
@@ -142,17 +140,15 @@ def database() -> Iterator[Database]:
     yield keyspace.databases[0]
 
 
-def _store_expired(database: Database, key: bytes) -> int:
-    slot = key_slot(key)
-    database.put(key, slot, b"v")
+def _store_expired(database: Database, key: bytes) -> None:
+    database.put(key, b"v")
     database.set_expiry(key, 900)
-    return slot
 
 
 def test_an_expired_key_goes_at_the_first_look_and_replicas_hear_of_it(database: Database) -> None:
     database.keyspace.collects_effects = True
-    slot = _store_expired(database, b"k")
-    assert database.lookup_for_read(b"k", slot) is None
+    _store_expired(database, b"k")
+    assert database.lookup_for_read(b"k") is None
     assert len(database) == 0
     assert database.keyspace.expired_keys == 1
     assert database.keyspace.effects == [(0, [b"DEL", b"k"])]
@@ -161,39 +157,40 @@ def test_an_expired_key_goes_at_the_first_look_and_replicas_hear_of_it(database:
 def test_overwriting_an_expired_key_is_its_end_too(database: Database) -> None:
     """Redis looks a key up before it overwrites it, and finds the expiry. The fast path does not look it up."""
     database.keyspace.collects_effects = True
-    database.put(b"k", _store_expired(database, b"k"), b"new")
+    _store_expired(database, b"k")
+    database.put(b"k", b"new")
     assert database.keyspace.expired_keys == 1
     assert database.keyspace.effects == [(0, [b"DEL", b"k"])]
     assert database.expire_at(b"k") is None
 
 
 def test_while_writes_are_paused_an_expired_key_is_hidden_and_stays(database: Database) -> None:
-    slot = _store_expired(database, b"k")
+    _store_expired(database, b"k")
     database.keyspace.expiry_policy = ExpiryPolicy.HIDE
-    assert database.lookup_for_write(b"k", slot) is None and database.lookup_for_read(b"k", slot) is None
+    assert database.lookup_for_write(b"k") is None and database.lookup_for_read(b"k") is None
     assert len(database) == 1
 
 
 def test_a_replica_hides_it_and_shows_it_to_its_master(database: Database) -> None:
-    slot = _store_expired(database, b"k")
+    _store_expired(database, b"k")
     database.keyspace.expiry_policy = ExpiryPolicy.HIDE
-    assert database.lookup_for_read(b"k", slot) is None and database.lookup_for_write(b"k", slot) is None
+    assert database.lookup_for_read(b"k") is None and database.lookup_for_write(b"k") is None
     database.keyspace.expiry_policy = ExpiryPolicy.SHOW
-    assert database.lookup_for_read(b"k", slot) == b"v"
+    assert database.lookup_for_read(b"k") == b"v"
     assert len(database) == 1
 
 
 def test_a_writable_replica_deletes_what_a_write_meets(database: Database) -> None:
-    slot = _store_expired(database, b"k")
+    _store_expired(database, b"k")
     database.keyspace.expiry_policy = ExpiryPolicy.DELETE_ON_WRITE
-    assert database.lookup_for_read(b"k", slot) is None and len(database) == 1
-    assert database.lookup_for_write(b"k", slot) is None and len(database) == 0
+    assert database.lookup_for_read(b"k") is None and len(database) == 1
+    assert database.lookup_for_write(b"k") is None and len(database) == 0
 
 
 def test_a_random_key_is_found_behind_any_number_of_expired_ones(database: Database) -> None:
     for number in range(300):
         _store_expired(database, b"%d" % number)
-    database.put(b"alive", key_slot(b"alive"), b"v")
+    database.put(b"alive", b"v")
     assert database.random_key() == b"alive"
 
 

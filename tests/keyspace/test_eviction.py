@@ -12,7 +12,6 @@ from cluster.keyspace.hashes import HashValue
 from cluster.keyspace.reclaim import LARGE, RECLAIMER, Reclaimer
 from cluster.native.members import MEMBER_TABLE, MemberTable
 from cluster.native.table import FIRST_COUNT
-from cluster.slots.hashing import key_slot
 
 NOW_MS = 1_700_000_000_000
 
@@ -24,7 +23,7 @@ def keyspace_at(now_ms: int = NOW_MS, databases: int = 2) -> Keyspace:
 
 
 def store(database: Database, key: bytes, expire_at_ms: int | None = None) -> None:
-    database.put(key, key_slot(key), b"x")
+    database.put(key, b"x")
     if expire_at_ms is not None:
         database.set_expiry(key, expire_at_ms)
 
@@ -37,14 +36,14 @@ def test_reading_and_writing_is_a_use_and_looking_is_none() -> None:
     database = keyspace.databases[0]
     store(database, b"k")
     keyspace.now_ms += 5000
-    assert database.lookup_without_touch(b"k", key_slot(b"k")) == b"x"
-    assert database.exists(b"k", key_slot(b"k"))
+    assert database.lookup_without_touch(b"k") == b"x"
+    assert database.exists(b"k")
     assert database.table.idle_ms(b"k") == 5000
-    database.lookup_for_read(b"k", key_slot(b"k"))
+    database.lookup_for_read(b"k")
     assert database.table.idle_ms(b"k") == 0
     database.set_use(b"k", 1000, 77)
     assert database.table.idle_ms(b"k") == 1_000_000
-    database.lookup_for_write(b"k", key_slot(b"k"))
+    database.lookup_for_write(b"k")
     assert database.table.idle_ms(b"k") == 0
 
 
@@ -57,8 +56,8 @@ def test_one_command_is_one_use() -> None:
     store(database, key)
     assert database.table.frequency(key) == FIRST_COUNT
     keyspace.clock.begin_command()
-    database.lookup_for_write(key, key_slot(key))
-    database.put(key, key_slot(key), 2)
+    database.lookup_for_write(key)
+    database.put(key, 2)
     assert database.table.frequency(key) == FIRST_COUNT + 1
     keyspace.clock.begin_command()
     store(database, key)
@@ -77,7 +76,7 @@ def evict(keyspace: Keyspace, policy: Policy, count: int, samples: int = 5) -> l
         if victim is None:
             break
         database, key = victim
-        assert database.remove(key, key_slot(key))
+        assert database.remove(key)
         victims.append(key)
     return victims
 
@@ -141,11 +140,11 @@ def test_unlink_counts_values_of_many_elements() -> None:
     value = HashValue()
     value.fields = {b"%d" % number: b"x" for number in range(100)}
     value.is_compact = False
-    database.put(b"big", key_slot(b"big"), value)
+    database.put(b"big", value)
     store(database, b"small")
-    assert database.unlink(b"big", key_slot(b"big"))
-    assert database.unlink(b"small", key_slot(b"small"))
-    assert not database.unlink(b"none", key_slot(b"none"))
+    assert database.unlink(b"big")
+    assert database.unlink(b"small")
+    assert not database.unlink(b"none")
     assert RECLAIMER.pending_objects == 1
     RECLAIMER.drain(60_000_000)
     assert RECLAIMER.freed_objects - before == 1

@@ -9,7 +9,6 @@ import pytest
 from cluster.keyspace.database import Database, Keyspace
 from cluster.keyspace.expiry import Left, expire_due
 from cluster.keyspace.expiry_policy import ExpiryPolicy
-from cluster.slots.hashing import key_slot
 
 _BUDGET_US = 60_000_000
 _DUE_MS = 1_000
@@ -23,7 +22,7 @@ def database() -> Database:
 
 
 def _store(database: Database, key: bytes, *expiries_ms: int) -> None:
-    database.put(key, key_slot(key), b"v")
+    database.put(key, b"v")
     for at_ms in expiries_ms:
         database.set_expiry(key, at_ms)
 

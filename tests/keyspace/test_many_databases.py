@@ -18,17 +18,17 @@ def test_a_database_without_keys_costs_next_to_nothing() -> None:
 def test_an_unused_database_stays_empty_when_others_are_filled() -> None:
     keyspace = Keyspace(3)
     first, second, third = keyspace.databases
-    first.put(KEY, SLOT, b"1")
+    first.put(KEY, b"1")
     assert [len(database) for database in keyspace.databases] == [1, 0, 0]
     assert list(keyspace.used) == [0]
 
     first.swap_contents(third)
-    assert third.lookup_for_read(KEY, SLOT) == b"1"
-    assert first.lookup_for_read(KEY, SLOT) is None
+    assert third.lookup_for_read(KEY) == b"1"
+    assert first.lookup_for_read(KEY) is None
     assert set(keyspace.used) == {0, 2}
 
     third.clear()
-    second.put(KEY, SLOT, b"2")
+    second.put(KEY, b"2")
     assert [len(database) for database in keyspace.databases] == [0, 1, 0]
     assert set(keyspace.used) == {0, 1}
 
@@ -36,7 +36,7 @@ def test_an_unused_database_stays_empty_when_others_are_filled() -> None:
 def test_many_emptied_databases_keep_no_memory() -> None:
     keyspace = Keyspace(1000)
     for database in keyspace.databases:
-        database.put(KEY, SLOT, b"1")
+        database.put(KEY, b"1")
     for database in keyspace.databases:
         database.clear()
     assert not keyspace.used

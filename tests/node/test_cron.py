@@ -12,7 +12,6 @@ from cluster import clock
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.node.cron import Cron
-from cluster.slots.hashing import key_slot
 from tests.support.sessions import ServerHarness
 from tests.support.still_time import StillTime
 
@@ -60,7 +59,7 @@ def _store_expired(bench: ServerHarness, count: int) -> None:
     database = bench.server.keyspace.databases[0]
     for number in range(count):
         key = b"%d" % number
-        database.put(key, key_slot(key), b"v")
+        database.put(key, b"v")
         database.set_expiry(key, 1)
 
 

@@ -21,7 +21,6 @@ from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.child import ChildExit, ChildKind, ChildProcess
 from cluster.persistence.saver import SnapshotScheduler
 from cluster.settings import Settings
-from cluster.slots.hashing import key_slot
 from tests.support.waiting import eventually
 from tests.support.wire import encode
 
@@ -119,7 +118,7 @@ class Bench:
 
     def slow_down(self, delay_us: int) -> None:
         """Store one key, and make a child take this time for each key."""
-        self.keyspace.databases[0].put(b"a", key_slot(b"a"), b"1")
+        self.keyspace.databases[0].put(b"a", b"1")
         self.settings.rdb_key_save_delay = delay_us
 
     def finish_rewrite(self) -> ChildExit:
@@ -417,7 +416,7 @@ def test_no_sync_while_a_child_writes_if_told_so(tmp_path: Path, monkeypatch: py
 def test_a_rewrite_replaces_all_files(tmp_path: Path) -> None:
     bench = opened(tmp_path)
     database = bench.keyspace.databases[0]
-    database.put(b"a", key_slot(b"a"), b"1")
+    database.put(b"a", b"1")
     bench.feed(("SET", "a", "1"))
     assert bench.aof.rewrites.start()
     bench.feed(("SET", "b", "2"))
@@ -511,7 +510,7 @@ def test_switched_on_at_a_bad_time_it_waits(tmp_path: Path, reason: str) -> None
 
 def test_switched_off_it_is_complete_and_the_child_goes(tmp_path: Path) -> None:
     bench = opened(tmp_path, rdb_key_save_delay=60_000_000)
-    bench.keyspace.databases[0].put(b"a", key_slot(b"a"), b"1")
+    bench.keyspace.databases[0].put(b"a", b"1")
     bench.feed(("SET", "a", "1"))
     assert bench.aof.rewrites.start()
     pid = bench.saver.child.pid if bench.saver.child else 0
@@ -545,7 +544,7 @@ def test_the_child_is_not_left_behind(tmp_path: Path) -> None:
     bench = opened(tmp_path, rdb_key_save_delay=60_000_000)
     for number in range(20):
         key = b"%d" % number
-        bench.keyspace.databases[0].put(key, key_slot(key), b"1")
+        bench.keyspace.databases[0].put(key, b"1")
     assert bench.aof.rewrites.start()
     child = bench.saver.child
     assert isinstance(child, ChildProcess)

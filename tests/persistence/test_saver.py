@@ -20,7 +20,6 @@ from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink
 from cluster.persistence.saver import SnapshotScheduler
 from cluster.persistence.snapshot import KeyspaceSink, SnapshotOptions, load_file, save_file
 from cluster.settings import SavePoint, Settings
-from cluster.slots.hashing import key_slot
 from tests.support.still_time import StillTime
 from tests.support.waiting import PATIENCE, eventually
 
@@ -47,7 +46,7 @@ def given_keyspace(count: int = 5) -> Keyspace:
 
 def put(keyspace: Keyspace, index: int, key: bytes, value: object, expire_ms: int | None = None) -> None:
     database = keyspace.databases[index]
-    database.put(key, key_slot(key), value)
+    database.put(key, value)
     if expire_ms is not None:
         database.set_expiry(key, expire_ms)
 

@@ -34,7 +34,7 @@ def _declared(monkeypatch: pytest.MonkeyPatch) -> None:
 
     @command("hfieldtime", metadata=of_fields)
     def hfieldtime(client: Session, argv: list[bytes]) -> bytes:
-        fields = client.db.lookup_for_read(argv[1], client.slot)
+        fields = client.db.lookup_for_read(argv[1])
         assert isinstance(fields, HashValue)
         return array([integer(-2 if fields.get(field) is None else -1) for field in argv[4:]])
 

@@ -109,11 +109,11 @@ def test_new_is_said_of_keys_that_were_not_there() -> None:
     keyspace.notifier = lambda _class, event, key, _index: heard.append((event, key))
     database.announce_new(True)
 
-    database.put(b"a", 1, b"1")
-    database.put(b"a", 1, b"2")
-    database.put(b"b", 1, b"1")
+    database.put(b"a", b"1")
+    database.put(b"a", b"2")
+    database.put(b"b", b"1")
     database.set_expiry(b"b", 1)
     keyspace.now_ms = 2
-    database.put(b"b", 1, b"1")
+    database.put(b"b", b"1")
 
     assert heard == [(b"new", b"a"), (b"new", b"b"), (b"expired", b"b"), (b"new", b"b")]

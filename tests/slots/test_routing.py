@@ -59,7 +59,7 @@ class Table:
             node.slots[:] = slots_to_bitmap(slot for slot, owner in enumerate(self.owners) if owner is node)
 
     def route(self, *keys: bytes, **flags: bool) -> Outcome[Node]:
-        return route(self, Request(keys, **flags), lambda key, slot: key in self.keys, self.policy)
+        return route(self, Request(keys, **flags), lambda key: key in self.keys, self.policy)
 
 
 def owned_by(node: Node | None) -> Table:

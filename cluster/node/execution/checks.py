@@ -59,7 +59,7 @@ def routing_policy(settings: Settings) -> RoutingPolicy:
     return RoutingPolicy(settings.cluster_allow_reads_when_down, settings.cluster_allow_pubsubshard_when_down)
 
 
-def _is_assumed_here(key: bytes, slot: int) -> bool:
+def _is_assumed_here(key: bytes) -> bool:
     return True
 
 

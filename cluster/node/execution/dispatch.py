@@ -198,7 +198,6 @@ class Dispatcher:
                     slot = key_slot(key)
                 if not fast_slots[slot] and not (row.implies_asking and self._imports(slot)):
                     break
-                client.slot = slot
             elif row.has_keys and not self._share_a_fast_slot(client, row, argv, fast_slots):
                 break
             if row is not running:
@@ -307,7 +306,6 @@ class Dispatcher:
         slot = key_slot(key)
         if not fast_slots[slot]:
             return False
-        client.slot = slot
         if self._server.cluster is None:
             return True
         others = argv[first + step : last + 1 if last >= 0 else len(argv) + last + 1 : step]

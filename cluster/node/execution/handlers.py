@@ -18,10 +18,8 @@ from cluster.errors import CommandError
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.native.members import ABANDONED
 from cluster.resp.encode import error
-from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command, Flag
 from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, Session
-from cluster.slots.hashing import key_slot
 from cluster.wording import reworded
 
 if TYPE_CHECKING:
@@ -44,9 +42,6 @@ class Handlers:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._clock_ns = time.perf_counter_ns
-        self._last_key = b""
-        self._last_slot = 0
-        """The slot of ``_last_key``, the key of the last command that :meth:`call` ran."""
 
     def call(self, session: Session, row: Command, argv: list[bytes], *, is_counted: bool = True) -> bytes | None:
         """Run a command's handler and record the call: duration, failure, slow log, MONITOR.
@@ -54,18 +49,6 @@ class Handlers:
         Errors are returned encoded, with ``session.has_failed`` set. ``is_counted`` is False for commands of the AOF,
         which the statistics leave out.
         """
-        if row.single_key:
-            key = argv[1]
-            if key is not self._last_key:  # Scripts pass the same object again and again: see script_calls.c.
-                self._last_key = key
-                self._last_slot = key_slot(key)
-            session.slot = self._last_slot
-        elif row.has_fast_path and row.first_key:
-            session.slot = key_slot(argv[row.first_key])
-        elif row.has_keys:
-            keys = keys_of(row, argv)
-            if keys:
-                session.slot = key_slot(keys[0])
         session.begin_command()
         server = self._server
         has_failed = True

@@ -50,13 +50,13 @@ def route_in_script(
     if len(database.keyspace.databases) > 1 and _key_test(database, [call]) is None:
         return Refusal.TRY_AGAIN
     index = database.index
-    outcome = route(state, request, lambda key, at: (index, key) in keys_here or database.contains(key, at), policy)
+    outcome = route(state, request, lambda key: (index, key) in keys_here or database.contains(key), policy)
     if outcome is Serve.HERE:
         keys_here.update((index, key) for key in request.keys)
     return outcome
 
 
-def _key_test(database: Database, requests: list[tuple[Command, list[bytes]]]) -> Callable[[bytes, int], bool] | None:
+def _key_test(database: Database, requests: list[tuple[Command, list[bytes]]]) -> Callable[[bytes], bool] | None:
     """Return ``has_key`` for ``route``, which calls it for each key in order. A transaction can have SELECT.
 
     Return None if a request would put a key into another database, whose keys may have been moved already.
@@ -70,7 +70,7 @@ def _key_test(database: Database, requests: list[tuple[Command, list[bytes]]]) -
             return None
         homes += [database] * len(keys_of(row, argv))
     remaining = iter(homes)
-    return lambda key, slot: next(remaining).contains(key, slot)
+    return lambda key: next(remaining).contains(key)
 
 
 def _names_other_database(options: list[bytes], database: Database) -> bool:

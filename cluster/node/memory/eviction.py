@@ -27,7 +27,6 @@ from cluster.keyspace.effects import Housekeeping
 from cluster.keyspace.eviction import Evictor, Policy
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.sessions.registry import Command, Flag
-from cluster.slots.hashing import key_slot
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
@@ -261,13 +260,13 @@ class MemoryLimit:
 
     def _evict_key(self, database: Database, key: bytes) -> None:
         """Evict one key, and tell replicas, the AOF and subscribers."""
-        server, keyspace, slot = self._server, self._keyspace, key_slot(key)
+        server, keyspace = self._server, self._keyspace
         began_us = clock.monotonic_us() if server.settings.latency_monitor_threshold else 0
         lazily = server.settings.lazyfree_lazy_eviction
         if lazily:
-            database.unlink(key, slot)
+            database.unlink(key)
         else:
-            database.remove(key, slot)
+            database.remove(key)
         keyspace.evicted_keys += 1
         if keyspace.collects_effects:
             keyspace.propagate(database.index, Housekeeping((b"UNLINK" if lazily else b"DEL", key)))

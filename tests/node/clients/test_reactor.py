@@ -20,7 +20,6 @@ from cluster.node.tls.socket import TlsSocket
 from cluster.node.tls.stream import RECORD_BYTES
 from cluster.replication.replica import Announcement, Replica, ReplicaState
 from cluster.settings import OutputBufferLimit, Settings
-from cluster.slots.hashing import key_slot
 from tests.support.certificates import shared_certificates
 from tests.support.costs import allocated_bytes, counted_calls
 from tests.support.sessions import BenchClient, ServerHarness
@@ -30,7 +29,7 @@ MEGABYTE = 1 << 20
 
 
 def _put(bench: ServerHarness, key: str, value: bytes) -> None:
-    bench.server.keyspace.databases[0].put(key.encode(), key_slot(key.encode()), value)
+    bench.server.keyspace.databases[0].put(key.encode(), value)
 
 
 def _big_value(size: int) -> bytes:

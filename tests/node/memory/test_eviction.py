@@ -383,7 +383,7 @@ def test_a_client_may_have_to_go_for_what_it_asks() -> None:
         assert client.ask("SET", "k", b"x" * 50_000) == b"+OK\r\n"
         client.ask("SET", "k", b"x" * 300_000)
         assert client.closed
-        assert len(bench.server.keyspace.databases[0].lookup_for_read(b"k", 7629)) == 50_000  # type: ignore[arg-type]
+        assert len(bench.server.keyspace.databases[0].lookup_for_read(b"k")) == 50_000  # type: ignore[arg-type]
 
 
 def test_a_reply_counts_before_the_next_client_is_served() -> None:
