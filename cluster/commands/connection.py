@@ -12,7 +12,7 @@ from typing import Final
 from cluster import clock, errors
 from cluster.acl.access import DEFAULT_NAME
 from cluster.acl.checks import Reason
-from cluster.commands.cluster_shared import forbids_other_databases
+from cluster.commands.management.cluster_shared import forbids_other_databases
 from cluster.dialects import IN_VALKEY, ByDialect
 from cluster.errors import CommandError
 from cluster.keyspace.strings import INT64_MAX

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster import errors
-from cluster.commands.cluster_setslot import NOTE, follow_note
+from cluster.commands.management.cluster_setslot import NOTE, follow_note
 from cluster.resp.encode import EMPTY_BULK, PONG, array, bulk
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session

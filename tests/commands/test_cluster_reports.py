@@ -8,7 +8,7 @@ import attrs
 import hiredis
 import pytest
 
-from cluster.commands.cluster_reports import Reporter, info_lines
+from cluster.commands.management.cluster_reports import Reporter, info_lines
 from cluster.gossip.messages import MessageType
 from cluster.gossip.state import ClusterHealth, ClusterState, Link, Node, NodeFlags, new_state
 from cluster.resp.encode import RESP2, RESP3

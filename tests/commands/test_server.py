@@ -10,8 +10,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.commands.latency import _age, _draw
-from cluster.commands.lolwut import _draw_mesh
+from cluster.commands.management.latency import _age, _draw
+from cluster.commands.management.lolwut import _draw_mesh
 from cluster.node.clients.monitor import quoted
 from cluster.node.execution import dispatch
 from cluster.node.monitoring.slow_log import SlowLog, shortened

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.commands.cluster_reports import replicas_of
+from cluster.commands.management.cluster_reports import replicas_of
 from cluster.failover.election import my_rank
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.messages import MessageType

@@ -133,8 +133,8 @@ def test_metadata_becomes_the_record_that_redis_would_give() -> None:
 def test_every_module_with_handlers_is_loaded() -> None:
     """A node answers "unknown command" for the handlers of a module that the table does not import."""
     declaring = {
-        f"cluster.commands.{path.stem}"
-        for path in (REPOSITORY / "cluster" / "commands").glob("*.py")
+        ".".join(path.relative_to(REPOSITORY).with_suffix("").parts)
+        for path in (REPOSITORY / "cluster" / "commands").rglob("*.py")
         if re.search(r"^\s*@?command\(", path.read_text(), re.MULTILINE)
     }
 

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 
 from cluster import __version__, clock, system
 from cluster.acl.checks import Reason
-from cluster.commands.cluster_reports import info_lines
-from cluster.commands.latency import percentile_us
+from cluster.commands.management.cluster_reports import info_lines
+from cluster.commands.management.latency import percentile_us
 from cluster.dialects import (
     IN_NEWER,
     IN_REDIS,

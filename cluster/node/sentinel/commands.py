@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from cluster import clock
-from cluster.commands.server import shutdown
+from cluster.commands.management.server import shutdown
 from cluster.dialects import IN_NEWER
 from cluster.errors import CommandError
 from cluster.keyspace.glob import matches

@@ -9,7 +9,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from cluster import clock
-from cluster.commands.server import reset_statistics
+from cluster.commands.management.server import reset_statistics
 from cluster.node.replication.master_stream import MasterStream
 from tests.support.sessions import BenchClient, ServerHarness
 from tests.support.still_time import StillTime

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.commands.cluster_reports import Reporter
+from cluster.commands.management.cluster_reports import Reporter
 from cluster.gossip.state import ClusterHealth, ClusterState, Node, NodeFlags, new_state
 from tests.support.sessions import BenchClient, ServerHarness
 

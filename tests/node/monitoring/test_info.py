@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from cluster.commands.latency import percentile_us
+from cluster.commands.management.latency import percentile_us
 from cluster.node.monitoring.info import human
 from cluster.node.monitoring.latency_monitor import SAMPLES_MAX, LatencyMonitor
 from cluster.sessions.registry import LATENCY_BUCKETS

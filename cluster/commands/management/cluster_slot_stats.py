@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from cluster import errors
-from cluster.commands.cluster_shared import cluster_state, parse_slot, subcommand_syntax_error
+from cluster.commands.management.cluster_shared import cluster_state, parse_slot, subcommand_syntax_error
 from cluster.errors import CommandError
 from cluster.resp.encode import array, bulk, integer
 from cluster.sessions.arguments import parse_integer

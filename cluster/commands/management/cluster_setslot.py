@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
-from cluster.commands.cluster_shared import (
+from cluster.commands.management.cluster_shared import (
     carry_out,
     cluster_operations,
     cluster_state,

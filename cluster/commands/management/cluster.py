@@ -15,8 +15,8 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
-from cluster.commands.cluster_reports import Reporter, replicas_of
-from cluster.commands.cluster_shared import (
+from cluster.commands.management.cluster_reports import Reporter, replicas_of
+from cluster.commands.management.cluster_shared import (
     carry_out,
     cluster_operations,
     cluster_state,
@@ -26,7 +26,7 @@ from cluster.commands.cluster_shared import (
     refuse_during_move,
     subcommand_syntax_error,
 )
-from cluster.commands.debug import subcommand
+from cluster.commands.management.debug import subcommand
 from cluster.dialects import IN_VALKEY, ByDialect, changed_after_7_0
 from cluster.errors import CommandError
 from cluster.failover.operations import PORT_MAX, FailoverMode

@@ -9,7 +9,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
-from cluster.commands.cluster_shared import cluster_state
+from cluster.commands.management.cluster_shared import cluster_state
 from cluster.errors import CommandError
 from cluster.resp.encode import OK, array, bulk, integer
 from cluster.sessions.registry import Flag, command

@@ -14,9 +14,9 @@ from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
-from cluster.commands.debug_help import HELP
 from cluster.commands.encodings import reported_encoding
-from cluster.commands.table_statistics import describe_database, describe_table
+from cluster.commands.management.debug_help import HELP
+from cluster.commands.management.table_statistics import describe_database, describe_table
 from cluster.dialects import IN_ALL, IN_NEWER, ByDialect, changed_after_7_0
 from cluster.errors import CommandError
 from cluster.keyspace import digest, values

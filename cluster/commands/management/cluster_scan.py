@@ -16,7 +16,7 @@ from typing import Final
 import attrs
 
 from cluster import errors
-from cluster.commands.cluster_shared import cluster_state, parse_slot
+from cluster.commands.management.cluster_shared import cluster_state, parse_slot
 from cluster.errors import CommandError
 from cluster.keyspace import values
 from cluster.keyspace.database import Database
