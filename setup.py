@@ -30,66 +30,28 @@ from tempfile import NamedTemporaryFile
 from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
 
-COMPILED_MODULES = {
-    # Every request runs through these.
+COMPILED = {
     "requests": [
+        "cluster/node/clients/*.py",
+        "cluster/node/execution/*.py",
+        "cluster/node/memory/*.py",
+        # Every pass runs through these.
         "cluster/clock.py",
         "cluster/dialects.py",
-        "cluster/resp/parser.py",
-        "cluster/resp/fast_parser.py",
-        "cluster/resp/doubles.py",
-        "cluster/resp/encode.py",
-        "cluster/slots/hashing.py",
-        "cluster/keyspace/database.py",
-        "cluster/keyspace/eviction.py",
-        "cluster/keyspace/expiry.py",
-        "cluster/sessions/session.py",
-        "cluster/sessions/registry.py",
-        "cluster/sessions/statistics.py",
-        "cluster/node/tls/stream.py",
-        "cluster/node/memory/eviction.py",
-        "cluster/node/memory/meter.py",
-        "cluster/node/clients/accepting.py",
-        "cluster/node/clients/connection.py",
-        "cluster/node/durable/held_output.py",
         "cluster/durability/commits.py",
         "cluster/durability/held.py",
-        "cluster/node/clients/monitor.py",
-        "cluster/node/clients/pauses.py",
-        "cluster/node/clients/reactor.py",
-        "cluster/node/execution/dispatch.py",
-        "cluster/node/execution/checks.py",
-        "cluster/node/execution/handlers.py",
-        "cluster/node/execution/lookahead.py",
-        "cluster/node/clients/sessions.py",
+        "cluster/node/durable/held_output.py",
         "cluster/node/fast_path.py",
         "cluster/node/passes.py",
         "cluster/node/server.py",
+        "cluster/node/tls/stream.py",
+        "cluster/slots/hashing.py",
     ],
-    "values": [
-        # The commands that read and write values, and the values.
-        "cluster/keyspace/hashes.py",
-        "cluster/keyspace/expiring_hashes.py",
-        "cluster/keyspace/field_expiry.py",
-        "cluster/keyspace/lists.py",
-        "cluster/keyspace/members.py",
-        "cluster/keyspace/packed.py",
-        "cluster/keyspace/sets.py",
-        "cluster/keyspace/sorted_sets.py",
-        "cluster/sessions/arguments.py",
-        "cluster/commands/existence.py",
-        "cluster/commands/ping.py",
-        "cluster/commands/strings.py",
-        "cluster/commands/hashes.py",
-        "cluster/commands/expiring_fields.py",
-        "cluster/commands/field_arguments.py",
-        "cluster/commands/lists.py",
-        "cluster/commands/sets.py",
-        "cluster/commands/sorted_sets.py",
-    ],
+    "commands": ["cluster/commands/*.py"],
+    "values": ["cluster/keyspace/*.py", "cluster/keyspace/access/*.py"],
+    "sessions": ["cluster/acl/*.py", "cluster/resp/*.py", "cluster/sessions/*.py"],
     "streams": [
         # With replicas or an append-only file, every write runs through these. So does all that a replica receives.
-        "cluster/resp/bulk_reader.py",
         "cluster/replication/backlog.py",
         "cluster/replication/feed.py",
         "cluster/replication/manager.py",
@@ -100,24 +62,13 @@ COMPILED_MODULES = {
         "cluster/node/moves/import_stream.py",
         "cluster/persistence/aof.py",
         # Saves and loads spend most of their time in these and in the kernel.
+        "cluster/node/persistence/aof_commands.py",
         "cluster/persistence/rdb_cursor.py",
         "cluster/persistence/rdb_format.py",
         "cluster/persistence/rdb_writer.py",
     ],
-    "scripts": [
-        # Every command that a script calls runs through this, after script_calls.c.
-        "cluster/node/execution/script_calls.py",
-        # The scripts of job queues add an event to a stream for each job.
-        "cluster/keyspace/stream_ids.py",
-        "cluster/keyspace/streams.py",
-        "cluster/commands/stream_arguments.py",
-        "cluster/commands/streams.py",
-        "cluster/commands/sorted_set_ranges.py",
-        # Every command that is loaded from an append-only file runs through this.
-        "cluster/node/persistence/aof_commands.py",
-    ],
 }
-"""The modules by library. The libraries are compiled at the same time."""
+"""The files by library. The folders of requests are compiled whole. The libraries are compiled at the same time."""
 KERNEL = Extension(
     "cluster.native.kernel",
     sorted(glob("cluster/native/*.c")),
@@ -192,8 +143,11 @@ def compiled_modules() -> list[Extension]:
         return []  # The command only asks for metadata.
     from mypyc.build import mypycify
 
-    modules = [module for library in COMPILED_MODULES.values() for module in library]
-    libraries = [(files, f"hashslot_{name}") for name, files in COMPILED_MODULES.items()]
+    libraries = [
+        ([file for pattern in patterns for file in sorted(glob(pattern)) if "__init__" not in file], f"hashslot_{name}")
+        for name, patterns in COMPILED.items()
+    ]
+    modules = [file for files, _name in libraries for file in files]
     try:
         with NamedTemporaryFile("w", suffix=".ini") as configuration:
             configuration.write(TYPES)

@@ -12,15 +12,14 @@ from collections.abc import Callable
 from typing import Final, NamedTuple, TypeVar
 
 from cluster.commands.field_arguments import UNITS, FieldRequest, Grammar, ValkeyGrammar
-from cluster.commands.hashes import hash_to_change, hash_to_read, set_fields
 from cluster.commands.keys import expire_condition_holds
 from cluster.dialects import changed_in_valkey
 from cluster.errors import CommandError
 from cluster.families import Family
+from cluster.keyspace.access.hashes import Hash
 from cluster.keyspace.expiring_hashes import LATEST_MS, ExpiringHash, has_times
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.keyspace.field_expiry import is_expired
-from cluster.keyspace.hashes import HashValue
 from cluster.resp.encode import MINUS_ONE, MINUS_TWO, ONE, ZERO, array, bulk, integer
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
@@ -75,7 +74,7 @@ def _parse(client: Session, parse: Callable[[Grammar], T], key: bytes | None = N
         return parse(rules.grammar)
     except CommandError:
         if key is not None and rules.checks_type_first:
-            hash_to_change(client, key, [])
+            client.db.hash_to_change(key)
         raise
 
 
@@ -91,76 +90,58 @@ def _counted(fields: list[bytes]) -> list[bytes]:
 # Changes --------------------------------------------------------------------------------------------------------
 
 
-def _expiring(client: Session, key: bytes, value: HashValue) -> ExpiringHash:
-    """Return the hash at ``key`` in the form that can store times."""
-    if isinstance(value, ExpiringHash):
-        return value
-    expiring = ExpiringHash(value)
-    expiring.is_compact = value.is_compact and _rules(client).has_compact_form
-    client.db.table.replace(key, expiring)
-    client.db.schedule_fields(key, expiring)
-    return expiring
+def _open(client: Session, key: bytes, fields: list[bytes]) -> Hash:
+    """Return the hash at ``key`` after deleting those of ``fields`` that have expired."""
+    value = client.db.hash_to_change(key)
+    value.drop_expired(fields)
+    return value
 
 
-def _expire_at(value: HashValue, field: bytes) -> int | None:
-    return value.expire_at(field) if isinstance(value, ExpiringHash) else None
-
-
-def _removed(client: Session, key: bytes, value: HashValue, fields: list[bytes], event: bytes) -> None:
-    if not len(value):
-        client.db.remove(key)
-    client.db.members_removed(key, len(fields), "h", event)
-
-
-def _set_times(
-    client: Session, key: bytes, value: HashValue, fields: list[bytes], at_ms: int, conditions: set[bytes]
-) -> list[bytes]:
+def _set_times(client: Session, value: Hash, fields: list[bytes], at_ms: int, conditions: set[bytes]) -> list[bytes]:
     """Give fields an expiry time, or delete them if it has passed; return the reply of HEXPIRE for each."""
-    db, rules, has_passed = client.db, _rules(client), client.is_already_expired(at_ms)
-    if rules.has_compact_form:
-        value = _expiring(client, key, value)
+    rules, has_passed = _rules(client), client.is_already_expired(at_ms)
+    stored = value.with_times(True) if rules.has_compact_form else value.unpacked()
+    assert stored is not None
     replies: list[bytes] = []
     changed: list[bytes] = []
     for field in fields:
-        if field not in value.fields:
+        if field not in stored.fields:
             replies.append(MINUS_TWO)
-        elif conditions and not expire_condition_holds(conditions, _expire_at(value, field), at_ms):
+        elif conditions and not expire_condition_holds(conditions, value.expire_at(field), at_ms):
             replies.append(ZERO)
         elif has_passed:
-            value.remove(field)
+            stored.remove(field)
             changed.append(field)
             replies.append(_DELETED)
         else:
-            value = expiring = _expiring(client, key, value)
+            stored = expiring = value.with_times(rules.has_compact_form)
             expiring.set_expiry(field, at_ms)
             changed.append(field)
             replies.append(ONE)
     if changed and has_passed:
-        db.keyspace.expired_fields += len(changed)
-        _removed(client, key, value, changed, b"hexpired" if rules.past_time_expires else b"hdel")
-        client.propagated_commands = [[b"HDEL", key, field] for field in changed]
+        client.db.keyspace.expired_fields += len(changed)
+        value.removed(b"hexpired" if rules.past_time_expires else b"hdel", len(changed))
+        client.propagated_commands = [[b"HDEL", value.key, field] for field in changed]
     elif changed:
-        db.changed(key, len(changed))
-        db.notify("h", b"hexpire", key)
+        value.changed(b"hexpire", len(changed))
         condition = sorted(conditions)[:1]  # Redis accepts only one.
-        client.propagated_commands = [[b"HPEXPIREAT", key, b"%d" % at_ms, *condition, *_counted(changed)]]
+        client.propagated_commands = [[b"HPEXPIREAT", value.key, b"%d" % at_ms, *condition, *_counted(changed)]]
     return replies
 
 
-def _persist(client: Session, key: bytes, value: HashValue | None, fields: list[bytes]) -> list[bytes]:
+def _persist(client: Session, value: Hash, fields: list[bytes]) -> list[bytes]:
     """Remove the expiry times of fields; return the reply of HPERSIST for each."""
     replies: list[bytes] = []
     changed: list[bytes] = []
     for field in fields:
-        if isinstance(value, ExpiringHash) and value.persist(field):
+        if value.has_times() and value.with_times(True).persist(field):
             changed.append(field)
             replies.append(ONE)
         else:
-            replies.append(MINUS_TWO if value is None or field not in value.fields else MINUS_ONE)
+            replies.append(MINUS_TWO if value.get(field) is None else MINUS_ONE)
     if changed:
-        client.db.changed(key, len(changed))
-        client.db.notify("h", b"hpersist", key)
-        client.propagated_commands = [[b"HPERSIST", key, *_counted(changed)]]
+        value.changed(b"hpersist", len(changed))
+        client.propagated_commands = [[b"HPERSIST", value.key, *_counted(changed)]]
     return replies
 
 
@@ -170,10 +151,10 @@ def _persist(client: Session, key: bytes, value: HashValue | None, fields: list[
 def _expire(client: Session, argv: list[bytes], unit: bytes) -> bytes:
     key = argv[1]
     request = _parse(client, lambda grammar: grammar.expire(argv, unit, client.db.keyspace.now_ms), key)
-    value = hash_to_change(client, key, request.words)
-    if value is None:
+    value = _open(client, key, request.words)
+    if not value.size():
         return array([MINUS_TWO] * len(request.words))
-    return array(_set_times(client, key, value, request.words, _time_ms(client, argv, request), request.options))
+    return array(_set_times(client, value, request.words, _time_ms(client, argv, request), request.options))
 
 
 @command("hexpire")
@@ -199,7 +180,7 @@ def hpexpireat(client: Session, argv: list[bytes]) -> bytes:
 @command("hpersist")
 def hpersist(client: Session, argv: list[bytes]) -> bytes:
     fields = _parse(client, lambda grammar: grammar.fields_to_change(argv), argv[1])
-    return array(_persist(client, argv[1], hash_to_change(client, argv[1], fields), fields))
+    return array(_persist(client, _open(client, argv[1], fields), fields))
 
 
 # Reading times --------------------------------------------------------------------------------------------------
@@ -207,7 +188,7 @@ def hpersist(client: Session, argv: list[bytes]) -> bytes:
 
 def _times(client: Session, argv: list[bytes], unit: bytes) -> bytes:
     fields = _parse(client, lambda grammar: grammar.fields_to_read(argv), argv[1])
-    value, keyspace = hash_to_read(client, argv[1]), client.db.keyspace
+    value, keyspace = client.db.hash_to_read(argv[1]).unpacked(), client.db.keyspace
     unit_ms, is_relative = UNITS[unit]
     shift_ms = (_rules(client).rounding_ms if unit_ms > 1 else 0) - (keyspace.now_ms if is_relative else 0)
     replies: list[bytes] = []
@@ -242,12 +223,12 @@ def hpexpiretime(client: Session, argv: list[bytes]) -> bytes:
 # Values together with times -------------------------------------------------------------------------------------
 
 
-def _texts(client: Session, value: HashValue | None, fields: list[bytes], *, deletes: bool) -> bytes:
+def _texts(client: Session, value: Hash, fields: list[bytes], *, deletes: bool) -> bytes:
     """Return the reply with the values of fields. If the command ``deletes`` them, a repeated field has none."""
     replies: list[bytes] = []
     gone: set[bytes] = set()
     for field in fields:
-        text = None if value is None or field in gone else value.get(field)
+        text = None if field in gone else value.get(field)
         replies.append(client.encoder.null if text is None else bulk(text))
         if deletes:
             gone.add(field)
@@ -258,10 +239,10 @@ def _texts(client: Session, value: HashValue | None, fields: list[bytes], *, del
 def hgetdel(client: Session, argv: list[bytes]) -> bytes:
     key = argv[1]
     fields = _parse(client, lambda grammar: grammar.fields_to_change(argv), key)
-    value = hash_to_change(client, key, fields)
+    value = _open(client, key, fields)
     reply = _texts(client, value, fields, deletes=True)
-    if value is not None and (removed := [field for field in fields if value.remove(field)]):
-        _removed(client, key, value, removed, b"hdel")
+    if removed := [field for field in dict.fromkeys(fields) if value.get(field) is not None]:
+        value.remove(removed, b"hdel")
         client.propagated_commands = [[b"HDEL", key, *removed]]
     return reply
 
@@ -270,15 +251,15 @@ def hgetdel(client: Session, argv: list[bytes]) -> bytes:
 def hgetex(client: Session, argv: list[bytes]) -> bytes:
     key = argv[1]
     request = _parse(client, lambda grammar: grammar.getex(argv, client.db.keyspace.now_ms), key)
-    value = hash_to_change(client, key, request.words)
+    value = _open(client, key, request.words)
     at_ms = _time_ms(client, argv, request) if request.unit else None
     reply = _texts(client, value, request.words, deletes=at_ms is not None and client.is_already_expired(at_ms))
-    if value is not None and at_ms is not None:
-        _set_times(client, key, value, request.words, at_ms, set())
-    elif value is not None and b"PERSIST" in request.options:
-        _persist(
-            client, key, _expiring(client, key, value) if _rules(client).has_compact_form else value, request.words
-        )
+    if value.size() and at_ms is not None:
+        _set_times(client, value, request.words, at_ms, set())
+    elif value.size() and b"PERSIST" in request.options:
+        if _rules(client).has_compact_form:
+            value.with_times(True)
+        _persist(client, value, request.words)
     return reply
 
 
@@ -287,25 +268,25 @@ def hsetex(client: Session, argv: list[bytes]) -> bytes:
     key = argv[1]
     request = _parse(client, lambda grammar: grammar.setex(argv, client.db.keyspace.now_ms))
     options, fields = request.options, request.words[::2]
-    value = hash_to_change(client, key, fields)
-    if (b"XX" if value is None else b"NX") in options:
+    value = _open(client, key, fields)
+    if (b"NX" if value.size() else b"XX") in options:
         return ZERO
     at_ms = _time_ms(client, argv, request) if request.unit else None
-    existing = 0 if value is None else sum([field in value.fields for field in fields])
+    existing = sum([text is not None for text in value.get_many(fields)])
     if (b"FNX" in options and existing) or (b"FXX" in options and existing < len(fields)):
         return ZERO
     plain = [b"HSET", key, *request.words]
-    keeps_times = b"KEEPTTL" in options and has_times(value)
-    value = set_fields(client, plain, value, b"hset", keeps_times=keeps_times or at_ms is not None)[0]
+    keeps_times = b"KEEPTTL" in options and value.has_times() and has_times(value.unpacked())
+    value.put(request.words, keeps_times or at_ms is not None)
+    value.changed(b"hset", len(fields) if at_ms is None else 0)  # A field's value and its time count as one change.
     counted = [b"FIELDS", b"%d" % len(fields), *request.words]
     if at_ms is None:
         client.propagated_commands = [[b"HSETEX", key, b"KEEPTTL", *counted] if keeps_times else plain]
         return ONE
-    client.db.keyspace.dirty -= len(fields)  # A field's value and its time count as one change.
     has_passed = client.is_already_expired(at_ms)
     if has_passed and _rules(client).past_time_expires:
         client.db.notify("h", b"hexpire", key)
-    _set_times(client, key, value, fields, at_ms, set())
+    _set_times(client, value, fields, at_ms, set())
     if has_passed:
         client.db.keyspace.expired_fields += len(fields) - len(set(fields))  # A repeated field counts each time.
     else:

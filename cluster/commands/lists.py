@@ -69,7 +69,7 @@ def parse_side(word: bytes) -> bool:
 def _push(client: Session, argv: list[bytes], *, left: bool, only_existing: bool) -> bytes:
     db, key, settings = client.db, argv[1], client.server.settings
     limit = settings.list_max_listpack_size
-    found = NotImplemented if only_existing or db.has_write_hooks else db.table.push(argv, left, limit)
+    found = NotImplemented if only_existing or db.has_write_hooks else db.table.push(argv[1], argv[2:], left, limit)
     if type(found) is int:
         db.changed(key, len(argv) - 2)
         if db.keyspace.notifier is not None:
@@ -307,7 +307,7 @@ def _move(client: Session, argv: list[bytes], *, from_left: bool, to_left: bool)
     db, source_key, target_key = client.db, argv[1], argv[2]
     place, limit = 0 if from_left else -1, client.server.settings.list_max_listpack_size
     found = NotImplemented if db.has_write_hooks else db.table.entries(source_key, LIST, place, place)
-    if type(found) is list and type(db.table.push([argv[0], target_key, *found], to_left, limit)) is int:
+    if type(found) is list and type(db.table.push(target_key, found, to_left, limit)) is int:
         db.table.pop(source_key, LIST, place, place)
         db.changed(target_key, 0)
         db.notify("l", b"lpush" if to_left else b"rpush", target_key)

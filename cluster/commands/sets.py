@@ -66,7 +66,7 @@ def _set_reply(client: Session, members: list[bytes]) -> bytes:
 @command("sadd")
 def sadd(client: Session, argv: list[bytes]) -> bytes:
     db, key, settings = client.db, argv[1], client.server.settings
-    found = NotImplemented if db.has_write_hooks else db.table.add_members(argv, settings)
+    found = NotImplemented if db.has_write_hooks else db.table.add_members(argv[1], argv[2:], settings)
     if type(found) is int:
         added = found
     else:
@@ -94,7 +94,7 @@ def sadd(client: Session, argv: list[bytes]) -> bytes:
 @command("srem")
 def srem(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
-    found = db.table.remove_members(argv, SET)
+    found = db.table.remove_members(argv[1], argv[2:], SET)
     if type(found) is int:
         removed = found
     else:

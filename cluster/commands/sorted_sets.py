@@ -217,7 +217,7 @@ def zincrby(client: Session, argv: list[bytes]) -> bytes:
 @command("zrem")
 def zrem(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
-    found = db.table.remove_members(argv, SORTED_SET)
+    found = db.table.remove_members(argv[1], argv[2:], SORTED_SET)
     if type(found) is int:
         removed = found
         if removed:

@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from cluster.housekeeping import ReportException, reraise
+from cluster.keyspace.access.hashes import Hash
 from cluster.keyspace.digest import EMPTY_DIGEST, mix, xor
 from cluster.keyspace.effects import FileOnly, Housekeeping
 from cluster.keyspace.expiring_hashes import ExpiringHash
@@ -30,6 +31,7 @@ from cluster.keyspace.values import effort, memory_bytes, mix_value
 from cluster.native.kernel import IS_COMPILED
 from cluster.native.members import RankedTable, ranked
 from cluster.native.table import EXPIRED, KEY_CLOCK, TABLE, KeyClock, PackedValue, Table
+from cluster.settings import Settings
 from cluster.slots.move_context import Size
 from cluster.slots.ranges import bits_to_slots
 
@@ -61,7 +63,16 @@ Notifier = Callable[[str, bytes, bytes, int], None]
 class Keyspace:
     """All databases of a server, and the state that they share."""
 
-    def __init__(self, database_count: int = 16, *, has_slots: bool = False, clock: KeyClock | None = None) -> None:
+    def __init__(
+        self,
+        database_count: int = 16,
+        *,
+        has_slots: bool = False,
+        clock: KeyClock | None = None,
+        settings: Settings | None = None,
+    ) -> None:
+        self.settings = settings or Settings()
+        """The node's settings, which have the limits of the compact encodings."""
         self.clock = clock or KEY_CLOCK(random.SystemRandom().getrandbits(63))
         """Another keyspace can swap contents with this one if they share the clock."""
         self.counts_uses = False
@@ -241,6 +252,28 @@ class Database:
         self.announces_new = announces_new
         self.has_write_hooks = announces_new or self.index not in self.keyspace.used
 
+    # Collections: see access/collection.py. Each method raises CommandError (WRONGTYPE). --------------------
+
+    def hash_to_read(self, key: bytes) -> Hash:
+        return Hash(self, key, False)
+
+    def hash_to_change(self, key: bytes) -> Hash:
+        return Hash(self, key, True)
+
+    def open(self, key: bytes, kind: int, may_change: bool) -> object:
+        """Return the value for a Collection: True for a packed one of this kind, None for a missing key."""
+        value = self.table.open(key, kind)
+        if value is _EXPIRED:
+            value = self._expired_value(key, for_write=may_change)
+            if type(value) is _PACKED:  # The table changes no expired key.
+                value = self._unpacked(key, value) if may_change else unpack(value)
+        if not may_change:
+            if value is None:
+                self._missed(key)
+            else:
+                self.keyspace.hits += 1
+        return value
+
     # Reading ------------------------------------------------------------------------------------------------
 
     def look_ahead(self, request: list[bytes], first: int, step: int = 1) -> int:
@@ -360,6 +393,11 @@ class Database:
 
     def put(self, key: bytes, value: Value, *, keep_ttl: bool = False) -> None:
         """Store ``value``, replace the previous one and signal the change. Removes the expiry unless ``keep_ttl``."""
+        self.store(key, value, keep_ttl)
+        self.changed(key)
+
+    def store(self, key: bytes, value: Value, keep_ttl: bool = False) -> None:
+        """Do the same as :meth:`put` without signalling the change."""
         if self.has_write_hooks:
             self._before_put(key)
         keyspace = self.keyspace
@@ -370,9 +408,6 @@ class Database:
                 self.schedule_fields(key, value)
             elif IS_COMPILED:
                 keyspace.unpacked.append((self, key))
-        keyspace.dirty += 1
-        if keyspace.observed:
-            self.touched(key)
 
     def _before_put(self, key: bytes) -> None:
         self.keyspace.used[self.index] = self

@@ -8,16 +8,18 @@ Units: Unix ms; monotonic µs for the deadline.
 from __future__ import annotations
 
 from itertools import islice
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from cluster.clock import monotonic_us
-from cluster.keyspace.database import Database, Keyspace
 from cluster.keyspace.effects import Housekeeping
 from cluster.keyspace.expiring_hashes import LATEST_MS, ExpiringHash
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.keyspace.field_schedule import key_of
 from cluster.keyspace.hashes import HashValue
 from cluster.keyspace.hidden_slots import KEYS_TO_COUNT
+
+if TYPE_CHECKING:
+    from cluster.keyspace.database import Database, Keyspace
 
 FIELDS_AT_ONCE: Final = 256
 """The most fields that the sweep deletes between two checks of the time."""

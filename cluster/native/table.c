@@ -554,6 +554,23 @@ static PyObject *read_key(Table *table, PyObject *key)
     return lent_value(table, key, *at);
 }
 
+static PyObject *open_key(Table *table, PyObject *const *args, Py_ssize_t nargs)
+{
+    if (!has_types(args, nargs, 2, 2))
+        return NULL;
+    Item **at = find(table, args[0]);
+    Pack pack;
+    if (!at)
+        Py_RETURN_NONE;
+    if (is_due(table, *at))
+        return Py_NewRef(expired);
+    note_use(table->clock, *at);
+    if (((*at)->flags & KIND) == PACKED && open_pack((uint8_t *)(*at)->bytes + (*at)->key_size, (*at)->value_size, &pack) &&
+        kind_of(&pack) == PyLong_AsLong(args[1]))
+        Py_RETURN_TRUE;
+    return PyErr_Occurred() ? NULL : lent_value(table, args[0], *at);
+}
+
 static PyObject *put(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
     if (!has_types(args, nargs, 2, 3))
@@ -725,41 +742,41 @@ static PyObject *end_use(Table *table, PyObject *key, Item **at, Output *out, co
     return result;
 }
 
-/* Return the words of a request behind its key, or NULL with an exception set. Set the size of all of them. */
-static PyObject *const *words_of(PyObject *request, Py_ssize_t *count, Py_ssize_t *size)
+/* Return the words in the second argument, or NULL with an exception set. Set the size of all of them and of the key. */
+static PyObject *const *words_of(PyObject *const *args, Py_ssize_t *count, Py_ssize_t *size)
 {
-    *count = PyList_Check(request) ? PyList_GET_SIZE(request) - 2 : 0;
-    *size = 0;
-    for (Py_ssize_t index = 1; index < *count + 2; index++) {
-        PyObject *word = PyList_GET_ITEM(request, index);
+    *count = PyBytes_Check(args[0]) && PyList_Check(args[1]) ? PyList_GET_SIZE(args[1]) : 0;
+    *size = *count ? PyBytes_GET_SIZE(args[0]) : 0;
+    for (Py_ssize_t index = 0; index < *count; index++) {
+        PyObject *word = PyList_GET_ITEM(args[1], index);
         if (!PyBytes_Check(word))
             *count = 0;
         else
             *size += PyBytes_GET_SIZE(word);
     }
     if (*count > 0)
-        return PySequence_Fast_ITEMS(request) + 2;
-    PyErr_SetString(PyExc_TypeError, "a request is a list of bytes");
+        return PySequence_Fast_ITEMS(args[1]);
+    PyErr_SetString(PyExc_TypeError, "a key and a list of bytes are needed");
     return NULL;
 }
 
 typedef enum { FIELDS_OF_HASH, MEMBERS_OF_SET, TO_FRONT, TO_BACK } Addition;
 
-/* Add the words of a request to a small collection, or create one. For a list, `settings` is list-max-listpack-size. */
-static PyObject *add_words(Table *table, PyObject *request, Addition addition, PyObject *settings)
+/* Add words to a small collection, or create one. For a list, `settings` is list-max-listpack-size. */
+static PyObject *add_words(Table *table, PyObject *const *args, Addition addition, PyObject *settings)
 {
     static const Pack empty[] = {{.head = HASH_LISTPACK | IS_COMPACT},
                                  {.head = SET_INTSET | IS_COMPACT, .width = 2},
                                  {.head = LIST_QUICKLIST_2 | IS_COMPACT},
                                  {.head = LIST_QUICKLIST_2 | IS_COMPACT}};
     Py_ssize_t count, size, added;
-    PyObject *const *words = words_of(request, &count, &size), *other;
+    PyObject *const *words = words_of(args, &count, &size), *other;
     if (!words)
         return NULL;
-    Item **at = find(table, words[-1]);
+    Item **at = find(table, args[0]);
     Pack pack = empty[addition];
     pack.data = (uint8_t *)"";
-    if (at && !open_value(table, words[-1], *at, kind_of(&pack), &pack, &other))
+    if (at && !open_value(table, args[0], *at, kind_of(&pack), &pack, &other))
         return other;
     if (size > MOST_PACKED_BYTES)
         return Py_NewRef(Py_NotImplemented);
@@ -776,30 +793,30 @@ static PyObject *add_words(Table *table, PyObject *request, Addition addition, P
         end(&out);
         return PyErr_Occurred() ? NULL : Py_NewRef(Py_NotImplemented);
     }
-    return end_use(table, words[-1], at, &out, &pack, PyErr_Occurred() ? NULL : PyLong_FromSsize_t(added));
+    return end_use(table, args[0], at, &out, &pack, PyErr_Occurred() ? NULL : PyLong_FromSsize_t(added));
 }
 
 static PyObject *set_hash_fields(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
-    if (nargs == 2 && PyList_Check(args[0]) && PyList_GET_SIZE(args[0]) % 2 == 0)
-        return add_words(table, args[0], FIELDS_OF_HASH, args[1]);
-    PyErr_SetString(PyExc_TypeError, "set_fields(request: list, settings: Settings)");
+    if (nargs == 3 && PyList_Check(args[1]) && PyList_GET_SIZE(args[1]) % 2 == 0)
+        return add_words(table, args, FIELDS_OF_HASH, args[2]);
+    PyErr_SetString(PyExc_TypeError, "set_fields(key: bytes, words: list, settings: Settings)");
     return NULL;
 }
 
 static PyObject *add_set_members(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
-    if (nargs == 2)
-        return add_words(table, args[0], MEMBERS_OF_SET, args[1]);
-    PyErr_SetString(PyExc_TypeError, "add_members(request: list, settings: Settings)");
+    if (nargs == 3)
+        return add_words(table, args, MEMBERS_OF_SET, args[2]);
+    PyErr_SetString(PyExc_TypeError, "add_members(key: bytes, words: list, settings: Settings)");
     return NULL;
 }
 
 static PyObject *push(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
-    if (nargs == 3)
-        return add_words(table, args[0], args[1] == Py_True ? TO_FRONT : TO_BACK, args[2]);
-    PyErr_SetString(PyExc_TypeError, "push(request: list, at_front: bool, limit: int)");
+    if (nargs == 4)
+        return add_words(table, args, args[2] == Py_True ? TO_FRONT : TO_BACK, args[3]);
+    PyErr_SetString(PyExc_TypeError, "push(key: bytes, words: list, at_front: bool, limit: int)");
     return NULL;
 }
 
@@ -831,18 +848,18 @@ static PyObject *set_member_score(Table *table, PyObject *const *args, Py_ssize_
 static PyObject *remove_words(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
     Py_ssize_t count, size;
-    PyObject *const *words = nargs == 2 ? words_of(args[0], &count, &size) : NULL, *other;
+    PyObject *const *words = nargs == 3 ? words_of(args, &count, &size) : NULL, *other;
     if (!words) {
-        PyErr_SetString(PyExc_TypeError, "remove_members(request: list, kind: int)");
+        PyErr_SetString(PyExc_TypeError, "remove_members(key: bytes, words: list, kind: int)");
         return NULL;
     }
     Pack pack;
-    Item **at = find(table, words[-1]);
-    if (!open_value(table, words[-1], at ? *at : NULL, (int)PyLong_AsLong(args[1]), &pack, &other))
+    Item **at = find(table, args[0]);
+    if (!open_value(table, args[0], at ? *at : NULL, (int)PyLong_AsLong(args[2]), &pack, &other))
         return other;
     Output out;
     Py_ssize_t removed = begin_change(&out, &pack) ? remove_members(&out, &pack, words, count) : -1;
-    return end_use(table, words[-1], at, &out, &pack, removed < 0 ? NULL : PyLong_FromSsize_t(removed));
+    return end_use(table, args[0], at, &out, &pack, removed < 0 ? NULL : PyLong_FromSsize_t(removed));
 }
 
 static PyObject *pop(Table *table, PyObject *const *args, Py_ssize_t nargs)
@@ -1236,7 +1253,7 @@ static PyObject *look_ahead_keys(Table *table, PyObject *const *args, Py_ssize_t
 {
     Py_ssize_t at = nargs == 3 ? PyLong_AsSsize_t(args[1]) : -1, step = nargs == 3 ? PyLong_AsSsize_t(args[2]) : 0;
     if (at < 0 || step < 1 || !PyList_Check(args[0])) {
-        PyErr_SetString(PyExc_TypeError, "look_ahead_in(request: list, first: int, step: int)");
+        PyErr_SetString(PyExc_TypeError, "look_ahead_in(key: bytes, words: list, first: int, step: int)");
         return NULL;
     }
     PyObject *keys[AT_ONCE];
@@ -1256,6 +1273,7 @@ static PyMethodDef table_methods[] = {
     METHOD("peek", peek, METH_O),
     METHOD("look", look, METH_O),
     METHOD("read", read_key, METH_O),
+    METHOD("open", open_key, METH_FASTCALL),
     METHOD("put", put, METH_FASTCALL),
     METHOD("replace", replace, METH_FASTCALL),
     METHOD("remove", remove_key, METH_O),

@@ -169,6 +169,10 @@ class Table:
             self._note_use(key)
         return value
 
+    def open(self, key: bytes, kind: int) -> Any:
+        """Do the same as :meth:`read`, but return True for a packed collection of this kind."""
+        return self.read(key)
+
     def put(self, key: bytes, value: Any, keeps_expiry: bool = False) -> bool:
         """Store a value, and note a use of the key. Return True if this removed an expiry time that has passed."""
         at_ms = None if keeps_expiry else self._expiries.pop(key, None)
@@ -305,31 +309,31 @@ class Table:
         """Return how many members have a lower score, or an equal one if ``or_equal``."""
         return self._collection(key)
 
-    def set_fields(self, request: list[bytes], settings: object) -> Any:
-        """Set the fields in a request (command, key, name, text, name, text …); return how many are new."""
-        return self._collection(request[1])
+    def set_fields(self, key: bytes, words: list[bytes], settings: object) -> Any:
+        """Set fields, each followed by its text; return how many are new."""
+        return self._collection(key)
 
-    def add_members(self, request: list[bytes], settings: object) -> Any:
-        """Add the members in a request (command, key, member …) to a set; return how many are new."""
-        return self._collection(request[1])
+    def add_members(self, key: bytes, words: list[bytes], settings: object) -> Any:
+        """Add members to a set; return how many are new."""
+        return self._collection(key)
 
-    def push(self, request: list[bytes], at_front: bool, limit: int) -> Any:
-        """Add the elements in a request (command, key, element …) to a list, one by one; return its length.
+    def push(self, key: bytes, words: list[bytes], at_front: bool, limit: int) -> Any:
+        """Add elements to a list, one by one; return its length.
 
         ``limit`` is list-max-listpack-size. A packed list does not grow beyond it.
         """
-        return self._collection(request[1])
+        return self._collection(key)
 
     def set_score(self, key: bytes, member: bytes, score: float, settings: object) -> Any:
         """Set the score of a member; return the one that it had, or None."""
         return self._collection(key)
 
-    def remove_members(self, request: list[bytes], kind: int) -> Any:
-        """Remove the fields or members in a request (command, key, name …); return how many there were.
+    def remove_members(self, key: bytes, words: list[bytes], kind: int) -> Any:
+        """Remove fields or members; return how many there were.
 
         This and :meth:`pop` remove the key with its last member.
         """
-        return self._collection(request[1])
+        return self._collection(key)
 
     def pop(self, key: bytes, kind: int, start: int, end: int) -> Any:
         """Remove what :meth:`entries` returns, and return it."""

@@ -105,7 +105,7 @@ class Server:
         is_cluster = self.settings.cluster_enabled
         self.slot_usage = SlotUsage()
         database_count = self.settings.cluster_databases if is_cluster else self.settings.databases
-        self.keyspace = Keyspace(database_count, has_slots=is_cluster)
+        self.keyspace = Keyspace(database_count, has_slots=is_cluster, settings=self.settings)
         self.keyspace.now_ms = clock.unix_ms()
         self.keyspace.report_exception = RECLAIMER.report_exception = self.report_exception
         self.collector = Collector()

@@ -70,14 +70,14 @@ def test_hashes(compiled: ModuleType, steps: list[Any]) -> None:
     for name, arguments in steps:
         if name == "set":
             arguments = arguments[: len(arguments) // 2 * 2]
-            created = table.set_fields([b"HSET", b"k", *arguments], SETTINGS)
+            created = table.set_fields(b"k", arguments, SETTINGS)
             if created is NotImplemented:
                 assert sum(map(len, [*model.fields, *model.fields.values(), *arguments])) > 7000
                 return
             pairs = zip(arguments[::2], arguments[1::2], strict=True)
             assert created == sum([model.put(field, text, SETTINGS) for field, text in pairs])
         elif model and name == "remove":
-            assert table.remove_members([b"HDEL", b"k", *arguments], HASH) == sum(map(model.remove, arguments))
+            assert table.remove_members(b"k", arguments, HASH) == sum(map(model.remove, arguments))
         elif model:
             popped = list(model.fields.items())[span(len(model), *arguments)]
             assert table.pop(b"k", HASH, *arguments) == [text for item in popped for text in item]
@@ -92,6 +92,7 @@ def test_hashes(compiled: ModuleType, steps: list[Any]) -> None:
         for word in [*WORDS, *model.fields]:
             assert table.item(b"k", HASH, word) == model.get(word)
         assert table.size(b"k", SET) is NotImplemented
+        assert table.open(b"k", HASH) is True and table.open(b"k", SET) == table.peek(b"k")
 
 
 @given(
@@ -103,13 +104,13 @@ def test_sets(compiled: ModuleType, integer_steps: list[Any], steps: list[Any]) 
     table, model = new_table(compiled), SetValue()
     for name, arguments in [*integer_steps, *steps]:
         if name == "add":
-            added = table.add_members([b"SADD", b"k", *arguments], SETTINGS)
+            added = table.add_members(b"k", arguments, SETTINGS)
             if added is NotImplemented:
                 assert sum(map(len, [*model, *arguments])) > 7000
                 return
             assert added == sum([model.add(member, 8) for member in arguments])
         elif model and name == "remove":
-            assert table.remove_members([b"SREM", b"k", *arguments], SET) == sum(map(model.remove, arguments))
+            assert table.remove_members(b"k", arguments, SET) == sum(map(model.remove, arguments))
         elif model:
             popped = list(model)[span(len(model), *arguments)]
             assert table.pop(b"k", SET, *arguments) == popped
@@ -147,7 +148,7 @@ def test_sorted_sets(compiled: ModuleType, steps: list[Any], bound: float) -> No
             elif before != score:
                 model.update(member, score)
         elif model and name == "remove":
-            assert table.remove_members([b"ZREM", b"k", *arguments], SORTED_SET) == sum(map(model.remove, arguments))
+            assert table.remove_members(b"k", arguments, SORTED_SET) == sum(map(model.remove, arguments))
         elif model:
             popped = list(in_order(model.ranking))[span(len(model), *arguments)]
             assert table.pop(b"k", SORTED_SET, *arguments) == [word for pair in popped for word in pair]
@@ -183,7 +184,7 @@ def test_lists(compiled: ModuleType, steps: list[Any]) -> None:
                 assert table.pop(b"k", LIST, *arguments) == model[place]
                 del model[place]
         else:
-            length = table.push([b"PUSH", b"k", *arguments], name == "left", -2)
+            length = table.push(b"k", arguments, name == "left", -2)
             if length is NotImplemented:
                 assert len(model) + len(arguments) > 128 or sum(map(len, [*model, *arguments])) > 7000
                 return
@@ -198,17 +199,17 @@ def test_lists(compiled: ModuleType, steps: list[Any]) -> None:
 def test_a_change_without_memory_leaves_the_collection_as_it_is(compiled: ModuleType) -> None:
     testing = pytest.importorskip("_testcapi", reason="this Python cannot make allocations fail")
     table = new_table(compiled)
-    table.set_fields([b"HSET", b"h", b"a", b"1", b"b", b"2"], SETTINGS)
-    table.add_members([b"SADD", b"s", b"1", b"2"], SETTINGS)
+    table.set_fields(b"h", [b"a", b"1", b"b", b"2"], SETTINGS)
+    table.add_members(b"s", [b"1", b"2"], SETTINGS)
     table.set_score(b"z", b"m", 1.5, SETTINGS)
-    table.push([b"RPUSH", b"l", b"a", b"b"], False, -2)
+    table.push(b"l", [b"a", b"b"], False, -2)
     keys = {b"h": HASH, b"s": SET, b"z": SORTED_SET, b"l": LIST}
     long = b"x" * 5000  # It needs memory for itself, unlike short texts.
     changes = [
-        lambda: table.set_fields([b"HSET", b"h", b"a", long], SETTINGS),
-        lambda: table.add_members([b"SADD", b"s", long], SETTINGS),
+        lambda: table.set_fields(b"h", [b"a", long], SETTINGS),
+        lambda: table.add_members(b"s", [long], SETTINGS),
         lambda: table.set_score(b"z", b"m", 0.1, SETTINGS),
-        lambda: table.push([b"RPUSH", b"l", long], False, -2),
+        lambda: table.push(b"l", [long], False, -2),
         lambda: table.pop(b"l", LIST, 0, 0),
     ]
     for change in changes:
