@@ -19,6 +19,7 @@ from typing import Any, Final
 
 from cluster.housekeeping import ReportException, reraise
 from cluster.keyspace.access.hashes import Hash
+from cluster.keyspace.access.sets import Set
 from cluster.keyspace.digest import EMPTY_DIGEST, mix, xor
 from cluster.keyspace.effects import FileOnly, Housekeeping
 from cluster.keyspace.expiring_hashes import ExpiringHash
@@ -259,6 +260,12 @@ class Database:
 
     def hash_to_change(self, key: bytes) -> Hash:
         return Hash(self, key, True)
+
+    def set_to_read(self, key: bytes) -> Set:
+        return Set(self, key, False)
+
+    def set_to_change(self, key: bytes) -> Set:
+        return Set(self, key, True)
 
     def open(self, key: bytes, kind: int, may_change: bool) -> object:
         """Return the value for a Collection: True for a packed one of this kind, None for a missing key."""
