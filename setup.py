@@ -69,6 +69,8 @@ COMPILED = {
     ],
 }
 """The files by library. The folders of requests are compiled whole. The libraries are compiled at the same time."""
+UNCOMPILED = ("__init__.py", "keyspace/effects.py", "clients/listening.py", "execution/threads.py")
+"""The classes of the last three inherit from built-in or foreign classes, which mypyc cannot compile."""
 KERNEL = Extension(
     "cluster.native.kernel",
     sorted(glob("cluster/native/*.c")),
@@ -144,7 +146,7 @@ def compiled_modules() -> list[Extension]:
     from mypyc.build import mypycify
 
     libraries = [
-        ([file for pattern in patterns for file in sorted(glob(pattern)) if "__init__" not in file], f"hashslot_{name}")
+        ([file for one in patterns for file in sorted(glob(one)) if not file.endswith(UNCOMPILED)], f"hashslot_{name}")
         for name, patterns in COMPILED.items()
     ]
     modules = [file for files, _name in libraries for file in files]

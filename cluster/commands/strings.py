@@ -19,7 +19,6 @@ from cluster.keyspace.database import Value
 from cluster.keyspace.strings import (
     INT64_MAX,
     INT64_MIN,
-    PlainText,
     StringValue,
     content_of,
     is_string,
@@ -27,6 +26,7 @@ from cluster.keyspace.strings import (
     string_length,
     to_bytes,
 )
+from cluster.native.table import PlainText
 from cluster.resp.encode import EMPTY_BULK, OK, ONE, ZERO, array, bulk, integer
 from cluster.sessions.arguments import INT32_MAX, expire_time_ms, parse_bounded, parse_integer
 from cluster.sessions.registry import Flag, Positions, command

@@ -24,12 +24,6 @@ INT64_MIN: Final = -(2**63)
 INT64_MAX: Final = 2**63 - 1
 
 
-class PlainText(bytes):
-    """A string that Redis stores without testing whether it is an integer."""
-
-    __slots__ = ()
-
-
 StringValue = bytes | int | bytearray
 
 

@@ -53,6 +53,12 @@ class PackedValue(bytes):
     __slots__ = ()
 
 
+class PlainText(bytes):
+    """A string that Redis stores without testing whether it is an integer."""
+
+    __slots__ = ()
+
+
 class KeyClock:
     """The present time, and the settings for LFU, for all tables of a keyspace."""
 

@@ -15,7 +15,7 @@ import struct
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
-from cluster.keyspace.strings import PlainText
+from cluster.native.table import PlainText
 from cluster.persistence.crc64 import bulk_crc64
 from cluster.persistence.native import KERNEL
 from cluster.persistence.rdb_format import (

@@ -13,8 +13,8 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from cluster.keyspace.strings import PlainText
 from cluster.native import kernel
+from cluster.native.table import PlainText
 from cluster.resp.encode import bulk_array
 from tests.resp.test_parser_properties import pipelines, streams, values
 from tests.support import c_modules
