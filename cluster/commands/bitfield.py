@@ -150,7 +150,7 @@ def _bitfield_keys(argv: list[bytes]) -> Positions:
     return [(1, ["RO", "access"])]
 
 
-@command("bitfield", Flag.FAST_PATH, Flag.GROWS_MUCH, find_keys=_bitfield_keys)
+@command("bitfield", Flag.GROWS_MUCH, find_keys=_bitfield_keys)
 def bitfield(client: Session, argv: list[bytes]) -> bytes:
     operations = _parse_operations(client, argv)
     ends = [operation.offset + operation.width for operation in operations if operation.name != b"GET"]

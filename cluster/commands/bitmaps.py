@@ -33,7 +33,7 @@ def _parse_offset(client: Session, text: bytes) -> int:
     return offset
 
 
-@command("setbit", Flag.FAST_PATH, Flag.GROWS_MUCH)
+@command("setbit", Flag.GROWS_MUCH)
 def setbit(client: Session, argv: list[bytes]) -> bytes:
     """Handle SETBIT key offset 0|1: return the old bit. An unchanged bit is not replicated."""
     offset = _parse_offset(client, argv[2])

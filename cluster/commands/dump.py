@@ -46,7 +46,7 @@ def restore(client: Session, argv: list[bytes]) -> bytes:
     return _restore(client, argv)
 
 
-@command("restore-asking", Flag.FAST_PATH, Flag.GROWS_MUCH)
+@command("restore-asking", Flag.GROWS_MUCH)
 def restore_asking(client: Session, argv: list[bytes]) -> bytes:
     """Handle RESTORE-ASKING, the RESTORE that MIGRATE sends to a node that imports the slot."""
     partial, client.partial_value = client.partial_value, None

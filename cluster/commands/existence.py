@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 from cluster.keyspace.database import Database, Value
 from cluster.resp.encode import integer
-from cluster.sessions.registry import Flag, command
+from cluster.sessions.registry import command
 from cluster.sessions.session import Session
 
 
-@command("del", Flag.FAST_PATH)
+@command("del")
 def del_(client: Session, argv: list[bytes]) -> bytes:
     return _delete(client, argv, lazily=client.server.settings.lazyfree_lazy_user_del)
 

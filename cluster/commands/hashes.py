@@ -14,7 +14,7 @@ from cluster.keyspace.strings import INT64_MAX, INT64_MIN, parse_int64
 from cluster.native.kernel import bulk_strings
 from cluster.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, array, bulk, bulk_array, integer
 from cluster.sessions.arguments import parse_integer
-from cluster.sessions.registry import Flag, command
+from cluster.sessions.registry import command
 from cluster.sessions.scanning import (
     EMPTY_SCAN,
     check_repeated_draws,
@@ -133,7 +133,7 @@ def hmget(client: Session, argv: list[bytes]) -> bytes:
     return array([client.encoder.null if text is None else bulk(text) for text in texts])
 
 
-@command("hgetall", Flag.FAST_PATH)
+@command("hgetall")
 def hgetall(client: Session, argv: list[bytes]) -> bytes:
     texts = client.db.hash_to_read(argv[1]).entries()
     if client.encoder.version == 2:

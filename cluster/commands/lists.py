@@ -13,7 +13,7 @@ from cluster.native.table import LIST
 from cluster.persistence import listpack
 from cluster.resp.encode import EMPTY_ARRAY, MINUS_ONE, OK, ZERO, array, bulk, bulk_array, bulk_strings, integer
 from cluster.sessions.arguments import parse_integer, parse_pop
-from cluster.sessions.registry import Flag, command
+from cluster.sessions.registry import command
 from cluster.sessions.session import Session
 
 _BAD_RANK: Final = (
@@ -133,7 +133,7 @@ def linsert(client: Session, argv: list[bytes]) -> bytes:
     return integer(len(value))
 
 
-@command("lset", Flag.FAST_PATH)
+@command("lset")
 def lset(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
     value = _lookup_for_write(client, key)
@@ -319,12 +319,12 @@ def _move(client: Session, argv: list[bytes], *, from_left: bool, to_left: bool)
     return bulk(move_element(client, argv[1], argv[2], source, from_left=from_left, to_left=to_left))
 
 
-@command("lmove", Flag.FAST_PATH)
+@command("lmove")
 def lmove(client: Session, argv: list[bytes]) -> bytes:
     return _move(client, argv, from_left=parse_side(argv[3]), to_left=parse_side(argv[4]))
 
 
-@command("rpoplpush", Flag.FAST_PATH)
+@command("rpoplpush")
 def rpoplpush(client: Session, argv: list[bytes]) -> bytes:
     return _move(client, argv, from_left=False, to_left=True)
 
@@ -342,7 +342,7 @@ def llen(client: Session, argv: list[bytes]) -> bytes:
     return ZERO if value is None else integer(len(value))
 
 
-@command("lindex", Flag.FAST_PATH)
+@command("lindex")
 def lindex(client: Session, argv: list[bytes]) -> bytes:
     value = _lookup_for_read(client, argv[1])
     if value is None:
@@ -350,7 +350,7 @@ def lindex(client: Session, argv: list[bytes]) -> bytes:
     return client.encoder.bulk_or_null(value.get(parse_integer(argv[2])))
 
 
-@command("lrange", Flag.FAST_PATH)
+@command("lrange")
 def lrange(client: Session, argv: list[bytes]) -> bytes:
     start, end = parse_integer(argv[2]), parse_integer(argv[3])
     found = client.db.table.entries(argv[1], LIST, start, end)

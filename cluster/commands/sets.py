@@ -11,7 +11,7 @@ from cluster.errors import CommandError
 from cluster.keyspace.sets import SetValue, difference, intersection, union
 from cluster.resp.encode import EMPTY_ARRAY, ONE, ZERO, array, bulk, bulk_array, integer
 from cluster.sessions.arguments import parse_integer
-from cluster.sessions.registry import Flag, command
+from cluster.sessions.registry import command
 from cluster.sessions.scanning import (
     EMPTY_SCAN,
     check_repeated_draws,
@@ -180,7 +180,7 @@ def _store(client: Session, key: bytes, result: SetValue, event: bytes) -> bytes
     return integer(len(result))
 
 
-@command("smembers", Flag.FAST_PATH)
+@command("smembers")
 def smembers(client: Session, argv: list[bytes]) -> bytes:
     return _set_reply(client, client.db.set_to_read(argv[1]).members())
 

@@ -28,7 +28,7 @@ from cluster.native.members import RankedTable
 from cluster.native.table import SORTED_SET, Table
 from cluster.resp.encode import EMPTY_ARRAY, ZERO, bulk_array, integer
 from cluster.sessions.arguments import parse_integer, strtod
-from cluster.sessions.registry import Flag, command
+from cluster.sessions.registry import command
 from cluster.sessions.session import Session
 
 Span = tuple[int, int]
@@ -308,7 +308,7 @@ def _range(client: Session, argv: list[bytes], selection: Selection) -> bytes:
     return scored_reply(client, members, scores) if selection.with_scores else bulk_array(members)
 
 
-@command("zrange", Flag.FAST_PATH)
+@command("zrange")
 def zrange(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > _PLAIN_WORDS:
         return _range(client, argv, Selection())

@@ -29,7 +29,7 @@ from cluster.keyspace.streams import StreamValue
 from cluster.native.kernel import id_text
 from cluster.resp.encode import EMPTY_ARRAY, OK, ZERO, array, bulk, integer
 from cluster.sessions.arguments import parse_integer
-from cluster.sessions.registry import Flag, command
+from cluster.sessions.registry import command
 from cluster.sessions.session import Session
 
 _BY_THE_CLOCK: Final = TrimOptions(id_place=2)
@@ -160,13 +160,13 @@ def xlen(client: Session, argv: list[bytes]) -> bytes:
     return ZERO if stream is None else integer(stream.length)
 
 
-@command("xrange", Flag.FAST_PATH)
+@command("xrange")
 def xrange(client: Session, argv: list[bytes]) -> bytes:
     """Handle XRANGE key start end [COUNT count]."""
     return _range(client, argv, argv[2], argv[3], backwards=False)
 
 
-@command("xrevrange", Flag.FAST_PATH)
+@command("xrevrange")
 def xrevrange(client: Session, argv: list[bytes]) -> bytes:
     """Handle XREVRANGE key end start [COUNT count]."""
     return _range(client, argv, argv[3], argv[2], backwards=True)

@@ -97,7 +97,7 @@ def strlen(client: Session, argv: list[bytes]) -> bytes:
     return ZERO if value is None else integer(string_length(value))
 
 
-@command("getrange", Flag.FAST_PATH)
+@command("getrange")
 @command("substr")
 def getrange(client: Session, argv: list[bytes]) -> bytes:
     start, end = parse_integer(argv[2]), parse_integer(argv[3])
@@ -193,7 +193,7 @@ def _set_keys(argv: list[bytes]) -> Positions:
     return [(1, ["RW", "access", "update"] if reads else ["OW", "update"])]
 
 
-@command("set", Flag.FAST_PATH, find_keys=_set_keys)
+@command("set", find_keys=_set_keys)
 def set_(client: Session, argv: list[bytes]) -> bytes:
     db = client.db
     key = argv[1]
@@ -292,12 +292,12 @@ def setnx(client: Session, argv: list[bytes]) -> bytes:
     return ONE
 
 
-@command("setex", Flag.FAST_PATH)
+@command("setex")
 def setex(client: Session, argv: list[bytes]) -> bytes:
     return _set_expiring(client, argv, _absolute_expiry(client, b"EX", argv[2], b"setex"))
 
 
-@command("psetex", Flag.FAST_PATH)
+@command("psetex")
 def psetex(client: Session, argv: list[bytes]) -> bytes:
     return _set_expiring(client, argv, _absolute_expiry(client, b"PX", argv[2], b"psetex"))
 
@@ -368,7 +368,7 @@ def getex(client: Session, argv: list[bytes]) -> bytes:
     return reply
 
 
-@command("mset", Flag.FAST_PATH)
+@command("mset")
 def mset(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) % 2 == 0:
         raise errors.wrong_arity(b"mset")
@@ -526,7 +526,7 @@ def append(client: Session, argv: list[bytes]) -> bytes:
     return integer(size)
 
 
-@command("setrange", Flag.FAST_PATH, Flag.GROWS_MUCH)
+@command("setrange", Flag.GROWS_MUCH)
 def setrange(client: Session, argv: list[bytes]) -> bytes:
     db, key, patch = client.db, argv[1], argv[3]
     offset = parse_integer(argv[2])

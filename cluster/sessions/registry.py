@@ -13,7 +13,6 @@ never await.
 
 from __future__ import annotations
 
-import enum
 import importlib
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final
@@ -33,52 +32,50 @@ KeyFinder = Callable[[list[bytes]], Positions]
 RoutingKeyFinder = Callable[[list[bytes]], list[int]]
 
 
-class Flag(enum.IntFlag):
-    """The flags of COMMAND INFO and, from PROTECTED on, flags that only a handler's declaration sets."""
+class Flag:
+    """The flags of COMMAND INFO and, from PROTECTED on, flags that only a handler's declaration sets.
 
-    WRITE = enum.auto()
-    READONLY = enum.auto()
-    DENYOOM = enum.auto()
-    ADMIN = enum.auto()
-    PUBSUB = enum.auto()
-    NOSCRIPT = enum.auto()
-    BLOCKING = enum.auto()
-    LOADING = enum.auto()
-    STALE = enum.auto()
-    SKIP_MONITOR = enum.auto()
-    SKIP_SLOWLOG = enum.auto()
-    ASKING = enum.auto()
-    FAST = enum.auto()
-    NO_AUTH = enum.auto()
-    NO_MULTI = enum.auto()
-    MOVABLEKEYS = enum.auto()
-    ALLOW_BUSY = enum.auto()
-    NO_ASYNC_LOADING = enum.auto()
-    NO_MANDATORY_KEYS = enum.auto()
-    MODULE = enum.auto()
-    PROTECTED = enum.auto()
-    """Refused unless enable-debug-command or enable-module-command allows it."""
-    MAY_REPLICATE = enum.auto()
-    """May change data or send to replicas without being a write command. CLIENT PAUSE WRITE delays it."""
-    TOUCHES_ARBITRARY_KEYS = enum.auto()
-    """Keys that expire during the command are unrelated: each deletion is replicated on its own."""
-    RUNS_SCRIPT = enum.auto()
-    """The flags declared by the script decide what the command may do."""
-    ENDS_TRANSACTION = enum.auto()
-    """Runs inside MULTI instead of being queued, even when memory is exhausted."""
-    NOT_QUEUED = enum.auto()
-    """Runs inside MULTI instead of being queued; its handler then refuses it."""
-    ALLOWED_WHEN_SUBSCRIBED = enum.auto()
-    """Allowed for RESP2 clients that have subscriptions."""
-    FAST_PATH = enum.auto()
-    """Takes the fast path although Redis does not flag it as FAST.
-
-    The command is about as cheap, or no check depends on how long it takes.
+    They are plain numbers, because testing a member of an enum takes longer than many commands.
     """
-    REPORTS_MEMORY = enum.auto()
+
+    WRITE: Final = 1 << 0
+    READONLY: Final = 1 << 1
+    DENYOOM: Final = 1 << 2
+    ADMIN: Final = 1 << 3
+    PUBSUB: Final = 1 << 4
+    NOSCRIPT: Final = 1 << 5
+    BLOCKING: Final = 1 << 6
+    LOADING: Final = 1 << 7
+    STALE: Final = 1 << 8
+    SKIP_MONITOR: Final = 1 << 9
+    SKIP_SLOWLOG: Final = 1 << 10
+    ASKING: Final = 1 << 11
+    FAST: Final = 1 << 12
+    NO_AUTH: Final = 1 << 13
+    NO_MULTI: Final = 1 << 14
+    MOVABLEKEYS: Final = 1 << 15
+    ALLOW_BUSY: Final = 1 << 16
+    NO_ASYNC_LOADING: Final = 1 << 17
+    NO_MANDATORY_KEYS: Final = 1 << 18
+    MODULE: Final = 1 << 19
+    PROTECTED: Final = 1 << 20
+    """Refused unless enable-debug-command or enable-module-command allows it."""
+    MAY_REPLICATE: Final = 1 << 21
+    """May change data or send to replicas without being a write command. CLIENT PAUSE WRITE delays it."""
+    TOUCHES_ARBITRARY_KEYS: Final = 1 << 22
+    """Keys that expire during the command are unrelated: each deletion is replicated on its own."""
+    RUNS_SCRIPT: Final = 1 << 23
+    """The flags declared by the script decide what the command may do."""
+    ENDS_TRANSACTION: Final = 1 << 24
+    """Runs inside MULTI instead of being queued, even when memory is exhausted."""
+    NOT_QUEUED: Final = 1 << 25
+    """Runs inside MULTI instead of being queued; its handler then refuses it."""
+    ALLOWED_WHEN_SUBSCRIBED: Final = 1 << 26
+    """Allowed for RESP2 clients that have subscriptions."""
+    REPORTS_MEMORY: Final = 1 << 27
     """Reports the used memory. Therefore the buffers are counted for maxmemory before it."""
-    GROWS_MUCH = enum.auto()
-    """Takes the fast path, and a short request can add much data. Therefore maxmemory is checked after it."""
+    GROWS_MUCH: Final = 1 << 28
+    """A short request can add much data. Therefore maxmemory is checked after it."""
 
 
 _HANDLER_MODULES: Final = (
@@ -148,7 +145,7 @@ class Declaration:
     def __init__(
         self,
         handler: Handler | None = None,
-        flags: tuple[Flag, ...] = (),
+        flags: tuple[int, ...] = (),
         *,
         channels: ChannelArguments | None = None,
         find_keys: KeyFinder | None = None,
@@ -253,9 +250,9 @@ class Command:
         self.single_key: bool = first == 1 and last == 1 and len(specs) == 1 and not movable
         # The fast path runs a command only if its row alone tells which checks it needs.
         self.has_fast_path: bool = (
-            ("fast" in flags or Flag.FAST_PATH in declared)
+            ("fast" in flags or self.name in _ALSO_FAST)
             and not movable
-            and not int(self.flags) & _NOT_FAST
+            and not self.flags & _NOT_FAST
             and handler is not None
         )
         self.calls = 0
@@ -293,23 +290,20 @@ class Command:
         self.latencies = []
 
 
-_FLAG_NUMBERS: Final[dict[str, int]] = {flag.name.lower(): flag.value for flag in Flag if flag.name is not None}
-_FLAG_NUMBERS["skip_commandlog"] = Flag.SKIP_SLOWLOG.value  # Valkey's name for it.
-_NOT_FAST: Final[int] = (Flag.BLOCKING | Flag.NO_MULTI | Flag.ADMIN | Flag.PROTECTED | Flag.NOSCRIPT).value
-_flag_sets: Final[dict[int, Flag]] = {}
+_NOT_FAST: Final = Flag.BLOCKING | Flag.NO_MULTI | Flag.ADMIN | Flag.PROTECTED | Flag.NOSCRIPT
+_ALSO_FAST: Final = frozenset(
+    b"bitfield setbit restore-asking del hgetall lset lmove rpoplpush lindex lrange smembers zrange xrange xrevrange "
+    b"getrange set setex psetex mset setrange".split()
+)
 
 
-def _union(names: list[str], declared: tuple[Flag, ...]) -> Flag:
+def _union(names: list[str], declared: tuple[int, ...]) -> int:
     """Join the recorded flags with those of the declaration."""
-    # Joining numbers is faster: for every new combination of flags, enum creates an object.
-    number = 0
+    flags = 0
     for name in names:
-        number |= _FLAG_NUMBERS[name]
+        flags |= Flag.SKIP_SLOWLOG if name == "skip_commandlog" else getattr(Flag, name.upper())  # Valkey's name.
     for flag in declared:
-        number |= int(flag)
-    flags = _flag_sets.get(number)
-    if flags is None:
-        flags = _flag_sets[number] = Flag(number)
+        flags |= flag
     return flags
 
 
@@ -318,7 +312,7 @@ _declarations: dict[str, Declaration] = {}
 
 def command(
     name: str,
-    *flags: Flag,
+    *flags: int,
     channels: ChannelArguments | None = None,
     find_keys: KeyFinder | None = None,
     find_routing_keys: RoutingKeyFinder | None = None,

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
     from cluster.settings import Settings
 
-_NO_FLAGS: Final = Flag(0)
+_NO_FLAGS: Final = 0
 _UNKNOWN_ARGUMENTS_BYTES: Final = 128
 DISK_ERROR_LOG_INTERVAL_MS: Final = 10_000
 _NOT_IN_TRANSACTION: Final = changed_in_valkey(
@@ -100,7 +100,7 @@ class CommandChecks:
         transaction = client.transaction
         queued_flags = _NO_FLAGS
         is_exec = row.name == b"exec"
-        queue_flags_all: list[Flag] = []
+        queue_flags_all: list[int] = []
         is_write, may_replicate = row.is_write, row.is_may_replicate
         if row.runs_script:
             script = server.scripting.script_flags(row, argv)
@@ -225,7 +225,7 @@ class CommandChecks:
         client.shows_data = True
         return True
 
-    def _flags_of(self, row: Command, argv: list[bytes]) -> Flag:
+    def _flags_of(self, row: Command, argv: list[bytes]) -> int:
         """Return the flags of a command, or those of the script that it runs."""
         return self._server.scripting.script_flags(row, argv).flags if row.runs_script else row.flags
 
@@ -330,7 +330,7 @@ class CommandChecks:
         row.rejected_calls += 1
         raise Redirected(redirection)
 
-    def _check_memory(self, client: Client, row: Command, queued_flags: Flag) -> None:
+    def _check_memory(self, client: Client, row: Command, queued_flags: int) -> None:
         """Apply maxmemory-clients and maxmemory: evict, or refuse the command."""
         server = self._server
         if server.client_limit.limit_bytes:

@@ -93,7 +93,7 @@ class ScriptRun:
 class _Traits:
     """The flags of a command that matter to scripts, as booleans: testing a ``Flag`` is slower than many commands."""
 
-    def __init__(self, flags: Flag) -> None:
+    def __init__(self, flags: int) -> None:
         self.is_forbidden = bool(flags & Flag.NOSCRIPT)
         self.is_for_stale_data = bool(flags & Flag.STALE)
         self.needs_memory = bool(flags & Flag.DENYOOM)

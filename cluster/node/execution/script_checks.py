@@ -25,12 +25,12 @@ if TYPE_CHECKING:
 class ScriptCommandFlags:
     """The command flags that the checks use for a script."""
 
-    flags: Flag
+    flags: int
     is_write: bool
     may_replicate: bool
 
 
-def flags_of_script(flags: Flag, declared: int) -> ScriptCommandFlags:
+def flags_of_script(flags: int, declared: int) -> ScriptCommandFlags:
     """Return the command flags to check before a script runs: ``flags`` of EVAL or FCALL, adjusted by ``declared``."""
     if not declared & ScriptFlag.COMPATIBLE:
         flags &= ~(Flag.STALE | Flag.DENYOOM | Flag.WRITE | Flag.MAY_REPLICATE)

@@ -158,7 +158,7 @@ class MemoryLimit:
 
     # Checks before commands ---------------------------------------------------------------------------------
 
-    def check(self, client: Client, row: Command, queued_flags: Flag) -> None:
+    def check(self, client: Client, row: Command, queued_flags: int) -> None:
         """Evict keys if needed. Raises CommandError (OOM) if the command may add data and the limit is exceeded."""
         if row.reports_memory:
             self._is_current = False
