@@ -15,10 +15,10 @@ from itertools import compress
 from typing import Final
 
 from cluster.native.table import Table
-from cluster.slots.hashing import SLOT_COUNT, key_slot
+from cluster.slots.hashing import key_slot
 from cluster.slots.ranges import BITMAP_BYTES, bits_to_slots
 
-_ALL_SLOTS: Final = (1 << SLOT_COUNT) - 1
+_ALL_SLOTS: Final = int.from_bytes(b"\xff" * BITMAP_BYTES)
 _ATTEMPTS: Final = 32
 _SPARE_KEYS: Final = 1024
 KEYS_TO_COUNT: Final = 10_000

@@ -16,7 +16,7 @@ from fractions import Fraction
 
 MANTISSA_BITS = 64
 _MAX_EXPONENT = 16384
-_LEAST = Fraction(1, 2**16446)
+_LEAST = Fraction(1, 2) ** 16446
 """Numbers up to half of the smallest denormal are rounded to zero."""
 _LARGEST_TEXT_BYTES = 5 * 1024 - 1  # MAX_LONG_DOUBLE_CHARS
 _DIGITS_AT_ONCE = 4000
