@@ -21,7 +21,6 @@ from cluster.keyspace.hashes import HashValue
 from cluster.keyspace.lists import ListValue
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
-from cluster.persistence import listpack
 from cluster.persistence.aof_base_writer import REWRITERS
 from cluster.sessions.arguments import parse_double
 from cluster.settings import Settings
@@ -42,7 +41,7 @@ Steps: TypeAlias = Generator[list[Sequence[bytes]], list[bytes], bytes | None]
 
 def _add_to_list(value: ListValue, words: list[bytes], settings: Settings) -> None:
     value.push_right(words)
-    value.check_growth(settings, listpack.encode)
+    value.check_growth(settings)
 
 
 def _add_to_set(value: SetValue, words: list[bytes], settings: Settings) -> None:

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
 from cluster import errors
 from cluster.errors import CommandError
 from cluster.keyspace.lists import ListValue
 from cluster.keyspace.strings import INT64_MAX
-from cluster.native.table import LIST
-from cluster.persistence import listpack
-from cluster.resp.encode import EMPTY_ARRAY, MINUS_ONE, OK, ZERO, array, bulk, bulk_array, bulk_strings, integer
+from cluster.native.kernel import bulk, bulk_array, bulk_strings, integer
+from cluster.resp.encode import EMPTY_ARRAY, MINUS_ONE, OK, ZERO, array
 from cluster.sessions.arguments import parse_integer, parse_pop
+from cluster.sessions.blocking import Pop, pop_first
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
 
@@ -21,79 +20,38 @@ _BAD_RANK: Final = (
     b"from the end of the list"
 )
 _LOWEST: Final = -(2**63)
-_ENCODE: Final = listpack.encode
 
 
-def checked_list(value: object) -> ListValue | None:
-    """Return the value if it is a list or missing. Raises CommandError (WRONGTYPE)."""
-    if value is None or type(value) is ListValue:
-        return value
-    raise CommandError(errors.WRONGTYPE)
-
-
-def _lookup_for_read(client: Session, key: bytes) -> ListValue | None:
-    return checked_list(client.db.lookup_for_read(key))
-
-
-def _found(client: Session, key: bytes, found: object) -> ListValue | None:
-    """Return the list that a method of the table has returned instead of a result, or look it up."""
-    if type(found) is ListValue:
-        client.db.keyspace.hits += 1
-        return found
-    return _lookup_for_read(client, key)
-
-
-def _lookup_for_write(client: Session, key: bytes) -> ListValue | None:
-    return checked_list(client.db.lookup_for_write(key))
-
-
-def _range(value: ListValue, start: int, end: int) -> tuple[int, int]:
+def _range(size: int, start: int, end: int) -> tuple[int, int]:
     """Convert the inclusive indexes of LRANGE and LTRIM to a half-open range, ``(0, 0)`` if it is empty."""
-    size = len(value)
     first = max(start + size if start < 0 else start, 0)
     last = min(end + size if end < 0 else end, size - 1)
     return (0, 0) if first > last else (first, last + 1)
 
 
+def _is_first(word: bytes, first: bytes, second: bytes) -> bool:
+    """Return which of two options a word is. Raises CommandError."""
+    option = word if word in (first, second) else word.upper()
+    if option not in (first, second):
+        raise CommandError(errors.SYNTAX)
+    return option == first
+
+
 def parse_side(word: bytes) -> bool:
     """Return True for LEFT, False for RIGHT. Raises CommandError."""
-    side = word.upper()
-    if side not in (b"LEFT", b"RIGHT"):
-        raise CommandError(errors.SYNTAX)
-    return side == b"LEFT"
+    return _is_first(word, b"LEFT", b"RIGHT")
 
 
 # Adding ---------------------------------------------------------------------------------------------------------
 
 
 def _push(client: Session, argv: list[bytes], *, left: bool, only_existing: bool) -> bytes:
-    db, key, settings = client.db, argv[1], client.server.settings
-    limit = settings.list_max_listpack_size
-    found = NotImplemented if only_existing or db.has_write_hooks else db.table.push(argv[1], argv[2:], left, limit)
-    if type(found) is int:
-        db.changed(key, len(argv) - 2)
-        if db.keyspace.notifier is not None:
-            db.notify("l", b"lpush" if left else b"rpush", key)
-        return integer(found)
-    value = found if type(found) is ListValue else db.lookup_for_write(key)
-    if type(value) is ListValue:
-        if left:
-            value.push_left(argv, 2)
-        else:
-            value.push_right(argv, 2)
-        db.changed(key, len(argv) - 2)
-    elif value is not None:
-        raise CommandError(errors.WRONGTYPE)
-    elif only_existing:
+    elements = client.db.list_to_change(argv[1])
+    if only_existing and not elements.exists():
         return ZERO
-    else:
-        value = ListValue.of(argv[:1:-1] if left else argv[2:])
-        db.put(key, value)
-        db.keyspace.dirty += len(argv) - 3
-    value.check_growth(settings, _ENCODE)
-    if db.keyspace.notifier is not None:
-        db.notify("l", b"lpush" if left else b"rpush", key)
-    return integer(len(value))
+    length = elements.push([argv[2]] if len(argv) == 3 else argv[2:], left)
+    elements.changed(b"lpush" if left else b"rpush", len(argv) - 2)
+    return integer(length)
 
 
 @command("lpush")
@@ -118,85 +76,45 @@ def rpushx(client: Session, argv: list[bytes]) -> bytes:
 
 @command("linsert")
 def linsert(client: Session, argv: list[bytes]) -> bytes:
-    db, key = client.db, argv[1]
-    side = argv[2].lower()
-    if side not in (b"before", b"after"):
-        raise CommandError(errors.SYNTAX)
-    value = _lookup_for_write(client, key)
-    if value is None:
-        return ZERO
-    if not value.insert(argv[3], argv[4], after=side == b"after"):
-        return MINUS_ONE
-    value.check_growth(client.server.settings, _ENCODE)
-    db.changed(key)
-    db.notify("l", b"linsert", key)
-    return integer(len(value))
+    is_before = _is_first(argv[2], b"BEFORE", b"AFTER")
+    elements = client.db.list_to_change(argv[1])
+    found = elements.find(argv[3], 1)
+    if not found:
+        return MINUS_ONE if elements.exists() else ZERO
+    elements.insert(found[0] if is_before else found[0] + 1, argv[4])
+    elements.changed(b"linsert")
+    return integer(elements.size())
 
 
 @command("lset")
 def lset(client: Session, argv: list[bytes]) -> bytes:
-    db, key = client.db, argv[1]
-    value = _lookup_for_write(client, key)
-    if value is None:
+    elements = client.db.list_to_change(argv[1])
+    if not elements.exists():
         raise CommandError(errors.NO_SUCH_KEY)
-    if not value.set(parse_integer(argv[2]), argv[3]):
+    index, size = parse_integer(argv[2]), elements.size()
+    if not -size <= index < size:
         raise CommandError(errors.INDEX_OUT_OF_RANGE)
-    value.check_growth(client.server.settings, _ENCODE, 1)  # Redis counts the element as an additional one.
-    value.check_shrinkage(client.server.settings)
-    db.changed(key)
-    db.notify("l", b"lset", key)
+    elements.insert(index % size, argv[3], replaces=True)
+    elements.changed(b"lset")
     return OK
 
 
 # Removing -------------------------------------------------------------------------------------------------------
 
 
-def after_removal(client: Session, key: bytes, value: ListValue, count: int, event: bytes) -> None:
-    """Count the changes, publish the keyspace event, and delete the key if the list is empty."""
-    db = client.db
-    if db.keyspace.notifier is not None:
-        db.notify("l", event, key)
-    if value:
-        value.check_shrinkage(client.server.settings)
-        db.changed(key, count)
-    else:
-        db.delete(key)
-        db.keyspace.dirty += count - 1
-        db.notify("g", b"del", key)
-
-
 def _pop(client: Session, argv: list[bytes], *, left: bool) -> bytes:
+    if len(argv) == 2:
+        elements = client.db.list_to_change(argv[1])
+        return bulk(elements.pop(left)) if elements.exists() else client.encoder.null
     if len(argv) > 3:
         raise errors.wrong_arity(b"lpop" if left else b"rpop")
-    db, key = client.db, argv[1]
-    if len(argv) == 2:
-        place = 0 if left else -1
-        found = db.table.pop(key, LIST, place, place)
-        if type(found) is list:
-            db.members_removed(key, 1, "l", b"lpop" if left else b"rpop")
-            return bulk(found[0])
-        value = found if type(found) is ListValue else _lookup_for_write(client, key)
-        if value is None:
-            return client.encoder.null
-        element = value.pop_left() if left else value.pop_right()
-        after_removal(client, key, value, 1, b"lpop" if left else b"rpop")
-        return bulk(element)
     count = parse_integer(argv[2], errors.OUT_OF_RANGE_POSITIVE)
     if count < 0:
         raise CommandError(errors.OUT_OF_RANGE_POSITIVE)
-    value = _lookup_for_write(client, key)
-    if value is None:
+    elements = client.db.list_to_change(argv[1])
+    if not elements.exists():
         return client.encoder.null_array
-    if count == 0:
-        return EMPTY_ARRAY
-    return bulk_array(_take(client, key, value, count, left=left))
-
-
-def _take(client: Session, key: bytes, value: ListValue, count: int, *, left: bool) -> list[bytes]:
-    """Remove up to ``count`` elements from one side, then do what :func:`after_removal` does."""
-    taken = value.pop_many_left(count) if left else value.pop_many_right(count)
-    after_removal(client, key, value, len(taken), b"lpop" if left else b"rpop")
-    return taken
+    return bulk_array(elements.pop_many(left, count)) if count else EMPTY_ARRAY
 
 
 @command("lpop")
@@ -209,32 +127,25 @@ def rpop(client: Session, argv: list[bytes]) -> bytes:
     return _pop(client, argv, left=False)
 
 
-class PopRequest:
-    """The arguments of LMPOP and BLMPOP: keys, side and count."""
+class PopMany(Pop):
+    """The request of LMPOP and BLMPOP."""
 
-    __slots__ = ("count", "keys", "left")
-
-    def __init__(self, arguments: Sequence[bytes]) -> None:
+    def __init__(self, arguments: list[bytes]) -> None:
         """Parse ``numkeys key … LEFT|RIGHT [COUNT count]``. Raises CommandError."""
-        self.keys, self.left, self.count = parse_pop(arguments, b"LEFT", b"RIGHT")
+        keys, self._left, self._count = parse_pop(arguments, b"LEFT", b"RIGHT")
+        super().__init__("list", ListValue, keys)
 
-    def take(self, client: Session, key: bytes, value: ListValue) -> tuple[bytes, list[bytes]]:
-        """Remove elements from the list at ``key``; return the reply and the command to replicate."""
-        taken = _take(client, key, value, self.count, left=self.left)
-        effect = [b"LPOP" if self.left else b"RPOP", key, b"%d" % len(taken)]
-        return array([bulk(key), bulk_array(taken)]), effect
+    def take(self, client: Session, key: bytes) -> tuple[bytes, list[bytes]] | None:
+        elements = client.db.list_to_change(key)
+        if not elements.exists():
+            return None
+        taken = elements.pop_many(self._left, self._count)
+        return array([bulk(key), bulk_array(taken)]), [b"LPOP" if self._left else b"RPOP", key, b"%d" % len(taken)]
 
 
 @command("lmpop")
 def lmpop(client: Session, argv: list[bytes]) -> bytes:
-    request = PopRequest(argv[1:])
-    for key in request.keys:
-        value = checked_list(client.db.lookup_for_write(key))
-        if value is not None:
-            reply, effect = request.take(client, key, value)
-            client.propagated_commands = [effect]
-            return reply
-    return client.encoder.null_array
+    return pop_first(client, PopMany(argv[1:])) or client.encoder.null_array
 
 
 def _refuse_lowest(number: int) -> None:
@@ -245,78 +156,29 @@ def _refuse_lowest(number: int) -> None:
 
 @command("lrem")
 def lrem(client: Session, argv: list[bytes]) -> bytes:
-    key, count = argv[1], parse_integer(argv[2])
+    count = parse_integer(argv[2])
     _refuse_lowest(count)
-    value = _lookup_for_write(client, key)
-    if value is None:
-        return ZERO
-    removed = value.remove(argv[3], count)
-    if removed:
-        after_removal(client, key, value, removed, b"lrem")
-    return integer(removed)
+    elements = client.db.list_to_change(argv[1])
+    return integer(elements.remove(argv[3], count)) if elements.exists() else ZERO
 
 
 @command("ltrim")
 def ltrim(client: Session, argv: list[bytes]) -> bytes:
     start, end = parse_integer(argv[2]), parse_integer(argv[3])
-    value = _lookup_for_write(client, argv[1])
-    if value is None:
-        return OK
-    before = len(value)
-    first, stop = _range(value, start, end)
-    value.trim(first, stop)
-    after_removal(client, argv[1], value, before - len(value), b"ltrim")
+    elements = client.db.list_to_change(argv[1])
+    size = elements.size()
+    if size:
+        first, stop = _range(size, start, end)
+        elements.trim(first, stop, size)
     return OK
 
 
 # Moving between lists -------------------------------------------------------------------------------------------
 
 
-def move_element(
-    client: Session,
-    source_key: bytes,
-    target_key: bytes,
-    source: ListValue,
-    *,
-    from_left: bool,
-    to_left: bool,
-) -> bytes:
-    """Move an element to another list or within the same one, and return it. Raises CommandError (WRONGTYPE)."""
-    db = client.db
-    target = checked_list(db.lookup_for_write(target_key))
-    element = source.pop_left() if from_left else source.pop_right()
-    is_new = target is None
-    if target is None:
-        target = ListValue()
-    if to_left:
-        target.push_left([element])
-    else:
-        target.push_right([element])
-    target.check_growth(client.server.settings, _ENCODE)
-    if is_new:
-        db.put(target_key, target)
-        db.keyspace.dirty -= 1
-    else:
-        db.changed(target_key, 0)
-    db.notify("l", b"lpush" if to_left else b"rpush", target_key)
-    after_removal(client, source_key, source, 1, b"lpop" if from_left else b"rpop")
-    return element
-
-
 def _move(client: Session, argv: list[bytes], *, from_left: bool, to_left: bool) -> bytes:
-    db, source_key, target_key = client.db, argv[1], argv[2]
-    place, limit = 0 if from_left else -1, client.server.settings.list_max_listpack_size
-    found = NotImplemented if db.has_write_hooks else db.table.entries(source_key, LIST, place, place)
-    if type(found) is list and type(db.table.push(target_key, found, to_left, limit)) is int:
-        db.table.pop(source_key, LIST, place, place)
-        db.changed(target_key, 0)
-        db.notify("l", b"lpush" if to_left else b"rpush", target_key)
-        db.members_removed(source_key, 1, "l", b"lpop" if from_left else b"rpop")
-        return bulk(found[0])
-    source = checked_list(client.db.lookup_for_write(argv[1]))
-    if source is None:
-        return client.encoder.null
-    return bulk(move_element(client, argv[1], argv[2], source, from_left=from_left, to_left=to_left))
+    source = client.db.list_to_change(argv[1])
+    return bulk(source.move(argv[2], from_left, to_left)) if source.exists() else client.encoder.null
 
 
 @command("lmove")
@@ -334,60 +196,40 @@ def rpoplpush(client: Session, argv: list[bytes]) -> bytes:
 
 @command("llen")
 def llen(client: Session, argv: list[bytes]) -> bytes:
-    found = client.db.table.size(argv[1], LIST)
-    if type(found) is int:
-        client.db.keyspace.hits += 1
-        return integer(found)
-    value = _found(client, argv[1], found)
-    return ZERO if value is None else integer(len(value))
+    return integer(client.db.list_to_read(argv[1]).size())
 
 
 @command("lindex")
 def lindex(client: Session, argv: list[bytes]) -> bytes:
-    value = _lookup_for_read(client, argv[1])
-    if value is None:
-        return client.encoder.null
-    return client.encoder.bulk_or_null(value.get(parse_integer(argv[2])))
+    elements = client.db.list_to_read(argv[1])
+    element = elements.get(parse_integer(argv[2])) if elements.exists() else None
+    return client.encoder.null if element is None else bulk(element)
 
 
 @command("lrange")
 def lrange(client: Session, argv: list[bytes]) -> bytes:
     start, end = parse_integer(argv[2]), parse_integer(argv[3])
-    found = client.db.table.entries(argv[1], LIST, start, end)
-    if type(found) is list:
-        client.db.keyspace.hits += 1
-        return bulk_array(found)
-    value = _found(client, argv[1], found)
-    if value is None:
-        return EMPTY_ARRAY
-    first, stop = _range(value, start, end)
+    elements = client.db.list_to_read(argv[1])
+    first, stop = _range(elements.size(), start, end)
     total = stop - first
+    if not total:
+        return EMPTY_ARRAY
     parts = []
-    for node, begin, behind in value.pieces(first, stop):
+    for node, begin, behind in elements.pieces(first, stop):
         parts.append(bulk_strings(node, begin, behind, total))
         total = 0  # Only the first part begins with the header.
-    return b"".join(parts) or EMPTY_ARRAY
+    return b"".join(parts)
 
 
 @command("lpos")
 def lpos(client: Session, argv: list[bytes]) -> bytes:
     rank, count, most = _parse_lpos(client, argv[3:])
-    value = _lookup_for_read(client, argv[1])
-    if value is None:
-        return client.encoder.null if count is None else EMPTY_ARRAY
-    backwards = rank < 0
-    wanted = abs(rank)
-    last = len(value) - 1
-    found = []
-    for ordinal, distance in enumerate(value.positions(argv[2], most, backwards=backwards), 1):
-        if ordinal < wanted:
-            continue
-        found.append(integer(last - distance if backwards else distance))
-        if count is None or len(found) == count:
-            break
+    skipped = abs(rank) - 1
+    wanted = 1 if count is None else count
+    found = client.db.list_to_read(argv[1]).find(argv[2], skipped + wanted if wanted else 0, most, rank < 0)
     if count is not None:
-        return array(found)
-    return found[0] if found else client.encoder.null
+        return array([integer(index) for index in found[skipped:]])
+    return integer(found[-1]) if len(found) > skipped else client.encoder.null
 
 
 def _parse_lpos(client: Session, options: list[bytes]) -> tuple[int, int | None, int]:

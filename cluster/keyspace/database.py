@@ -19,6 +19,7 @@ from typing import Any, Final
 
 from cluster.housekeeping import ReportException, reraise
 from cluster.keyspace.access.hashes import Hash
+from cluster.keyspace.access.lists import List
 from cluster.keyspace.access.sets import Set
 from cluster.keyspace.digest import EMPTY_DIGEST, mix, xor
 from cluster.keyspace.effects import FileOnly, Housekeeping
@@ -260,6 +261,12 @@ class Database:
 
     def hash_to_change(self, key: bytes) -> Hash:
         return Hash(self, key, True)
+
+    def list_to_read(self, key: bytes) -> List:
+        return List(self, key, False)
+
+    def list_to_change(self, key: bytes) -> List:
+        return List(self, key, True)
 
     def set_to_read(self, key: bytes) -> Set:
         return Set(self, key, False)

@@ -22,12 +22,13 @@ from __future__ import annotations
 import marshal
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from itertools import accumulate, chain
 from typing import ClassVar, Final, final
 
 from cluster.keyspace.digest import mix
 from cluster.keyspace.reclaim import LARGE, RECLAIMER
+from cluster.keyspace.strings import parse_int64
 from cluster.settings import Settings
 
 NODE_ELEMENTS: Final = 128
@@ -46,6 +47,9 @@ _OBJECT_BYTES: Final = 48
 _LIST_TYPE: Final = (1).to_bytes(4, "big")
 _LISTPACK_FRAME_BYTES: Final = 7
 _LARGEST_LISTPACK_BYTES: Final = 65536
+_INTEGER_BITS: Final = (13, 16, 24, 32)
+_INTEGER_BYTES: Final = (3, 4, 5, 6, 10)
+"""The widths of signed integers in a listpack, and the sizes of their entries. The last size is for 64 bits."""
 
 Node = bytes | list[bytes]
 """A packed node, or a plain list."""
@@ -135,30 +139,17 @@ class ListValue:
 
     # The ends -------------------------------------------------------------------------------------------------
 
-    def push_left(self, elements: list[bytes], first: int = 0) -> None:
-        """Insert ``elements[first:]`` at the left, one after another. The last of them becomes the list's first."""
-        head = self._head
-        if len(elements) == first + 1:
-            head.append(elements[first])  # The usual push needs no copy of the arguments.
-            self._text_bytes += len(elements[first])
-        else:
-            added = elements[first:]
-            head += added
-            self._text_bytes += _length(added)
-        if len(head) > _MOST_AT_END:
+    def push_left(self, elements: list[bytes]) -> None:
+        """Insert elements at the left, one after another. The last of them becomes the list's first."""
+        self._head.extend(elements)
+        self._text_bytes += _length(elements)
+        if len(self._head) > _MOST_AT_END:
             self._shed_head()
 
-    def push_right(self, elements: list[bytes], first: int = 0) -> None:
-        """Append ``elements[first:]``."""
-        tail = self._tail
-        if len(elements) == first + 1:
-            tail.append(elements[first])
-            self._text_bytes += len(elements[first])
-        else:
-            added = elements[first:]
-            tail += added
-            self._text_bytes += _length(added)
-        if len(tail) > _MOST_AT_END:
+    def push_right(self, elements: list[bytes]) -> None:
+        self._tail.extend(elements)
+        self._text_bytes += _length(elements)
+        if len(self._tail) > _MOST_AT_END:
             self._shed_tail()
 
     def pop_left(self) -> bytes:
@@ -383,38 +374,34 @@ class ListValue:
 
     # By element -----------------------------------------------------------------------------------------------
 
-    def positions(self, element: bytes, most: int, *, backwards: bool) -> Iterator[int]:
-        """Yield the positions of ``element``, nearest first.
-
-        Positions count from the left, or from the right if ``backwards``. At most ``most`` elements are compared (0:
-        all).
-        """
-        limit = most or len(self)
+    def find(self, element: bytes, count: int, most: int, backwards: bool) -> list[int]:
+        """Return the indexes of up to ``count`` matches among the first ``most`` elements. 0 stands for all."""
+        limit, last = most or len(self), len(self) - 1
         packed = marshal.dumps(element, _MARSHAL_VERSION)
+        found: list[int] = []
         seen = 0
         for node, size in self._backwards() if backwards else self._forwards():
             if seen >= limit:
-                return
+                break
             if type(node) is list or packed in node:
                 elements = _unpack(node)
-                if element in elements:
-                    for distance, other in enumerate(reversed(elements) if backwards else elements, seen):
-                        if distance >= limit:
-                            return
-                        if other == element:
-                            yield distance
+                for step in range(min(size, limit - seen)):
+                    if elements[size - 1 - step if backwards else step] == element:
+                        found.append(last - seen - step if backwards else seen + step)
+                        if len(found) == count:
+                            return found
             seen += size
+        return found
 
-    def insert(self, pivot: bytes, element: bytes, *, after: bool) -> bool:
-        """Insert ``element`` before or after the first ``pivot``; return False if there is no ``pivot``."""
-        index = next(self.positions(pivot, 0, backwards=False), None)
-        if index is None:
-            return False
+    def insert(self, index: int, element: bytes) -> None:
+        """Insert an element so that it gets this index, which is at most the length."""
         found = self._locate(index)
-        assert found is not None
+        if found is None:
+            self.push_right([element])
+            return
         node, offset, number = found
         elements = _unpack(node)
-        elements.insert(offset + (not after if elements is self._head else after), element)
+        elements.insert(offset + (elements is self._head), element)
         self._text_bytes += len(element)
         if number is None:
             if len(elements) > _MOST_AT_END:
@@ -422,7 +409,7 @@ class ListValue:
                     self._shed_head()
                 else:
                     self._shed_tail()
-            return True
+            return
         nodes, sizes = self._inner()
         self._inner_count += 1
         self._ends_at = None
@@ -432,7 +419,6 @@ class ListValue:
             del elements[NODE_ELEMENTS:]
         nodes[number] = _pack(elements)
         sizes[number] = len(elements)
-        return True
 
     def remove(self, element: bytes, count: int) -> int:
         """Remove up to ``count`` elements equal to ``element`` (LREM); return how many.
@@ -513,8 +499,8 @@ class ListValue:
     def encoding(self) -> bytes:
         return b"quicklist"
 
-    def check_growth(self, settings: Settings, encode: Callable[[ListValue], bytes], further: int = 0) -> None:
-        """Clear ``is_listpack`` if the list, with ``further`` elements, is too large. ``encode`` returns a listpack."""
+    def check_growth(self, settings: Settings, further: int = 0) -> None:
+        """Clear ``is_listpack`` if the list, with ``further`` elements, is too large."""
         if not self.is_listpack:
             return
         most, most_bytes = listpack_limits(settings.list_max_listpack_size)
@@ -522,7 +508,7 @@ class ListValue:
         if len(self) + further > most or estimate > 3 * most_bytes:
             self.is_listpack = False
         elif estimate * self._density > most_bytes:
-            size = len(encode(self))
+            size = _LISTPACK_FRAME_BYTES + sum(map(_entry_bytes, self))
             self._density = size / estimate
             self.is_listpack = size <= most_bytes
 
@@ -569,6 +555,16 @@ def _length(elements: list[bytes]) -> int:
     for element in elements:
         size += len(element)
     return size
+
+
+def _entry_bytes(element: bytes) -> int:
+    """Return the size of an element in a listpack, with its backward length."""
+    number = parse_int64(element)
+    if number is not None:
+        bits = (~number if number < 0 else number).bit_length()
+        return 2 if 0 <= number < 128 else _INTEGER_BYTES[bisect_right(_INTEGER_BITS, bits)]
+    size = len(element) + (1 if len(element) < 64 else 2 if len(element) < 4096 else 5)
+    return size + (1 if size < 128 else 2 if size < 16383 else 3)
 
 
 def _node_length(node: Node, count: int) -> int:

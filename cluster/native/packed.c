@@ -182,6 +182,12 @@ static size_t find_integer(const Pack *pack, int64_t number)
     return pack->first + low * pack->width;
 }
 
+static int is_word(const Entry *entry, const Word *word)
+{
+    return entry->text ? entry->length == word->size && !memcmp(entry->text, word->text, word->size)
+                       : word->is_number && entry->number == word->number;
+}
+
 /* Find a field or a member. Set where it begins, and where its name ends. Return 0 if there is none. */
 static int find(const Pack *pack, const Word *word, size_t *start, size_t *behind)
 {
@@ -193,8 +199,7 @@ static int find(const Pack *pack, const Word *word, size_t *start, size_t *behin
         return word->is_number && next(pack, behind, &entry) && entry.number == word->number;
     }
     for (*behind = *start; next(pack, behind, &entry); *start = *behind) {
-        if (entry.text ? entry.length == word->size && !memcmp(entry.text, word->text, word->size)
-                       : word->is_number && entry.number == word->number)
+        if (is_word(&entry, word))
             return 1;
         if (others && !next(pack, behind, &entry))
             return 0;
@@ -265,6 +270,22 @@ PyObject *packed_rank(const Pack *pack, PyObject *member)
     for (; position < start; rank++)
         position = skip(pack, position, 1);
     return PyLong_FromSsize_t(rank);
+}
+
+PyObject *packed_matches(const Pack *pack, PyObject *element)
+{
+    const Word word = word_of(element);
+    PyObject *found = PyList_New(0);
+    Entry entry;
+    for (size_t position = pack->first, index = 0; found && next(pack, &position, &entry); index++) {
+        if (!is_word(&entry, &word))
+            continue;
+        PyObject *number = PyLong_FromSize_t(index);
+        if (!number || PyList_Append(found, number))
+            Py_CLEAR(found);
+        Py_XDECREF(number);
+    }
+    return found;
 }
 
 Py_ssize_t packed_below(const Pack *pack, double score, int or_equal)
@@ -432,14 +453,14 @@ Py_ssize_t add_members(Output *out, Pack *pack, PyObject *const *members, Py_ssi
     return added;
 }
 
-int push_elements(Output *out, Pack *pack, PyObject *const *elements, Py_ssize_t count, int at_front)
+int push_elements(Output *out, Pack *pack, PyObject *const *elements, Py_ssize_t count, size_t before)
 {
     Output entry;
     begin(&entry);
     int done = 1;
     for (Py_ssize_t index = 0; done && index < count; index++, pack->count++) {
         const Word element = word_of(elements[index]);
-        size_t place = at_front ? pack->first : pack->last;
+        size_t place = before < pack->count ? skip(pack, pack->first, before) : pack->last;
         entry.size = 0;
         done = append_entry(&entry, element.text, element.size) &&
                splice(out, pack, place, place, entry.bytes, entry.size);

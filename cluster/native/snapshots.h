@@ -231,6 +231,8 @@ PyObject *packed_item(const Pack *pack, PyObject *name);
 /* Return `count` fields or members from a place on, each followed by its text or score. */
 PyObject *packed_entries(const Pack *pack, size_t first, size_t count);
 PyObject *packed_rank(const Pack *pack, PyObject *member);
+/* Return the indexes of all equal elements of a list. */
+PyObject *packed_matches(const Pack *pack, PyObject *element);
 /* Return the number of members with a lower score. */
 Py_ssize_t packed_below(const Pack *pack, double score, int or_equal);
 
@@ -239,7 +241,8 @@ int begin_change(Output *out, Pack *pack);
 /* These return how many fields or members are new, or -1 with an exception set. */
 Py_ssize_t set_fields(Output *out, Pack *pack, PyObject *const *words, Py_ssize_t count, PyObject *settings);
 Py_ssize_t add_members(Output *out, Pack *pack, PyObject *const *members, Py_ssize_t count, PyObject *settings);
-int push_elements(Output *out, Pack *pack, PyObject *const *elements, Py_ssize_t count, int at_front);
+/* Insert each element behind the first `before` ones, or at the end. */
+int push_elements(Output *out, Pack *pack, PyObject *const *elements, Py_ssize_t count, size_t before);
 /* Return 1 if a list is within list-max-listpack-size, which is `setting`. */
 int is_small_list(const Pack *pack, long long setting);
 /* Return 1 if the member exists, and set its score `before`. Return 0 if it is new, UNSUITABLE if the set then needs the

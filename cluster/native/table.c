@@ -688,6 +688,15 @@ static PyObject *rank(Table *table, PyObject *const *args, Py_ssize_t nargs)
     return open_arguments(table, args, nargs, 1, &pack, &other) ? packed_rank(&pack, args[2]) : other;
 }
 
+static PyObject *find_all(Table *table, PyObject *const *args, Py_ssize_t nargs)
+{
+    Pack pack;
+    PyObject *other;
+    if (!open_arguments(table, args, nargs, 1, &pack, &other))
+        return other;
+    return is_key(args[2]) ? packed_matches(&pack, args[2]) : NULL;
+}
+
 static PyObject *below(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
     Pack pack;
@@ -788,7 +797,7 @@ static PyObject *add_words(Table *table, PyObject *const *args, Addition additio
     else if (addition == MEMBERS_OF_SET)
         added = add_members(&out, &pack, words, count, settings);
     else
-        added = push_elements(&out, &pack, words, count, addition == TO_FRONT) ? (Py_ssize_t)pack.count : -1;
+        added = push_elements(&out, &pack, words, count, addition == TO_FRONT ? 0 : SIZE_MAX) ? (Py_ssize_t)pack.count : -1;
     if (added >= 0 && addition >= TO_FRONT && !is_small_list(&pack, PyLong_AsLongLong(settings))) {
         end(&out);
         return PyErr_Occurred() ? NULL : Py_NewRef(Py_NotImplemented);
@@ -818,6 +827,28 @@ static PyObject *push(Table *table, PyObject *const *args, Py_ssize_t nargs)
         return add_words(table, args, args[2] == Py_True ? TO_FRONT : TO_BACK, args[3]);
     PyErr_SetString(PyExc_TypeError, "push(key: bytes, words: list, at_front: bool, limit: int)");
     return NULL;
+}
+
+static PyObject *insert(Table *table, PyObject *const *args, Py_ssize_t nargs)
+{
+    Pack pack;
+    PyObject *other;
+    if (!open_arguments(table, args, nargs, 4, &pack, &other))
+        return other;
+    size_t index = PyLong_AsSize_t(args[3]);
+    long long limit = PyLong_AsLongLong(args[5]);
+    if (PyErr_Occurred() || !is_key(args[2]))
+        return NULL;
+    if (PyBytes_GET_SIZE(args[2]) > MOST_PACKED_BYTES)
+        return Py_NewRef(Py_NotImplemented);
+    Output out;
+    if (!begin_change(&out, &pack) || !push_elements(&out, &pack, args + 2, 1, index) || !is_small_list(&pack, limit)) {
+        end(&out);
+        return PyErr_Occurred() ? NULL : Py_NewRef(Py_NotImplemented);
+    }
+    if (args[4] == Py_True && index < pack.count - 1)
+        remove_span(&out, &pack, index + 1, 1);
+    return end_use(table, args[0], find(table, args[0]), &out, &pack, Py_NewRef(Py_None));
 }
 
 static PyObject *set_member_score(Table *table, PyObject *const *args, Py_ssize_t nargs)
@@ -1285,6 +1316,8 @@ static PyMethodDef table_methods[] = {
     METHOD("set_fields", set_hash_fields, METH_FASTCALL),
     METHOD("add_members", add_set_members, METH_FASTCALL),
     METHOD("push", push, METH_FASTCALL),
+    METHOD("insert", insert, METH_FASTCALL),
+    METHOD("find_all", find_all, METH_FASTCALL),
     METHOD("set_score", set_member_score, METH_FASTCALL),
     METHOD("remove_members", remove_words, METH_FASTCALL),
     METHOD("pop", pop, METH_FASTCALL),

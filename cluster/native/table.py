@@ -330,6 +330,14 @@ class Table:
         """
         return self._collection(key)
 
+    def insert(self, key: bytes, kind: int, element: bytes, index: int, replaces: bool, limit: int) -> Any:
+        """Insert an element into a list, or replace the one at the index; return None. See :meth:`push`."""
+        return self._collection(key)
+
+    def find_all(self, key: bytes, kind: int, element: bytes) -> Any:
+        """Return the indexes of all equal elements of a list."""
+        return self._collection(key)
+
     def set_score(self, key: bytes, member: bytes, score: float, settings: object) -> Any:
         """Set the score of a member; return the one that it had, or None."""
         return self._collection(key)

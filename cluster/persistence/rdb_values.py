@@ -423,7 +423,7 @@ DECODERS: Final[dict[int, tuple[ValueKind | None, Reader]]] = {
 def list_of(plain: ListValue | list[bytes], settings: Settings) -> ListValue:
     """Return a new list as it is stored, in the encoding that its size requires."""
     value = plain if isinstance(plain, ListValue) else ListValue.of(plain)
-    value.check_growth(settings, listpack.encode)
+    value.check_growth(settings)
     return value
 
 

@@ -67,6 +67,21 @@ class KeyWaiter:
     """A further key to which ``serve`` writes."""
 
 
+class Pop:
+    """A request that takes elements from the first of its keys that exists, such as BLPOP or ZMPOP."""
+
+    def __init__(self, kind: str, value_type: type, keys: list[bytes], destination: bytes | None = None) -> None:
+        """The arguments are those of :class:`KeyWaiter`."""
+        self.kind = kind
+        self.value_type = value_type
+        self.keys = keys
+        self.destination = destination
+
+    def take(self, client: Session, key: bytes) -> tuple[bytes, list[bytes]] | None:
+        """Return the reply and the command to replicate, or None if the key is missing. Raises CommandError."""
+        raise NotImplementedError
+
+
 class BlockingTable:
     """All clients of one server that are blocked on keys."""
 
@@ -286,6 +301,42 @@ def may_block(client: Session) -> bool:
     In transactions, in scripts and on the link from the master it replies at once, as after a timeout.
     """
     return not (client.in_exec or client.is_master_link or client.is_script)
+
+
+def pop_first(client: Session, pop: Pop) -> bytes | None:
+    """Take elements from the first key that has any; return the reply, or None. Raises CommandError."""
+    for key in pop.keys:
+        taken = pop.take(client, key)
+        if taken is not None:
+            client.propagated_commands = [taken[1]]
+            return taken[0]
+    return None
+
+
+def pop_or_block(client: Session, pop: Pop, deadline_ms: int | None) -> bytes | None:
+    """Do the same as :func:`pop_first`, but block the client if there are no elements."""
+    reply = pop_first(client, pop)
+    if reply is not None:
+        return reply
+    if not may_block(client):
+        return client.encoder.null_array if pop.destination is None else client.encoder.null
+    _block(client, pop, deadline_ms)
+    return None
+
+
+def _block(client: Session, pop: Pop, deadline_ms: int | None) -> None:
+    db = client.db
+
+    def serve(key: bytes, _value: object) -> bytes | None:
+        taken = pop.take(client, key)
+        if taken is None:
+            return None
+        db.keyspace.propagate(db.index, taken[1])
+        return taken[0]
+
+    keys = tuple(dict.fromkeys(pop.keys))
+    waiter = KeyWaiter(client, db, pop.kind, keys, pop.value_type, serve, destination=pop.destination)
+    client.server.blocking.wait(waiter, deadline_ms)
 
 
 def _check_end(client: Session, timeout_ms: float) -> None:

@@ -12,6 +12,8 @@ from hypothesis import strategies as st
 from cluster.keyspace import lists
 from cluster.keyspace.digest import EMPTY_DIGEST
 from cluster.keyspace.lists import NODE_BYTES, NODE_ELEMENTS, ListValue
+from cluster.persistence import listpack
+from cluster.settings import Settings
 from tests.support.costs import counted_calls
 from tests.support.examples import examples
 
@@ -40,9 +42,9 @@ _steps = st.lists(
         st.tuples(st.just("get"), _places),
         st.tuples(st.just("slice"), st.integers(0, 900), st.integers(0, 900)),
         st.tuples(st.just("trim"), st.integers(0, 300), st.integers(0, 900)),
-        st.tuples(st.just("insert"), _elements, _elements, st.booleans()),
+        st.tuples(st.just("insert"), st.integers(0, 900), _elements),
         st.tuples(st.just("remove"), _elements, st.integers(-20, 20)),
-        st.tuples(st.just("positions"), _elements, st.integers(0, 900), st.booleans()),
+        st.tuples(st.just("find"), _elements, st.integers(0, 5), st.integers(0, 900), st.booleans()),
         st.tuples(st.just("copy")),
     ),
     max_size=25,
@@ -55,9 +57,7 @@ def act(value: ListValue, step: tuple[Any, ...]) -> Any:
     if name in ("pop_left", "pop_right") and not value:
         return None
     if name == "insert":
-        return value.insert(arguments[0], arguments[1], after=arguments[2])
-    if name == "positions":
-        return list(value.positions(arguments[0], arguments[1], backwards=arguments[2]))
+        arguments[0] %= len(value) + 1
     return getattr(value, name)(*arguments)
 
 
@@ -99,16 +99,13 @@ def expect(model: list[bytes], step: tuple[Any, ...]) -> Any:
             return model[start:stop]
         case ("trim", start, stop):
             model[:] = model[start:stop]
-        case ("insert", pivot, element, after):
-            if pivot not in model:
-                return False
-            model.insert(model.index(pivot) + after, element)
-            return True
+        case ("insert", index, element):
+            model.insert(index % (len(model) + 1), element)
         case ("remove", element, count):
             return remove(model, element, count)
-        case ("positions", element, most, backwards):
-            looked_at = (model[::-1] if backwards else model)[: most or None]
-            return [distance for distance, other in enumerate(looked_at) if other == element]
+        case ("find", element, count, most, backwards):
+            looked_at = range(len(model))[:: -1 if backwards else 1][: most or None]
+            return [index for index in looked_at if model[index] == element][: count or None]
     return None
 
 
@@ -140,9 +137,23 @@ def test_removing_most_of_a_long_list_leaves_full_nodes() -> None:
 def test_inserting_at_one_place_over_and_over_splits_nodes() -> None:
     value, model = ListValue.of([b"%d" % number for number in range(1000)]), [b"%d" % number for number in range(1000)]
     for number in range(1000):
-        value.insert(b"500", b"new%d" % number, after=True)
+        value.insert(501, b"new%d" % number)
         model.insert(model.index(b"500") + 1, b"new%d" % number)
     assert list(value) == model
+
+
+@pytest.mark.parametrize(
+    "element",
+    [b"%d" % (sign * 2**bits + step) for bits in (7, 12, 15, 23, 31, 63) for sign in (1, -1) for step in (-1, 0)]
+    + [b"x" * length for length in (0, 63, 64, 125, 126, 4095, 4096)],
+    ids=lambda element: f"{element[:21].decode()}-{len(element)}",
+)
+def test_a_list_is_a_listpack_until_that_would_exceed_its_limit(element: bytes) -> None:
+    fitting = (8192 - 7) // (len(listpack.encode([element])) - 7)
+    for count in (fitting, fitting + 1):
+        value = ListValue.of([element] * count)
+        value.check_growth(Settings())
+        assert value.is_listpack is (count == fitting)
 
 
 def test_a_long_list_needs_little_more_than_its_bytes() -> None:

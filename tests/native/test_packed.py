@@ -170,7 +170,8 @@ def test_sorted_sets(compiled: ModuleType, steps: list[Any], bound: float) -> No
 @given(
     st.lists(
         st.tuples(st.sampled_from(["left", "right"]), st.lists(words, min_size=1, max_size=5))
-        | st.tuples(st.just("pop"), st.tuples(indexes, indexes)),
+        | st.tuples(st.just("insert"), st.tuples(words, st.integers(0, 12), st.booleans()))
+        | pops,
         max_size=30,
     )
 )
@@ -183,6 +184,12 @@ def test_lists(compiled: ModuleType, steps: list[Any]) -> None:
                 place = span(len(model), *arguments)
                 assert table.pop(b"k", LIST, *arguments) == model[place]
                 del model[place]
+        elif name == "insert":
+            element, index, replaces = arguments
+            if table.insert(b"k", LIST, element, index, replaces, -2) is NotImplemented:
+                assert not model or len(model) == 128 or sum(map(len, [*model, element])) > 7000
+            else:
+                model[index : index + replaces] = [element]
         else:
             length = table.push(b"k", arguments, name == "left", -2)
             if length is NotImplemented:
@@ -193,6 +200,8 @@ def test_lists(compiled: ModuleType, steps: list[Any]) -> None:
         assert (b"k" in table) is bool(model)
         if model:
             assert table.entries(b"k", LIST, 0, -1) == model
+            for word in [*WORDS, *model]:
+                assert table.find_all(b"k", LIST, word) == [index for index, other in enumerate(model) if other == word]
 
 
 @pytest.mark.usefixtures("uninterrupted")
@@ -210,6 +219,7 @@ def test_a_change_without_memory_leaves_the_collection_as_it_is(compiled: Module
         lambda: table.add_members(b"s", [long], SETTINGS),
         lambda: table.set_score(b"z", b"m", 0.1, SETTINGS),
         lambda: table.push(b"l", [long], False, -2),
+        lambda: table.insert(b"l", LIST, long[:2000], 1, True, -2),
         lambda: table.pop(b"l", LIST, 0, 0),
     ]
     for change in changes:
