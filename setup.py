@@ -38,7 +38,7 @@ COMPILED = {
         "cluster/node/memory/*.py",
         # Every pass runs through these.
         "cluster/clock.py",
-        "cluster/dialects.py",
+        "cluster/dialects/table.py",
         "cluster/durability/commits.py",
         "cluster/durability/held.py",
         "cluster/node/durable/held_output.py",

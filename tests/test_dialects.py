@@ -13,13 +13,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster import errors
-from cluster.dialects import REDIS_7_0, REDIS_8_0, VALKEY_9_1
+from cluster.dialects.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
+from cluster.dialects.wording import reworded
 from cluster.node.config.live import Config
 from cluster.node.monitoring.log import Log
 from cluster.resp.doubles import short_double
 from cluster.sessions.records import BORROWED, flatten, own_records
 from cluster.settings import Settings
-from cluster.wording import reworded
 from tests.support.servers import OurNode
 from tests.support.sessions import BenchClient
 

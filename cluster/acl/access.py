@@ -16,7 +16,7 @@ from cluster.acl.errors import DefinitionError, RuleError
 from cluster.acl.log import AccessLog
 from cluster.acl.selectors import READ, c_string
 from cluster.acl.users import User, merge_selectors
-from cluster.dialects import IN_NEWER
+from cluster.dialects.table import IN_NEWER
 from cluster.settings import Settings
 
 DEFAULT_NAME: Final = b"default"

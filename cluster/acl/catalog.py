@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.dialects import REDIS_7_0
+from cluster.dialects.table import REDIS_7_0
 
 CATEGORIES: Final = (
     *("keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap", "hyperloglog", "geo"),

@@ -16,7 +16,7 @@ import attrs
 from cluster.acl.databases import used_databases
 from cluster.acl.selectors import READ, WRITE, Selector, c_string
 from cluster.acl.users import User
-from cluster.dialects import IN_NEWER
+from cluster.dialects.table import IN_NEWER
 from cluster.keyspace.glob import matches
 
 _NAMES_THE_USER: Final = IN_NEWER

@@ -12,7 +12,7 @@ from __future__ import annotations
 from cluster.acl.catalog import ALL_COMMANDS, FUTURE, NO_COMMANDS, Catalog, CatalogCommand, Category
 from cluster.acl.selectors import READ, READ_AND_WRITE, REPEATS_RULES, WRITE, Selector
 from cluster.acl.users import User
-from cluster.dialects import IN_REDIS
+from cluster.dialects.table import IN_REDIS
 
 _PREFIXES = {READ_AND_WRITE: b"~", READ: b"%R~", WRITE: b"%W~"}
 _SHOWS_SANITIZING = IN_REDIS

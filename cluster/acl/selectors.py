@@ -17,7 +17,7 @@ from cluster.acl import errors
 from cluster.acl.catalog import ALL_COMMANDS, NO_COMMANDS, Catalog, CatalogCommand
 from cluster.acl.databases import parse_databases
 from cluster.acl.errors import RuleError, UnknownCommandError
-from cluster.dialects import IN_NEWER, IN_VALKEY
+from cluster.dialects.table import IN_NEWER, IN_VALKEY
 from cluster.keyspace.glob import Matcher, compile_glob
 
 _BLANKS: Final = frozenset(b" \t\n\v\f\r\0")

@@ -17,7 +17,7 @@ from cluster.acl import errors
 from cluster.acl.catalog import Catalog
 from cluster.acl.errors import DefinitionError, RuleError
 from cluster.acl.selectors import Selector, c_string
-from cluster.dialects import changed_after_7_0
+from cluster.dialects.table import changed_after_7_0
 from cluster.resp.parser import split_inline
 
 _HASH_LENGTH: Final = 64

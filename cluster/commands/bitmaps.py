@@ -9,7 +9,7 @@ from typing import Final
 
 from cluster import errors
 from cluster.commands.strings import string_or_none
-from cluster.dialects import IN_NEWER, changed_in_valkey
+from cluster.dialects.table import IN_NEWER, changed_in_valkey
 from cluster.errors import CommandError
 from cluster.keyspace import bits as bit_strings
 from cluster.keyspace.strings import content_of, to_bytes

@@ -13,7 +13,8 @@ from cluster import clock, errors
 from cluster.acl.access import DEFAULT_NAME
 from cluster.acl.checks import Reason
 from cluster.commands.management.cluster_shared import forbids_other_databases
-from cluster.dialects import IN_VALKEY, ByDialect
+from cluster.dialects.table import IN_VALKEY, ByDialect
+from cluster.dialects.wording import name_and_version
 from cluster.errors import CommandError
 from cluster.keyspace.strings import INT64_MAX
 from cluster.resp.encode import (
@@ -35,7 +36,6 @@ from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, Session
 from cluster.sessions.transactions import unwatch_all
 from cluster.settings import encode_text
-from cluster.wording import name_and_version
 
 _INT32_MIN, _INT32_MAX = -(2**31), 2**31 - 1
 _UNBLOCKED = b"UNBLOCKED client unblocked via CLIENT UNBLOCK"

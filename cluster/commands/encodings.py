@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from cluster.dialects import IN_NEWER, IN_VALKEY
+from cluster.dialects.table import IN_NEWER, IN_VALKEY
 from cluster.keyspace import values
 from cluster.keyspace.lists import ListValue
 from cluster.keyspace.packed import unpack

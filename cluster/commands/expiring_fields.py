@@ -13,9 +13,9 @@ from typing import Final, NamedTuple, TypeVar
 
 from cluster.commands.field_arguments import UNITS, FieldRequest, Grammar, ValkeyGrammar
 from cluster.commands.keys import expire_condition_holds
-from cluster.dialects import changed_in_valkey
+from cluster.dialects.families import Family
+from cluster.dialects.table import changed_in_valkey
 from cluster.errors import CommandError
-from cluster.families import Family
 from cluster.keyspace.access.hashes import Hash
 from cluster.keyspace.expiring_hashes import LATEST_MS, ExpiringHash, has_times
 from cluster.keyspace.expiry_policy import ExpiryPolicy

@@ -10,9 +10,9 @@ import attrs
 from cluster import errors
 from cluster.commands.sorted_set_ranges import store_result
 from cluster.commands.sorted_sets import checked_sorted_set, read_sorted_set, zadd
-from cluster.dialects import IN_REDIS_8, IN_VALKEY, changed_in_valkey
+from cluster.dialects.families import Family
+from cluster.dialects.table import IN_REDIS_8, IN_VALKEY, changed_in_valkey
 from cluster.errors import CommandError
-from cluster.families import Family
 from cluster.keyspace import geohash
 from cluster.keyspace.geohash import LATITUDE_MAX, LONGITUDE_MAX, Shape
 from cluster.keyspace.partial_sort import first_of

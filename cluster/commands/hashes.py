@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster import errors
-from cluster.dialects import IN_VALKEY
+from cluster.dialects.table import IN_VALKEY
 from cluster.errors import CommandError
 from cluster.keyspace import long_double
 from cluster.keyspace.expiring_hashes import ExpiringHash

@@ -8,7 +8,7 @@ from cluster import errors
 from cluster.commands.encodings import reported_encoding
 from cluster.commands.management.cluster_shared import forbids_other_databases
 from cluster.commands.strings import expire_by_command
-from cluster.dialects import IN_REDIS, IN_REDIS_7, IN_REDIS_8, IN_VALKEY
+from cluster.dialects.table import IN_REDIS, IN_REDIS_7, IN_REDIS_8, IN_VALKEY
 from cluster.errors import CommandError
 from cluster.keyspace import values
 from cluster.keyspace.database import Database, Value

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster import errors
-from cluster.dialects import changed_in_valkey
+from cluster.dialects.table import changed_in_valkey
 from cluster.errors import CommandError
 from cluster.keyspace.strings import parse_int64
 from cluster.resp.encode import OK, array, bulk, integer

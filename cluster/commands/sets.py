@@ -6,7 +6,7 @@ from itertools import islice
 from typing import Final
 
 from cluster import errors
-from cluster.dialects import IN_NEWER, changed_after_7_0
+from cluster.dialects.table import IN_NEWER, changed_after_7_0
 from cluster.errors import CommandError
 from cluster.keyspace.sets import SetValue, difference, intersection, union
 from cluster.resp.encode import EMPTY_ARRAY, ONE, ZERO, array, bulk, bulk_array, integer

@@ -19,7 +19,7 @@ from typing import Any, Final
 import attrs
 
 from cluster import errors
-from cluster.dialects import IN_NEWER
+from cluster.dialects.table import IN_NEWER
 from cluster.errors import CommandError
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.field_expiry import read_fields

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from cluster import errors
-from cluster.dialects import IN_NEWER, ByDialect, changed_after_7_0
+from cluster.dialects.table import IN_NEWER, ByDialect, changed_after_7_0
 from cluster.errors import CommandError
 from cluster.keyspace.database import Database
 from cluster.keyspace.sorted_sets import SortedSetValue, compact_score_text

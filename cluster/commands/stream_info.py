@@ -8,7 +8,7 @@ from typing import Final
 from cluster import errors
 from cluster.commands.stream_arguments import checked_stream, encode_range, id_reply
 from cluster.commands.stream_groups import no_such_group, syntax_error
-from cluster.dialects import IN_NEWER
+from cluster.dialects.table import IN_NEWER
 from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, NEVER_ACTIVE, Consumer, Group, PendingList
 from cluster.keyspace.group_progress import LAG

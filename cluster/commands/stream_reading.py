@@ -20,7 +20,7 @@ from cluster.commands.stream_arguments import (
     id_reply,
     parse_id,
 )
-from cluster.dialects import IN_NEWER, IN_REDIS, ByDialect, changed_after_7_0, refuses
+from cluster.dialects.table import IN_NEWER, IN_REDIS, ByDialect, changed_after_7_0, refuses
 from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import Consumer, Group, Pending
 from cluster.keyspace.database import Database

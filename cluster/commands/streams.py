@@ -22,7 +22,7 @@ from cluster.commands.stream_arguments import (
     parse_start,
     parse_trim_options,
 )
-from cluster.dialects import IN_REDIS_7
+from cluster.dialects.table import IN_REDIS_7
 from cluster.errors import CommandError
 from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId
 from cluster.keyspace.streams import StreamValue

@@ -11,9 +11,9 @@ from typing import Final
 import attrs
 
 from cluster import errors
-from cluster.dialects import IN_NEWER, IN_REDIS_7, IN_VALKEY
+from cluster.dialects.families import Family
+from cluster.dialects.table import IN_NEWER, IN_REDIS_7, IN_VALKEY
 from cluster.errors import CommandError
-from cluster.families import Family
 from cluster.keyspace import long_double
 from cluster.keyspace.database import Value
 from cluster.keyspace.strings import (

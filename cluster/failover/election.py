@@ -26,7 +26,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.dialects import IN_VALKEY
+from cluster.dialects.table import IN_VALKEY
 from cluster.failover import manual, refusals
 from cluster.gossip import health, outgoing
 from cluster.gossip.effects import LogLevel, StartReplication, StopReplication

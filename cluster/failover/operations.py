@@ -13,7 +13,7 @@ import ipaddress
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.dialects import IN_NEWER
+from cluster.dialects.table import IN_NEWER
 from cluster.errors import CommandError
 from cluster.failover import durable_slots, election, epochs, manual
 from cluster.gossip import membership, open_slots, outgoing, slot_config

@@ -15,7 +15,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.dialects import IN_NEWER
+from cluster.dialects.table import IN_NEWER
 from cluster.gossip.effects import BusEffect, DropShardChannels, LocalEffect, Log, LogLevel, StartReplication
 from cluster.gossip.facts import NodeFacts
 from cluster.gossip.messages import Header, Message, MessageType

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.dialects import IN_VALKEY
+from cluster.dialects.table import IN_VALKEY
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
 from cluster.gossip.outgoing import broadcast_fail

@@ -37,7 +37,7 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.dialects import ByDialect
+from cluster.dialects.table import ByDialect
 from cluster.durable_files import may_write_in_place, sync_folder, write_all, write_in_place
 from cluster.errors import ConfigError
 from cluster.gossip.profiles import NO_PROFILE, Profile, is_word

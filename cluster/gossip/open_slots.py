@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from cluster.dialects import IN_VALKEY
+from cluster.dialects.table import IN_VALKEY
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, Context
 from cluster.gossip.outgoing import broadcast_pong, ping_unless_pending

@@ -12,7 +12,7 @@ import zlib
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from cluster.dialects import IN_NEWER
+from cluster.dialects.table import IN_NEWER
 from cluster.gossip import risks
 from cluster.gossip.effects import Send
 from cluster.gossip.engine_context import Context

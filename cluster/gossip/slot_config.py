@@ -24,7 +24,7 @@ from itertools import takewhile
 from operator import itemgetter
 from typing import Final
 
-from cluster.dialects import IN_VALKEY, changed_in_valkey
+from cluster.dialects.table import IN_VALKEY, changed_in_valkey
 from cluster.gossip import open_slots
 from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context

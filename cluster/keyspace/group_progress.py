@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.dialects import changed_in_valkey
+from cluster.dialects.table import changed_in_valkey
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Group
 from cluster.keyspace.stream_ids import StreamId, as_int64
 from cluster.keyspace.streams import StreamValue

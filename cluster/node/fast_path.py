@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Final
 
-from cluster.dialects import IN_VALKEY
+from cluster.dialects.table import IN_VALKEY
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.node.execution.checks import disk_error
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from cluster.dialects.families import OWN_FAMILY, Family
 from cluster.errors import RdbError
-from cluster.families import OWN_FAMILY, Family
 from cluster.keyspace.expiring_hashes import has_times
 from cluster.persistence.collection_types import encode_value
 from cluster.persistence.crc64 import crc64, short_crc64

@@ -16,8 +16,8 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, zip_longest
 from typing import Final
 
+from cluster.dialects.families import OWN_FAMILY, Family
 from cluster.errors import RdbError
-from cluster.families import OWN_FAMILY, Family
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.hashes import HashValue
 from cluster.keyspace.strings import parse_int64

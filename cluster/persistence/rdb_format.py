@@ -14,8 +14,8 @@ import struct
 from collections.abc import Sequence
 from typing import Final
 
+from cluster.dialects.families import Family
 from cluster.errors import RdbError
-from cluster.families import Family
 from cluster.persistence import lzf
 from cluster.persistence.native import KERNEL
 

@@ -19,7 +19,7 @@ from typing import Any, Final
 import attrs
 
 from cluster import clock
-from cluster.families import Family
+from cluster.dialects.families import Family
 from cluster.keyspace.database import Keyspace
 from cluster.keyspace.eviction import saved_use
 from cluster.persistence.child import ChildExit, ChildKind, ChildProcess, ChildReporter, fork_child

@@ -21,9 +21,9 @@ import attrs
 
 import cluster
 from cluster import system
+from cluster.dialects.families import OWN_FAMILY, Family
 from cluster.durable_files import Replacement, Step
 from cluster.errors import RdbError
-from cluster.families import OWN_FAMILY, Family
 from cluster.keyspace.database import Database, Keyspace
 from cluster.keyspace.field_expiry import has_expiring_fields
 from cluster.keyspace.packed import packing_limits

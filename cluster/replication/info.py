@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.dialects import IN_VALKEY, changed_in_valkey
+from cluster.dialects.table import IN_VALKEY, changed_in_valkey
 from cluster.replication.feed import ReplicationFeed
 from cluster.replication.replica import Replica, ReplicaState
 from cluster.replication.state import LinkState, ReplicationState

@@ -11,7 +11,7 @@ import enum
 
 import attrs
 
-from cluster.families import OWN_FAMILY, Family
+from cluster.dialects.families import OWN_FAMILY, Family
 from cluster.replication.server_facts import ReplicaSession
 from cluster.settings import Settings
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 
 import hiredis
 
-from cluster.dialects import IN_NEWER
+from cluster.dialects.table import IN_NEWER
 
 NO_DATABASE = -1
 """No database is selected yet, so that SELECT precedes the next command."""

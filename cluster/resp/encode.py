@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from cluster.dialects import changed_after_7_0
+from cluster.dialects.table import changed_after_7_0
 from cluster.native import kernel
 from cluster.resp.doubles import short_double
 

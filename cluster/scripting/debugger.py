@@ -16,11 +16,11 @@ from typing import Final, Protocol
 
 import attrs
 
-from cluster.dialects import changed_in_valkey
+from cluster.dialects.table import changed_in_valkey
+from cluster.dialects.wording import reworded
 from cluster.keyspace.strings import atoi
 from cluster.scripting.conversion import ScriptFailure
 from cluster.settings import Settings
-from cluster.wording import reworded
 
 BREAKPOINTS_MAX: Final = 64
 LENGTH_MAX_DEFAULT: Final = 256

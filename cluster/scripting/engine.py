@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import attrs
 
+from cluster.dialects.wording import reworded
 from cluster.native import kernel
 from cluster.resp.doubles import short_double
 from cluster.scripting.adapter import FunctionRegistrar, ScriptAdapter
@@ -34,7 +35,6 @@ from cluster.scripting.conversion import NOT_RUNNING, ScriptFailure, command_of,
 from cluster.scripting.environment import HAS_SHORT_DOUBLES, environment_of
 from cluster.scripting.libraries import install
 from cluster.settings import Settings
-from cluster.wording import reworded
 
 try:
     from lupa import lua51

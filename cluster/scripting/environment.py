@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from cluster.dialects import IN_NEWER, REPORTED_REDIS_VERSION, SERVER_VERSION, VALKEY_9_1, changed_in_valkey
+from cluster.dialects.table import IN_NEWER, REPORTED_REDIS_VERSION, SERVER_VERSION, VALKEY_9_1, changed_in_valkey
 from cluster.settings import Settings
 
 

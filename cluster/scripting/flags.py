@@ -9,7 +9,7 @@ from typing import Final
 
 import attrs
 
-from cluster.dialects import IN_VALKEY, REDIS_7_0, changed_in_valkey
+from cluster.dialects.table import IN_VALKEY, REDIS_7_0, changed_in_valkey
 from cluster.resp.parser import split_inline
 
 _UNKNOWN_ENGINE: Final = changed_in_valkey(

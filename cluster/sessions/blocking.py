@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 import attrs
 
 from cluster import clock
-from cluster.dialects import IN_NEWER
+from cluster.dialects.table import IN_NEWER
 from cluster.errors import WRONGTYPE, CommandError
 from cluster.housekeeping import attempt
 from cluster.keyspace.database import Database

@@ -10,7 +10,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.dialects import DIALECTS, REDIS_7_0, REDIS_8_0, VALKEY_9_1, changed_after_7_0
+from cluster.dialects.table import DIALECTS, REDIS_7_0, REDIS_8_0, VALKEY_9_1, changed_after_7_0
 
 Docs = dict[str, dict[str, Any]]
 

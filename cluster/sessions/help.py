@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.dialects import ByDialect
+from cluster.dialects.table import ByDialect
 from cluster.resp.encode import array, simple
 from cluster.sessions.session import Session
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.dialects import REDIS_8_0, ByDialect, changed_after_7_0
+from cluster.dialects.table import REDIS_8_0, ByDialect, changed_after_7_0
 
 Record = list[Any]
 

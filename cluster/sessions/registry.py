@@ -17,7 +17,7 @@ import importlib
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster.dialects import DIALECTS, REDIS_7_0
+from cluster.dialects.table import DIALECTS, REDIS_7_0
 from cluster.sessions import records as recorded
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from zlib import crc32
 import attrs
 
 from cluster import errors
-from cluster.dialects import IN_NEWER, IN_REDIS_7, IN_VALKEY, changed_in_valkey, refuses
+from cluster.dialects.table import IN_NEWER, IN_REDIS_7, IN_VALKEY, changed_in_valkey, refuses
 from cluster.errors import CommandError
 from cluster.keyspace.glob import Matcher, compile_glob
 from cluster.keyspace.strings import INT64_MIN, parse_int64

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.dialects import DIALECTS, VALKEY_9_1
+from cluster.dialects.table import DIALECTS, VALKEY_9_1
 from tests.support.clusters import ClusterFixture
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually

@@ -6,7 +6,7 @@ import struct
 
 import pytest
 
-from cluster.dialects import DIALECTS
+from cluster.dialects.table import DIALECTS
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import Gossip, Message, MessageType
 from cluster.gossip.nodes_conf import format_nodes_conf, parse

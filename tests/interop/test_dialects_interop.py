@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from cluster.acl.catalog import CATEGORIES
-from cluster.dialects import REDIS_8_0, VALKEY_9_1
+from cluster.dialects.table import REDIS_8_0, VALKEY_9_1
 from cluster.scripting.api import sha1_hex
 from tests.support.differential.pair import RESP3_CONNECTION, Pair
 from tests.support.differential.servers import both_servers, release_of

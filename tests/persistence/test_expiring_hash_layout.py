@@ -6,8 +6,8 @@ import struct
 
 import pytest
 
+from cluster.dialects.families import Family
 from cluster.errors import RdbError
-from cluster.families import Family
 from cluster.keyspace.expiring_hashes import LATEST_MS
 from cluster.persistence import listpack
 from cluster.persistence.dump_payload import dump, restore

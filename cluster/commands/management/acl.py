@@ -16,7 +16,7 @@ from cluster.acl.errors import DefinitionError
 from cluster.acl.file import user_line
 from cluster.acl.log import LogEntry
 from cluster.acl.selectors import HAS_DATABASE_RULES, Selector, has_blanks
-from cluster.dialects import IN_NEWER
+from cluster.dialects.table import IN_NEWER
 from cluster.errors import CommandError
 from cluster.resp.encode import OK, array, bulk, bulk_array, integer
 from cluster.sessions.arguments import parse_integer

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from cluster import errors
-from cluster.dialects import IN_NEWER, IN_VALKEY, changed_in_valkey, refuses
+from cluster.dialects.table import IN_NEWER, IN_VALKEY, changed_in_valkey, refuses
 from cluster.errors import CommandError
 from cluster.keyspace.strings import INT64_MAX, parse_int64
 from cluster.replication.replica import peer_ip

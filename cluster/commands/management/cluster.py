@@ -27,7 +27,7 @@ from cluster.commands.management.cluster_shared import (
     subcommand_syntax_error,
 )
 from cluster.commands.management.debug import subcommand
-from cluster.dialects import IN_VALKEY, ByDialect, changed_after_7_0
+from cluster.dialects.table import IN_VALKEY, ByDialect, changed_after_7_0
 from cluster.errors import CommandError
 from cluster.failover.operations import PORT_MAX, FailoverMode
 from cluster.gossip.nodes_conf import describe_nodes, node_line

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from cluster.dialects import IN_VALKEY, REDIS_7_0
+from cluster.dialects.table import IN_VALKEY, REDIS_7_0
 from cluster.gossip.messages import MESSAGE_NAMES, MessageType
 from cluster.gossip.state import ClusterHealth
 from cluster.resp.encode import Encoder, array, bulk, integer

@@ -19,10 +19,10 @@ from cluster.commands.management.cluster_shared import (
     parse_slots,
     refuse_during_move,
 )
-from cluster.dialects import IN_VALKEY
+from cluster.dialects.families import Family
+from cluster.dialects.table import IN_VALKEY
 from cluster.errors import CommandError
 from cluster.failover.operations import ClusterOperations
-from cluster.families import Family
 from cluster.gossip.checkpoint import Scope
 from cluster.keyspace.strings import INT64_MAX
 from cluster.replication.feed import AckWaiter

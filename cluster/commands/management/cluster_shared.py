@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
 from cluster import errors
-from cluster.dialects import IN_VALKEY
+from cluster.dialects.table import IN_VALKEY
 from cluster.errors import CommandError
 from cluster.resp.encode import OK
 from cluster.sessions.arguments import parse_integer

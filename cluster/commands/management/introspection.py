@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from cluster import errors
-from cluster.dialects import IN_REDIS
+from cluster.dialects.table import IN_REDIS
 from cluster.errors import CommandError
 from cluster.keyspace.glob import compile_glob
 from cluster.resp.encode import Encoder, array, bulk, bulk_array, integer, simple

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 import attrs
 
 from cluster import clock
-from cluster.dialects import changed_in_valkey
+from cluster.dialects.table import changed_in_valkey
 from cluster.errors import CommandError
 from cluster.resp.encode import EMPTY_ARRAY, array, bulk, integer
 from cluster.sessions.help import help_reply

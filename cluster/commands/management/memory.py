@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from cluster import errors
-from cluster.dialects import IN_ALL, IN_NEWER, IN_REDIS_7, IN_REDIS_8, IN_VALKEY
+from cluster.dialects.table import IN_ALL, IN_NEWER, IN_REDIS_7, IN_REDIS_8, IN_VALKEY
 from cluster.errors import CommandError
 from cluster.keyspace.database import ENTRY_BYTES
 from cluster.keyspace.values import memory_bytes

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock, errors
 from cluster.commands.large_values import IN_ONE_PIECE, Steps, is_large
 from cluster.commands.large_values import steps as steps_of
+from cluster.dialects.families import OWN_FAMILY
 from cluster.errors import CommandError
-from cluster.families import OWN_FAMILY
 from cluster.keyspace.database import Database
 from cluster.keyspace.effects import Housekeeping
 from cluster.keyspace.expiring_hashes import has_times

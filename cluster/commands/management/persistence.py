@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster import errors
-from cluster.dialects import IN_VALKEY
+from cluster.dialects.table import IN_VALKEY
 from cluster.errors import CommandError
 from cluster.resp.encode import OK, integer, simple
 from cluster.sessions.registry import command

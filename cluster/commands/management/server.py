@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
-from cluster.dialects import IN_NEWER, IN_VALKEY, changed_in_valkey, refuses
+from cluster.dialects.table import IN_NEWER, IN_VALKEY, changed_in_valkey, refuses
 from cluster.errors import CommandError
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.resp.encode import OK, array, bulk

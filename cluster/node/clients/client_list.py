@@ -12,7 +12,7 @@ from __future__ import annotations
 import socket
 from typing import TYPE_CHECKING, Final
 
-from cluster.dialects import IN_NEWER, IN_VALKEY, ByDialect
+from cluster.dialects.table import IN_NEWER, IN_VALKEY, ByDialect
 from cluster.node.memory.client_eviction import usage_of
 from cluster.sessions.channels import Kind
 from cluster.settings import decode_text

@@ -9,7 +9,7 @@ import math
 from collections.abc import Sequence
 from typing import Any, Final
 
-from cluster.dialects import changed_in_valkey
+from cluster.dialects.table import changed_in_valkey
 from cluster.errors import ConfigError
 from cluster.node.config.value_types import (
     Kind,

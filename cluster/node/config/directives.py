@@ -13,7 +13,7 @@ from typing import Final
 
 import attrs
 
-from cluster.dialects import (
+from cluster.dialects.table import (
     DIALECTS,
     IN_ALL,
     IN_NEWER,

@@ -16,7 +16,7 @@ from typing import Final
 
 import attrs
 
-from cluster.dialects import REDIS_7_0, SERVER_VERSION, changed_in_valkey
+from cluster.dialects.table import REDIS_7_0, SERVER_VERSION, changed_in_valkey
 from cluster.errors import ConfigError
 from cluster.node.config.hidden_passwords import shown_line
 from cluster.resp.parser import split_inline

@@ -14,7 +14,7 @@ import os
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
-from cluster.dialects import IN_VALKEY
+from cluster.dialects.table import IN_VALKEY
 from cluster.errors import LOADING, CommandError, ConfigError, reason_of
 from cluster.keyspace.glob import compile_glob, is_pattern
 from cluster.node.config import file as config_file

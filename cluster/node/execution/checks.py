@@ -11,7 +11,8 @@ import os
 from typing import TYPE_CHECKING, Final
 
 from cluster import errors
-from cluster.dialects import changed_in_valkey
+from cluster.dialects.table import changed_in_valkey
+from cluster.dialects.wording import reworded
 from cluster.errors import CommandError
 from cluster.node.clients.expulsion import drop_http_client
 from cluster.node.execution.open_slots import route_in_databases
@@ -24,7 +25,6 @@ from cluster.sessions.session import BlockedState
 from cluster.sessions.transactions import discard_transaction
 from cluster.slots.hashing import key_slot
 from cluster.slots.routing import Ask, Request, RoutingPolicy, Serve, route
-from cluster.wording import reworded
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client

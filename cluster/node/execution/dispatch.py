@@ -12,7 +12,7 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
-from cluster.dialects import IN_NEWER
+from cluster.dialects.table import IN_NEWER
 from cluster.errors import CommandError
 from cluster.housekeeping import attempt
 from cluster.native.kernel import share_names

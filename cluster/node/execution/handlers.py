@@ -13,14 +13,14 @@ import time
 import traceback
 from typing import TYPE_CHECKING, Final
 
-from cluster.dialects import IN_NEWER
+from cluster.dialects.table import IN_NEWER
+from cluster.dialects.wording import reworded
 from cluster.errors import CommandError
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.native.members import ABANDONED
 from cluster.resp.encode import error
 from cluster.sessions.registry import Command, Flag
 from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, Session
-from cluster.wording import reworded
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -14,7 +14,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster import clock, errors
-from cluster.dialects import IN_REDIS_7, IN_VALKEY, ByDialect
+from cluster.dialects.table import IN_REDIS_7, IN_VALKEY, ByDialect
 from cluster.keyspace.effects import FileOnly, ReplicasOnly
 from cluster.node.execution.checks import disk_error, routing_policy
 from cluster.node.execution.open_slots import route_in_script

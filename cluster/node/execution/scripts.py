@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 import attrs
 
 from cluster import clock, errors
-from cluster.dialects import changed_after_7_0, changed_in_valkey
+from cluster.dialects.table import changed_after_7_0, changed_in_valkey
 from cluster.errors import CommandError
 from cluster.node.execution.script_calls import ScriptCalls, ScriptRun
 from cluster.node.execution.script_checks import ScriptCommandFlags, check_declared, flags_of_script, is_stale

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from cluster.dialects import IN_NEWER
+from cluster.dialects.table import IN_NEWER
 from cluster.keyspace.database import ENTRY_BYTES, EXPIRY_BYTES
 from cluster.system import resident_bytes
 

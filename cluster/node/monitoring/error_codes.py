@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from cluster.dialects import ByDialect
+from cluster.dialects.table import ByDialect
 from cluster.keyspace.reclaim import RECLAIMER
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from cluster import __version__, clock, system
 from cluster.acl.checks import Reason
 from cluster.commands.management.cluster_reports import info_lines
 from cluster.commands.management.latency import percentile_us
-from cluster.dialects import (
+from cluster.dialects.table import (
     IN_NEWER,
     IN_REDIS,
     IN_REDIS_8,
@@ -27,6 +27,7 @@ from cluster.dialects import (
     SERVER_VERSION,
     ByDialect,
 )
+from cluster.dialects.wording import calls_itself_valkey
 from cluster.keyspace.field_expiry import expiring_hashes
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.node.execution import dispatch
@@ -35,7 +36,6 @@ from cluster.persistence.child import ChildKind
 from cluster.replication.info import info_replication
 from cluster.sessions.channels import Kind
 from cluster.settings import encode_text
-from cluster.wording import calls_itself_valkey
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

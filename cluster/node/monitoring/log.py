@@ -19,7 +19,7 @@ from collections.abc import Callable
 from typing import Final, NoReturn
 
 from cluster import REDIS_VERSION, clock
-from cluster.dialects import REPORTED_REDIS_VERSION, SERVER_NAME, SERVER_VERSION
+from cluster.dialects.table import REPORTED_REDIS_VERSION, SERVER_NAME, SERVER_VERSION
 from cluster.node.monitoring.log_wording import reworded_line
 from cluster.settings import Settings, decode_text, encode_text
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from cluster.dialects import changed_in_valkey
+from cluster.dialects.table import changed_in_valkey
 from cluster.settings import Settings
 
 _WORDS: Final = {"master": "primary", "Master": "Primary", "MASTER": "PRIMARY", "Redis": "Valkey", "redis": "valkey"}

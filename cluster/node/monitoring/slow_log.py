@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import attrs
 
 from cluster import clock
-from cluster.dialects import IN_REDIS_7, IN_VALKEY
+from cluster.dialects.table import IN_REDIS_7, IN_VALKEY
 
 if TYPE_CHECKING:
     from cluster.sessions.session import Session

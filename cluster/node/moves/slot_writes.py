@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from cluster.families import Family
+from cluster.dialects.families import Family
 from cluster.housekeeping import ReportException
 from cluster.keyspace.effects import FileOnly, Housekeeping
 from cluster.persistence.dump_payload import only_reader

@@ -18,8 +18,8 @@ import attrs
 import trio
 
 from cluster import clock
+from cluster.dialects.families import Family
 from cluster.errors import RdbError, UnknownRdbFormat
-from cluster.families import Family
 from cluster.keyspace.effects import Housekeeping
 from cluster.node.process.cpu_affinity import confine
 from cluster.persistence.child import ChildKind, ChildProcess

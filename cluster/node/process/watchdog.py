@@ -16,7 +16,7 @@ import traceback
 from types import FrameType
 from typing import TYPE_CHECKING, Final
 
-from cluster.dialects import IN_NEWER
+from cluster.dialects.table import IN_NEWER
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, Final, assert_never
 import attrs
 
 from cluster import clock
-from cluster.dialects import IN_VALKEY
-from cluster.families import Family
+from cluster.dialects.families import Family
+from cluster.dialects.table import IN_VALKEY
 from cluster.gossip import open_slots
 from cluster.node.replication.master_link import ReplicaLink
 from cluster.node.replication.replaced_data import save_replaced_data

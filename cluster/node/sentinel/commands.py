@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from cluster import clock
 from cluster.commands.management.server import shutdown
-from cluster.dialects import IN_NEWER
+from cluster.dialects.table import IN_NEWER
 from cluster.errors import CommandError
 from cluster.keyspace.glob import matches
 from cluster.node.monitoring.info import is_shown

@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import TracebackType
 from typing import Any, Self
 
-from cluster.dialects import REDIS_7_0, ByDialect
+from cluster.dialects.table import REDIS_7_0, ByDialect
 from tests.support.servers import Kind, OurNode, Server, make_server
 from tests.support.waiting import eventually
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.dialects import IN_VALKEY, REPORTED_REDIS_VERSION, SERVER_VERSION, ByDialect
+from cluster.dialects.table import IN_VALKEY, REPORTED_REDIS_VERSION, SERVER_VERSION, ByDialect
 from cluster.settings import Settings
 
 _Changes = dict[bytes, dict[bytes, bytes]]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 from typing import Final
 
-from cluster.dialects import changed_in_valkey
+from cluster.dialects.table import changed_in_valkey
 
 
 class Family(enum.Enum):

@@ -1,0 +1,1 @@
+"""The servers that a node can answer like, and their differences."""
