@@ -18,6 +18,8 @@ from typing import Final
 
 import attrs
 
+from cluster.dialects.table import DIALECTS, REDIS_7_0, Dialect
+
 
 def decode_text(value: bytes) -> str:
     """Convert bytes to text as Settings holds it. Bytes that are not UTF-8 become surrogates."""
@@ -98,6 +100,11 @@ def _default_output_buffer_limits() -> dict[str, OutputBufferLimit]:
     }
 
 
+def _choose_dialect(settings: Settings, _field: object, name: str) -> str:
+    settings.dialect = DIALECTS[name]
+    return name
+
+
 # No generated __repr__, which would print passwords, and no __eq__. Both would double this class's import time.
 @attrs.define(eq=False, repr=False)
 class Settings:
@@ -151,7 +158,9 @@ class Settings:
     tls_session_cache_timeout: int = 300  # seconds a session is kept (here as long as OpenSSL keeps it)
 
     # --- General
-    compatible_with: str = "redis-7.0"  # the server to answer like; see redis-8-and-valkey-9.md
+    compatible_with: str = attrs.field(
+        default=REDIS_7_0, on_setattr=_choose_dialect
+    )  # the server to answer like; see redis-8-and-valkey-9.md
     strict_compatibility: bool = False  # refuse the commands and options that the server of compatible-with lacks
     extended_redis_compatibility: bool = False  # be called Redis in HELLO, INFO and errors
     daemonize: bool = False  # run in the background
@@ -366,3 +375,9 @@ class Settings:
     bio_cpulist: str = ""  # CPUs for threads that fsync
     aof_rewrite_cpulist: str = ""  # CPUs for AOF rewrites
     bgsave_cpulist: str = ""  # CPUs for snapshots
+
+    dialect: Dialect = attrs.field(init=False)
+    """The behaviour of the server that ``compatible_with`` names. This field is no directive."""
+
+    def __attrs_post_init__(self) -> None:
+        self.dialect = DIALECTS[self.compatible_with]

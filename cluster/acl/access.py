@@ -16,7 +16,6 @@ from cluster.acl.errors import DefinitionError, RuleError
 from cluster.acl.log import AccessLog
 from cluster.acl.selectors import READ, c_string
 from cluster.acl.users import User, merge_selectors
-from cluster.dialects.table import IN_NEWER
 from cluster.settings import Settings
 
 DEFAULT_NAME: Final = b"default"
@@ -24,8 +23,6 @@ _ALL_POWERFUL: Final = (b"+@all", b"~*", b"&*", b"on", b"nopass")
 
 UserListener = Callable[[User, User], None]
 """Function called as (user, copy of the user before the change) after the rules of a user changed."""
-
-_LOADING_KEEPS_CLIENTS: Final = IN_NEWER
 
 
 class AccessControl:
@@ -39,7 +36,7 @@ class AccessControl:
         ``find_keys`` returns the positions of the keys in a request.
         """
         self._settings = settings
-        self.catalog = Catalog(read_records, settings.compatible_with)
+        self.catalog = Catalog(read_records, settings.dialect)
         self._checker = Checker(find_keys, database_count)
         self.check = self._checker.check
         """Function that returns why a user may not run a request (user, command row, arguments, database), or None."""
@@ -122,7 +119,7 @@ class AccessControl:
         name. The clients of all these users are therefore disconnected.
         """
         new = {DEFAULT_NAME: self._all_powerful(DEFAULT_NAME)} | {user.name: user for user in users}
-        kept = new.keys() if _LOADING_KEEPS_CLIENTS.of(self._settings) else {DEFAULT_NAME}
+        kept = new.keys() if self._settings.dialect.acl_load_keeps_clients else {DEFAULT_NAME}
         removed = [self._users.pop(name) for name in list(self._users) if name not in kept]
         for user in new.values():
             self.add(user)

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.dialects.table import REDIS_7_0
+from cluster.dialects.table import Dialect
 
 CATEGORIES: Final = (
     *("keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap", "hyperloglog", "geo"),
@@ -57,7 +57,7 @@ class Category:
 class Catalog:
     """All commands by name and by category."""
 
-    def __init__(self, read_records: Callable[[], list[Any]], dialect: str = REDIS_7_0) -> None:
+    def __init__(self, read_records: Callable[[], list[Any]], dialect: Dialect) -> None:
         """Create the catalog; ``read_records`` returns the recorded command table (cluster.sessions.registry)."""
         self._read_records = read_records
         self.dialect = dialect

@@ -16,10 +16,7 @@ import attrs
 from cluster.acl.databases import used_databases
 from cluster.acl.selectors import READ, WRITE, Selector, c_string
 from cluster.acl.users import User
-from cluster.dialects.table import IN_NEWER
 from cluster.keyspace.glob import matches
-
-_NAMES_THE_USER: Final = IN_NEWER
 
 
 class Reason(enum.IntEnum):
@@ -167,7 +164,7 @@ class Checker:
                 return None
             if worst is None or (denial.reason, denial.position) > (worst.reason, worst.position):
                 worst = denial
-        if worst is not None and _NAMES_THE_USER[user.root.catalog.dialect]:
+        if worst is not None and user.root.catalog.dialect.acl_errors_name_user:
             return attrs.evolve(worst, user=user.name)
         return worst
 

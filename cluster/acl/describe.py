@@ -10,12 +10,10 @@ of the command table. The newer dialects instead repeat the rules that they were
 from __future__ import annotations
 
 from cluster.acl.catalog import ALL_COMMANDS, FUTURE, NO_COMMANDS, Catalog, CatalogCommand, Category
-from cluster.acl.selectors import READ, READ_AND_WRITE, REPEATS_RULES, WRITE, Selector
+from cluster.acl.selectors import READ, READ_AND_WRITE, WRITE, Selector
 from cluster.acl.users import User
-from cluster.dialects.table import IN_REDIS
 
 _PREFIXES = {READ_AND_WRITE: b"~", READ: b"%R~", WRITE: b"%W~"}
-_SHOWS_SANITIZING = IN_REDIS
 
 
 def describe_user(user: User) -> bytes:
@@ -33,7 +31,7 @@ def user_flags(user: User) -> list[bytes]:
     flags = [b"on" if user.enabled else b"off"]
     if user.nopass:
         flags.append(b"nopass")
-    if user.sanitizes_payload is not None and _SHOWS_SANITIZING[user.root.catalog.dialect]:
+    if user.sanitizes_payload is not None and user.root.catalog.dialect.acl_shows_sanitizing:
         flags.append(b"sanitize-payload" if user.sanitizes_payload else b"skip-sanitize-payload")
     return flags
 
@@ -76,7 +74,7 @@ def describe_commands(selector: Selector) -> bytes:
     is_additive = not wanted & FUTURE
     reached = NO_COMMANDS if is_additive else ALL_COMMANDS
     words = [b"-@all" if is_additive else b"+@all"]
-    if REPEATS_RULES[selector.catalog.dialect]:
+    if selector.catalog.dialect.acl_repeats_rules:
         words += [sign + name for name, sign in selector.command_rules.items()]
     elif wanted != reached or selector.first_arguments:
         sign = b"+@" if is_additive else b"-@"

@@ -17,12 +17,9 @@ from cluster.acl import errors
 from cluster.acl.catalog import ALL_COMMANDS, NO_COMMANDS, Catalog, CatalogCommand
 from cluster.acl.databases import parse_databases
 from cluster.acl.errors import RuleError, UnknownCommandError
-from cluster.dialects.table import IN_NEWER, IN_VALKEY
 from cluster.keyspace.glob import Matcher, compile_glob
 
 _BLANKS: Final = frozenset(b" \t\n\v\f\r\0")
-REPEATS_RULES: Final = IN_NEWER
-HAS_DATABASE_RULES: Final = IN_VALKEY
 _DATABASE_WORDS: Final[dict[bytes, frozenset[int] | None]] = {b"alldbs": None, b"resetdbs": frozenset()}
 
 READ: Final = 1
@@ -80,13 +77,13 @@ class Selector:
         if action is not None:
             action(self)
             return
-        if HAS_DATABASE_RULES[self.catalog.dialect] and self._choose_databases(word.lower()):
+        if self.catalog.dialect.acl_has_database_rules and self._choose_databases(word.lower()):
             return
         prefixed = _PREFIXES.get(word[:1])
         if prefixed is None:
             raise RuleError(errors.SYNTAX)
         prefixed(self, rule)
-        if word.startswith((b"+", b"-")) and REPEATS_RULES[self.catalog.dialect]:
+        if word.startswith((b"+", b"-")) and self.catalog.dialect.acl_repeats_rules:
             self._note_command_rule(word[:1], word[1:].lower())
 
     def _choose_databases(self, word: bytes) -> bool:

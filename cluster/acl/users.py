@@ -17,12 +17,10 @@ from cluster.acl import errors
 from cluster.acl.catalog import Catalog
 from cluster.acl.errors import DefinitionError, RuleError
 from cluster.acl.selectors import Selector, c_string
-from cluster.dialects.table import changed_after_7_0
 from cluster.resp.parser import split_inline
 
 _HASH_LENGTH: Final = 64
 _HEX: Final = frozenset(b"0123456789abcdef")
-_SANITIZES_AT_FIRST: Final = changed_after_7_0(None, True)
 
 
 @attrs.define(eq=False)
@@ -45,7 +43,9 @@ class User:
     def create(cls, name: bytes, catalog: Catalog, *, all_channels: bool = False) -> Self:
         """Create a user that may do nothing, except use all channels if ``all_channels`` is set."""
         return cls(
-            name, [Selector(catalog, all_channels=all_channels)], sanitizes_payload=_SANITIZES_AT_FIRST[catalog.dialect]
+            name,
+            [Selector(catalog, all_channels=all_channels)],
+            sanitizes_payload=(catalog.dialect.acl_sanitizes_at_first or None),
         )
 
     @property

@@ -5,11 +5,8 @@ Bit 0 is the highest bit of the first byte. BITFIELD is in bitfield.py.
 
 from __future__ import annotations
 
-from typing import Final
-
 from cluster import errors
 from cluster.commands.strings import string_or_none
-from cluster.dialects.table import IN_NEWER, changed_in_valkey
 from cluster.errors import CommandError
 from cluster.keyspace import bits as bit_strings
 from cluster.keyspace.strings import content_of, to_bytes
@@ -20,9 +17,6 @@ from cluster.sessions.session import Session
 
 BAD_OFFSET = b"ERR bit offset is not an integer or out of range"
 _BAD_BIT = b"ERR bit is not an integer or out of range"
-_CHECKS_RANGE_FIRST: Final = IN_NEWER
-"""Whether BITCOUNT and BITPOS refuse a bad range before they look at the key."""
-_BITCOUNT_LENGTHS: Final = changed_in_valkey((2, 4, 5), (2, 3, 4, 5))
 
 
 def _parse_offset(client: Session, text: bytes) -> int:
@@ -94,7 +88,7 @@ def _range_of_bits(start: int, end: int, unit: int, size_bytes: int) -> tuple[in
 
 def _bitcount_range(client: Session, argv: list[bytes]) -> tuple[int, int]:
     """Parse the start and the end. Raises CommandError."""
-    if len(argv) not in _BITCOUNT_LENGTHS.of(client.server.settings):
+    if len(argv) not in ((2, 3, 4, 5) if client.server.settings.dialect.bitcount_end_is_optional else (2, 4, 5)):
         raise CommandError(errors.SYNTAX)
     return parse_integer(argv[2]) if len(argv) > 2 else 0, parse_integer(argv[3]) if len(argv) > 3 else -1
 
@@ -110,7 +104,7 @@ def _bitpos_range(argv: list[bytes]) -> tuple[int, int, int]:
 
 @command("bitcount")
 def bitcount(client: Session, argv: list[bytes]) -> bytes:
-    if _CHECKS_RANGE_FIRST.of(client.server.settings):
+    if client.server.settings.dialect.checks_bit_range_first:
         _bitcount_range(client, argv)
         _unit(argv, 4)
     value = string_or_none(client.db.lookup_for_read(argv[1]))
@@ -129,7 +123,7 @@ def bitpos(client: Session, argv: list[bytes]) -> bytes:
     wanted = parse_integer(argv[2])
     if wanted not in (0, 1):
         raise CommandError(b"ERR The bit argument must be 1 or 0.")
-    if _CHECKS_RANGE_FIRST.of(client.server.settings):
+    if client.server.settings.dialect.checks_bit_range_first:
         _bitpos_range(argv)
     value = string_or_none(client.db.lookup_for_read(argv[1]))
     if value is None:

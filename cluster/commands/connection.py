@@ -13,21 +13,10 @@ from cluster import clock, errors
 from cluster.acl.access import DEFAULT_NAME
 from cluster.acl.checks import Reason
 from cluster.commands.management.cluster_shared import forbids_other_databases
-from cluster.dialects.table import IN_VALKEY, ByDialect
 from cluster.dialects.wording import name_and_version
 from cluster.errors import CommandError
 from cluster.keyspace.strings import INT64_MAX
-from cluster.resp.encode import (
-    EMPTY_ARRAY,
-    ENCODERS,
-    OK,
-    ONE,
-    ZERO,
-    bulk,
-    error,
-    integer,
-    simple,
-)
+from cluster.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, bulk, encoders_of, error, integer, simple
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.blocking import parse_timeout_ms
 from cluster.sessions.help import help_reply
@@ -56,8 +45,6 @@ _HELP_OF_VALKEY: Final = [
     b"IMPORT-SOURCE (ON|OFF)",
     b"    Let this connection see expired keys while import-mode is on.",
 ]
-_LATER_HELP: Final = ByDialect(redis_7_0=[], redis_8_0=_HELP_OF_7_4, valkey_9_1=_HELP_OF_7_4 + _HELP_OF_VALKEY)
-_TELLS_ZONE: Final = IN_VALKEY
 
 
 @command("select")
@@ -95,7 +82,7 @@ def reset(client: Session, argv: list[bytes]) -> bytes:
     server.tracking.disable(client)
     server.channels.remove_all(client)
     client.db = server.keyspace.databases[0]
-    client.encoder = ENCODERS.of(client.server.settings)[2]
+    client.encoder = encoders_of(client.server.settings.dialect)[2]
     client.transaction = None
     unwatch_all(client)
     client.name = b""
@@ -174,7 +161,7 @@ def _hello(client: Session, argv: list[bytes]) -> bytes:
         version = parse_integer(argv[1], b"ERR Protocol version is not an integer or out of range")
         if version not in (2, 3):
             raise CommandError(b"NOPROTO unsupported protocol version")
-        proto = ENCODERS.of(client.server.settings)[version]
+        proto = encoders_of(client.server.settings.dialect)[version]
     for option, words in sorted(dict(_hello_options(client, argv)).items()):  # The last AUTH, then the last SETNAME.
         if option == b"AUTH":
             _authenticate(client, argv, words[0], words[1])
@@ -196,7 +183,7 @@ def _hello(client: Session, argv: list[bytes]) -> bytes:
             *(bulk(b"mode"), bulk(b"standalone" if server.cluster is None else b"cluster")),
             *(bulk(b"role"), bulk(b"replica" if server.replication.state.is_replica else b"master")),
         ]
-    zone = encode_text(server.settings.availability_zone) if _TELLS_ZONE.of(server.settings) else b""
+    zone = encode_text(server.settings.availability_zone) if server.settings.dialect.shows_zone else b""
     name, server_version = name_and_version(server.settings)
     return proto.map(
         [
@@ -443,6 +430,7 @@ def client_help(client: Session, argv: list[bytes]) -> bytes:
             b"    Report tracking status for the current connection.",
             b"NO-EVICT (ON|OFF)",
             b"    Protect current client connection from eviction.",
-            *_LATER_HELP.of(client.server.settings),
+            *(_HELP_OF_7_4 if client.server.settings.dialect.has_later_client_help else []),
+            *(_HELP_OF_VALKEY if client.server.settings.dialect.has_client_capa else []),
         ],
     )

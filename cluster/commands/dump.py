@@ -13,7 +13,6 @@ from typing import Final
 
 from cluster import errors
 from cluster.commands.large_values import COMPLETE, OUT_OF_ORDER, PIECE, PartialValue
-from cluster.dialects.table import IN_NEWER
 from cluster.errors import CommandError, RdbError
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.strings import INT64_MAX
@@ -27,8 +26,6 @@ from cluster.sessions.arguments import parse_integer
 from cluster.sessions.blocking import may_block
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
-
-_MAY_UNLINK_REPLACED = IN_NEWER
 
 
 @command("dump")
@@ -136,7 +133,7 @@ def _restore(client: Session, argv: list[bytes], assembled: object = None) -> by
             db.changed(key)
             db.notify("g", b"del", key)
             settings = client.server.settings
-            unlinks = settings.lazyfree_lazy_server_del and _MAY_UNLINK_REPLACED.of(settings)
+            unlinks = settings.lazyfree_lazy_server_del and settings.dialect.restore_may_unlink
             client.propagated_commands = [[b"UNLINK" if unlinks else b"DEL", key]]
         return OK
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from cluster.dialects.table import IN_NEWER, IN_VALKEY
 from cluster.keyspace import values
 from cluster.keyspace.lists import ListValue
 from cluster.keyspace.packed import unpack
@@ -16,9 +15,7 @@ from cluster.keyspace.sets import SetValue
 from cluster.native.table import PackedValue
 from cluster.sessions.session import Session
 
-_EMBEDS_WITH_KEY: Final = IN_VALKEY
 _EMBEDDED_MAX_BYTES: Final = 128
-_HAS_MORE_LISTPACKS: Final = IN_NEWER
 
 
 def reported_encoding(client: Session, key: bytes, stored: Any) -> bytes:
@@ -26,8 +23,8 @@ def reported_encoding(client: Session, key: bytes, stored: Any) -> bytes:
     settings = client.server.settings
     value = unpack(stored) if type(stored) is PackedValue else stored
     encoding = values.encoding(value)
-    if encoding in (b"embstr", b"raw") and isinstance(value, bytes) and _EMBEDS_WITH_KEY.of(settings):
+    if encoding in (b"embstr", b"raw") and isinstance(value, bytes) and settings.dialect.embeds_with_key:
         headers_bytes = (15 if len(key) < 32 else 17) + (0 if client.db.expire_at(key) is None else 8)
         return b"embstr" if headers_bytes + len(key) + len(value) <= _EMBEDDED_MAX_BYTES else b"raw"
     is_listpack = isinstance(value, (ListValue, SetValue)) and value.is_listpack and encoding != b"intset"
-    return b"listpack" if is_listpack and _HAS_MORE_LISTPACKS.of(settings) else encoding
+    return b"listpack" if is_listpack and settings.dialect.has_more_listpacks else encoding

@@ -14,7 +14,6 @@ from typing import Final, NamedTuple, TypeVar
 from cluster.commands.field_arguments import UNITS, FieldRequest, Grammar, ValkeyGrammar
 from cluster.commands.keys import expire_condition_holds
 from cluster.dialects.families import Family
-from cluster.dialects.table import changed_in_valkey
 from cluster.errors import CommandError
 from cluster.keyspace.access.hashes import Hash
 from cluster.keyspace.expiring_hashes import LATEST_MS, ExpiringHash, has_times
@@ -47,12 +46,11 @@ _REDIS: Final = _Rules(
 _VALKEY: Final = _Rules(
     ValkeyGrammar(), checks_type_first=False, has_compact_form=False, past_time_expires=True, rounding_ms=500
 )
-_RULES: Final = changed_in_valkey(_REDIS, _VALKEY)
 _DELETED: Final = integer(2)
 
 
 def _rules(client: Session) -> _Rules:
-    return _RULES.of(client.server.settings)
+    return _VALKEY if client.server.settings.dialect.has_valkey_field_grammar else _REDIS
 
 
 # Arguments ------------------------------------------------------------------------------------------------------

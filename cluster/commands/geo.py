@@ -11,7 +11,6 @@ from cluster import errors
 from cluster.commands.sorted_set_ranges import store_result
 from cluster.commands.sorted_sets import checked_sorted_set, read_sorted_set, zadd
 from cluster.dialects.families import Family
-from cluster.dialects.table import IN_REDIS_8, IN_VALKEY, changed_in_valkey
 from cluster.errors import CommandError
 from cluster.keyspace import geohash
 from cluster.keyspace.geohash import LATITUDE_MAX, LONGITUDE_MAX, Shape
@@ -24,13 +23,7 @@ from cluster.sessions.session import Session
 
 _UNITS_M: Final = {b"m": 1.0, b"km": 1000.0, b"ft": 0.3048, b"mi": 1609.34}
 _ADD_OPTIONS: Final = frozenset({b"NX", b"XX", b"CH"})
-_NO_SUCH_MEMBER: Final = changed_in_valkey(
-    b"ERR could not decode requested zset member", b"ERR member {} does not exist"
-)
-_HAS_POLYGONS: Final = IN_VALKEY
-_SHAPE_NAMES: Final = changed_in_valkey(b"BYRADIUS and BYBOX", b"BYRADIUS, BYBOX and BYPOLYGON")
 _INT64_MIN: Final = -(1 << 63)
-_HAS_SHORT_PLACES: Final = IN_REDIS_8
 
 
 class Point(NamedTuple):
@@ -87,7 +80,7 @@ def _parse_polygon(words: list[bytes]) -> Shape:
 def _place_of_member(client: Session, value: SortedSetValue, member: bytes) -> tuple[float, float]:
     score = value.scores.get(member)
     if score is None:
-        raise CommandError(_NO_SUCH_MEMBER.of(client.server.settings).replace(b"{}", errors.quoted(member)))
+        raise CommandError(client.server.settings.dialect.no_such_geo_member.replace(b"{}", errors.quoted(member)))
     return geohash.place_of(score)
 
 
@@ -104,7 +97,7 @@ def _distance_text(distance: float) -> bytes:
 
 def _place_reply(client: Session, longitude: float, latitude: float) -> bytes:
     """Encode longitude and latitude without trailing zeros."""
-    if _HAS_SHORT_PLACES.of(client.server.settings):
+    if client.server.settings.dialect.has_short_coordinates:
         return array([client.encoder.double(longitude), client.encoder.double(latitude)])
     texts = [(b"%.17f" % number).rstrip(b"0").rstrip(b".") for number in (longitude, latitude)]
     texts = [b"0" if text == b"-0" else text for text in texts]
@@ -251,7 +244,7 @@ class Search:
         raise CommandError(errors.SYNTAX)
 
     def _may_be_polygon(self) -> bool:
-        is_known = self.client.is_master_link or _HAS_POLYGONS.of(self.client.server.settings)
+        is_known = self.client.is_master_link or self.client.server.settings.dialect.has_polygons
         return is_known and not (self.has_member or self.has_place or self.circle or self.box)
 
     def check(self, name: bytes) -> None:
@@ -262,7 +255,11 @@ class Search:
         if self.is_geosearch and not (self.has_member or self.has_place or self.polygon):
             raise CommandError(b"ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for %b" % name)
         if self.is_geosearch and not (self.circle or self.box or self.polygon):
-            shapes = _SHAPE_NAMES.of(self.client.server.settings)
+            shapes = (
+                b"BYRADIUS, BYBOX and BYPOLYGON"
+                if self.client.server.settings.dialect.has_polygons
+                else b"BYRADIUS and BYBOX"
+            )
             raise CommandError(b"ERR exactly one of %b can be specified for %b" % (shapes, name))
         if self.is_any and not self.count:
             raise CommandError(b"ERR the ANY argument requires COUNT argument")

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final
 
 from cluster import errors
-from cluster.dialects.table import IN_VALKEY
 from cluster.errors import CommandError
 from cluster.keyspace import long_double
 from cluster.keyspace.expiring_hashes import ExpiringHash
@@ -27,8 +26,6 @@ from cluster.sessions.scanning import (
 )
 from cluster.sessions.session import Session
 
-_HDEL_SKIPS_EXPIRED: Final = IN_VALKEY
-"""Redis counts a field as deleted that has expired but is still stored."""
 _NOT_FINITE: Final = b"ERR increment would produce NaN or Infinity"
 _INFINITE_WORDS: Final = frozenset({b"inf", b"infinity"})
 
@@ -113,7 +110,7 @@ def hincrbyfloat(client: Session, argv: list[bytes]) -> bytes:
 @command("hdel")
 def hdel(client: Session, argv: list[bytes]) -> bytes:
     fields = client.db.hash_to_change(argv[1])
-    if fields.has_times() and _HDEL_SKIPS_EXPIRED.of(client.server.settings):
+    if fields.has_times() and client.server.settings.dialect.hdel_skips_expired:
         fields.drop_expired(argv[2:])
     return integer(fields.remove(argv[2:], b"hdel"))
 

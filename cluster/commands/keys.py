@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from cluster import errors
 from cluster.commands.encodings import reported_encoding
 from cluster.commands.management.cluster_shared import forbids_other_databases
 from cluster.commands.strings import expire_by_command
-from cluster.dialects.table import IN_REDIS, IN_REDIS_7, IN_REDIS_8, IN_VALKEY
 from cluster.errors import CommandError
 from cluster.keyspace import values
 from cluster.keyspace.database import Database, Value
@@ -35,9 +32,6 @@ from cluster.sessions.scanning import parse_cursor, parse_scan_options
 from cluster.sessions.session import Session
 
 # Types and random keys ------------------------------------------------------------------------------------------------
-_SHARES_INTEGERS: Final = IN_REDIS
-_SCAN_PEEKS_AT_TYPE = IN_VALKEY
-"""Whether SCAN TYPE leaves keys of other types alone, even expired ones."""
 
 
 @command("type")
@@ -203,15 +197,11 @@ def _place(db: Database, key: bytes, value: Value, at_ms: int | None) -> None:
         db.set_expiry(key, at_ms)
 
 
-_COUNTS_UNUSABLE_DATABASES = IN_REDIS_7
-"""True if ``databases`` limits the number of a database in cluster mode too."""
-
-
 def database_index(client: Session, text: bytes) -> int:
     """Parse a database number. Raises CommandError if there is no such database."""
     index = parse_int32(text)
     settings = client.server.settings
-    counts_unusable = _COUNTS_UNUSABLE_DATABASES.of(settings) and forbids_other_databases(client)
+    counts_unusable = settings.dialect.counts_unusable_databases and forbids_other_databases(client)
     if not 0 <= index < (settings.databases if counts_unusable else len(client.server.keyspace.databases)):
         raise CommandError(errors.DB_INDEX_OUT_OF_RANGE)
     return index
@@ -288,7 +278,7 @@ def scan(client: Session, argv: list[bytes]) -> bytes:
         found = db.keyspace.hidden.visible(found)
     if options.matches is not None:
         found = list(filter(options.matches, found))
-    if wanted_type is not None and _SCAN_PEEKS_AT_TYPE.of(client.server.settings):
+    if wanted_type is not None and client.server.settings.dialect.scan_peeks_at_type:
         found = [key for key in found if values.type_name(db.table.peek(key)) == wanted_type]
         wanted_type = None
     visible = []
@@ -311,8 +301,6 @@ def dbsize(client: Session, argv: list[bytes]) -> bytes:
 
 _FLUSH_NOW_US = 5000
 """Time for which FLUSHALL SYNC frees memory before it replies. Later turns of the event loop free the rest."""
-_COUNTS_SYNC_AS_LAZY: Final = IN_REDIS_8
-"""Redis 8 frees in the background also for SYNC, if it can block the client."""
 
 
 def _flushes_lazily(client: Session, argv: list[bytes]) -> bool:
@@ -340,7 +328,7 @@ def flushall(client: Session, argv: list[bytes]) -> bytes:
 
 
 def _empty(client: Session, databases: list[Database], *, lazily: bool) -> None:
-    counts_as_lazy = lazily or (_COUNTS_SYNC_AS_LAZY.of(client.server.settings) and may_block(client))
+    counts_as_lazy = lazily or (client.server.settings.dialect.counts_sync_as_lazy and may_block(client))
     client.db.keyspace.was_flushed = True
     if client.server.moves is not None:
         client.server.moves.engine.data_flushed()
@@ -389,7 +377,7 @@ def object_refcount(client: Session, argv: list[bytes]) -> bytes:
         return client.encoder.null
     settings = client.server.settings
     shares = not settings.maxmemory or not settings.maxmemory_policy.endswith(("lru", "lfu"))
-    return integer(values.reference_count(value, shares_integers=shares and _SHARES_INTEGERS.of(settings)))
+    return integer(values.reference_count(value, shares_integers=shares and settings.dialect.shares_integers))
 
 
 @command("object|idletime")

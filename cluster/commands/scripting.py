@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from cluster import errors
-from cluster.dialects.table import changed_in_valkey
 from cluster.errors import CommandError
 from cluster.keyspace.strings import parse_int64
 from cluster.resp.encode import OK, array, bulk, integer
@@ -16,7 +13,6 @@ from cluster.sessions.session import Session
 
 NO_SCRIPT = b"NOSCRIPT No matching script. Please use EVAL."
 SHA_DIGITS = 40
-_LATER_HELP: Final = changed_in_valkey([], [b"SHOW <sha1>", b"    Show a script from the scripts cache."])
 
 
 def key_count_of(argv: list[bytes], message: bytes | None = None) -> int:
@@ -138,6 +134,10 @@ def script_help(client: Session, argv: list[bytes]) -> bytes:
             b"    Kill the currently executing Lua script.",
             b"LOAD <script>",
             b"    Load a script into the scripts cache without executing it.",
-            *_LATER_HELP.of(client.server.settings),
+            *(
+                [b"SHOW <sha1>", b"    Show a script from the scripts cache."]
+                if client.server.settings.dialect.has_script_show
+                else []
+            ),
         ],
     )

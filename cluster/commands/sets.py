@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from itertools import islice
-from typing import Final
 
 from cluster import errors
-from cluster.dialects.table import IN_NEWER, changed_after_7_0
 from cluster.errors import CommandError
 from cluster.keyspace.sets import SetValue, difference, intersection, union
 from cluster.resp.encode import EMPTY_ARRAY, ONE, ZERO, array, bulk, bulk_array, integer
@@ -23,9 +21,6 @@ from cluster.sessions.scanning import (
     scan_step,
 )
 from cluster.sessions.session import Session
-
-_MEMBERS_PER_SREM: Final = changed_after_7_0(1, 1024)
-_SPOP_MAY_UNLINK: Final = IN_NEWER
 
 
 def _set_reply(client: Session, members: list[bytes]) -> bytes:
@@ -87,10 +82,10 @@ def _spop_several(client: Session, key: bytes, count: int) -> bytes:
         client.db.set_to_read(key)  # Redis handles this case as a SUNION of the key, which counts as a read.
     popped = members.pop_many(count, client.server.rng)
     if count >= size:
-        unlinks = settings.lazyfree_lazy_server_del and _SPOP_MAY_UNLINK.of(settings)
+        unlinks = settings.lazyfree_lazy_server_del and settings.dialect.spop_may_unlink
         client.propagated_commands = [[b"UNLINK" if unlinks else b"DEL", key]]
     else:
-        step = _MEMBERS_PER_SREM.of(settings)
+        step = settings.dialect.members_per_srem
         client.propagated_commands = [[b"SREM", key, *popped[at : at + step]] for at in range(0, len(popped), step)]
     return _set_reply(client, popped)
 

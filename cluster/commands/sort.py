@@ -19,7 +19,6 @@ from typing import Any, Final
 import attrs
 
 from cluster import errors
-from cluster.dialects.table import IN_NEWER
 from cluster.errors import CommandError
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.field_expiry import read_fields
@@ -36,8 +35,6 @@ from cluster.sessions.registry import Positions, command
 from cluster.sessions.session import Session
 from cluster.slots.hash_tags import pattern_slot
 from cluster.slots.hashing import key_slot
-
-_ALLOWS_PATTERNS_OF_ONE_SLOT = IN_NEWER
 
 _NO_NUMBER: Final = b"ERR One or more scores can't be converted into double"
 _PLAIN_LOCALES: Final = frozenset({"C", "POSIX", "C.UTF-8", "C.utf8"})
@@ -97,7 +94,7 @@ def _check_may_look_up(client: Session, argv: list[bytes], option: bytes, patter
     server = client.server
     if server.cluster is not None:
         denied = b"ERR %b option of SORT denied in Cluster mode" % option
-        if not _ALLOWS_PATTERNS_OF_ONE_SLOT.of(server.settings):
+        if not server.settings.dialect.sorts_by_pattern_of_one_slot:
             raise CommandError(denied + b".")
         if pattern != b"#" and pattern_slot(pattern) != key_slot(argv[1]):
             raise CommandError(denied + b" when keys formed by the pattern may be in different slots.")

@@ -6,11 +6,10 @@ ZMPOP is replicated as the ZPOPMIN or ZPOPMAX that has the same effect.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from cluster import errors
-from cluster.dialects.table import IN_NEWER, ByDialect, changed_after_7_0
 from cluster.errors import CommandError
 from cluster.keyspace.database import Database
 from cluster.keyspace.sorted_sets import SortedSetValue, compact_score_text
@@ -35,9 +34,6 @@ from cluster.sessions.session import Session
 _NX, _XX, _GT, _LT, _CH, _INCR = (1 << bit for bit in range(6))
 _OPTIONS: Final = {b"NX": _NX, b"XX": _XX, b"GT": _GT, b"LT": _LT, b"CH": _CH, b"INCR": _INCR}
 _NAN: Final = b"ERR resulting score is not a number (NaN)"
-_COMPACT_SCORE: Final[ByDialect[Callable[[float], bytes]]] = changed_after_7_0(compact_score_text, short_double)
-_RANK_HAS_OPTIONS: Final = IN_NEWER
-"""Whether a wrong word after the member of ZRANK is a syntax error. Otherwise it is one argument too many."""
 
 
 def checked_sorted_set(value: object) -> SortedSetValue | None:
@@ -292,7 +288,7 @@ def zrevrank(client: Session, argv: list[bytes]) -> bytes:
 
 def _rank_with_score(client: Session, argv: list[bytes], *, backwards: bool) -> bytes:
     if len(argv) > 4 or argv[3].upper() != b"WITHSCORE":
-        if len(argv) == 4 and _RANK_HAS_OPTIONS.of(client.server.settings):
+        if len(argv) == 4 and client.server.settings.dialect.zrank_has_options:
             raise CommandError(errors.SYNTAX)
         raise errors.wrong_arity(b"zrevrank" if backwards else b"zrank")
     value = read_sorted_set(client, argv[1])
@@ -314,7 +310,11 @@ def zscan(client: Session, argv: list[bytes]) -> bytes:
     if options.names_only:
         return scan_reply(cursor, (member for member, _score in matching(found, options)))
     # As in Redis, the text depends on how scores are stored: as text in a listpack, else as a double.
-    to_text = _COMPACT_SCORE.of(client.server.settings) if value.is_compact else format_double
+    to_text = (
+        (short_double if client.server.settings.dialect.has_short_doubles else compact_score_text)
+        if value.is_compact
+        else format_double
+    )
     return scan_reply(cursor, (text for member, score in matching(found, options) for text in (member, to_text(score))))
 
 

@@ -21,7 +21,7 @@ from cluster.commands.stream_arguments import (
     parse_start,
     read_id,
 )
-from cluster.commands.stream_reading import NOTES_EVERY_ATTEMPT, claim_effect, create_consumer, position_effect
+from cluster.commands.stream_reading import claim_effect, create_consumer, position_effect
 from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Consumer, Group, Pending, PendingList
 from cluster.keyspace.stream_ids import StreamId, as_int64
@@ -316,7 +316,7 @@ class _Claims:
         self.effects: list[list[bytes]] = []
         self.claimed: list[bytes] = []
         """The encoded replies, one for each claimed entry."""
-        if NOTES_EVERY_ATTEMPT.of(client.server.settings):
+        if client.server.settings.dialect.notes_every_read_attempt:
             self._claimant()
 
     def drop(self, entry_id: StreamId, id_argument: bytes) -> None:

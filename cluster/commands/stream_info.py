@@ -8,10 +8,9 @@ from typing import Final
 from cluster import errors
 from cluster.commands.stream_arguments import checked_stream, encode_range, id_reply
 from cluster.commands.stream_groups import no_such_group, syntax_error
-from cluster.dialects.table import IN_NEWER
 from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, NEVER_ACTIVE, Consumer, Group, PendingList
-from cluster.keyspace.group_progress import LAG
+from cluster.keyspace.group_progress import lag_of
 from cluster.keyspace.stream_ids import MAX_ID, as_int64
 from cluster.keyspace.streams import StreamValue
 from cluster.resp.encode import array, bulk, integer
@@ -22,7 +21,6 @@ from cluster.sessions.session import Session
 
 _FULL_COUNT: Final = 10
 """Default COUNT of XINFO STREAM FULL: the number of entries shown per list."""
-_SHOWS_ACTIVITY: Final = IN_NEWER
 
 
 def _read_stream(client: Session, key: bytes) -> StreamValue:
@@ -123,7 +121,7 @@ def _full_consumer(client: Session, consumer: Consumer, count: int) -> bytes:
 
 def _activity(client: Session, name: bytes, consumer: Consumer, time_ms: int) -> dict[bytes, bytes]:
     """Return the field about the consumer's last delivery, if the dialect has it."""
-    if not _SHOWS_ACTIVITY.of(client.server.settings):
+    if not client.server.settings.dialect.shows_consumer_activity:
         return {}
     return {name: integer(NEVER_ACTIVE if consumer.active_ms == NEVER_ACTIVE else time_ms)}
 
@@ -137,7 +135,7 @@ def _entries_read(client: Session, group: Group) -> bytes:
 
 
 def _lag(client: Session, stream: StreamValue, group: Group) -> bytes:
-    lag = LAG.of(client.server.settings)(stream, group)
+    lag = lag_of(stream, group, client.server.settings.dialect)
     return client.encoder.null if lag is None else integer(lag)
 
 

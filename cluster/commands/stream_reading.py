@@ -20,7 +20,6 @@ from cluster.commands.stream_arguments import (
     id_reply,
     parse_id,
 )
-from cluster.dialects.table import IN_NEWER, IN_REDIS, ByDialect, changed_after_7_0, refuses
 from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import Consumer, Group, Pending
 from cluster.keyspace.database import Database
@@ -34,22 +33,6 @@ from cluster.sessions.blocking import KeyWaiter, may_block, parse_timeout_ms
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
 
-NOTES_EVERY_ATTEMPT: Final = IN_NEWER
-"""Whether a read or a claim that finds nothing creates the consumer, and counts as seeing it."""
-_TAKES_BLOCK_IN_SCRIPTS: Final = IN_NEWER
-_COUNTS_HISTORY_AS_CHANGE: Final = ByDialect(redis_7_0=True, redis_8_0=False, valkey_9_1=True)
-_RETRIES_BLOCKED_READ: Final = IN_NEWER
-"""Whether a woken client repeats its request. Otherwise it reads only the stream that woke it."""
-_READS_LAST_ENTRY: Final = IN_NEWER
-_FINDS_LAST_REMAINING: Final = IN_REDIS
-"""Whether the id ``+`` finds an earlier entry after the last one was deleted."""
-_NOT_FOR_GROUPS: Final = changed_after_7_0({b"$"}, {b"$", b"+"})
-_READ_WORDS: Final = ByDialect(
-    redis_7_0=(b"XREAD", b"an ID or '$'"),
-    redis_8_0=(b"'xread'", b"an ID, '+', or '$'"),
-    valkey_9_1=(b"'xread'", b"an ID or '$'"),
-)
-_GROUP_READ_WORDS: Final = changed_after_7_0((b"XREAD", b"an ID or '$'"), (b"'xreadgroup'", b"an ID or '>'"))
 _BLOCKED_COUNT: Final = 1000
 """Number of entries for a blocked client without COUNT (XREAD_BLOCKED_DEFAULT_COUNT)."""
 _NEW: Final = MAX_ID
@@ -82,7 +65,7 @@ def _parse(client: Session, argv: list[bytes], *, is_group_read: bool) -> ReadRe
     while place <= last:
         word = argv[place].upper()
         if word == b"BLOCK" and place < last:
-            if client.is_script and not _TAKES_BLOCK_IN_SCRIPTS.of(client.server.settings):
+            if client.is_script and not client.server.settings.dialect.xread_takes_block_in_scripts:
                 raise CommandError(b"ERR %b command is not allowed with BLOCK option from scripts" % argv[0])
             place += 1
             request.timeout_ms = parse_timeout_ms(client, argv[place])
@@ -92,7 +75,11 @@ def _parse(client: Session, argv: list[bytes], *, is_group_read: bool) -> ReadRe
         elif word == b"STREAMS" and place < last:
             rest = argv[place + 1 :]
             if len(rest) % 2:
-                words = (_GROUP_READ_WORDS if is_group_read else _READ_WORDS).of(client.server.settings)
+                words = (
+                    client.server.settings.dialect.xreadgroup_words
+                    if is_group_read
+                    else client.server.settings.dialect.xread_words
+                )
                 raise CommandError(
                     b"ERR Unbalanced %b list of streams: for each stream key %b must be specified." % words
                 )
@@ -167,10 +154,14 @@ def _last_known_id(client: Session, key: bytes, text: bytes) -> StreamId:
     stream = checked_stream(client.db.lookup_for_read(key))
     if text == b"$":
         return 0 if stream is None else stream.last_id
-    if text == b"+" and not refuses(_READS_LAST_ENTRY, client.server.settings):
+    if text == b"+" and (
+        client.server.settings.dialect.xread_takes_plus or not client.server.settings.strict_compatibility
+    ):
         if stream is None or not stream.length:
             return 0
-        return (stream.greatest_id() if _FINDS_LAST_REMAINING.of(client.server.settings) else stream.last_id) - 1
+        return (
+            stream.greatest_id() if client.server.settings.dialect.plus_finds_last_remaining else stream.last_id
+        ) - 1
     if text == b">":
         raise CommandError(
             b"ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option."
@@ -203,7 +194,7 @@ def _read_in_group(client: Session, request: ReadRequest, after: list[StreamId],
             continue
         group = stream.groups[request.group]
         if last_id == _NEW and not (stream.length and stream.greatest_id() > group.last_id):
-            if NOTES_EVERY_ATTEMPT.of(client.server.settings):
+            if client.server.settings.dialect.notes_every_read_attempt:
                 _consumer(db, key, request, group, propagate)
             continue
         consumer = _consumer(db, key, request, group, propagate)
@@ -212,7 +203,7 @@ def _read_in_group(client: Session, request: ReadRequest, after: list[StreamId],
         else:
             entries = _history(client, stream, consumer, last_id + 1, request.count)
         found += (bulk(key), array(entries))
-        if last_id == _NEW or _COUNTS_HISTORY_AS_CHANGE.of(client.server.settings):
+        if last_id == _NEW or client.server.settings.dialect.counts_history_as_change:
             db.keyspace.dirty += 1
     return found
 
@@ -221,7 +212,7 @@ def _group_read_id(client: Session, request: ReadRequest, key: bytes, text: byte
     stream = checked_stream(client.db.lookup_for_read(key))
     if stream is None or request.group not in stream.groups:
         raise CommandError(_no_group(request, key))
-    if text in _NOT_FOR_GROUPS.of(client.server.settings):
+    if text in ((b"$", b"+") if client.server.settings.dialect.xread_takes_plus else (b"$",)):
         raise CommandError(
             b"ERR The %b ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer "
             b"by specifying a proper ID, or use the > ID to get new messages. The %b ID would just return an empty "
@@ -349,12 +340,12 @@ def _wait(client: Session, request: ReadRequest, after: list[StreamId]) -> bytes
     reader = _BlockedReader(db, request, dict(zip(reversed(request.keys), reversed(after), strict=True)))
 
     def serve(key: bytes, stream: StreamValue) -> bytes | None:
-        if _RETRIES_BLOCKED_READ.of(client.server.settings):
+        if client.server.settings.dialect.retries_blocked_read:
             return _read_again(client, request, after)
         return reader.serve(client, key, stream)
 
     def if_gone(key: bytes, exists: bool) -> bytes:
-        if not _RETRIES_BLOCKED_READ.of(client.server.settings):
+        if not client.server.settings.dialect.retries_blocked_read:
             return b"UNBLOCKED the stream key no longer exists"
         return errors.WRONGTYPE if exists else _no_group(request, key)
 

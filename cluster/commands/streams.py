@@ -22,7 +22,6 @@ from cluster.commands.stream_arguments import (
     parse_start,
     parse_trim_options,
 )
-from cluster.dialects.table import IN_REDIS_7
 from cluster.errors import CommandError
 from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId
 from cluster.keyspace.streams import StreamValue
@@ -36,9 +35,6 @@ _BY_THE_CLOCK: Final = TrimOptions(id_place=2)
 """The options of ``XADD key *``. This object is shared and must not be changed."""
 _EXHAUSTED: Final = b"ERR The stream has exhausted the last possible ID, unable to add more items"
 _ID_TOO_SMALL: Final = b"ERR The ID specified in XADD is equal or smaller than the target stream top item"
-
-_NAMES_TOP_ITEM_FIRST = IN_REDIS_7
-"""Whether XSETID names the top item for an id that is also below a deleted entry."""
 
 
 # Adding ---------------------------------------------------------------------------------------------------------
@@ -134,7 +130,7 @@ def xsetid(client: Session, argv: list[bytes]) -> bytes:
     if stream is None:
         raise CommandError(errors.NO_SUCH_KEY)
     is_below_top = stream.length > 0 and last_id < stream.greatest_id()
-    names_top = is_below_top and _NAMES_TOP_ITEM_FIRST.of(client.server.settings)
+    names_top = is_below_top and client.server.settings.dialect.xsetid_names_top_item_first
     if last_id < stream.max_deleted_id and not client.is_master_link and not names_top:
         raise CommandError(b"ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
     if is_below_top:

@@ -12,7 +12,6 @@ import attrs
 
 from cluster import errors
 from cluster.dialects.families import Family
-from cluster.dialects.table import IN_NEWER, IN_REDIS_7, IN_VALKEY
 from cluster.errors import CommandError
 from cluster.keyspace import long_double
 from cluster.keyspace.database import Value
@@ -40,13 +39,6 @@ However many replies wait to be sent, the value is in memory once.
 _FAR_FROM_OVERFLOW: Final = 1 << 60
 """Limit below which a sum cannot overflow. The compiled build compares with it faster than with a 64-bit limit."""
 _TOO_LONG: Final = b"ERR string exceeds maximum allowed size (proto-max-bulk-len)"
-_HAS_IFEQ: Final = IN_VALKEY
-_COUNTS_PAST_TIME_AS_EXPIRY: Final = IN_VALKEY
-_GETEX_CHECKS_TIME_FIRST: Final = IN_VALKEY
-_GETDEL_MAY_UNLINK: Final = IN_REDIS_7
-_SKIPS_EXPIRED_VALUE: Final = IN_VALKEY
-"""Whether SET with a time in the past deletes the key at once, instead of storing an expired value."""
-_PROPAGATES_PXAT_UNCHANGED: Final = IN_NEWER
 
 
 def string_or_none(value: Value | None) -> StringValue | None:
@@ -202,7 +194,7 @@ def set_(client: Session, argv: list[bytes]) -> bytes:
         if db.keyspace.notifier is not None:
             db.notify("$", b"set", key)
         return OK
-    has_ifeq = client.is_master_link or _HAS_IFEQ.of(client.server.settings)
+    has_ifeq = client.is_master_link or client.server.settings.dialect.has_ifeq
     options = _parse_set_options(argv, 3, for_getex=False, has_ifeq=has_ifeq)
     if options.condition is _Condition.IFEQ:
         client.server.replication.note_command_for(Family.VALKEY, client)
@@ -229,7 +221,7 @@ def _set(client: Session, argv: list[bytes], options: _SetOptions, at_ms: int | 
     if options.condition is not None and not _meets_condition(found, options):
         return reply if options.get else client.encoder.null
     settings = client.server.settings
-    if at_ms is not None and client.is_already_expired(at_ms) and _SKIPS_EXPIRED_VALUE.of(settings):
+    if at_ms is not None and client.is_already_expired(at_ms) and settings.dialect.set_skips_expired_value:
         if found is not None:
             expire_by_command(client, key)
         return reply
@@ -238,7 +230,7 @@ def _set(client: Session, argv: list[bytes], options: _SetOptions, at_ms: int | 
     if at_ms is not None:
         db.set_expiry(key, at_ms)
         is_absolute = options.expire_word == b"PXAT" and options.condition is not _Condition.IFEQ
-        if not (is_absolute and _PROPAGATES_PXAT_UNCHANGED.of(settings)):
+        if not (is_absolute and settings.dialect.propagates_pxat_unchanged):
             client.propagated_commands = [[b"SET", key, value, b"PXAT", b"%d" % at_ms]]
         db.notify("g", b"expire", key)
     elif options.condition is _Condition.IFEQ:
@@ -265,7 +257,7 @@ def expire_by_command(client: Session, key: bytes) -> None:
     db = client.db
     db.delete(key)
     client.propagated_commands = [[db.keyspace.deletion_word, key]]
-    if _COUNTS_PAST_TIME_AS_EXPIRY.of(client.server.settings):
+    if client.server.settings.dialect.counts_past_time_as_expiry:
         db.keyspace.expired_keys += 1
         db.notify("x", b"expired", key)
     else:
@@ -333,7 +325,7 @@ def getdel(client: Session, argv: list[bytes]) -> bytes:
     db.delete(key)
     db.notify("g", b"del", key)
     settings = client.server.settings
-    unlinks = settings.lazyfree_lazy_user_del and _GETDEL_MAY_UNLINK.of(settings)
+    unlinks = settings.lazyfree_lazy_user_del and settings.dialect.getdel_may_unlink
     client.propagated_commands = [[b"UNLINK" if unlinks else b"DEL", key]]
     return reply
 
@@ -341,7 +333,7 @@ def getdel(client: Session, argv: list[bytes]) -> bytes:
 @command("getex")
 def getex(client: Session, argv: list[bytes]) -> bytes:
     options = _parse_set_options(argv, 2, for_getex=True)
-    if options.expire_word and _GETEX_CHECKS_TIME_FIRST.of(client.server.settings):
+    if options.expire_word and client.server.settings.dialect.getex_checks_time_first:
         _absolute_expiry(client, options.expire_word, options.expire_text, b"getex")
     db, key = client.db, argv[1]
     value = string_or_none(db.lookup_for_read(key))

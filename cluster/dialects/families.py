@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import enum
-from typing import Final
-
-from cluster.dialects.table import changed_in_valkey
 
 
 class Family(enum.Enum):
@@ -18,7 +15,3 @@ class Family(enum.Enum):
     def other(self) -> Family:
         """The family that this one is not."""
         return Family.VALKEY if self is Family.REDIS else Family.REDIS
-
-
-OWN_FAMILY: Final = changed_in_valkey(Family.REDIS, Family.VALKEY)
-"""The family for which a node writes expiring fields if the reader is unknown."""

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.dialects.table import IN_VALKEY, REPORTED_REDIS_VERSION, SERVER_VERSION, ByDialect
 from cluster.settings import Settings
 
 _Changes = dict[bytes, dict[bytes, bytes]]
@@ -37,25 +36,24 @@ _IN_VALKEY: Final[_Changes] = {
     b"ERR Script attempted to access a non local": {b"Script attempted": b"Attempted"},
     b"ERR Lua redis lib command": {b"Lua redis lib command": b"Command"},
 }
-_CHANGES: Final = ByDialect[_Changes](redis_7_0={}, redis_8_0=_IN_BOTH, valkey_9_1=_IN_VALKEY)
 _NAMING_THE_SERVER: Final = (b"LOADING Redis", b"BUSY Redis", b"MISCONF Redis")
 
 
 def calls_itself_valkey(settings: Settings) -> bool:
     """Return whether HELLO, INFO and errors use Valkey's name."""
-    return IN_VALKEY.of(settings) and not settings.extended_redis_compatibility
+    return settings.dialect.has_valkey_words and not settings.extended_redis_compatibility
 
 
 def name_and_version(settings: Settings) -> tuple[bytes, bytes]:
     """Return the server's name, in lower case, and its version for HELLO."""
     if calls_itself_valkey(settings):
-        return b"valkey", SERVER_VERSION.of(settings).encode()
-    return b"redis", REPORTED_REDIS_VERSION.of(settings).encode()
+        return b"valkey", settings.dialect.version.encode()
+    return b"redis", settings.dialect.redis_version.encode()
 
 
 def reworded(message: bytes, settings: Settings) -> bytes:
     """Return an error of Redis 7.0 in the words of the node's dialect."""
-    changes = _CHANGES.of(settings)
+    changes = _IN_VALKEY if settings.dialect.has_valkey_words else _IN_BOTH if settings.dialect.rewords_texts else {}
     if not changes:
         return message
     if message.startswith(_NAMING_THE_SERVER) and calls_itself_valkey(settings):

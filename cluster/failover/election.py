@@ -26,7 +26,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.dialects.table import IN_VALKEY
 from cluster.failover import manual, refusals
 from cluster.gossip import health, outgoing
 from cluster.gossip.effects import LogLevel, StartReplication, StopReplication
@@ -52,8 +51,6 @@ LOG_QUIET_MS: Final = 5000
 """For the node timeout and this time, a failover does not log why it waits. A normal one is finished by then."""
 RELOG_MS: Final = 300_000
 
-_RANKS_DIFFER: Final = IN_VALKEY
-"""True if, of two replicas with the same offset, the one with the smaller node id has the better rank."""
 _REASONS: Final[dict[CantFailover, str]] = {
     CantFailover.NONE: "Unknown reason code.",
     CantFailover.NO_DATA: "My copy of the master's data is not complete.",
@@ -180,7 +177,7 @@ def my_rank(ctx: Context) -> int:
     my_offset = ctx.facts.replication_offset()
     siblings = _siblings(ctx, myself.master)
     rank = sum(node.repl_offset > my_offset for node in siblings)
-    if _RANKS_DIFFER.of(ctx.settings):
+    if ctx.settings.dialect.ranks_replicas_by_id:
         rank += sum(node.repl_offset == my_offset and node.node_id < myself.node_id for node in siblings)
     return rank
 

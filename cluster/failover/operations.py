@@ -13,7 +13,6 @@ import ipaddress
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.dialects.table import IN_NEWER
 from cluster.errors import CommandError
 from cluster.failover import durable_slots, election, epochs, manual
 from cluster.gossip import membership, open_slots, outgoing, slot_config
@@ -24,8 +23,6 @@ from cluster.gossip.state import BUS_PORT_INCREMENT, Condition, Node, Todo, new_
 from cluster.slots.hashing import SLOT_COUNT
 
 PORT_MAX: Final = 65535
-_FORGETS_TWICE: Final = IN_NEWER
-"""True if CLUSTER FORGET accepts a node that is removed already, as gossip may have done."""
 
 
 class FailoverMode(enum.Enum):
@@ -61,7 +58,11 @@ class ClusterOperations:
     def forget(self, node_id: str, now_ms: int) -> list[LocalEffect]:
         """Remove a node for CLUSTER FORGET, and ignore gossip about it for a minute."""
         ctx = self._at(now_ms)
-        if _FORGETS_TWICE.of(ctx.settings) and node_id not in ctx.state.nodes and membership.is_forgotten(ctx, node_id):
+        if (
+            ctx.settings.dialect.forgets_twice
+            and node_id not in ctx.state.nodes
+            and membership.is_forgotten(ctx, node_id)
+        ):
             return []
         node, myself = self._node(node_id), ctx.state.myself
         if node is myself:

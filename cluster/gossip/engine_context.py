@@ -11,11 +11,10 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import TypeAlias
 
 import attrs
 
-from cluster.dialects.table import IN_NEWER
 from cluster.gossip.effects import BusEffect, DropShardChannels, LocalEffect, Log, LogLevel, StartReplication
 from cluster.gossip.facts import NodeFacts
 from cluster.gossip.messages import Header, Message, MessageType
@@ -24,8 +23,6 @@ from cluster.gossip.state import FOREVER_MS, ClusterState, Link, Node, Todo
 from cluster.housekeeping import ReportException, reraise
 from cluster.settings import Settings
 from cluster.slots.ranges import bitmap_to_slots, bits_to_slots
-
-_LOGS_NAMES: Final = IN_NEWER
 
 Handler: TypeAlias = Callable[[Link, Node | None, Message], None]
 """A function that processes a message after the common checks. The node is the sender; None: it is unknown here."""
@@ -95,7 +92,7 @@ class Context:
 
     def named(self, node: Node) -> str:
         """Return a node as the log names it: by its id, and after Redis 7.0 also by the name that it announces."""
-        if not _LOGS_NAMES.of(self.settings):
+        if not self.settings.dialect.logs_node_names:
             return node.node_id
         name = node.profile.nodename if is_word(node.profile.nodename) else ""
         return f"{node.node_id} ({name.encode('latin-1', 'replace').decode(errors='replace')})"

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.dialects.table import IN_VALKEY
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
 from cluster.gossip.outgoing import broadcast_fail
@@ -28,12 +27,11 @@ ANSWER_MS: Final = 500
 FAIL_REPEAT_MS: Final = 2000
 """A master that is back and serves stays FAIL for this long. A replica that begins an election repeats the FAIL message
 within this time. It would otherwise count as a new failure."""
-_REPORTER_NEEDS_SLOTS: Final = IN_VALKEY
 
 
 def may_report(ctx: Context, node: Node) -> bool:
     """Return whether the suspicions of ``node`` count for the quorum."""
-    return node.is_master and (node.slot_count > 0 or not _REPORTER_NEEDS_SLOTS.of(ctx.settings))
+    return node.is_master and (node.slot_count > 0 or not ctx.settings.dialect.reporter_needs_slots)
 
 
 def add_failure_report(ctx: Context, about: Node, reporter: Node) -> bool:

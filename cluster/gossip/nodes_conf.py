@@ -37,7 +37,6 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.dialects.table import ByDialect
 from cluster.durable_files import may_write_in_place, sync_folder, write_all, write_in_place
 from cluster.errors import ConfigError
 from cluster.gossip.profiles import NO_PROFILE, Profile, is_word
@@ -76,10 +75,6 @@ _FLAG_BY_NAME: Final = {name: flag for flag, name in FLAG_NAMES} | {
     "primary": NodeFlags.MASTER,
     "replica": NodeFlags.SLAVE,
 }
-_SAVED_OF_PROFILE: Final = ByDialect[tuple[str, ...] | None](
-    redis_7_0=None, redis_8_0=("nodename",), valkey_9_1=Profile._fields
-)
-"""None: a line has no fields after the hostname."""
 BLOCK_BYTES: Final = 4096
 """The size that a disk writes in one step. Content within one block is never half old and half new."""
 _FIELDS_BEFORE_SLOTS: Final = 8
@@ -179,7 +174,19 @@ def format_nodes_conf(state: ClusterState, settings: Settings | None = None) -> 
 
 def _newer_fields(node: Node, settings: Settings | None) -> str:
     """Return the fields after the hostname, each with its comma."""
-    if settings is None or (names := _SAVED_OF_PROFILE.of(settings)) is None:
+    if (
+        settings is None
+        or (
+            names := (
+                Profile._fields
+                if settings.dialect.saves_whole_profile
+                else ("nodename",)
+                if settings.dialect.saves_node_name
+                else None
+            )
+        )
+        is None
+    ):
         return ""
     text = f",{'tcp' if settings.tls_cluster else 'tls'}-port={node.plain_port}"
     if node.profile != NO_PROFILE:

@@ -12,15 +12,12 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from cluster.dialects.table import IN_VALKEY
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, Context
 from cluster.gossip.outgoing import broadcast_pong, ping_unless_pending
 from cluster.gossip.state import ClusterState, Node
 from cluster.slots.hashing import SLOT_COUNT
 
-_CLOSES_BY_GOSSIP: Final = IN_VALKEY
-"""True if a master closes a slot when CLUSTER SETSLOT NODE has reached only the other end."""
 _ENTRY: Final = re.compile(r"(\d{1,5})([<>])(\w{40}),", re.ASCII)
 
 
@@ -47,7 +44,7 @@ def follow_claims(ctx: Context, claimant: Node) -> None:
     state = ctx.state
     if claimant.shard_id == state.myself.shard_id:
         return
-    if state.myself.is_replica or _CLOSES_BY_GOSSIP.of(ctx.settings):
+    if state.myself.is_replica or ctx.settings.dialect.closes_slots_by_gossip:
         for slot in [slot for slot in state.migrating if state.owners[slot] is claimant]:
             state.set_migrating(slot, None)
     for target in dict.fromkeys(state.migrating.values()):
@@ -74,7 +71,7 @@ def take_released_slots(ctx: Context, source: Node, asked_ms: int) -> None:
     ``asked_ms`` is the time of the PING that the present message of ``source`` answers; 0: it is no answer.
     """
     state, myself = ctx.state, ctx.state.myself
-    takes_all = _CLOSES_BY_GOSSIP.of(ctx.settings) and not state.durable_members
+    takes_all = ctx.settings.dialect.closes_slots_by_gossip and not state.durable_members
     released = state.not_claimed if takes_all else state.not_claimed & state.awaited
     if not released or not myself.is_master or not source.is_master:
         return

@@ -12,7 +12,6 @@ import zlib
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from cluster.dialects.table import IN_NEWER
 from cluster.gossip import risks
 from cluster.gossip.effects import Send
 from cluster.gossip.engine_context import Context
@@ -61,8 +60,6 @@ can count a majority. If all reported to all, the failure of one master among 50
 FORGOTTEN_MAX: Final = 1000
 """The most removed nodes that one message names."""
 
-_SPREADS_FORGET: Final = IN_NEWER
-_ANNOUNCES_BOTH_PORTS: Final = IN_NEWER
 _NOT_GOSSIPED: Final = int(NodeFlags.MYSELF | NodeFlags.PFAIL | NodeFlags.HANDSHAKE)
 _NOT_BROADCAST: Final = int(NodeFlags.MYSELF | NodeFlags.HANDSHAKE)
 
@@ -77,7 +74,7 @@ def announced_ports(settings: Settings) -> tuple[int, int, int]:
     port = settings.tls_port if settings.tls_cluster else settings.port
     plain_port = settings.port if settings.tls_cluster else _announced_tls_port(settings)
     bus_port = settings.cluster_port or port + BUS_PORT_INCREMENT
-    if _ANNOUNCES_BOTH_PORTS.of(settings):
+    if settings.dialect.announces_both_ports:
         both = settings.cluster_announce_port or settings.port, settings.cluster_announce_tls_port or settings.tls_port
         port, plain_port = both[::-1] if settings.tls_cluster else both
     elif settings.tls_cluster and settings.cluster_announce_tls_port:
@@ -218,7 +215,7 @@ def _newer_extensions(ctx: Context, peer: Node | None) -> dict[str, Any]:
     }
     if myself.master is None:  # Peers give a replica the id of its master.
         fields["shard_id"] = myself.shard_id
-    if ctx.state.forgotten and _SPREADS_FORGET.of(ctx.settings):
+    if ctx.state.forgotten and ctx.settings.dialect.spreads_forget:
         left = [(node_id, (until_ms - ctx.now_ms) // 1000) for node_id, until_ms in ctx.state.forgotten.items()]
         fields["forgotten"] = tuple(entry for entry in left if entry[1] > 0)[-FORGOTTEN_MAX:]
     return fields

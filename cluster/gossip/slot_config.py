@@ -22,9 +22,7 @@ from __future__ import annotations
 
 from itertools import takewhile
 from operator import itemgetter
-from typing import Final
 
-from cluster.dialects.table import IN_VALKEY, changed_in_valkey
 from cluster.gossip import open_slots
 from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
@@ -32,9 +30,6 @@ from cluster.gossip.messages import Header
 from cluster.gossip.outgoing import broadcast_pong, send_update
 from cluster.gossip.state import Backup, Extensions, Node, Todo
 from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_slots
-
-_LOGS_EMPTY_MASTER: Final = IN_VALKEY
-_NEW_MASTER: Final = changed_in_valkey("{node}", "node {node} in shard {shard}")
 
 
 def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots: bytes) -> None:
@@ -157,7 +152,7 @@ def _is_whole_move(ctx: Context, former: Node | None, slots: int, config_epoch: 
 
 def log_last_slot_gone(ctx: Context, heir: Node) -> None:
     """Log that this node stays a master although ``heir`` has got its last slot."""
-    if _LOGS_EMPTY_MASTER.of(ctx.settings):
+    if ctx.settings.dialect.logs_empty_master:
         text = f"My last slot was migrated to node {ctx.named(heir)} in shard {heir.shard_id}."
         ctx.log(LogLevel.NOTICE, f"{text} I am now an empty primary.")
 
@@ -294,7 +289,7 @@ def reconfigure_as_replica_of(ctx: Context, master: Node, *, is_successor: bool)
 
     ``is_successor``: that master was elected in this shard, and has its data.
     """
-    name = _NEW_MASTER.of(ctx.settings).format(node=ctx.named(master), shard=master.shard_id)
+    name = ctx.settings.dialect.new_master_in_log.format(node=ctx.named(master), shard=master.shard_id)
     ctx.log(LogLevel.WARNING, f"Configuration change detected. Reconfiguring myself as a replica of {name}")
     set_my_master(ctx, master, is_successor=is_successor)
     ctx.todo(SAVE_UPDATE_FSYNC)

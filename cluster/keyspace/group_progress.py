@@ -6,9 +6,7 @@ reports wrong numbers, so the default has the rules of Redis 8.0. Valkey knows t
 
 from __future__ import annotations
 
-from typing import Final
-
-from cluster.dialects.table import changed_in_valkey
+from cluster.dialects.table import Dialect
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Group
 from cluster.keyspace.stream_ids import StreamId, as_int64
 from cluster.keyspace.streams import StreamValue
@@ -31,8 +29,11 @@ def _lag_by_counter(stream: StreamValue, group: Group) -> int | None:
     return None if read == ENTRIES_READ_UNKNOWN else as_int64(stream.entries_added - read)
 
 
-def _lag_by_length_or_counter(stream: StreamValue, group: Group) -> int | None:
-    """Return the length for a group before the first entry, because it has just the remaining entries to read."""
+def lag_of(stream: StreamValue, group: Group, dialect: Dialect) -> int | None:
+    """Return the number of entries that a group has not read yet, or None if the number is unknown."""
+    if dialect.lag_needs_counter:
+        return _lag_by_counter(stream, group)
+    # A group before the first entry has just the remaining entries to read.
     if not stream.length or (stream.entries_added and max(group.last_id, stream.max_deleted_id) < stream.first_id):
         return stream.length
     return _lag_by_counter(stream, group)
@@ -46,7 +47,3 @@ def _entries_up_to(stream: StreamValue, entry_id: StreamId) -> int:
 
 def _has_deletions_ahead(stream: StreamValue, group: Group) -> bool:
     return stream.length > 0 and stream.max_deleted_id > 0 and group.last_id <= stream.max_deleted_id
-
-
-LAG: Final = changed_in_valkey(_lag_by_length_or_counter, _lag_by_counter)
-"""The function that returns the number of entries that a group has not read yet, or None if it is unknown."""

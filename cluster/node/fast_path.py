@@ -9,7 +9,6 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Final
 
-from cluster.dialects.table import IN_VALKEY
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.node.execution.checks import disk_error
 
@@ -17,7 +16,6 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 _NEVER_US: Final = 1 << 62
-_LOGS_SIZES: Final = IN_VALKEY
 
 
 class FastPath:
@@ -77,7 +75,9 @@ class FastPath:
         slow_log_us, spike_ms = settings.slowlog_log_slower_than, settings.latency_monitor_threshold
         self.slow_us = min(slow_log_us if slow_log_us >= 0 else _NEVER_US, spike_ms * 1000 if spike_ms else _NEVER_US)
         sizes = (settings.commandlog_request_larger_than, settings.commandlog_reply_larger_than)
-        self.large_bytes = min([size for size in sizes if size >= 0], default=-1) if _LOGS_SIZES.of(settings) else -1
+        self.large_bytes = (
+            min([size for size in sizes if size >= 0], default=-1) if settings.dialect.has_command_log else -1
+        )
         self.tracks_latency = settings.latency_tracking
         limits = settings.client_output_buffer_limit
         self.unlimited_output_bytes = min(limits[name].hard_bytes or sys.maxsize for name in ("normal", "pubsub"))

@@ -32,7 +32,7 @@ from cluster.persistence.aof_adapter import AofAdapter, AofState
 from cluster.persistence.aof_folder import AofFolder
 from cluster.persistence.aof_rewrite import AofRewriting
 from cluster.persistence.saver import SnapshotScheduler
-from cluster.replication.unit_encoding import NO_DATABASE, SELECTS_AFTER_MULTI, encode_requests, encode_unit
+from cluster.replication.unit_encoding import NO_DATABASE, encode_requests, encode_unit
 from cluster.settings import Settings
 
 WRITE_ERROR_LOG_INTERVAL_S: Final = 30
@@ -60,7 +60,7 @@ class AppendOnlyFile:
         self._buffer: list[bytes] = []
         self.buffer_bytes = 0
         self._selected_database = NO_DATABASE
-        self._selects_after_multi = SELECTS_AFTER_MULTI.of(settings)
+        self._selects_after_multi = settings.dialect.selects_after_multi
         self._timestamp_unix_s = 0
         self.current_size = 0
         """The size of the base file and all incr files."""

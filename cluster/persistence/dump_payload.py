@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from cluster.dialects.families import OWN_FAMILY, Family
+from cluster.dialects.families import Family
 from cluster.errors import RdbError
 from cluster.keyspace.expiring_hashes import has_times
 from cluster.persistence.collection_types import encode_value
@@ -45,7 +45,7 @@ def dump(value: Any, settings: Settings = DEFAULTS, family: Family | None = None
         # Most values are short texts, and resharding sends very many of them.
         body = b"\0%b%b" % (encode_string(value, compress=False), _VERSION)
         return body + short_crc64(body, 0).to_bytes(8, "little")
-    family = family or OWN_FAMILY.of(settings)
+    family = family or settings.dialect.family
     compress_up_to = COMPRESS_MAX_BYTES if settings.rdbcompression else 0
     code, pieces = encode_value(value, settings, compress_up_to=compress_up_to, family=family)
     version = VERSION_WITH_EXPIRING_FIELDS[family].to_bytes(2, "little") if has_times(value) else _VERSION

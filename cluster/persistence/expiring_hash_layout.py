@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, zip_longest
 from typing import Final
 
-from cluster.dialects.families import OWN_FAMILY, Family
+from cluster.dialects.families import Family
 from cluster.errors import RdbError
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.hashes import HashValue
@@ -84,7 +84,7 @@ READERS: Final[dict[int, Callable[[Cursor], _Fields]]] = {
 def read_expiring_hash(code: int, cursor: Cursor, settings: Settings) -> HashValue:
     """Read a hash of one of the types in ``READERS``. It is a plain hash if no field has a time."""
     value = ExpiringHash(HashValue())
-    value.is_compact = OWN_FAMILY.of(settings) is Family.REDIS
+    value.is_compact = settings.dialect.family is Family.REDIS
     for field, text, at_ms in READERS[code](cursor):
         if not value.put_keeping_time(field, text, settings):
             raise cursor.error("Duplicate hash fields detected")

@@ -21,7 +21,7 @@ import attrs
 
 import cluster
 from cluster import system
-from cluster.dialects.families import OWN_FAMILY, Family
+from cluster.dialects.families import Family
 from cluster.durable_files import Replacement, Step
 from cluster.errors import RdbError
 from cluster.keyspace.database import Database, Keyspace
@@ -89,7 +89,7 @@ def write_snapshot(
     progress: Callable[[int], None] | None = None,
 ) -> int:
     """Write all data through ``write``, which must write everything or raise an error; return the number of keys."""
-    family = options.family or OWN_FAMILY.of(options.settings)
+    family = options.family or options.settings.dialect.family
     is_newer = options.include_keys and has_expiring_fields(keyspace)
     writer = RdbWriter(
         write,

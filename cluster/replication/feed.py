@@ -37,7 +37,7 @@ from cluster.replication.replica import Announcement, Replica, ReplicaState
 from cluster.replication.server_facts import ServerFacts
 from cluster.replication.state import ReplicationState
 from cluster.replication.stream_notes import StreamNotes
-from cluster.replication.unit_encoding import NO_DATABASE, SELECTS_AFTER_MULTI, encode_requests, encode_unit
+from cluster.replication.unit_encoding import NO_DATABASE, encode_requests, encode_unit
 from cluster.settings import Settings
 
 PUSH_BYTES_MAX = 1 << 20
@@ -98,7 +98,7 @@ class ReplicationFeed:
         self.no_replicas_since_ms = 0
         self.selected_database = NO_DATABASE
         self.notes = StreamNotes(1)
-        self._selects_after_multi = SELECTS_AFTER_MULTI.of(settings)
+        self._selects_after_multi = settings.dialect.selects_after_multi
         self.confirmed_offset = 0
         """The last offset of the stream that a replica surely has; 0: none has been a replica of this master."""
         self._kept_offset: int | None = None

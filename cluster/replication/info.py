@@ -7,17 +7,12 @@ Units       ``now_ms`` monotonic; fields that end in ``_seconds`` whole seconds.
 
 from __future__ import annotations
 
-from typing import Final
-
-from cluster.dialects.table import IN_VALKEY, changed_in_valkey
 from cluster.replication.feed import ReplicationFeed
 from cluster.replication.replica import Replica, ReplicaState
 from cluster.replication.state import LinkState, ReplicationState
 from cluster.settings import Settings
 
 Field = tuple[str, object]
-_COUNTS_SECOND_CHANNELS: Final = IN_VALKEY
-_REPLICA_TYPE: Final = changed_in_valkey("", ",type=replica")
 
 
 def info_replication(state: ReplicationState, feed: ReplicationFeed, settings: Settings, now_ms: int) -> list[Field]:
@@ -30,7 +25,7 @@ def info_replication(state: ReplicationState, feed: ReplicationFeed, settings: S
     if settings.min_replicas_to_write and settings.min_replicas_max_lag:
         fields.append(("min_slaves_good_slaves", feed.good_replicas))
     fields += _replicas(feed.replicas, settings, now_ms)
-    if _COUNTS_SECOND_CHANNELS.of(settings):
+    if settings.dialect.counts_second_channels:
         fields.append(("replicas_waiting_psync", 0))  # No replica gets its snapshot over a second connection.
     backlog = feed.backlog
     fields += [
@@ -94,7 +89,7 @@ def _replicas(replicas: list[Replica], settings: Settings, now_ms: int) -> list[
             (
                 f"slave{len(fields)}",
                 f"ip={replica.host},port={replica.announced.listening_port},state={replica.state.info_name},"
-                f"offset={replica.acknowledged_offset},lag={lag_s}{_REPLICA_TYPE.of(settings)}",
+                f"offset={replica.acknowledged_offset},lag={lag_s}{settings.dialect.replica_type_field}",
             )
         )
     return fields

@@ -11,7 +11,7 @@ import enum
 
 import attrs
 
-from cluster.dialects.families import OWN_FAMILY, Family
+from cluster.dialects.families import Family
 from cluster.replication.server_facts import ReplicaSession
 from cluster.settings import Settings
 
@@ -94,7 +94,7 @@ class Announcement:
 
     def snapshot_kind(self, settings: Settings) -> tuple[RdbRequirement, Family]:
         """Return what replicas must have in common to share a snapshot."""
-        return self.requirement, self.family or OWN_FAMILY.of(settings)
+        return self.requirement, self.family or settings.dialect.family
 
 
 @attrs.define(eq=False)

@@ -10,13 +10,9 @@ from collections.abc import Callable, Sequence
 
 import hiredis
 
-from cluster.dialects.table import IN_NEWER
-
 NO_DATABASE = -1
 """No database is selected yet, so that SELECT precedes the next command."""
 
-SELECTS_AFTER_MULTI = IN_NEWER
-"""Whether the first SELECT of a transaction stands inside of it."""
 
 _MULTI = b"*1\r\n$5\r\nMULTI\r\n"
 _EXEC = b"*1\r\n$4\r\nEXEC\r\n"

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from cluster.dialects.table import changed_after_7_0
+from cluster.dialects.table import Dialect
 from cluster.native import kernel
 from cluster.resp.doubles import short_double
 
@@ -140,7 +140,11 @@ def _encoders(double_text: Callable[[float], bytes]) -> dict[int, Encoder]:
 
 
 _OF_REDIS_7_0: Final = _encoders(format_double)
-ENCODERS: Final = changed_after_7_0(_OF_REDIS_7_0, _encoders(short_double))
-"""The encoders by protocol version. The dialects differ in the format of doubles."""
+_WITH_SHORT_DOUBLES: Final = _encoders(short_double)
 RESP2: Final = _OF_REDIS_7_0[2]
 RESP3: Final = _OF_REDIS_7_0[3]
+
+
+def encoders_of(dialect: Dialect) -> dict[int, Encoder]:
+    """Return the encoders by protocol version. The dialects differ in the format of doubles."""
+    return _WITH_SHORT_DOUBLES if dialect.has_short_doubles else _OF_REDIS_7_0

@@ -16,7 +16,6 @@ from typing import Final, Protocol
 
 import attrs
 
-from cluster.dialects.table import changed_in_valkey
 from cluster.dialects.wording import reworded
 from cluster.keyspace.strings import atoi
 from cluster.scripting.conversion import ScriptFailure
@@ -82,10 +81,8 @@ class _Words:
     debugger_name: bytes
 
 
-_WORDS: Final = changed_in_valkey(
-    _Words((b"r", b"redis"), b"<redis> ", b"redis", b"Redis Lua debugger"),
-    _Words((b"r", b"redis", b"v", b"valkey", b"server"), b"<command> ", b"server", b"debugger"),
-)
+_REDIS_WORDS: Final = _Words((b"r", b"redis"), b"<redis> ", b"redis", b"Redis Lua debugger")
+_VALKEY_WORDS: Final = _Words((b"r", b"redis", b"v", b"valkey", b"server"), b"<command> ", b"server", b"debugger")
 
 
 class Console(Protocol):
@@ -139,7 +136,7 @@ class DebugSession:
         self._console = console
         self._call = call
         self._settings = settings
-        self._words = _WORDS.of(settings)
+        self._words = _VALKEY_WORDS if settings.dialect.has_server_api else _REDIS_WORDS
         self._patience_ms = patience_ms
         source = source.rstrip(b"\r\n")
         self._lines = source.split(b"\n") if source else []

@@ -32,7 +32,7 @@ from cluster.scripting.adapter import FunctionRegistrar, ScriptAdapter
 from cluster.scripting.api import ScriptApi
 from cluster.scripting.call_sites import TOO_MANY_PARAMETERS, overflowing_line
 from cluster.scripting.conversion import NOT_RUNNING, ScriptFailure, command_of, failure_of, value_of_reply
-from cluster.scripting.environment import HAS_SHORT_DOUBLES, environment_of
+from cluster.scripting.environment import environment_of
 from cluster.scripting.libraries import install
 from cluster.settings import Settings
 
@@ -148,7 +148,7 @@ class LuaEngine:
             raise LuaMissing
         self._host = host
         self._settings = settings or Settings()
-        self._has_short_doubles = HAS_SHORT_DOUBLES.of(self._settings)
+        self._has_short_doubles = self._settings.dialect.has_short_doubles
         self._lua_error: type[Exception] = lua51.LuaError
         self._syntax_error: type[Exception] = lua51.LuaSyntaxError
         self._memory_error: type[Exception] = lua51.LuaMemoryError

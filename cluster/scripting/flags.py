@@ -9,13 +9,8 @@ from typing import Final
 
 import attrs
 
-from cluster.dialects.table import IN_VALKEY, REDIS_7_0, changed_in_valkey
+from cluster.dialects.table import Dialect
 from cluster.resp.parser import split_inline
-
-_UNKNOWN_ENGINE: Final = changed_in_valkey(
-    b"Unexpected engine in script shebang: #!%b", b"Could not find scripting engine '%b'"
-)
-_IGNORES_CASE_OF_ENGINE: Final = IN_VALKEY
 
 
 class ScriptFlag:
@@ -53,7 +48,7 @@ def _words(line: bytes) -> list[bytes]:
     return split_inline(line.split(b"\0", 1)[0]) or []
 
 
-def read_script_header(body: bytes, dialect: str = REDIS_7_0) -> tuple[int, int]:
+def read_script_header(body: bytes, dialect: Dialect) -> tuple[int, int]:
     """Parse the first line of a script; return its flags and its length in bytes. Raises HeaderError."""
     if not body.startswith(b"#!"):
         return ScriptFlag.COMPATIBLE, 0
@@ -63,8 +58,8 @@ def read_script_header(body: bytes, dialect: str = REDIS_7_0) -> tuple[int, int]
     words = _words(body[:end])
     if not words:
         raise HeaderError(b"Invalid engine in script shebang")
-    if (words[0].lower() if _IGNORES_CASE_OF_ENGINE[dialect] else words[0]) != b"#!lua":
-        raise HeaderError(_UNKNOWN_ENGINE[dialect] % words[0][2:])
+    if (words[0].lower() if dialect.ignores_case_of_engine else words[0]) != b"#!lua":
+        raise HeaderError(dialect.unknown_engine % words[0][2:])
     flags = 0
     for word in words[1:]:
         if not word.startswith(b"flags="):

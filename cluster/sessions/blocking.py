@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any, Final
 import attrs
 
 from cluster import clock
-from cluster.dialects.table import IN_NEWER
 from cluster.errors import WRONGTYPE, CommandError
 from cluster.housekeeping import attempt
 from cluster.keyspace.database import Database
@@ -37,11 +36,6 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 _BAD_TIMEOUT: Final = b"ERR timeout is not a float or out of range"
-_LEAVES_EXPIRED_KEY: Final = IN_NEWER
-_POPS_FROM_FIRST_KEY: Final = IN_NEWER
-"""Whether a woken client pops from the first of its keys that exists, and not from the one that woke it."""
-_REFUSES_ENDLESS_TIMEOUT: Final = IN_NEWER
-"""Whether the end of a timeout must fit into 64 bits."""
 
 
 @attrs.define(eq=False)
@@ -178,7 +172,7 @@ class BlockingTable:
     def _serve_key(self, index: int, key: bytes) -> None:
         database = self._keyspace.databases[index]
         slot = key_slot(key)
-        is_left = database.is_expired(key) and _LEAVES_EXPIRED_KEY.of(self._server.settings)
+        is_left = database.is_expired(key) and self._server.settings.dialect.wake_leaves_expired_key
         value = None if is_left else database.lookup_for_write(key)
         for waiter in list(self.waiters[index, key]):
             if value is None:
@@ -226,7 +220,7 @@ class BlockingTable:
 
     def _source(self, waiter: KeyWaiter, key: bytes, value: Any) -> tuple[bytes, Any]:
         """Return the key that serves a client which ``key`` has woken, and its value. Raises CommandError."""
-        if waiter.kind != "stream" and _POPS_FROM_FIRST_KEY.of(self._server.settings):
+        if waiter.kind != "stream" and self._server.settings.dialect.pops_from_first_key:
             for earlier in waiter.keys[: waiter.keys.index(key)]:
                 found = waiter.database.lookup_for_write(earlier)
                 if type(found) is waiter.value_type:
@@ -340,7 +334,7 @@ def _block(client: Session, pop: Pop, deadline_ms: int | None) -> None:
 
 
 def _check_end(client: Session, timeout_ms: float) -> None:
-    if timeout_ms > INT64_MAX - client.db.keyspace.now_ms and _REFUSES_ENDLESS_TIMEOUT.of(client.server.settings):
+    if timeout_ms > INT64_MAX - client.db.keyspace.now_ms and client.server.settings.dialect.refuses_endless_timeout:
         raise CommandError(b"ERR timeout is out of range")
 
 

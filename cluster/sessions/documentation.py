@@ -10,12 +10,11 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.dialects.table import DIALECTS, REDIS_7_0, REDIS_8_0, VALKEY_9_1, changed_after_7_0
+from cluster.dialects.table import DIALECTS, REDIS_7_0, REDIS_8_0, VALKEY_9_1
 
 Docs = dict[str, dict[str, Any]]
 
 _files: Final[dict[str, list[bytes]]] = {dialect: [] for dialect in DIALECTS}
-_LENDER: Final = changed_after_7_0(REDIS_8_0, None)
 _TEXTS_FROM: Final = {"summary": VALKEY_9_1, "complexity": VALKEY_9_1, "replaced_by": REDIS_7_0, "history": REDIS_7_0}
 """The dialect that provides a text which was not recorded."""
 
@@ -41,7 +40,7 @@ def _recorded(dialect: str) -> Docs:
 def docs_of(dialect: str) -> Docs:
     """Return the documentation of commands and subcommands by their full names."""
     recorded = {each: _recorded(each) for each in DIALECTS}
-    lender = _LENDER[dialect]
+    lender = REDIS_8_0 if DIALECTS[dialect].borrows_commands else None
     docs = recorded[lender] | recorded[dialect] if lender else recorded[dialect]
     docs = {name: doc for name, doc in recorded[VALKEY_9_1].items() if name.startswith("cluster|")} | docs
     for name, doc in docs.items():

@@ -11,19 +11,19 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.dialects.table import REDIS_8_0, ByDialect, changed_after_7_0
+from cluster.dialects.table import DIALECTS, REDIS_7_0, REDIS_8_0, VALKEY_9_1
 
 Record = list[Any]
 
 _FOLDER: Final = Path(__file__).parent
 _OF_REDIS_7_0: Final = (_FOLDER / "command_table.json").read_bytes()
-_CHANGES: Final = ByDialect(
-    redis_7_0=b"[]",
-    redis_8_0=(_FOLDER / "command_table.redis-8.0.json").read_bytes(),
-    valkey_9_1=(_FOLDER / "command_table.valkey-9.1.json").read_bytes(),
-)
+_CHANGES: Final = {
+    REDIS_7_0: b"[]",
+    REDIS_8_0: (_FOLDER / "command_table.redis-8.0.json").read_bytes(),
+    VALKEY_9_1: (_FOLDER / "command_table.valkey-9.1.json").read_bytes(),
+}
 
-_LENT_BY_REDIS_8: Final[dict[str, tuple[str, ...]]] = {
+LENT_BY_REDIS_8: Final[dict[str, tuple[str, ...]]] = {
     **dict.fromkeys(("client|setinfo", "client|no-touch"), ("client|setname",)),
     "cluster|myshardid": ("cluster|myid",),
     "waitaof": ("wait",),
@@ -37,12 +37,11 @@ _LENT_BY_REDIS_8: Final[dict[str, tuple[str, ...]]] = {
     **dict.fromkeys(("vcard", "vdim", "vemb", "vgetattr", "vinfo", "vismember"), ("zrange",)),
     **dict.fromkeys(("vlinks", "vrandmember", "vsim"), ("zrange",)),
 }
-BORROWED: Final = changed_after_7_0(_LENT_BY_REDIS_8, {})
 """The commands of Redis 8.0 that a dialect has besides its own, each with the commands whose permissions it needs.
 
 ACL rules cannot name them: Redis 7.0 could not read such rules.
 """
-BORROWED_ARITIES: Final = changed_after_7_0({b"zrank": -3, b"zrevrank": -3}, {})
+BORROWED_ARITIES: Final = {b"zrank": -3, b"zrevrank": -3}
 """Commands that take more arguments than their record says, because they have an option of Redis 8.0."""
 
 
@@ -60,7 +59,11 @@ def own_records(dialect: str) -> list[Record]:
 
 def borrowed_records(dialect: str) -> list[Record]:
     """Return the records of the commands and subcommands in BORROWED."""
-    return [record for record in flatten(changed_records(REDIS_8_0)) if record[0].lower() in BORROWED[dialect]]
+    return [
+        record
+        for record in flatten(changed_records(REDIS_8_0))
+        if record[0].lower() in (LENT_BY_REDIS_8 if DIALECTS[dialect].borrows_commands else {})
+    ]
 
 
 def flatten(records: list[Record]) -> Iterator[Record]:

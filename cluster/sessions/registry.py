@@ -466,7 +466,10 @@ def load_command_table(dialect: str = REDIS_7_0, *, is_strict: bool = False) -> 
     declared = dict(_declarations)
     records = recorded.with_additions(read_records(dialect), [] if is_strict else recorded.borrowed_records(dialect))
     table = CommandTable([row for record in records if (row := _build_row(record, declared)) is not None])
-    permissions, arities = recorded.BORROWED[dialect], {} if is_strict else recorded.BORROWED_ARITIES[dialect]
+    permissions, arities = (
+        (recorded.LENT_BY_REDIS_8 if DIALECTS[dialect].borrows_commands else {}),
+        {} if is_strict else (recorded.BORROWED_ARITIES if DIALECTS[dialect].borrows_commands else {}),
+    )
     for each in table.all_rows():
         each.arity = arities.get(each.name, each.arity)
         if needed := permissions.get(each.name.decode()):

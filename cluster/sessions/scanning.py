@@ -13,7 +13,6 @@ from zlib import crc32
 import attrs
 
 from cluster import errors
-from cluster.dialects.table import IN_NEWER, IN_REDIS_7, IN_VALKEY, changed_in_valkey, refuses
 from cluster.errors import CommandError
 from cluster.keyspace.glob import Matcher, compile_glob
 from cluster.keyspace.strings import INT64_MIN, parse_int64
@@ -32,13 +31,9 @@ _CHECKSUM_STEP: Final = POSITIONS // _CHECKSUMS
 _MOST_PAGED: Final = 4096
 """A compact collection with more members is returned at once, because each page costs as much as all members."""
 _RANGE: Final = b"ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807"
-_NAMES_ONLY: Final = changed_in_valkey({b"NOVALUES": b"HSCAN"}, {b"NOVALUES": b"HSCAN", b"NOSCORES": b"ZSCAN"})
+_NAMES_ONLY: Final = {b"NOVALUES": b"HSCAN"}
+_NAMES_ONLY_IN_VALKEY: Final = {**_NAMES_ONLY, b"NOSCORES": b"ZSCAN"}
 """The options that leave the values out, each with its command."""
-_HAS_NAMES_ONLY: Final = IN_NEWER
-_EXPLAINS_MISPLACED_OPTION: Final = IN_NEWER
-_REFUSES_NEGATIVE_CURSOR: Final = IN_NEWER
-_REFUSES_UNKNOWN_TYPE: Final = IN_VALKEY
-_PAGES_SMALL_COLLECTIONS: Final = IN_REDIS_7
 _TYPES: Final = (b"string", b"list", b"set", b"zset", b"hash", b"stream")
 
 
@@ -60,24 +55,28 @@ def parse_scan_options(client: Session, name: bytes, words: list[bytes]) -> Scan
     rest = iter(words)
     for word in rest:
         option = word.upper()
-        owner = None if refuses(_HAS_NAMES_ONLY, settings) else _NAMES_ONLY.of(settings).get(option)
+        owner = (
+            None
+            if settings.strict_compatibility and not settings.dialect.has_scan_novalues
+            else (_NAMES_ONLY_IN_VALKEY if settings.dialect.has_scan_noscores else _NAMES_ONLY).get(option)
+        )
         if owner == name:
             names_only = True
             continue
-        if owner and _EXPLAINS_MISPLACED_OPTION.of(settings):
+        if owner and settings.dialect.scan_explains_misplaced_option:
             raise CommandError(b"ERR %b option can only be used in %b" % (option, owner))
         argument = next(rest, None)
         if argument is None:
             raise CommandError(errors.SYNTAX)
         if option == b"COUNT":
-            count, is_paged = parse_integer(argument), _PAGES_SMALL_COLLECTIONS.of(settings)
+            count, is_paged = parse_integer(argument), settings.dialect.scan_pages_small_collections
             if count < 1:
                 raise CommandError(errors.SYNTAX)
         elif option == b"MATCH":
             pattern = argument
         elif option == b"TYPE" and name == b"SCAN":
             wanted_type = argument.lower()
-            if wanted_type not in _TYPES and _REFUSES_UNKNOWN_TYPE.of(settings):
+            if wanted_type not in _TYPES and settings.dialect.scan_refuses_unknown_type:
                 raise CommandError(b"ERR unknown type name '%b'" % errors.quoted(argument))
         else:
             raise CommandError(errors.SYNTAX)
@@ -162,7 +161,7 @@ def check_repeated_draws(client: Session, count: int) -> None:
 
 def parse_cursor(client: Session, text: bytes) -> int:
     """Parse a SCAN cursor as ``strtoul`` does: a sign is allowed, and an empty text is 0. Raises CommandError."""
-    if _REFUSES_NEGATIVE_CURSOR.of(client.server.settings):
+    if client.server.settings.dialect.refuses_negative_cursor:
         if not text.strip() or (parse_int64(text) or 0) < 0:
             raise CommandError(errors.INVALID_CURSOR)
         text = text.lstrip()

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 import attrs
 
 from cluster.keyspace.database import Database
-from cluster.resp.encode import ENCODERS, Encoder
+from cluster.resp.encode import Encoder, encoders_of
 
 if TYPE_CHECKING:
     from cluster.acl.users import User
@@ -167,7 +167,7 @@ class Session:
         self.server = server
         self.id = session_id
         self.db: Database = server.keyspace.databases[0]
-        self.encoder: Encoder = ENCODERS.of(server.settings)[2]
+        self.encoder: Encoder = encoders_of(server.settings.dialect)[2]
         self.out: list[bytes] = []
         """Encoded replies since the last write; the reactor sends them together."""
         self.defers_messages = False

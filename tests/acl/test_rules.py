@@ -12,10 +12,11 @@ from cluster.acl.describe import describe_user
 from cluster.acl.errors import DefinitionError, RuleError, UnknownCommandError
 from cluster.acl.selectors import READ_AND_WRITE
 from cluster.acl.users import User, hash_password, merge_selectors
+from cluster.dialects.table import DIALECTS, REDIS_7_0
 from cluster.sessions.registry import read_records
 from tests.support.differential.acl import user_rules
 
-CATALOG = Catalog(read_records)
+CATALOG = Catalog(read_records, DIALECTS[REDIS_7_0])
 
 
 def user_of(text: str, *, channels: str = "resetchannels") -> User:

@@ -9,6 +9,7 @@ import hiredis
 import pytest
 
 from cluster.commands.management.cluster_reports import Reporter, info_lines
+from cluster.dialects.table import DIALECTS, REDIS_7_0
 from cluster.gossip.messages import MessageType
 from cluster.gossip.state import ClusterHealth, ClusterState, Link, Node, NodeFlags, new_state
 from cluster.resp.encode import RESP2, RESP3
@@ -37,7 +38,7 @@ def state() -> ClusterState:
 
 
 def reporter(state: ClusterState, **changes: Any) -> Reporter:
-    base = Reporter(state, RESP3, EndpointType.IP, is_tls=False, my_offset=70, my_replica_offset=0)
+    base = Reporter(state, DIALECTS[REDIS_7_0], RESP3, EndpointType.IP, is_tls=False, my_offset=70, my_replica_offset=0)
     return attrs.evolve(base, **changes)
 
 
@@ -179,7 +180,7 @@ def test_links(state: ClusterState) -> None:
 
 class TestInfo:
     def fields(self, state: ClusterState) -> dict[str, str]:
-        return dict(line.split(":") for line in info_lines(state))
+        return dict(line.split(":") for line in info_lines(state, DIALECTS[REDIS_7_0]))
 
     def test_slots_by_the_state_of_their_owner(self, state: ClusterState) -> None:
         state.nodes[OTHER].flags |= NodeFlags.PFAIL
@@ -206,7 +207,7 @@ class TestInfo:
         state.messages_sent[MessageType.FAILOVER_AUTH_REQUEST] = 1
         state.messages_received[MessageType.PONG] = 2
 
-        lines = list(info_lines(state))
+        lines = list(info_lines(state, DIALECTS[REDIS_7_0]))
 
         assert lines[0] == "cluster_state:ok"
         assert lines[9:] == [

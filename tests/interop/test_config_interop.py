@@ -163,7 +163,7 @@ OTHERS = ["0 200 800", "0 200", "-2000 2000 1", "0 0 2001", "a b c", "KEA", "gxE
 VALUES = [*NUMBERS, *MEMORY, *OCTAL, *WORDS, *SAVES, *LIMITS, *OTHERS]
 
 # Redis does not know these directives.
-OWN = {row.name for row in TABLE if row.flags & Flag.OWN or not row.known["redis-7.0"]}
+OWN = {row.name for row in TABLE if row.flags & Flag.OWN or "redis-7.0" not in row.known}
 # These directives are not set on the shared server. They would change its address, or fail without certificates.
 NOT_SET = {"port", "bind", "dir", "tls-port", "maxclients", "oom-score-adj", "oom-score-adj-values", "requirepass"}
 NOT_SET |= {row.name for row in TABLE if row.name.startswith("tls-")} | {"watchdog-period", "crash-log-enabled"}

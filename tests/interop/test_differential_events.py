@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.sessions.records import BORROWED
+from cluster.sessions.records import LENT_BY_REDIS_8
 from cluster.sessions.registry import load_command_table
 from tests.support.differential import (
     bits,
@@ -189,6 +189,6 @@ def test_that_these_are_all_commands_that_write() -> None:
         b"function|flush",
         b"function|restore",
     }
-    later = {name.encode() for name in BORROWED["redis-7.0"]}
+    later = {name.encode() for name in LENT_BY_REDIS_8}
 
     assert {row.name for row in table.all_rows() if row.is_write} - later - asked == elsewhere

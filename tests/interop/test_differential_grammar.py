@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.sessions.records import BORROWED
+from cluster.sessions.records import LENT_BY_REDIS_8
 from cluster.sessions.registry import load_command_table
 from tests.support.differential import grammar
 from tests.support.differential.grammar_pair import GrammarPair, run_step
@@ -57,6 +57,6 @@ def test_what_the_documentation_allows_has_the_same_effect(
 def test_the_grammar_knows_every_command() -> None:
     names = {b"|".join(name) for name in grammar.COMMANDS}
     containers = {name.partition(b"|")[0] for name in names if b"|" in name}
-    later = {name.encode() for name in BORROWED["redis-7.0"]}
+    later = {name.encode() for name in LENT_BY_REDIS_8}
 
     assert {row.name for row in load_command_table().all_rows()} - names - containers - later == set()

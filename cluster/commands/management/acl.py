@@ -15,8 +15,7 @@ from cluster.acl.describe import describe_channels, describe_commands, describe_
 from cluster.acl.errors import DefinitionError
 from cluster.acl.file import user_line
 from cluster.acl.log import LogEntry
-from cluster.acl.selectors import HAS_DATABASE_RULES, Selector, has_blanks
-from cluster.dialects.table import IN_NEWER
+from cluster.acl.selectors import Selector, has_blanks
 from cluster.errors import CommandError
 from cluster.resp.encode import OK, array, bulk, bulk_array, integer
 from cluster.sessions.arguments import parse_integer
@@ -27,8 +26,6 @@ from cluster.sessions.session import Session
 _GENERATED_BITS: Final = 256
 _GENERATED_BITS_MAX: Final = 4096
 _SHOWN_ENTRIES: Final = 10
-_NUMBERS_ENTRIES: Final = IN_NEWER
-_HIDES_NAMES: Final = IN_NEWER
 
 
 def _refuse_more_than(count: int, argv: list[bytes]) -> None:
@@ -44,7 +41,7 @@ def _refuse_more_than(count: int, argv: list[bytes]) -> None:
 
 
 def _hide_names(client: Session, argv: list[bytes]) -> None:
-    if _HIDES_NAMES.of(client.server.settings):
+    if client.server.settings.dialect.acl_dryrun_hides_names:
         client.redact(argv, *range(2, len(argv)))
 
 
@@ -92,7 +89,7 @@ def _selector_fields(selector: Selector) -> list[bytes]:
         *(bulk(b"commands"), bulk(describe_commands(selector))),
         *(bulk(b"keys"), bulk(describe_keys(selector))),
         *(bulk(b"channels"), bulk(describe_channels(selector))),
-        *(databases if HAS_DATABASE_RULES[selector.catalog.dialect] else ()),
+        *(databases if selector.catalog.dialect.acl_has_database_rules else ()),
     ]
 
 
@@ -195,7 +192,7 @@ def _describe_entry(client: Session, entry: LogEntry, now_ms: int) -> bytes:
             *(bulk(b"username"), bulk(entry.user_name)),
             *(bulk(b"age-seconds"), client.encoder.double((now_ms - entry.at_ms) / 1000)),
             *(bulk(b"client-info"), bulk(entry.client_info)),
-            *(numbers if _NUMBERS_ENTRIES.of(client.server.settings) else ()),
+            *(numbers if client.server.settings.dialect.acl_log_has_ids else ()),
         ]
     )
 

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from cluster import errors
-from cluster.dialects.table import IN_NEWER, IN_VALKEY, changed_in_valkey, refuses
 from cluster.errors import CommandError
 from cluster.keyspace.strings import INT64_MAX, parse_int64
 from cluster.replication.replica import peer_ip
@@ -28,11 +27,8 @@ _REDIS_TYPES: Final = {
     b"pubsub": "pubsub",
     b"master": "master",
 }
-_TYPES: Final = changed_in_valkey(_REDIS_TYPES, {**_REDIS_TYPES, b"primary": "master"})
+_VALKEY_TYPES: Final = {**_REDIS_TYPES, b"primary": "master"}
 """The names of client types, each with the value that Session.client_type returns."""
-_LIST_TAKES_FILTERS: Final = IN_VALKEY
-_ID_LISTS: Final = changed_in_valkey(frozenset[bytes](), frozenset({b"ID", b"NOT-ID"}))
-"""The filters that take any number of ids."""
 _NOT: Final = b"NOT-"
 
 
@@ -49,7 +45,9 @@ def _by_id(client: Session, name: bytes, value: bytes) -> _Test:
 
 
 def _by_type(client: Session, name: bytes, value: bytes) -> _Test:
-    wanted = _TYPES.of(client.server.settings).get(value.lower())
+    wanted = (_VALKEY_TYPES if client.server.settings.dialect.has_client_type_primary else _REDIS_TYPES).get(
+        value.lower()
+    )
     if wanted is None:
         raise CommandError(b"ERR Unknown client type '%b'" % errors.quoted(value))
     return lambda session: session.client_type() == wanted
@@ -128,25 +126,27 @@ _OF_VALKEY: Final[dict[bytes, _Filter]] = {
     b"CAPA": _by_letters("r", lambda session: "r" if session.follows_redirects else ""),
 }
 _NEGATED: Final = {_NOT + name: _OF_VALKEY[name] for name in _OF_VALKEY.keys() - {b"SKIPME", b"MAXAGE", b"IDLE"}}
-_HAS_MAXAGE: Final = IN_NEWER
-_FILTERS: Final = changed_in_valkey(_OF_REDIS, _OF_VALKEY | _NEGATED)
 
 
 def _select(client: Session, arguments: list[bytes]) -> list[Session]:
     """Return the clients that pass all filters. A repeated filter replaces the earlier one. Raises CommandError."""
     settings = client.server.settings
     tests: dict[bytes, _Test] = {}
-    ids: dict[bytes, set[int]] = {name: set() for name in _ID_LISTS.of(settings)}
+    ids: dict[bytes, set[int]] = {
+        name: set() for name in ((b"ID", b"NOT-ID") if settings.dialect.has_more_client_filters else ())
+    }
     words = deque(arguments)
     while words:
         name = words.popleft().upper()
-        if name == b"MAXAGE" and refuses(_HAS_MAXAGE, settings):
+        if name == b"MAXAGE" and settings.strict_compatibility and not settings.dialect.has_kill_maxage:
             raise CommandError(errors.SYNTAX)
         if name in ids and len(arguments) > 1:
             while words and parse_int64(words[0]) is not None:
                 ids[name].add(_parse_id(words.popleft()))
             tests[name] = _among(ids[name])
-        elif words and (parse := _FILTERS.of(settings).get(name)):
+        elif words and (
+            parse := (_OF_VALKEY | _NEGATED if settings.dialect.has_more_client_filters else _OF_REDIS).get(name)
+        ):
             tests[name] = parse(client, name, words.popleft())
         else:
             raise CommandError(errors.SYNTAX)
@@ -170,7 +170,7 @@ def client_info(client: Session, argv: list[bytes]) -> bytes:
 @command("client|list")
 def client_list(client: Session, argv: list[bytes]) -> bytes:
     is_by_type = len(argv) == 4 and argv[2].upper() == b"TYPE"
-    if len(argv) == 2 or is_by_type or _LIST_TAKES_FILTERS.of(client.server.settings):
+    if len(argv) == 2 or is_by_type or client.server.settings.dialect.has_more_client_filters:
         return _describe_all(client, _select(client, argv[2:]))
     if argv[2].upper() != b"ID" or len(argv) == 3:
         raise CommandError(errors.SYNTAX)

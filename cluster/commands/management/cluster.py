@@ -27,7 +27,6 @@ from cluster.commands.management.cluster_shared import (
     subcommand_syntax_error,
 )
 from cluster.commands.management.debug import subcommand
-from cluster.dialects.table import IN_VALKEY, ByDialect, changed_after_7_0
 from cluster.errors import CommandError
 from cluster.failover.operations import PORT_MAX, FailoverMode
 from cluster.gossip.nodes_conf import describe_nodes, node_line
@@ -45,14 +44,6 @@ if TYPE_CHECKING:
     from cluster.gossip.effects import LocalEffect
     from cluster.gossip.state import ClusterState, Node
 
-_CLOSES_LINKS_ON_DROP: Final = IN_VALKEY
-_INVALID_PORT: Final = changed_after_7_0(b"ERR Invalid TCP %b port specified: %b", b"ERR Invalid %b port specified: %b")
-_NAMES_PORT_OUT_OF_RANGE: Final = IN_VALKEY
-_HAS_KEYSLOT_WITHOUT_CLUSTER: Final = IN_VALKEY
-_HAS_READONLY_WITHOUT_CLUSTER: Final = IN_VALKEY
-_TAKES_SEVERAL_FAILOVER_MODES: Final = IN_VALKEY
-_REPLICAS_SHOW_OPEN_SLOTS: Final = IN_VALKEY
-
 
 # --- session state ---------------------------------------------------------------------------------------------------
 
@@ -60,7 +51,7 @@ _REPLICAS_SHOW_OPEN_SLOTS: Final = IN_VALKEY
 @command("readonly")
 def readonly(client: Session, argv: list[bytes]) -> bytes:
     """Allow this client to read the slots of this replica's master."""
-    if not _HAS_READONLY_WITHOUT_CLUSTER.of(client.server.settings):
+    if not client.server.settings.dialect.has_readonly_without_cluster:
         cluster_state(client)
     client.readonly = True
     client.refresh_fast_path()
@@ -70,7 +61,7 @@ def readonly(client: Session, argv: list[bytes]) -> bytes:
 @command("readwrite")
 def readwrite(client: Session, argv: list[bytes]) -> bytes:
     """Undo READONLY."""
-    if not _HAS_READONLY_WITHOUT_CLUSTER.of(client.server.settings):
+    if not client.server.settings.dialect.has_readonly_without_cluster:
         cluster_state(client)
     client.readonly = False
     client.refresh_fast_path()
@@ -102,7 +93,7 @@ def cluster_nodes(client: Session, argv: list[bytes]) -> bytes:
         state,
         uses_second_port=client.uses_second_port(),
         as_told=partial(as_told_to, client),
-        shows_open=state.myself.is_master or _REPLICAS_SHOW_OPEN_SLOTS.of(client.server.settings),
+        shows_open=state.myself.is_master or client.server.settings.dialect.replicas_show_open_slots,
     )
     return client.encoder.verbatim(text.encode("latin-1", "replace"))
 
@@ -151,7 +142,7 @@ def _replicas(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(b"ERR The specified node is not a master")
     lines = [
         node_line(state, as_told_to(client, replica), uses_second_port=client.uses_second_port())
-        for replica in replicas_of(node, client.server.settings.compatible_with)
+        for replica in replicas_of(node, client.server.settings.dialect)
     ]
     return array([bulk(line.encode("latin-1", "replace")) for line in lines])
 
@@ -165,7 +156,12 @@ def cluster_count_failure_reports(client: Session, argv: list[bytes]) -> bytes:
 def cluster_help(client: Session, argv: list[bytes]) -> bytes:
     cluster_state(client)
     has_moves = client.server.commands.resolve([argv[0], b"migrateslots"]) is not None
-    lines = _HELP + _MORE_HELP.of(client.server.settings) + (_MOVES_HELP if has_moves else [])
+    lines = (
+        _HELP
+        + (_MYSHARDID_HELP if client.server.settings.dialect.has_myshardid else [])
+        + (_SLOT_STATS_HELP if client.server.settings.dialect.has_slot_stats else [])
+        + (_MOVES_HELP if has_moves else [])
+    )
     return help_reply(client, b"CLUSTER", lines)
 
 
@@ -174,7 +170,7 @@ def cluster_help(client: Session, argv: list[bytes]) -> bytes:
 
 @command("cluster|keyslot")
 def cluster_keyslot(client: Session, argv: list[bytes]) -> bytes:
-    if not _HAS_KEYSLOT_WITHOUT_CLUSTER.of(client.server.settings):
+    if not client.server.settings.dialect.has_keyslot_without_cluster:
         cluster_state(client)
     return integer(key_slot(argv[2]))
 
@@ -295,8 +291,8 @@ def cluster_meet(client: Session, argv: list[bytes]) -> bytes:
     operations = cluster_operations(client)
     if len(argv) > 5:
         raise subcommand_syntax_error(argv)
-    invalid = _INVALID_PORT.of(client.server.settings)
-    checks_range = _NAMES_PORT_OUT_OF_RANGE.of(client.server.settings)
+    invalid = client.server.settings.dialect.invalid_meet_port
+    checks_range = client.server.settings.dialect.names_port_out_of_range
     port = parse_integer(argv[3], invalid % (b"base", argv[3]))
     if checks_range and not 0 < port <= PORT_MAX:
         raise CommandError(b"ERR Port number is out of range")
@@ -331,7 +327,7 @@ def cluster_failover(client: Session, argv: list[bytes]) -> bytes:
         if _node_id(argv[-1]) != cluster_state(client).myself.node_id:
             return OK
         argv = argv[:-2]
-    if len(argv) > 3 and not _TAKES_SEVERAL_FAILOVER_MODES.of(client.server.settings):
+    if len(argv) > 3 and not client.server.settings.dialect.takes_several_failover_modes:
         raise subcommand_syntax_error(argv)
     words = {word.lower() for word in argv[2:]}
     if not words <= {b"force", b"takeover"}:
@@ -481,20 +477,15 @@ _MOVES_HELP: Final = [
     b"    Cancel the slot migrations from this node that have not switched the owner yet.",
 ]
 _MYSHARDID_HELP: Final = [b"MYSHARDID", b"    Return the node's shard id."]
-_MORE_HELP: Final = ByDialect[list[bytes]](
-    redis_7_0=[],
-    redis_8_0=_MYSHARDID_HELP,
-    valkey_9_1=[
-        *_MYSHARDID_HELP,
-        b"SLOT-STATS",
-        b"    Return an array of slot usage statistics for slots assigned to the current node.",
-    ],
-)
+_SLOT_STATS_HELP: Final = [
+    b"SLOT-STATS",
+    b"    Return an array of slot usage statistics for slots assigned to the current node.",
+]
 
 
 @subcommand(b"close-cluster-link-on-packet-drop", 1)
 def _debug_close_link_on_packet_drop(client: Session, arguments: list[bytes]) -> bytes:
-    if not _CLOSES_LINKS_ON_DROP.of(client.server.settings):
+    if not client.server.settings.dialect.closes_links_on_drop:
         raise subcommand_syntax_error([b"DEBUG", b"CLOSE-CLUSTER-LINK-ON-PACKET-DROP"])
     if client.server.cluster is not None:
         client.server.cluster.closes_link_on_drop = atoll(arguments[0]) != 0

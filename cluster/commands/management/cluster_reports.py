@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from cluster.dialects.table import IN_VALKEY, REDIS_7_0
+from cluster.dialects.table import Dialect
 from cluster.gossip.messages import MESSAGE_NAMES, MessageType
 from cluster.gossip.state import ClusterHealth
 from cluster.resp.encode import Encoder, array, bulk, integer
@@ -25,11 +25,6 @@ from cluster.slots.routing import EndpointType, client_port, preferred_endpoint
 if TYPE_CHECKING:
     from cluster.gossip.state import ClusterState, Link, Node
 
-_SORTS_REPLICAS: Final = IN_VALKEY
-_SHOWS_SHARD_ID: Final = IN_VALKEY
-_SHOWS_ZONE: Final = IN_VALKEY
-_COUNTS_FAILED_NODES: Final = IN_VALKEY
-_COUNTS_BYTES: Final = IN_VALKEY
 _BYTE_COUNTS: Final = {
     "bytes": tuple(MessageType),
     "pubsub_bytes": (MessageType.PUBLISH, MessageType.PUBLISHSHARD),
@@ -42,6 +37,7 @@ class Reporter:
     """The cluster's state together with the settings that a reply depends on."""
 
     state: ClusterState
+    dialect: Dialect
     proto: Encoder
     endpoint_type: EndpointType
     is_tls: bool
@@ -52,7 +48,6 @@ class Reporter:
     """This node's replication offset if it is a replica; 0 for a master."""
     uses_second_port: bool = False
     """True if the client and the bus differ in their use of TLS."""
-    dialect: str = REDIS_7_0
     as_told: Callable[[Node], Node] = lambda node: node
     """The function that returns a node with the addresses for this client."""
 
@@ -64,13 +59,13 @@ class Reporter:
         replica_offset = 0 if has_foreign_data(server) else replication.replica_offset
         return cls(
             state,
+            server.settings.dialect,
             client.encoder,
             EndpointType(server.settings.cluster_preferred_endpoint_type),
             server.settings.tls_cluster,
             replica_offset if state.myself.is_replica else replication.master_repl_offset,
             replica_offset,
             client.uses_second_port(),
-            server.settings.compatible_with,
             partial(as_told_to, client),
         )
 
@@ -118,7 +113,7 @@ class Reporter:
 
     def _zone(self, node: Node) -> list[bytes]:
         zone = node.profile.availability_zone
-        return [bulk(b"availability-zone"), _text(zone)] if zone and _SHOWS_ZONE[self.dialect] else []
+        return [bulk(b"availability-zone"), _text(zone)] if zone and self.dialect.shows_zone else []
 
     # -- SHARDS ---------------------------------------------------------------------------------------------------
 
@@ -142,7 +137,7 @@ class Reporter:
     def _shard(self, masters: list[Node], members: list[Node]) -> bytes:
         bounds = [integer(bound) for run in bitmap_to_ranges(masters[0].slots) for bound in run]
         nodes = [self._details(self.as_told(node)) for node in members]
-        shard_id = [bulk(b"id"), _text(masters[0].shard_id)] if _SHOWS_SHARD_ID[self.dialect] else []
+        shard_id = [bulk(b"id"), _text(masters[0].shard_id)] if self.dialect.shows_shard_id else []
         return self.proto.map([bulk(b"slots"), array(bounds), bulk(b"nodes"), array(nodes), *shard_id])
 
     def _details(self, node: Node) -> bytes:
@@ -206,12 +201,12 @@ class Reporter:
         return self.proto.verbatim((text + more_lines).encode())
 
 
-def replicas_of(master: Node, dialect: str) -> list[Node]:
+def replicas_of(master: Node, dialect: Dialect) -> list[Node]:
     """Return a master's replicas in the order of replies. Valkey sorts them, so that all nodes give the same reply."""
-    return sorted(master.replicas, key=lambda node: node.node_id) if _SORTS_REPLICAS[dialect] else master.replicas
+    return sorted(master.replicas, key=lambda node: node.node_id) if dialect.sorts_replicas else master.replicas
 
 
-def info_lines(state: ClusterState, dialect: str = REDIS_7_0) -> Iterator[str]:
+def info_lines(state: ClusterState, dialect: Dialect) -> Iterator[str]:
     """Return the lines of CLUSTER INFO, in order."""
     nodes = state.nodes.values()
     slots_fail = sum(node.slot_count for node in nodes if node.is_fail)
@@ -224,7 +219,7 @@ def info_lines(state: ClusterState, dialect: str = REDIS_7_0) -> Iterator[str]:
     yield f"cluster_slots_ok:{assigned - slots_pfail - slots_fail}"
     yield f"cluster_slots_pfail:{slots_pfail}"
     yield f"cluster_slots_fail:{slots_fail}"
-    if _COUNTS_FAILED_NODES[dialect]:
+    if dialect.counts_failed_nodes:
         for name, group in (("nodes", list(nodes)), ("voting_nodes", [node for node in nodes if node.slot_count])):
             yield f"cluster_{name}_pfail:{sum(node.is_pfail for node in group)}"
             yield f"cluster_{name}_fail:{sum(node.is_fail for node in group)}"
@@ -237,7 +232,7 @@ def info_lines(state: ClusterState, dialect: str = REDIS_7_0) -> Iterator[str]:
             if counts[kind]:
                 yield f"cluster_stats_messages_{name}_{direction}:{counts[kind]}"
         yield f"cluster_stats_messages_{direction}:{sum(counts)}"
-    if _COUNTS_BYTES[dialect]:
+    if dialect.counts_bus_bytes:
         for name, kinds in _BYTE_COUNTS.items():
             for direction, sizes in (("sent", state.bytes_sent), ("received", state.bytes_received)):
                 yield f"cluster_stats_{name}_{direction}:{sum(sizes.get(kind, 0) for kind in kinds)}"

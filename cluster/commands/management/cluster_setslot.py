@@ -20,7 +20,6 @@ from cluster.commands.management.cluster_shared import (
     refuse_during_move,
 )
 from cluster.dialects.families import Family
-from cluster.dialects.table import IN_VALKEY
 from cluster.errors import CommandError
 from cluster.failover.operations import ClusterOperations
 from cluster.gossip.checkpoint import Scope
@@ -36,8 +35,6 @@ if TYPE_CHECKING:
     from cluster.gossip.effects import LocalEffect
     from cluster.gossip.state import ClusterState, Node
 
-_ASKS_REPLICAS: Final = IN_VALKEY
-_REFUSES_MYSELF: Final = IN_VALKEY
 _TIMEOUT_MS: Final = 2000
 NOTE: Final = b"hashslot-setslot "
 _ACTIONS: Final[dict[bytes, Callable[[ClusterOperations, int, str, int], list[LocalEffect]]]] = {
@@ -66,7 +63,7 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
     slots, action = parse_slots(argv[2]), argv[3].lower()
     refuse_during_move(client, zip(slots, slots, strict=True))
     end = 4 if action == b"stable" else 5
-    has_options = client.is_master_link or _ASKS_REPLICAS.of(settings)
+    has_options = client.is_master_link or settings.dialect.replicates_setslot
     if action not in _ACTIONS or len(argv) < end or (len(argv) > end and not has_options):
         raise CommandError(b"ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP")
     node_id = "" if action == b"stable" else argv[4].decode("latin-1")
@@ -80,7 +77,7 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
         if action == b"node" and any(map(state.myself.owns, admitted)):
             operations.announce_durable_slots()
         effects = [effect for slot in admitted for effect in _ACTIONS[action](operations, slot, node_id, now_ms)]
-        if target is state.myself and action != b"node" and _REFUSES_MYSELF.of(settings):
+        if target is state.myself and action != b"node" and settings.dialect.setslot_refuses_myself:
             raise CommandError(b"ERR Target node is myself")
         return effects
 

@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
 from cluster import errors
-from cluster.dialects.table import IN_VALKEY
 from cluster.errors import CommandError
 from cluster.resp.encode import OK
 from cluster.sessions.arguments import parse_integer
@@ -20,7 +19,6 @@ if TYPE_CHECKING:
     from cluster.gossip.effects import LocalEffect
     from cluster.gossip.state import ClusterState
 
-_HAS_DATABASES: Final = IN_VALKEY
 _INVALID_SLOT: Final = b"ERR Invalid or out of range slot"
 
 
@@ -103,5 +101,7 @@ def forbids_other_databases(client: Session) -> bool:
     """Return whether SELECT, MOVE and COPY refuse other databases than 0 with Redis's errors for cluster mode."""
     server = client.server
     return (
-        server.cluster is not None and server.settings.cluster_databases == 1 and not _HAS_DATABASES.of(server.settings)
+        server.cluster is not None
+        and server.settings.cluster_databases == 1
+        and not server.settings.dialect.has_cluster_databases
     )

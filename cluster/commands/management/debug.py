@@ -11,13 +11,13 @@ import signal
 import sys
 from collections.abc import Callable, Iterable
 from itertools import chain
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from cluster import clock, errors
 from cluster.commands.encodings import reported_encoding
 from cluster.commands.management.debug_help import HELP
 from cluster.commands.management.table_statistics import describe_database, describe_table
-from cluster.dialects.table import IN_ALL, IN_NEWER, ByDialect, changed_after_7_0
+from cluster.dialects.table import IN_ALL, IN_NEWER, Dialects
 from cluster.errors import CommandError
 from cluster.keyspace import digest, values
 from cluster.keyspace.effects import ReplicasOnly
@@ -37,11 +37,11 @@ if TYPE_CHECKING:
 
 Subcommand = Callable[[Session, list[bytes]], bytes | None]
 
-_SUBCOMMANDS: dict[bytes, tuple[range, ByDialect[bool], Subcommand]] = {}
+_SUBCOMMANDS: dict[bytes, tuple[range, Dialects, Subcommand]] = {}
 
 
 def subcommand(
-    name: bytes, least: int, most: int | None = None, *, known: ByDialect[bool] = IN_ALL
+    name: bytes, least: int, most: int | None = None, *, known: Dialects = IN_ALL
 ) -> Callable[[Subcommand], Subcommand]:
     """Register ``DEBUG <name>`` with ``least`` to ``most`` arguments; without ``most`` exactly ``least``."""
 
@@ -56,7 +56,7 @@ def subcommand(
 def debug(client: Session, argv: list[bytes]) -> bytes | None:
     name, arguments = argv[1].lower(), argv[2:]
     accepted, known, function = _SUBCOMMANDS.get(name, (range(0), IN_ALL, None))
-    if function is not None and len(arguments) in accepted and known.of(client.server.settings):
+    if function is not None and len(arguments) in accepted and client.server.settings.compatible_with in known:
         try:
             return function(client, arguments)
         except _UnknownSubcommand:
@@ -337,13 +337,9 @@ def _sdslen(client: Session, arguments: list[bytes]) -> bytes:
     )
 
 
-_MOST_HTSTATS_ARGUMENTS: Final = changed_after_7_0(1, _ANY)
-"""The newer servers take the option FULL. The statistics here are always complete."""
-
-
 @subcommand(b"htstats", 1, _ANY)
 def _htstats(client: Session, arguments: list[bytes]) -> bytes:
-    if len(arguments) > _MOST_HTSTATS_ARGUMENTS.of(client.server.settings):
+    if len(arguments) > (_ANY if client.server.settings.dialect.has_htstats_full else 1):
         raise _UnknownSubcommand
     index = parse_integer(arguments[0])
     databases = client.db.keyspace.databases
@@ -354,7 +350,7 @@ def _htstats(client: Session, arguments: list[bytes]) -> bytes:
 
 @subcommand(b"htstats-key", 1, _ANY)
 def _htstats_key(client: Session, arguments: list[bytes]) -> bytes:
-    if len(arguments) > _MOST_HTSTATS_ARGUMENTS.of(client.server.settings):
+    if len(arguments) > (_ANY if client.server.settings.dialect.has_htstats_full else 1):
         raise _UnknownSubcommand
     value = client.db.lookup_for_write(arguments[0])
     if value is None:

@@ -5,10 +5,9 @@ Only subcommands that have a handler here are listed, so that clients see the co
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
 from cluster import errors
-from cluster.dialects.table import IN_REDIS
 from cluster.errors import CommandError
 from cluster.keyspace.glob import compile_glob
 from cluster.resp.encode import Encoder, array, bulk, bulk_array, integer, simple
@@ -17,8 +16,6 @@ from cluster.sessions.help import help_reply
 from cluster.sessions.key_positions import InvalidKeys, key_positions
 from cluster.sessions.registry import Command, command
 from cluster.sessions.session import Session
-
-_HAS_EMPTY_SET_OF_SUBCOMMANDS: Final = IN_REDIS
 
 
 def _statuses(proto: Encoder, words: list[str]) -> bytes:
@@ -46,7 +43,7 @@ def _info(client: Session, row: Command) -> bytes:
     proto = client.encoder
     name, arity, flags, first, last, step, categories, tips, specs, _subcommands = row.record
     subrows = row.subcommands.values() if row.subcommands else ()
-    is_set = not subrows and _HAS_EMPTY_SET_OF_SUBCOMMANDS.of(client.server.settings)
+    is_set = not subrows and client.server.settings.dialect.has_empty_set_of_subcommands
     empty_or_array = proto.set([]) if is_set else array([_info(client, subrow) for subrow in subrows])
     return array(
         [

@@ -9,12 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import attrs
 
 from cluster import clock
-from cluster.dialects.table import changed_in_valkey
 from cluster.errors import CommandError
 from cluster.resp.encode import EMPTY_ARRAY, array, bulk, integer
 from cluster.sessions.help import help_reply
@@ -30,7 +29,6 @@ _LAST_BUCKET = 30  # It also counts all calls above a second together.
 _GRAPH_COLUMNS = 80
 _GRAPH_ROWS = 4
 _GRAPH_CHARACTERS = "_o#"
-_COLUMNS_OF_LATEST: Final = changed_in_valkey(4, 6)
 
 
 # Histograms -----------------------------------------------------------------------------------------------------
@@ -102,7 +100,7 @@ def latency_latest(client: Session, argv: list[bytes]) -> bytes:
         [bulk(event), *map(integer, (*spikes.samples[-1], spikes.worst_ms, spikes.total_ms, spikes.count))]
         for event, spikes in client.server.latency.events.items()
     ]
-    return array([array(row[: _COLUMNS_OF_LATEST.of(client.server.settings)]) for row in rows])
+    return array([array(row[: client.server.settings.dialect.latency_latest_columns]) for row in rows])
 
 
 @command("latency|history")

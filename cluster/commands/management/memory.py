@@ -53,7 +53,7 @@ def memory_usage(client: Session, argv: list[bytes]) -> bytes:
 
 
 def _shown(client: Session, fields: dict[bytes, Any]) -> list[tuple[bytes, Any]]:
-    return [pair for pair in fields.items() if _SHOWN.get(pair[0], IN_ALL).of(client.server.settings)]
+    return [pair for pair in fields.items() if client.server.settings.compatible_with in _SHOWN.get(pair[0], IN_ALL)]
 
 
 @command("memory|stats")

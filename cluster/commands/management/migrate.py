@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock, errors
 from cluster.commands.large_values import IN_ONE_PIECE, Steps, is_large
 from cluster.commands.large_values import steps as steps_of
-from cluster.dialects.families import OWN_FAMILY
 from cluster.errors import CommandError
 from cluster.keyspace.database import Database
 from cluster.keyspace.effects import Housekeeping
@@ -213,7 +212,7 @@ def _next_slice(
                 break
             return _large_slice(key, steps_of(key, value, expire_at_ms, replace=migration.replace))
         if type(value) is not bytes and has_times(value) and migration.refusals.setdefault(key, 0):
-            payload = dump_value(value, settings, OWN_FAMILY.of(settings).other)
+            payload = dump_value(value, settings, settings.dialect.family.other)
         else:
             payload = dump_value(value, settings)
         keys.append(key)

@@ -5,16 +5,11 @@ cluster.node.persistence.snapshots runs the child processes that these commands 
 
 from __future__ import annotations
 
-from typing import Final
-
 from cluster import errors
-from cluster.dialects.table import IN_VALKEY
 from cluster.errors import CommandError
 from cluster.resp.encode import OK, integer, simple
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
-
-_HAS_CANCEL: Final = IN_VALKEY
 
 
 @command("save")
@@ -30,7 +25,7 @@ def save(client: Session, argv: list[bytes]) -> bytes:
 
 @command("bgsave")
 def bgsave(client: Session, argv: list[bytes]) -> bytes:
-    if len(argv) == 2 and argv[1].lower() == b"cancel" and _HAS_CANCEL.of(client.server.settings):
+    if len(argv) == 2 and argv[1].lower() == b"cancel" and client.server.settings.dialect.has_bgsave_cancel:
         return _cancel_bgsave(client)
     scheduled = len(argv) == 2 and argv[1].lower() == b"schedule"
     if len(argv) > 1 and not scheduled:

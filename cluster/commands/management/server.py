@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
-from cluster.dialects.table import IN_NEWER, IN_VALKEY, changed_in_valkey, refuses
 from cluster.errors import CommandError
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.resp.encode import OK, array, bulk
@@ -17,9 +16,6 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 _REDIS_SHUTDOWN: Final = {b"save", b"nosave", b"now", b"force", b"failover", b"abort"}
-_SHUTDOWN_OPTIONS: Final = changed_in_valkey(_REDIS_SHUTDOWN, _REDIS_SHUTDOWN | {b"safe"})
-_HAS_SHUTDOWN_FAILOVER: Final = IN_VALKEY
-_TIME_STANDS_STILL_IN_SCRIPTS: Final = IN_NEWER
 
 
 @command("info", Flag.REPORTS_MEMORY)
@@ -30,7 +26,7 @@ def info(client: Session, argv: list[bytes]) -> bytes:
 @command("time")
 def time(client: Session, argv: list[bytes]) -> bytes:
     now_us, run = clock.unix_us(), client.server.scripting.current
-    if run is not None and client.is_script and _TIME_STANDS_STILL_IN_SCRIPTS.of(client.server.settings):
+    if run is not None and client.is_script and client.server.settings.dialect.time_stands_still_in_scripts:
         now_us = run.told_unix_us = run.told_unix_us or now_us
     seconds, micros = divmod(now_us, 1_000_000)
     return array([bulk(b"%d" % seconds), bulk(b"%d" % micros)])
@@ -125,9 +121,15 @@ def shutdown(client: Session, argv: list[bytes]) -> bytes | None:
     A successful shutdown sends no reply. The client gets one only if the shutdown fails or is aborted.
     """
     words = [word.lower() for word in argv[1:]]
-    if not set(words) <= _SHUTDOWN_OPTIONS.of(client.server.settings) or {b"save", b"nosave"} <= set(words):
+    if not set(words) <= (
+        _REDIS_SHUTDOWN | {b"safe"} if client.server.settings.dialect.has_shutdown_safe else _REDIS_SHUTDOWN
+    ) or {b"save", b"nosave"} <= set(words):
         raise CommandError(errors.SYNTAX)
-    if b"failover" in words and refuses(_HAS_SHUTDOWN_FAILOVER, client.server.settings):
+    if (
+        b"failover" in words
+        and client.server.settings.strict_compatibility
+        and not client.server.settings.dialect.has_shutdown_failover
+    ):
         raise CommandError(errors.SYNTAX)
     stopping = client.server.stopping
     if b"abort" in words:

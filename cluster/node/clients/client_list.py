@@ -10,9 +10,8 @@ Units: bytes, whole seconds.
 from __future__ import annotations
 
 import socket
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
-from cluster.dialects.table import IN_NEWER, IN_VALKEY, ByDialect
 from cluster.node.memory.client_eviction import usage_of
 from cluster.sessions.channels import Kind
 from cluster.settings import decode_text
@@ -25,13 +24,6 @@ _REPLY_CHUNK_BYTES = 16 * 1024
 _REPLY_CHUNK_BYTES_MIN = 1024
 _QUERY_BUFFER_BYTES = 16 * 1024
 _BUFFER_KEPT_MS = 2000
-_HAS_FIELDS_OF_7_4: Final = IN_NEWER
-_HAS_CAPABILITIES: Final = IN_VALKEY
-_LAST_FIELDS: Final = ByDialect(
-    redis_7_0="",
-    redis_8_0=" io-thread=0",
-    valkey_9_1=" tot-net-in={0.received_bytes} tot-net-out={0.sent_bytes} tot-cmds={0.commands_run}",
-)
 
 
 def flags_of(client: Client) -> str:
@@ -54,7 +46,7 @@ def flags_of(client: Client) -> str:
             ("U", client.sock.family == socket.AF_UNIX),
             ("r", client.readonly),
             ("e", client.no_evict),
-            ("T", client.no_touch and _HAS_FIELDS_OF_7_4.of(client.server.settings)),
+            ("T", client.no_touch and client.server.settings.dialect.has_client_fields_of_7_4),
             ("I", client.is_import_source),
         )
         if holds
@@ -70,8 +62,8 @@ def describe(client: Client, now_ms: int) -> str:
     idle_ms = now_ms - client.last_active_ms
     free_bytes = max(_QUERY_BUFFER_BYTES, client.large_value_bytes) if idle_ms <= _BUFFER_KEPT_MS else 0
     settings = client.server.settings
-    capabilities = f" capa={'r' if client.follows_redirects else ''}" if _HAS_CAPABILITIES.of(settings) else ""
-    watched = f" watch={len(client.watching)}" if _HAS_FIELDS_OF_7_4.of(settings) else ""
+    capabilities = f" capa={'r' if client.follows_redirects else ''}" if settings.dialect.has_client_capa else ""
+    watched = f" watch={len(client.watching)}" if settings.dialect.has_client_fields_of_7_4 else ""
     line = (
         f"id={client.id} addr={client.address} laddr={client.local_address} fd={client.fd}"
         f" name={client.name.decode('latin-1')} age={(now_ms - client.created_ms) // 1000}"
@@ -84,9 +76,9 @@ def describe(client: Client, now_ms: int) -> str:
         f" events={'rw' if client.wants_write else 'r'} cmd={client.last_command.decode('latin-1')}"
         f" user={decode_text(client.user.name)} redir={redirect_id} resp={client.encoder.version}"
     )
-    if client.lib_name or client.lib_version or _HAS_FIELDS_OF_7_4.of(settings):
+    if client.lib_name or client.lib_version or settings.dialect.has_client_fields_of_7_4:
         line += f" lib-name={client.lib_name.decode('latin-1')} lib-ver={client.lib_version.decode('latin-1')}"
-    return line + _LAST_FIELDS.of(settings).format(client)
+    return line + settings.dialect.last_client_fields.format(client)
 
 
 def _reply_buffer_bytes(client: Client, idle_ms: int) -> int:

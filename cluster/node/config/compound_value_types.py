@@ -9,7 +9,6 @@ import math
 from collections.abc import Sequence
 from typing import Any, Final
 
-from cluster.dialects.table import changed_in_valkey
 from cluster.errors import ConfigError
 from cluster.node.config.value_types import (
     Kind,
@@ -225,9 +224,6 @@ class Addresses(Kind):
         return [(b"%b %b" % (name, b" ".join(map(_word, value)) or b'""'), True)]
 
 
-_INVALID_MASTER_PORT: Final = changed_in_valkey("Invalid master port", "Invalid primary port")
-
-
 class Master(Kind):
     """``replicaof <host> <port>`` or ``replicaof no one``."""
 
@@ -246,7 +242,7 @@ class Master(Kind):
             return None
         port = lenient_integer(arguments[1])
         if port is None or not 0 <= signed(port, 32) <= 65535:
-            raise ConfigError(_INVALID_MASTER_PORT.of(settings))
+            raise ConfigError(settings.dialect.invalid_master_port)
         return MasterAddress(decode_text(host), signed(port, 32))
 
     def show(self, value: MasterAddress | None) -> bytes:

@@ -13,18 +13,7 @@ from typing import Final
 
 import attrs
 
-from cluster.dialects.table import (
-    DIALECTS,
-    IN_ALL,
-    IN_NEWER,
-    IN_REDIS,
-    IN_REDIS_7,
-    IN_REDIS_8,
-    IN_VALKEY,
-    ByDialect,
-    changed_after_7_0,
-    changed_in_valkey,
-)
+from cluster.dialects.table import IN_ALL, IN_NEWER, IN_REDIS, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, Dialects
 from cluster.node.config import checks
 from cluster.node.config.compound_value_types import (
     Addresses,
@@ -89,7 +78,7 @@ class Directive:
     """The old name, or "". CONFIG GET lists both names."""
     attribute: str
     """The name of the field in Settings."""
-    known: ByDialect[bool]
+    known: Dialects
     """The dialects that have the directive."""
 
 
@@ -113,7 +102,7 @@ def _row(
     effect: Effect = WORKS,
     alias: str = "",
     *,
-    known: ByDialect[bool] = IN_ALL,
+    known: Dialects = IN_ALL,
 ) -> Directive:
     return Directive(name, kind, flags, effect, alias, name.replace("-", "_"), known)
 
@@ -136,15 +125,14 @@ _PERMISSION = Choice(("no", "yes", "local"))
 _REDIS_SHUTDOWN = ("default", "save", "nosave", "now", "force")
 _VALKEY_SHUTDOWN = (*_REDIS_SHUTDOWN, "safe", "failover")
 _SHUTDOWN = ChoicesPerDialect(
-    changed_in_valkey(
-        Choices((*_REDIS_SHUTDOWN, "failover"), checks.shutdown_words, _REDIS_SHUTDOWN),
-        Choices(_VALKEY_SHUTDOWN, checks.shutdown_words, _VALKEY_SHUTDOWN),
-    )
+    Choices((*_REDIS_SHUTDOWN, "failover"), checks.shutdown_words, _REDIS_SHUTDOWN),
+    IN_VALKEY,
+    Choices(_VALKEY_SHUTDOWN, checks.shutdown_words, _VALKEY_SHUTDOWN),
 )
 _MIB = 1 << 20
 _LOG_LEVELS = ("debug", "verbose", "notice", "warning")
 _LOADS = ("disabled", "on-empty-db", "swapdb")
-_DISKLESS_LOAD = PerDialect(changed_in_valkey(Choice(_LOADS), Choice((*_LOADS, "flush-before-load"))))
+_DISKLESS_LOAD = PerDialect(Choice(_LOADS), IN_VALKEY, Choice((*_LOADS, "flush-before-load")))
 
 TABLE: Final[tuple[Directive, ...]] = (
     # Network
@@ -191,13 +179,13 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("tls-session-cache-size", _COUNT, NONE, REMEMBERED),
     _row("tls-session-cache-timeout", _COUNT, NONE, REMEMBERED),
     # General
-    _row("compatible-with", Choice(DIALECTS), IMMUTABLE | HIDDEN | Flag.OWN),
+    _row("compatible-with", Choice(IN_ALL), IMMUTABLE | HIDDEN | Flag.OWN),
     _row("strict-compatibility", _SWITCH, IMMUTABLE | HIDDEN | Flag.OWN),
     _row("extended-redis-compatibility", _SWITCH, known=IN_VALKEY),
     _row("daemonize", _SWITCH, IMMUTABLE),
     _row("supervised", Choice(("upstart", "systemd", "auto", "no")), IMMUTABLE),
     _row("pidfile", _OPTIONAL_TEXT, IMMUTABLE),
-    _row("loglevel", PerDialect(changed_after_7_0(Choice(_LOG_LEVELS), Choice((*_LOG_LEVELS, "nothing"))))),
+    _row("loglevel", PerDialect(Choice(_LOG_LEVELS), IN_NEWER, Choice((*_LOG_LEVELS, "nothing")))),
     _row("logfile", _TEXT, IMMUTABLE),
     _row("log-format", Choice(("legacy", "logfmt", "json")), known=IN_VALKEY),
     _row("log-timestamp-format", Choice(("legacy", "iso8601", "milliseconds")), known=IN_VALKEY),
@@ -294,7 +282,7 @@ TABLE: Final[tuple[Directive, ...]] = (
             )
         ),
     ),
-    _row("maxmemory-samples", PerDialect(changed_after_7_0(_POSITIVE, Number(1, 64)))),
+    _row("maxmemory-samples", PerDialect(_POSITIVE, IN_NEWER, Number(1, 64))),
     _row("maxmemory-eviction-tenacity", Number(0, 100)),
     _row("maxmemory-clients", Number(-100, LONG_MAX, Notation.MEMORY_OR_PERCENT)),
     _row("replica-ignore-maxmemory", _SWITCH, alias="slave-ignore-maxmemory"),
@@ -415,7 +403,7 @@ BY_NAME: Final[dict[bytes, Directive]] = {row.name.encode(): row for row in TABL
 }
 """The row of each name, old or new, in lower case."""
 
-LATER_NAMES: Final[dict[bytes, tuple[bytes, ByDialect[bool]]]] = {
+LATER_NAMES: Final[dict[bytes, tuple[bytes, Dialects]]] = {
     b"primaryauth": (b"masterauth", IN_VALKEY),
     b"primaryuser": (b"masteruser", IN_VALKEY),
     b"commandlog-execution-slower-than": (b"slowlog-log-slower-than", IN_VALKEY),
@@ -428,16 +416,13 @@ LATER_NAMES: Final[dict[bytes, tuple[bytes, ByDialect[bool]]]] = {
 """Further names of directives, and the dialects that have them."""
 BY_NAME.update({later: BY_NAME[name] for later, (name, _known) in LATER_NAMES.items()})
 
-_VALKEY_DEFAULTS: Final[dict[str, object]] = {
+VALKEY_DEFAULTS: Final[dict[str, object]] = {
     **dict.fromkeys(("lazyfree_lazy_eviction", "lazyfree_lazy_expire", "lazyfree_lazy_server_del"), True),
     **dict.fromkeys(("lazyfree_lazy_user_del", "lazyfree_lazy_user_flush", "replica_lazy_flush"), True),
     "hide_user_data_from_log": True,
     "repl_backlog_size": 10 * _MIB,
     "syslog_ident": "valkey",
 }
-OTHER_DEFAULTS: Final = changed_in_valkey({}, _VALKEY_DEFAULTS)
-"""The defaults that differ from those in Settings, by the name of the field."""
-ALSO_HIDDEN: Final = changed_after_7_0(frozenset[str](), frozenset({"aof-disable-auto-gc"}))
 
 RETIRED: Final = frozenset(
     (b"list-max-ziplist-entries", b"list-max-ziplist-value", b"lua-replicate-commands", b"events-per-io-thread")

@@ -16,7 +16,7 @@ from typing import Final
 
 import attrs
 
-from cluster.dialects.table import REDIS_7_0, SERVER_VERSION, changed_in_valkey
+from cluster.dialects.table import DIALECTS, REDIS_7_0, Dialect
 from cluster.errors import ConfigError
 from cluster.node.config.hidden_passwords import shown_line
 from cluster.resp.parser import split_inline
@@ -27,7 +27,6 @@ FILE_BYTES_MAX: Final = 64 << 20
 """The greatest size of a file, and of standard input. So an ``include`` of a device that never ends is refused."""
 _TRIMMED = b" \t\r\n"
 _READ_SIZE = 65_536
-_BEFORE_VERSION: Final = changed_in_valkey("Redis", "Version")
 
 
 @attrs.frozen(eq=False, repr=False)
@@ -62,16 +61,16 @@ def fatal(reason: str, line: ConfigLine | None = None) -> ConfigError:
     if line is not None:
         shown = decode_text(shown_line(line.text, line.arguments))
         where = f"Reading the configuration file, at line {line.number}\n>>> '{shown}'\n"
-    return ConfigError(f"{_heading(REDIS_7_0)}{where}{reason}")
+    return ConfigError(f"{_heading(DIALECTS[REDIS_7_0])}{where}{reason}")
 
 
-def with_version(error: ConfigError, dialect: str) -> ConfigError:
+def with_version(error: ConfigError, dialect: Dialect) -> ConfigError:
     """Return an error of :func:`fatal` with the version of a dialect, which is only known while the file is read."""
-    return ConfigError(str(error).replace(_heading(REDIS_7_0), _heading(dialect), 1))
+    return ConfigError(str(error).replace(_heading(DIALECTS[REDIS_7_0]), _heading(dialect), 1))
 
 
-def _heading(dialect: str) -> str:
-    return f"\n*** FATAL CONFIG FILE ERROR ({_BEFORE_VERSION[dialect]} {SERVER_VERSION[dialect]}) ***\n"
+def _heading(dialect: Dialect) -> str:
+    return f"\n*** FATAL CONFIG FILE ERROR ({dialect.word_before_version} {dialect.version}) ***\n"
 
 
 def has_wildcard(path: str) -> bool:

@@ -14,22 +14,12 @@ import os
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
-from cluster.dialects.table import IN_VALKEY
 from cluster.errors import LOADING, CommandError, ConfigError, reason_of
 from cluster.keyspace.glob import compile_glob, is_pattern
 from cluster.node.config import file as config_file
 from cluster.node.config.checks import check_whole
 from cluster.node.config.command_line import LaunchOptions, absolute_path
-from cluster.node.config.directives import (
-    ALSO_HIDDEN,
-    BY_NAME,
-    LATER_NAMES,
-    OTHER_DEFAULTS,
-    RETIRED,
-    TABLE,
-    Directive,
-    Flag,
-)
+from cluster.node.config.directives import BY_NAME, LATER_NAMES, RETIRED, TABLE, VALKEY_DEFAULTS, Directive, Flag
 from cluster.node.config.file import ConfigLine
 from cluster.node.config.rewrite import ConfText, replace_file
 from cluster.node.config.user_lines import UserLines
@@ -49,7 +39,6 @@ WRONG_NUMBER: Final = "wrong number of arguments"
 Listener = Callable[[], None]
 """A function that is called after a directive has changed. It may refuse by raising ConfigError, and must then have
 changed nothing."""
-_SORTS_NAMES: Final = IN_VALKEY
 
 
 class Config:
@@ -123,9 +112,9 @@ class Config:
         try:
             self._read_text(self._file_text(self.path) if self.path else b"", from_stdin, overrides)
         except ConfigError as error:
-            raise config_file.with_version(error, self.settings.compatible_with) from None
+            raise config_file.with_version(error, self.settings.dialect) from None
         self._user_lines = None
-        for attribute, default in OTHER_DEFAULTS.of(self.settings).items():
+        for attribute, default in (VALKEY_DEFAULTS if self.settings.dialect.has_valkey_defaults else {}).items():
             setattr(self._defaults, attribute, default)
             if attribute not in self._configured:
                 setattr(self.settings, attribute, default)
@@ -254,7 +243,7 @@ class Config:
         if row is None:
             return None
         known = LATER_NAMES[name][1] if name in LATER_NAMES else row.known
-        return row if known.of(self.settings) else None
+        return row if self.settings.compatible_with in known else None
 
     def _offered(self, name: bytes) -> Directive | None:
         """Return the row of a name in lower case that CONFIG SET takes although the dialect lacks it."""
@@ -312,11 +301,11 @@ class Config:
                 continue
             matches = compile_glob(pattern, ignore_case=True)
             for name, row in BY_NAME.items():
-                is_hidden = row.flags & Flag.HIDDEN or row.name in ALSO_HIDDEN.of(self.settings)
+                is_hidden = row.flags & Flag.HIDDEN or row.name == self.settings.dialect.hidden_directive
                 if not is_hidden and name not in found and self._known(name) and matches(name):
                     found[name] = name, row
         pairs = [(name, row.kind.show(getattr(self.settings, row.attribute))) for name, row in found.values()]
-        return sorted(pairs) if _SORTS_NAMES.of(self.settings) else pairs
+        return sorted(pairs) if self.settings.dialect.config_get_sorts else pairs
 
     # --- CONFIG SET ---------------------------------------------------------------------------------------------------
 
@@ -446,7 +435,7 @@ class Config:
         if row.name == "replicaof" and self.settings.cluster_enabled:
             return []  # In a cluster, nodes.conf names each replica's master.
         value, default = getattr(self.settings, row.attribute), getattr(self._defaults, row.attribute)
-        if (row.flags & Flag.OWN or not row.known.of(self.settings)) and value == default:
+        if (row.flags & Flag.OWN or self.settings.compatible_with not in row.known) and value == default:
             return []
         return row.kind.rewrite(row.name.encode(), value, default)
 

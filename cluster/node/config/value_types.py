@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.dialects.table import REDIS_7_0, ByDialect
+from cluster.dialects.table import Dialects
 from cluster.errors import ConfigError
 from cluster.resp.parser import parse_length
 from cluster.resp.quoting import quote
@@ -264,17 +264,21 @@ class Choices(Kind):
 class PerDialect(Kind):
     """A single value whose words or bounds depend on the dialect."""
 
-    kinds: ByDialect[Kind]
+    usual: Kind
+    dialects: Dialects
+    other: Kind
+    """The kind in ``dialects``."""
 
     @property
     def label(self) -> str:
-        return self.kinds[REDIS_7_0].label
+        return self.usual.label
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> Any:
-        return self.kinds.of(settings).parse(arguments, settings, current)
+        kind = self.other if settings.compatible_with in self.dialects else self.usual
+        return kind.parse(arguments, settings, current)
 
     def show(self, value: Any) -> bytes:
-        return self.kinds[REDIS_7_0].show(value)
+        return self.usual.show(value)
 
 
 class ChoicesPerDialect(PerDialect):

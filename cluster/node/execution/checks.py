@@ -11,7 +11,6 @@ import os
 from typing import TYPE_CHECKING, Final
 
 from cluster import errors
-from cluster.dialects.table import changed_in_valkey
 from cluster.dialects.wording import reworded
 from cluster.errors import CommandError
 from cluster.node.clients.expulsion import drop_http_client
@@ -34,9 +33,6 @@ if TYPE_CHECKING:
 _NO_FLAGS: Final = 0
 _UNKNOWN_ARGUMENTS_BYTES: Final = 128
 DISK_ERROR_LOG_INTERVAL_MS: Final = 10_000
-_NOT_IN_TRANSACTION: Final = changed_in_valkey(
-    b"ERR Command not allowed inside a transaction", b"ERR Command '{name}' not allowed inside a transaction"
-)
 
 
 class Redirected(CommandError):
@@ -116,7 +112,7 @@ class CommandChecks:
         if not client.authenticated and not flags & Flag.NO_AUTH and not server.acl.default.needs_no_password:
             raise self._rejected(row, errors.NOAUTH)
         if transaction is not None and flags & Flag.NO_MULTI:
-            raise self._rejected(row, _NOT_IN_TRANSACTION.of(server.settings).replace(b"{name}", row.name))
+            raise self._rejected(row, server.settings.dialect.not_in_transaction.replace(b"{name}", row.name))
         self._check_permission(client, row, argv)
         if (server.pauses.paused_slots or server.pauses.closed_slots) and client.replica is None and not obeys:
             if self._waits_for_move(client, row, argv):

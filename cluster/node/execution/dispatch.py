@@ -12,7 +12,6 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
-from cluster.dialects.table import IN_NEWER
 from cluster.errors import CommandError
 from cluster.housekeeping import attempt
 from cluster.native.kernel import share_names
@@ -33,10 +32,6 @@ if TYPE_CHECKING:
 _ALL_SLOTS: Final = b"\x01" * SLOT_COUNT
 _SLOW_NS: Final = 1_000_000
 """No threshold of LATENCY or the slow log is below a millisecond while the fast path is open: see fast_path.py."""
-_REPLIES_FIRST: Final = IN_NEWER
-"""Whether the messages that a command causes for its own client follow its reply."""
-_LIMITS_WHOLE_INPUT: Final = IN_NEWER
-"""Whether client-query-buffer-limit counts the queue of MULTI, and the read that completes a request."""
 
 
 class Dispatcher:
@@ -55,8 +50,8 @@ class Dispatcher:
         self._restricted_slots = 0
         self._depth = 0
         self._checks = CommandChecks(server)
-        self.replies_first = _REPLIES_FIRST.of(server.settings)
-        self._limits_whole_input = _LIMITS_WHOLE_INPUT.of(server.settings)
+        self.replies_first = server.settings.dialect.replies_first
+        self._limits_whole_input = server.settings.dialect.limits_whole_input
 
     @property
     def is_in_transaction(self) -> bool:

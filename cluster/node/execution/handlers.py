@@ -13,7 +13,6 @@ import time
 import traceback
 from typing import TYPE_CHECKING, Final
 
-from cluster.dialects.table import IN_NEWER
 from cluster.dialects.wording import reworded
 from cluster.errors import CommandError
 from cluster.keyspace.reclaim import RECLAIMER
@@ -27,8 +26,6 @@ if TYPE_CHECKING:
 
 INTERNAL_ERROR: Final = error(b"ERR internal error, see the server's log")
 """The reply after a handler raised anything but CommandError. Callers recognize this object by its identity."""
-_COUNTS_AFTER_WAIT: Final = IN_NEWER
-"""Whether the statistics and the slow log get a blocked command only when its wait ends."""
 _WAITING: Final = RECLAIMER.queue
 _ABANDONED: Final = ABANDONED
 """Each write looks at both, which is faster than asking RECLAIMER."""
@@ -72,7 +69,7 @@ class Handlers:
         blocked = session.blocked
         if blocked is None:
             session.commands_run += 1
-        if blocked is not None and blocked.kind in CLIENT_UNBLOCK_KINDS and _COUNTS_AFTER_WAIT.of(server.settings):
+        if blocked is not None and blocked.kind in CLIENT_UNBLOCK_KINDS and server.settings.dialect.counts_after_wait:
             blocked.uncounted = row, elapsed_ns
         else:
             self.count(row, elapsed_ns)
@@ -136,7 +133,7 @@ class Handlers:
         """Record a command that took long enough for LATENCY, the slow log, or both."""
         server = self._server
         server.latency.note(b"fast-command" if row.flags & Flag.FAST else b"command", elapsed_us)
-        if session.blocked is not None and _COUNTS_AFTER_WAIT.of(server.settings):
+        if session.blocked is not None and server.settings.dialect.counts_after_wait:
             return
         threshold_us = server.settings.slowlog_log_slower_than
         if elapsed_us >= threshold_us >= 0 and not row.flags & Flag.SKIP_SLOWLOG and row.name != b"exec":

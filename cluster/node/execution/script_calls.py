@@ -14,7 +14,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster import clock, errors
-from cluster.dialects.table import IN_REDIS_7, IN_VALKEY, ByDialect
 from cluster.keyspace.effects import FileOnly, ReplicasOnly
 from cluster.node.execution.checks import disk_error, routing_policy
 from cluster.node.execution.open_slots import route_in_script
@@ -33,8 +32,6 @@ if TYPE_CHECKING:
 
 TO_FILE: Final = 1
 TO_ALL: Final = 3
-_NAMES_SUBCOMMAND: Final = IN_VALKEY
-_TRACKS_DECLARED_KEYS: Final = IN_REDIS_7
 
 
 class ScriptRun:
@@ -166,7 +163,7 @@ class ScriptCalls:
         server = self._server
         row = server.commands.resolve(argv)
         if row is None:
-            if _NAMES_SUBCOMMAND.of(server.settings) and server.commands.find(argv[0]) is not None:
+            if server.settings.dialect.scripts_name_unknown_subcommand and server.commands.find(argv[0]) is not None:
                 raise self._refused(None, errors.unknown_subcommand(argv[0], argv[1]).message)
             raise self._refused(None, b"ERR Unknown Redis command called from script")
         if not row.accepts(len(argv)) or row.handler is None:
@@ -266,7 +263,10 @@ class ScriptCalls:
         slot = key_slot(keys[0])
         if outcome is not Serve.HERE or server.pauses.closed_slots >> slot & 1:
             raise self._refused(
-                row, _CLUSTER_REFUSALS.of(server.settings).get(outcome, _NOT_LOCAL).replace(b"{name}", row.name)
+                row,
+                (_IN_DETAIL if server.settings.dialect.scripts_explain_cluster_refusals else _WHILE_DOWN)
+                .get(outcome, _NOT_LOCAL)
+                .replace(b"{name}", row.name),
             )
         is_held = server.pauses.holds_slots and server.pauses.holds_write_to({slot})
         if is_held and row.is_write:  # The key is undeclared, and MIGRATE could delete it after this write.
@@ -295,7 +295,7 @@ class ScriptCalls:
     def _remember_keys(self, run: ScriptRun, called: Command, argv: list[bytes]) -> None:
         """Track the keys that a script reads: its caller may cache the result. Redis 7.0 tracks the declared keys."""
         self._server.tracking.remember_keys(run.caller, called, argv)
-        if not _TRACKS_DECLARED_KEYS.of(self._server.settings):
+        if not self._server.settings.dialect.tracks_declared_keys:
             return
         row = self._server.commands.find(run.argv[0])
         if row is not None:
@@ -318,4 +318,3 @@ _IN_DETAIL: Final[dict[Any, bytes]] = {
     ),
     Refusal.SLOT_NOT_SERVED: b"ERR Script attempted to access a slot not served",
 }
-_CLUSTER_REFUSALS: Final = ByDialect(redis_7_0=_WHILE_DOWN, redis_8_0=_IN_DETAIL, valkey_9_1=_WHILE_DOWN)

@@ -19,12 +19,11 @@ from typing import TYPE_CHECKING, Any, Final
 import attrs
 
 from cluster import clock, errors
-from cluster.dialects.table import changed_after_7_0, changed_in_valkey
 from cluster.errors import CommandError
 from cluster.node.execution.script_calls import ScriptCalls, ScriptRun
 from cluster.node.execution.script_checks import ScriptCommandFlags, check_declared, flags_of_script, is_stale
 from cluster.node.execution.script_debugging import ScriptDebugging
-from cluster.resp.encode import ENCODERS, ONE, bulk, error, integer
+from cluster.resp.encode import ONE, bulk, encoders_of, error, integer
 from cluster.scripting.api import sha1_hex
 from cluster.scripting.engine import (
     MISSING,
@@ -52,14 +51,6 @@ _ENTRY_BYTES: Final = 160
 _INT64_MIN: Final = -(1 << 63)
 _UNDECLARED: Final = int(ScriptFlag.COMPATIBLE)
 _LOG_LEVELS: Final = ("debug", "verbose", "notice", "warning")
-_ERROR_PLACE: Final = changed_in_valkey(
-    b" script: %(name)b, on %(source)b:%(line)b.", b" script: on %(source)b:%(line)b."
-)
-_ODD_FAILURE: Final = changed_in_valkey(
-    b"ERR Error running script %(name)b, %(text)b", b"ERR Error running script, %(text)b"
-)
-_EVAL_SCRIPTS_MAX: Final = changed_after_7_0(0, 500)
-"""The most scripts of EVAL in the cache; 0: no limit. Scripts of SCRIPT LOAD always stay."""
 
 
 @attrs.frozen(eq=False)
@@ -86,7 +77,7 @@ class Scripting:
         """The cached scripts by their source: this lookup is faster than computing the SHA1."""
         self._evictable: OrderedDict[bytes, None] = OrderedDict()
         """The SHA1s of the scripts that may leave the cache, the least recently used first."""
-        self._encoders = ENCODERS.of(server.settings)
+        self._encoders = encoders_of(server.settings.dialect)
         self._script_flags: dict[tuple[bytes, int], ScriptCommandFlags] = {}
         self._calls = ScriptCalls(server)
         self.call = self._calls.call
@@ -127,7 +118,7 @@ class Scripting:
                 self._evictable.pop(script.sha, None)
             return script
         try:
-            flags, header_size = read_script_header(body, self._server.settings.compatible_with)
+            flags, header_size = read_script_header(body, self._server.settings.dialect)
             function = self.engine.compile(body[header_size:], "@user_script")
         except HeaderError as problem:
             raise CommandError(b"ERR " + problem.message) from None
@@ -138,7 +129,7 @@ class Scripting:
         sha = sha1_hex(body)
         script = self.cache[sha] = self._scripts[body] = CachedScript(sha, body, flags, function)
         self._cached_bytes += len(body) + _ENTRY_BYTES
-        if for_eval and (most := _EVAL_SCRIPTS_MAX.of(self._server.settings)):
+        if for_eval and (most := self._server.settings.dialect.eval_scripts_max):
             self._evictable[sha] = None
             if len(self._evictable) > most:
                 oldest, _ = self._evictable.popitem(last=False)
@@ -185,7 +176,7 @@ class Scripting:
             declared = None if script is None else script.flags
         elif argv[1].startswith(b"#!"):
             try:
-                declared = read_script_header(argv[1], self._server.settings.compatible_with)[0]
+                declared = read_script_header(argv[1], self._server.settings.dialect)[0]
             except HeaderError:
                 pass
         if declared is None:
@@ -286,12 +277,12 @@ class Scripting:
                 return encoded
             case FailedOddly(message):
                 return self._refusal(
-                    _ODD_FAILURE.of(self._server.settings) % {b"name": run.name, b"text": message[:100]}
+                    self._server.settings.dialect.odd_script_failure % {b"name": run.name, b"text": message[:100]}
                 )
             case Failed(message, source, line, is_counted):
                 text = errors.quoted(message) if message is not None else b"ERR unknown error"
                 if source is not None and line is not None:
-                    text += _ERROR_PLACE.of(self._server.settings) % {
+                    text += self._server.settings.dialect.script_error_place % {
                         b"name": run.name,
                         b"source": source,
                         b"line": line,

@@ -3,20 +3,16 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import attrs
 
-from cluster.dialects.table import IN_NEWER
 from cluster.keyspace.database import ENTRY_BYTES, EXPIRY_BYTES
 from cluster.system import resident_bytes
 
 if TYPE_CHECKING:
     from cluster.keyspace.database import Database
     from cluster.node.server import Server
-
-_SHOWS_EMPTIED: Final = IN_NEWER
-"""True if MEMORY STATS has a database that has lost its keys in another way than by a flush."""
 
 
 def total_system_bytes() -> int:
@@ -149,7 +145,9 @@ def overview(server: Server) -> MemoryOverview:
 
 
 def _has_tables(server: Server, database: Database) -> bool:
-    return bool(len(database)) or (database.index in server.keyspace.used and _SHOWS_EMPTIED.of(server.settings))
+    return bool(len(database)) or (
+        database.index in server.keyspace.used and server.settings.dialect.shows_emptied_databases
+    )
 
 
 def _tables(database: Database) -> DatabaseOverhead:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from cluster.dialects.table import ByDialect
 from cluster.keyspace.reclaim import RECLAIMER
 
 if TYPE_CHECKING:
@@ -36,9 +35,9 @@ def _count_together(server: Server, code: bytes, is_of_script: bool) -> bytes | 
     return b"ERRORSTATS_OVERFLOW" if is_of_script else code
 
 
-_ABOVE_LIMIT: Final = ByDialect(redis_7_0=_leave_out, redis_8_0=_stop_counting, valkey_9_1=_count_together)
+_ABOVE_LIMIT: Final = {"left out": _leave_out, "stop the counting": _stop_counting, "counted together": _count_together}
 
 
 def code_above_limit(server: Server, code: bytes, is_of_script: bool) -> bytes | None:
     """Return the code under which an error with a new code counts while the table is full; None for no code."""
-    return _ABOVE_LIMIT.of(server.settings)(server, code, is_of_script)
+    return _ABOVE_LIMIT[server.settings.dialect.errors_above_limit](server, code, is_of_script)

@@ -18,15 +18,7 @@ from cluster import __version__, clock, system
 from cluster.acl.checks import Reason
 from cluster.commands.management.cluster_reports import info_lines
 from cluster.commands.management.latency import percentile_us
-from cluster.dialects.table import (
-    IN_NEWER,
-    IN_REDIS,
-    IN_REDIS_8,
-    IN_VALKEY,
-    REPORTED_REDIS_VERSION,
-    SERVER_VERSION,
-    ByDialect,
-)
+from cluster.dialects.table import IN_NEWER, IN_REDIS, IN_REDIS_8, IN_VALKEY, Dialects
 from cluster.dialects.wording import calls_itself_valkey
 from cluster.keyspace.field_expiry import expiring_hashes
 from cluster.keyspace.reclaim import RECLAIMER
@@ -58,7 +50,7 @@ _OF_VALKEY = """
     io_threaded_total_prefetch_batches io_threaded_total_prefetch_entries acl_access_denied_tls_cert
     acl_access_denied_db sentinel_total_tilt used_active_time_main_thread
 """
-_SHOWN: dict[str, ByDialect[bool]] = {
+_SHOWN: dict[str, Dialects] = {
     **dict.fromkeys(_OF_BOTH_NEWER.split(), IN_NEWER),
     **dict.fromkeys((*_OF_VALKEY.split(), "Cluster Info"), IN_VALKEY),
     **dict.fromkeys(("mem_replica_full_sync_buffer", "Threads"), IN_REDIS_8),
@@ -67,12 +59,11 @@ _SHOWN: dict[str, ByDialect[bool]] = {
     "expired_fields": IN_VALKEY,
 }
 """The fields and sections that only some dialects have."""
-_EXPIRING_HASHES = ByDialect(redis_7_0="", redis_8_0=",subexpiry={}", valkey_9_1=",keys_with_volatile_items={}")
 
 
 def is_shown(name: str, server: Server) -> bool:
     """Return whether the server's dialect has a field, or the section of this title."""
-    return name not in _SHOWN or _SHOWN[name].of(server.settings)
+    return name not in _SHOWN or server.settings.compatible_with in _SHOWN[name]
 
 
 def human(size: int) -> str:
@@ -88,9 +79,9 @@ def human(size: int) -> str:
 def _server(server: Server) -> Iterator[Field]:
     uptime = (clock.monotonic_ms() - server.started_ms) // 1000
     settings = server.settings
-    yield "redis_version", REPORTED_REDIS_VERSION.of(settings)
+    yield "redis_version", settings.dialect.redis_version
     yield "server_name", "valkey"
-    yield "valkey_version", SERVER_VERSION.of(settings)
+    yield "valkey_version", settings.dialect.version
     yield "valkey_release_stage", "ga"
     yield "redis_git_sha1", "00000000"
     yield "redis_git_dirty", 0
@@ -422,7 +413,7 @@ def _cluster(server: Server) -> Iterator[Field]:
 
 
 def _cluster_info(server: Server) -> Iterator[Field]:
-    for line in info_lines(server.cluster, server.settings.compatible_with) if server.cluster is not None else ():
+    for line in info_lines(server.cluster, server.settings.dialect) if server.cluster is not None else ():
         field, _, value = line.partition(":")
         yield field, value
 
@@ -433,7 +424,10 @@ def _keyspace(server: Server) -> Iterator[Field]:
         if count:
             expiring = server.keyspace.hidden.count_visible_expiring(database.table)
             counts = f"keys={count},expires={expiring},avg_ttl={database.avg_ttl_ms}"
-            yield f"db{database.index}", counts + _EXPIRING_HASHES.of(server.settings).format(expiring_hashes(database))
+            yield (
+                f"db{database.index}",
+                counts + server.settings.dialect.expiring_hashes_field.format(expiring_hashes(database)),
+            )
 
 
 def _debug(server: Server) -> Iterator[Field]:

@@ -19,7 +19,6 @@ from collections.abc import Callable
 from typing import Final, NoReturn
 
 from cluster import REDIS_VERSION, clock
-from cluster.dialects.table import REPORTED_REDIS_VERSION, SERVER_NAME, SERVER_VERSION
 from cluster.node.monitoring.log_wording import reworded_line
 from cluster.settings import Settings, decode_text, encode_text
 
@@ -105,12 +104,12 @@ class Log:
     @property
     def redis_version(self) -> str:
         """The version that INFO reports."""
-        return REPORTED_REDIS_VERSION.of(self._settings)
+        return self._settings.dialect.redis_version
 
     @property
     def name_and_version(self) -> str:
         """The server of the dialect and its version, as the second line of a start names them."""
-        return f"{SERVER_NAME.of(self._settings).title()} version={SERVER_VERSION.of(self._settings)}"
+        return f"{self._settings.dialect.server_name.title()} version={self._settings.dialect.version}"
 
     def raw(self, text: str) -> None:
         """Log several lines without a prefix, at level notice, such as the logo."""

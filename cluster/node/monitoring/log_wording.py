@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from cluster.dialects.table import changed_in_valkey
 from cluster.settings import Settings
 
 _WORDS: Final = {"master": "primary", "Master": "Primary", "MASTER": "PRIMARY", "Redis": "Valkey", "redis": "valkey"}
@@ -106,10 +105,6 @@ def _with_other_words(text: str) -> str:
     return _WORD.sub(lambda word: _WORDS[word[0]], text)
 
 
-_REWORD: Final = changed_in_valkey(None, _in_valkeys_words)
-
-
 def reworded_line(line: str, settings: Settings) -> str:
     """Return a log line of Redis 7.0 in the words of the node's dialect."""
-    reword = _REWORD.of(settings)
-    return line if reword is None else reword(line)
+    return _in_valkeys_words(line) if settings.dialect.has_valkey_words else line

@@ -8,15 +8,12 @@ from typing import TYPE_CHECKING
 import attrs
 
 from cluster import clock
-from cluster.dialects.table import IN_REDIS_7, IN_VALKEY
 
 if TYPE_CHECKING:
     from cluster.sessions.session import Session
 
 ARGUMENTS_MAX = 32  # SLOWLOG_ENTRY_MAX_ARGC
 ARGUMENT_BYTES_MAX = 128  # SLOWLOG_ENTRY_MAX_STRING
-_USES_IDS_WHILE_OFF = IN_REDIS_7
-_NAMES_CALLER_OF_SCRIPT = IN_VALKEY
 _NO_ADDRESS = "?:0"
 """The address in the entry of a command that a script calls. The script's own entry has its client's address."""
 
@@ -51,10 +48,10 @@ class SlowLog:
 
     def add(self, client: Session, argv: list[bytes], amount: int) -> None:
         """Add a request of ``client``."""
-        if not self.max_entries and not _USES_IDS_WHILE_OFF.of(client.server.settings):
+        if not self.max_entries and not client.server.settings.dialect.slowlog_uses_ids_while_off:
             return
         run = client.server.scripting.current if client.is_script else None
-        if run is not None and _NAMES_CALLER_OF_SCRIPT.of(client.server.settings):
+        if run is not None and client.server.settings.dialect.slowlog_names_script_caller:
             client = run.caller
         address = _NO_ADDRESS if client.is_script else client.address
         entry = SlowEntry(self._next_id, clock.unix_ms() // 1000, amount, shortened(argv), address, client.name)

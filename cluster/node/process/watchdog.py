@@ -14,15 +14,10 @@ import contextlib
 import signal
 import traceback
 from types import FrameType
-from typing import TYPE_CHECKING, Final
-
-from cluster.dialects.table import IN_NEWER
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
-
-_REPORTS_ON_REQUEST: Final = IN_NEWER
-"""Whether an operator gets a stack trace by sending SIGALRM, also without the watchdog."""
 
 
 class Watchdog:
@@ -40,7 +35,7 @@ class Watchdog:
             self._set_alarm(settings.watchdog_period)
         else:
             self.stop()
-            if _REPORTS_ON_REQUEST.of(settings):
+            if settings.dialect.reports_stack_on_sigalrm:
                 signal.signal(signal.SIGALRM, self._expired)
 
     def stop(self) -> None:
@@ -63,7 +58,7 @@ class Watchdog:
         say = self._server.log.from_handler
         settings = self._server.settings
         has_expired = settings.watchdog_period and not signal.getitimer(signal.ITIMER_REAL)[0]
-        is_sent = _REPORTS_ON_REQUEST.of(settings) and not has_expired
+        is_sent = settings.dialect.reports_stack_on_sigalrm and not has_expired
         say("Received SIGALRM" if is_sent else "--- WATCHDOG TIMER EXPIRED ---")
         for entry in traceback.format_stack(frame):
             for line in entry.rstrip().splitlines():

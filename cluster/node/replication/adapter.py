@@ -11,13 +11,12 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Final, assert_never
+from typing import TYPE_CHECKING, Any, assert_never
 
 import attrs
 
 from cluster import clock
 from cluster.dialects.families import Family
-from cluster.dialects.table import IN_VALKEY
 from cluster.gossip import open_slots
 from cluster.node.replication.master_link import ReplicaLink
 from cluster.node.replication.replaced_data import save_replaced_data
@@ -60,8 +59,6 @@ if TYPE_CHECKING:
 
 _FOREVER_MS = 1 << 60
 _SENTINELS_CHANNEL = b"__sentinel__:hello"
-
-_REPLICATES_SETSLOT: Final = IN_VALKEY
 
 
 class ReplicationAdapter:
@@ -177,7 +174,7 @@ class ReplicationAdapter:
         server = self._server
         cluster, info = server.cluster, order.info
         if cluster is not None and not cluster.durable_members:
-            field = OPEN_SLOTS_FIELD if _REPLICATES_SETSLOT.of(server.settings) else NOTED_SLOTS_FIELD
+            field = OPEN_SLOTS_FIELD if server.settings.dialect.replicates_setslot else NOTED_SLOTS_FIELD
             info = attrs.evolve(info, open_slots=open_slots.encode(cluster), open_slots_field=field)
         if order.is_streamed:
             started = server.saving.start_stream_snapshot(info, order.replicas, order.requirement)

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from cluster import clock
 from cluster.commands.management.server import shutdown
-from cluster.dialects.table import IN_NEWER
 from cluster.errors import CommandError
 from cluster.keyspace.glob import matches
 from cluster.node.monitoring.info import is_shown
@@ -36,7 +35,6 @@ T = TypeVar("T")
 INFO_SECTIONS: Final = (b"server", b"clients", b"cpu", b"stats")
 """The sections that INFO of a Sentinel shares with a node's."""
 _NOT_SAVED: Final = b"ERR Failed to save config file. Check server logs."
-_CONFIG_TAKES_MANY: Final = IN_NEWER
 
 
 class SentinelCommands:
@@ -269,7 +267,7 @@ class SentinelCommands:
         return self._operate_and_save(lambda operations: operations.set_options(decode_text(argv[2]), words))
 
     def config(self, client: Session, argv: list[bytes]) -> bytes:
-        if _CONFIG_TAKES_MANY.of(client.server.settings):
+        if client.server.settings.dialect.sentinel_config_takes_many:
             return self._config_of_many(client, argv)
         word = argv[2].lower()
         if word == b"set" and len(argv) == 5:

@@ -60,7 +60,7 @@ def row_text(row: Directive, meaning: str) -> str:
     may_set = "no" if row.flags & Flag.IMMUTABLE else "protected" if row.flags & Flag.PROTECTED else "yes"
     alias = f"<br>`{row.alias}`" if row.alias else ""
     alias += "".join(f"<br>`{later.decode()}`" for later, (name, _) in LATER_NAMES.items() if name == row.name.encode())
-    known = [dialect for dialect in DIALECTS if row.known[dialect]]
+    known = [dialect for dialect in DIALECTS if dialect in row.known]
     if len(known) < len(DIALECTS):
         meaning += f" ({', '.join(known)})"
     meaning = re.sub(r"[\w-]+\.md", r"[\g<0>](\g<0>)", meaning)
@@ -114,7 +114,7 @@ def test_the_document_lists_the_table_as_it_is() -> None:
 def test_every_field_has_a_meaning() -> None:
     described = [field for _, fields in fields_by_heading() for field, _ in fields]
 
-    assert described == [field.name for field in attrs.fields(Settings)]
+    assert described == [field.name for field in attrs.fields(Settings) if field.init]
 
 
 def test_what_is_said_to_work_is_read_somewhere() -> None:

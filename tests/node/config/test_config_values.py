@@ -231,7 +231,7 @@ def test_only_changed_buffer_limits_are_forced_into_the_file() -> None:
 
 
 def test_every_row_is_a_field_and_every_field_a_row() -> None:
-    fields = {field.name for field in attrs.fields(Settings)}
+    fields = {field.name for field in attrs.fields(Settings) if field.init}
 
     assert len(BY_NAME) == len(TABLE) + len(LATER_NAMES) + sum(bool(row.alias) for row in TABLE)
     assert {row.attribute for row in TABLE} == fields - {"user", "rename_command", "loadmodule"}

@@ -5,11 +5,11 @@ from __future__ import annotations
 from types import TracebackType
 from typing import Any, Self
 
-from cluster.dialects.table import REDIS_7_0, ByDialect
+from cluster.dialects.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
 from tests.support.servers import Kind, OurNode, Server, make_server
 from tests.support.waiting import eventually
 
-REAL_KIND = ByDialect[Kind](redis_7_0="real", redis_8_0="redis-8.0", valkey_9_1="valkey-9.1")
+REAL_KIND: dict[str, Kind] = {REDIS_7_0: "real", REDIS_8_0: "redis-8.0", VALKEY_9_1: "valkey-9.1"}
 
 
 def both_servers(dialect: str, **directives: Any) -> list[Server]:
