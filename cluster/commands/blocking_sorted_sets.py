@@ -30,7 +30,9 @@ def _run(client: Session, keys: list[bytes], deadline_ms: int | None, take: _Tak
     if not may_block(client):
         return client.encoder.null_array
 
-    def serve(key: bytes, value: SortedSetValue) -> bytes:
+    def serve(key: bytes, _value: object) -> bytes:
+        value = checked_sorted_set(db.lookup_for_write(key))
+        assert value is not None
         reply, effect = take(key, value)
         db.keyspace.propagate(db.index, effect)
         return reply

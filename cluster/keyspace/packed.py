@@ -37,6 +37,14 @@ INTSET: Final = 11
 HASH: Final = 4
 COMPACT_HASH: Final = 16
 SORTED_SET: Final = 17
+_CLASSES: Final[dict[int, type]] = {
+    LIST: ListValue,
+    SET: SetValue,
+    INTSET: SetValue,
+    HASH: HashValue,
+    COMPACT_HASH: HashValue,
+    SORTED_SET: SortedSetValue,
+}
 
 KERNEL: Any = kernel if kernel.IS_COMPILED else None
 
@@ -64,6 +72,11 @@ def pack(value: Any) -> PackedValue | None:
     flag = IS_COMPACT if code not in (SET, HASH) else IS_LISTPACK if code == SET and value.is_listpack else 0
     packed: PackedValue | None = KERNEL.pack_entries(code | flag, entries)
     return packed
+
+
+def class_of(value: object) -> type:
+    """Return the class of a value, or the class that a packed value has when it is unpacked."""
+    return _CLASSES[value[0] & CODE_MASK] if isinstance(value, PackedValue) else type(value)
 
 
 def unpack(packed: PackedValue) -> Any:

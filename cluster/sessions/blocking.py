@@ -16,13 +16,12 @@ import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
-import attrs
-
 from cluster import clock
-from cluster.errors import WRONGTYPE, CommandError
+from cluster.errors import CommandError
 from cluster.housekeeping import attempt
 from cluster.keyspace.database import Database
 from cluster.keyspace.long_double import parse_long_double, round_to_mantissa
+from cluster.keyspace.packed import class_of
 from cluster.keyspace.strings import INT64_MAX
 from cluster.resp.encode import error
 from cluster.sessions.arguments import parse_integer
@@ -38,27 +37,39 @@ if TYPE_CHECKING:
 _BAD_TIMEOUT: Final = b"ERR timeout is not a float or out of range"
 
 
-@attrs.define(eq=False)
 class KeyWaiter:
     """A client blocked on any of ``keys``.
 
-    ``serve(key, value)`` is called when a key holds a value of ``value_type``. It executes the command, adds the
-    commands to replicate to the keyspace's effects, and returns the reply. It returns None if the client stays blocked.
-    A CommandError that it raises becomes the reply.
+    ``serve(key, value)`` is called when a key holds a value of ``value_type``, which may be packed. It executes the
+    command, adds the commands to replicate to the keyspace's effects, and returns the reply. It returns None if the
+    client stays blocked. A CommandError that it raises becomes the reply.
     """
 
-    client: Session
-    database: Database
-    kind: str
-    """One of the CLIENT_UNBLOCK_KINDS kinds of :class:`BlockedState`."""
-    keys: tuple[bytes, ...]
-    value_type: type
-    serve: Callable[[bytes, Any], bytes | None]
-    is_write: bool = True
-    if_gone: Callable[[bytes, bool], bytes] | None = None
-    """Returns the error when a key no longer has ``value_type``, given whether it exists; None: the client waits on."""
-    destination: bytes | None = None
-    """A further key to which ``serve`` writes."""
+    def __init__(
+        self,
+        client: Session,
+        database: Database,
+        kind: str,
+        keys: tuple[bytes, ...],
+        value_type: type,
+        serve: Callable[[bytes, Any], bytes | None],
+        *,
+        is_write: bool = True,
+        if_gone: Callable[[bytes, bool], bytes] | None = None,
+        destination: bytes | None = None,
+    ) -> None:
+        self.client = client
+        self.database = database
+        self.kind = kind
+        """One of the CLIENT_UNBLOCK_KINDS kinds of :class:`BlockedState`."""
+        self.keys = keys
+        self.value_type = value_type
+        self.serve = serve
+        self.is_write = is_write
+        self.if_gone = if_gone
+        """Returns the error when a key no longer has ``value_type``, given whether it exists. None: wait on."""
+        self.destination = destination
+        """A further key to which ``serve`` writes."""
 
 
 class Pop:
@@ -84,8 +95,8 @@ class BlockingTable:
         self._keyspace = server.keyspace
         self._end_unit = end_unit
         self.waiters: dict[tuple[int, bytes], dict[KeyWaiter, None]] = {}
-        self._attached = 0
-        """Number of waiters that have ``if_gone`` set."""
+        self._attached: dict[tuple[int, bytes], int] = {}
+        """The number of waiters that have ``if_gone`` set, for the keys that have some."""
         self._routing_version = -1
         self.ready: dict[tuple[int, bytes], None] = {}
         """Keys that :meth:`serve` must check, in the order of their first change. This object is never replaced."""
@@ -98,10 +109,13 @@ class BlockingTable:
     def wait(self, waiter: KeyWaiter, deadline_ms: int | None) -> None:
         """Block the client until one of its keys has data or ``deadline_ms`` (None: never) has passed."""
         client = waiter.client
+        if not self.waiters:
+            self._keyspace.observe(self.key_changed)
         for key in waiter.keys:
-            self.waiters.setdefault((waiter.database.index, key), {})[waiter] = None
-        self._attached += waiter.if_gone is not None
-        self._keyspace.observe(self.key_changed)
+            place = (waiter.database.index, key)
+            self.waiters.setdefault(place, {})[waiter] = None
+            if waiter.if_gone is not None:
+                self._attached[place] = self._attached.get(place, 0) + 1
         client.asking = False  # ASKING applies to one command only.
         self._server.sessions.block(
             client,
@@ -115,13 +129,14 @@ class BlockingTable:
         )
 
     def _remove(self, waiter: KeyWaiter) -> None:
-        self._attached -= waiter.if_gone is not None
         for key in waiter.keys:
             place = (waiter.database.index, key)
             queue = self.waiters.get(place)
-            if queue is None:
+            if queue is None or waiter not in queue:
                 continue
-            queue.pop(waiter, None)
+            del queue[waiter]
+            if waiter.if_gone is not None and (others := self._attached.pop(place) - 1):
+                self._attached[place] = others
             if not queue:
                 del self.waiters[place]
         if not self.waiters:
@@ -156,7 +171,7 @@ class BlockingTable:
     def contents_replaced(self, database: Database) -> None:
         """Check all awaited keys of a database again after SWAPDB or FLUSHALL, which change many keys at once."""
         for index, key in self.waiters:
-            if index == database.index and (self._attached or key in database.table):
+            if index == database.index and ((index, key) in self._attached or key in database.table):
                 self.ready[index, key] = None
 
     def serve(self) -> None:
@@ -170,40 +185,46 @@ class BlockingTable:
                 self._serve_key(*place)
 
     def _serve_key(self, index: int, key: bytes) -> None:
-        database = self._keyspace.databases[index]
-        slot = key_slot(key)
+        database, queue = self._keyspace.databases[index], self.waiters[index, key]
         is_left = database.is_expired(key) and self._server.settings.dialect.wake_leaves_expired_key
-        value = None if is_left else database.lookup_for_write(key)
-        for waiter in list(self.waiters[index, key]):
-            if value is None:
-                break
-            if type(value) is not waiter.value_type:
-                continue
-            tracking = self._server.tracking
-            tracking.begin_command(waiter.client)
-            waiter.client.defers_messages = self._server.dispatcher.replies_first
-            try:
-                self._check_permission(waiter.client)
-                reply = waiter.serve(*self._source(waiter, key, value))
-            except CommandError as refusal:
-                reply = self._refuse(waiter, refusal.message)
-            self._finish_unit()
-            if reply is not None:
-                self._release(waiter, reply)
-                waiter.client.write_offset = self._server.replication.state.master_repl_offset
-                waiter.client.aof_position = self._server.aof.position
-            waiter.client.push_deferred()
-            tracking.end_command(waiter.client)
-            value = database.unpacked_value(key)
+        value = None if is_left else database.claim(key)
+        # Usually the first clients take all elements. A long queue is copied only if one of them stays blocked.
+        while value is not None and queue and self._serve_waiter(next(iter(queue)), key, value):
+            value = database.claim(key)
+        if value is not None and len(queue) > 1:
+            for waiter in list(queue)[1:]:
+                if self._serve_waiter(waiter, key, value) and (value := database.claim(key)) is None:
+                    break
         self._finish_unit()  # The lookup may have deleted an expired key.
-        if value is None and self._server.cluster is not None:
-            self._redirect_readers(self._server.cluster, index, key, slot)
-        if self._attached:
-            for waiter in list(self.waiters.get((index, key), ())):
+        if queue and value is None and self._server.cluster is not None:
+            self._redirect_readers(self._server.cluster, index, key, key_slot(key))
+        if (index, key) in self._attached:
+            for waiter in list(queue):
                 if waiter.if_gone is not None and type(value) is not waiter.value_type:
                     self._release(waiter, self._refuse(waiter, waiter.if_gone(key, value is not None)))
         if self._keyspace.unpacked:
             self._keyspace.pack()
+
+    def _serve_waiter(self, waiter: KeyWaiter, key: bytes, value: object) -> bool:
+        """Run the command of a blocked client if the value has its type. Return whether the client is unblocked."""
+        if class_of(value) is not waiter.value_type:
+            return False
+        server, client = self._server, waiter.client
+        server.tracking.begin_command(client)
+        client.defers_messages = server.dispatcher.replies_first
+        try:
+            self._check_permission(client)
+            reply = waiter.serve(self._source(waiter, key), value)
+        except CommandError as refusal:
+            reply = self._refuse(waiter, refusal.message)
+        self._finish_unit()
+        if reply is not None:
+            self._release(waiter, reply)
+            client.write_offset = server.replication.state.master_repl_offset
+            client.aof_position = server.aof.position
+        client.push_deferred()
+        server.tracking.end_command(client)
+        return reply is not None
 
     def _check_permission(self, client: Session) -> None:
         """Refuse the request of a blocked client whose user has lost the permission for it. Raises CommandError."""
@@ -218,16 +239,13 @@ class BlockingTable:
                 client.blocked.uncounted = None  # A rejected command is no call.
             raise CommandError(denial.reply_text())
 
-    def _source(self, waiter: KeyWaiter, key: bytes, value: Any) -> tuple[bytes, Any]:
-        """Return the key that serves a client which ``key`` has woken, and its value. Raises CommandError."""
+    def _source(self, waiter: KeyWaiter, key: bytes) -> bytes:
+        """Return the key that serves a client which ``key`` has woken. Its type may be wrong."""
         if waiter.kind != "stream" and self._server.settings.dialect.pops_from_first_key:
-            for earlier in waiter.keys[: waiter.keys.index(key)]:
-                found = waiter.database.lookup_for_write(earlier)
-                if type(found) is waiter.value_type:
-                    return earlier, found
-                if found is not None:
-                    raise CommandError(WRONGTYPE)
-        return key, value
+            for earlier in waiter.keys:
+                if earlier == key or waiter.database.claim(earlier) is not None:
+                    return earlier
+        return key
 
     def _refuse(self, waiter: KeyWaiter, message: bytes) -> bytes:
         """Count the failure of a blocked client's command and return the encoded error."""
