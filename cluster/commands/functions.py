@@ -38,8 +38,16 @@ def _require_data(client: Session) -> None:
 
 
 @command("fcall", Flag.MAY_REPLICATE, Flag.RUNS_SCRIPT)
-@command("fcall_ro", Flag.RUNS_SCRIPT)
 def fcall(client: Session, argv: list[bytes]) -> bytes:
+    return _fcall(client, argv, is_read_only=False)
+
+
+@command("fcall_ro", Flag.RUNS_SCRIPT)
+def fcall_ro(client: Session, argv: list[bytes]) -> bytes:
+    return _fcall(client, argv, is_read_only=True)
+
+
+def _fcall(client: Session, argv: list[bytes], *, is_read_only: bool) -> bytes:
     server = client.server
     if server.monitors:
         server.monitors.feed(client, argv)  # MONITOR shows FCALL before the commands of the function.
@@ -47,8 +55,7 @@ def fcall(client: Session, argv: list[bytes]) -> bytes:
     if function is None:
         raise CommandError(b"ERR Function not found")
     key_count = key_count_of(argv, b"ERR Bad number of keys provided")
-    reply: bytes = server.scripting.run_function(client, argv, key_count, function)
-    return reply
+    return server.scripting.run_function(client, argv, key_count, function, is_read_only=is_read_only)
 
 
 @command("function|load")

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from functools import partial
+from typing import Final
+
 from cluster import errors
 from cluster.errors import CommandError
 from cluster.keyspace.strings import parse_int64
@@ -11,8 +14,8 @@ from cluster.sessions.help import help_reply
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
 
-NO_SCRIPT = b"NOSCRIPT No matching script. Please use EVAL."
-SHA_DIGITS = 40
+NO_SCRIPT: Final = b"NOSCRIPT No matching script. Please use EVAL."
+SHA_DIGITS: Final = 40
 
 
 def key_count_of(argv: list[bytes], message: bytes | None = None) -> int:
@@ -32,27 +35,44 @@ def key_count_of(argv: list[bytes], message: bytes | None = None) -> int:
 
 
 @command("eval", Flag.MAY_REPLICATE, Flag.RUNS_SCRIPT)
-@command("eval_ro", Flag.RUNS_SCRIPT)
 def eval_(client: Session, argv: list[bytes]) -> bytes | None:
+    return _eval(client, argv, is_read_only=False)
+
+
+@command("eval_ro", Flag.RUNS_SCRIPT)
+def eval_ro(client: Session, argv: list[bytes]) -> bytes | None:
+    return _eval(client, argv, is_read_only=True)
+
+
+def _eval(client: Session, argv: list[bytes], *, is_read_only: bool) -> bytes | None:
     server = client.server
     if server.monitors:
         server.monitors.feed(client, argv)  # MONITOR shows EVAL before the commands of the script.
-    scripting = server.scripting
-    if client.id in scripting.debugging.modes:
+    debugging = server.scripting.debugging
+    if client.id in debugging.modes:
         connection = server.sessions.by_id[client.id]
-        return scripting.debugging.evaluate(connection, argv[1], lambda: _evaluate(client, argv))
-    return _evaluate(client, argv)
+        return debugging.evaluate(connection, argv[1], partial(_evaluate, client, argv, is_read_only))
+    return _evaluate(client, argv, is_read_only)
 
 
-def _evaluate(client: Session, argv: list[bytes]) -> bytes:
+def _evaluate(client: Session, argv: list[bytes], is_read_only: bool) -> bytes:
     key_count = key_count_of(argv)
     scripting = client.server.scripting
-    return scripting.run_script(client, argv, key_count, scripting.load(argv[1], for_eval=True))
+    script = scripting.load(argv[1], for_eval=True)
+    return scripting.run_script(client, argv, key_count, script, is_read_only=is_read_only)
 
 
 @command("evalsha", Flag.MAY_REPLICATE, Flag.RUNS_SCRIPT)
-@command("evalsha_ro", Flag.RUNS_SCRIPT)
 def evalsha(client: Session, argv: list[bytes]) -> bytes:
+    return _evalsha(client, argv, is_read_only=False)
+
+
+@command("evalsha_ro", Flag.RUNS_SCRIPT)
+def evalsha_ro(client: Session, argv: list[bytes]) -> bytes:
+    return _evalsha(client, argv, is_read_only=True)
+
+
+def _evalsha(client: Session, argv: list[bytes], *, is_read_only: bool) -> bytes:
     server = client.server
     if server.monitors:
         server.monitors.feed(client, argv)
@@ -64,8 +84,7 @@ def evalsha(client: Session, argv: list[bytes]) -> bytes:
     script = server.scripting.find(argv[1])
     if script is None:
         raise CommandError(NO_SCRIPT)
-    reply: bytes = server.scripting.run_script(client, argv, key_count, script)
-    return reply
+    return server.scripting.run_script(client, argv, key_count, script, is_read_only=is_read_only)
 
 
 @command("script|load")

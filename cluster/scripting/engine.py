@@ -76,13 +76,6 @@ _FAILURE: Final = _Failure()
 
 
 @attrs.frozen
-class Value:
-    """Result of a script that returned a simple value: None, bool, int, float or bytes."""
-
-    value: Any
-
-
-@attrs.frozen
 class Reply:
     """Result of a script that returned a table, as an encoded reply."""
 
@@ -107,7 +100,8 @@ class FailedOddly:
     message: bytes
 
 
-Outcome = Value | Reply | Failed | FailedOddly
+Outcome = bytes | int | float | None | Reply | Failed | FailedOddly
+"""The result of a script. A simple value stands for itself."""
 
 
 class LuaMissing(Exception):
@@ -303,20 +297,19 @@ class LuaEngine:
 
     def run(self, function: Any, key_count: int, arguments: Sequence[bytes]) -> Outcome:
         """Run a script, or a function of a library, with keys and arguments."""
-        size = 64 * len(arguments)
+        size = 0
         for argument in arguments:
-            size += len(argument)
+            size += 64 + len(argument)
         if self._used() + size >= self._full_bytes and not self._make_room_for(size):
             return Failed(b"ERR not enough memory")
         self.is_exhausted = False
+        result: tuple[Any, ...] | bytes | int | float | None
         try:
-            if self.debugger is not None:
-                self._make_debugger()
-                result = self._run_debugged(function, key_count, self._table(arguments), len(arguments))
-            elif len(arguments) <= _ARGUMENTS_ON_STACK_MAX:
+            if self.debugger is None and len(arguments) <= _ARGUMENTS_ON_STACK_MAX:
                 result = self._run_with(function, key_count, *arguments)
             else:
-                result = self._run(function, key_count, self._table(arguments), len(arguments))
+                run = self._run if self.debugger is None else self._prepare_debugger()
+                result = run(function, self._table(arguments[:key_count]), self._table(arguments[key_count:]))
         except self._lua_error as problem:
             return self._recover(problem)
         finally:
@@ -324,9 +317,9 @@ class LuaEngine:
                 self._forget_failure()
         if self.is_exhausted:
             return Failed(b"ERR not enough memory")
+        if not isinstance(result, tuple):
+            return result
         kind = result[0]
-        if kind == 0:
-            return Value(result[1])
         if kind == 1:
             return Reply(result[1])
         if kind == 2:
@@ -369,17 +362,17 @@ class LuaEngine:
 
     # Debugging ----------------------------------------------------------------------------------------------------
 
-    def _make_debugger(self) -> None:
-        """Load the Lua part of the debugger, if that has not been done."""
-        if self._has_debugger:
-            return
-        self._has_debugger = True
-        functions = {
-            name.encode(): self._guarded(self._of_debugger(name))
-            for name in ("arrive", "break_next", "log", "log_debug", "log_frame", "log_value", "next_task")
-        }
-        offered = self._runtime.execute(_DEBUGGER, self._debugger_tools, self._table(functions), name="=\1redis")
-        self._attach_debugger(offered)
+    def _prepare_debugger(self) -> Any:
+        """Load the Lua part of the debugger at its first use. Return the function that runs a script in it."""
+        if not self._has_debugger:
+            self._has_debugger = True
+            functions = {
+                name.encode(): self._guarded(self._of_debugger(name))
+                for name in ("arrive", "break_next", "log", "log_debug", "log_frame", "log_value", "next_task")
+            }
+            offered = self._runtime.execute(_DEBUGGER, self._debugger_tools, self._table(functions), name="=\1redis")
+            self._attach_debugger(offered)
+        return self._run_debugged
 
     def _of_debugger(self, name: str) -> Callable[..., Any]:
         """Return a function that calls this method of the current debug session."""

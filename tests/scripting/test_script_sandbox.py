@@ -10,7 +10,7 @@ import pytest
 
 from cluster.scripting import engine as engine_module
 from cluster.scripting.conversion import ScriptFailure
-from cluster.scripting.engine import CompileError, Failed, FailedOddly, LuaEngine, Outcome, Reply, Value
+from cluster.scripting.engine import CompileError, Failed, FailedOddly, LuaEngine, Outcome, Reply
 from tests.support import c_modules
 
 
@@ -93,8 +93,8 @@ def run(lua: LuaEngine, body: str, *arguments: bytes) -> Outcome:
 
 def value(lua: LuaEngine, body: str) -> Any:
     outcome = run(lua, body)
-    assert isinstance(outcome, Value), outcome
-    return outcome.value
+    assert not isinstance(outcome, (Reply, Failed, FailedOddly)), outcome
+    return outcome
 
 
 def message(lua: LuaEngine, body: str) -> bytes:

@@ -5,8 +5,6 @@ Role        :class:`ScriptCalls` looks up the command, makes the checks that con
 Invariants  No command blocks, and none runs another script. Whether the script may write is checked before its first
             write only; later writes are not refused for those reasons. In a slot that is being moved, the declared keys
             were routed before the script began, and stay on this node until its end.
-Speed       Most checks have the same result for every call of a command in one run. ``ScriptRun.admitted`` holds the
-            commands that passed them, until the node's state may have changed (``forget_checks``).
 """
 
 from __future__ import annotations
@@ -37,27 +35,16 @@ TO_ALL: Final = 3
 class ScriptRun:
     """The script that is running."""
 
-    def __init__(
-        self,
-        caller: Session,
-        name: bytes,
-        argv: list[bytes],
-        *,
-        is_eval: bool,
-        is_read_only: bool,
-        allows_oom: bool = False,
-        allows_cross_slot: bool = True,
-        slot: int | None = None,
-    ) -> None:
+    def __init__(self, caller: Session, name: bytes, argv: list[bytes], *, is_eval: bool, is_read_only: bool) -> None:
         self.caller = caller
         self.name = name
         """SHA1 of the script, or the function's name."""
         self.argv = argv
         self.is_eval = is_eval
         self.is_read_only = is_read_only
-        self.allows_oom = allows_oom
-        self.allows_cross_slot = allows_cross_slot
-        self.slot = slot
+        self.allows_oom = False
+        self.allows_cross_slot = True
+        self.slot: int | None = None
         """The slot of the declared keys, or else of the first key used; None before any key is known."""
         self.began_ms = clock.monotonic_ms()
         self.told_unix_us = 0
@@ -65,12 +52,6 @@ class ScriptRun:
         self.targets = TO_ALL
         self.has_written = False
         self.is_killed = False
-        self.admitted: dict[bytes, Command] = {}
-        """Commands by the name that the script used. Only their number of arguments and slot are checked again."""
-        self.served_slot = -1
-        """The last slot used, if this node serves all commands on its keys; else -1. Only in cluster mode."""
-        self.has_fresh_data = False
-        """True once it is known that the data is not stale."""
         self._keys_here: set[tuple[int, bytes]] | None = None
 
     @property
@@ -80,30 +61,12 @@ class ScriptRun:
             self._keys_here = {(self.caller.db.index, key) for key in self.argv[3 : 3 + int(self.argv[2])]}
         return self._keys_here
 
-    def forget_checks(self) -> None:
-        """Make all checks again for the next command, because the node's state may have changed."""
-        self.admitted.clear()
-        self.served_slot = -1
-        self.has_fresh_data = False
-
-
-class _Traits:
-    """The flags of a command that matter to scripts, as booleans: testing a ``Flag`` is slower than many commands."""
-
-    def __init__(self, flags: int) -> None:
-        self.is_forbidden = bool(flags & Flag.NOSCRIPT)
-        self.is_for_stale_data = bool(flags & Flag.STALE)
-        self.needs_memory = bool(flags & Flag.DENYOOM)
-        self.may_change_checks = bool(flags & (Flag.NOSCRIPT | Flag.ADMIN))
-        """True if the command may change settings, users or slots, and with them the results of earlier checks."""
-
 
 class ScriptCalls:
     """The runner of the commands that one server's scripts call."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        self._traits: dict[Command, _Traits] = {}
         self._run: ScriptRun | None = None
         self._session: Session | None = None
         self.allows_all_commands = False
@@ -135,13 +98,7 @@ class ScriptCalls:
         if run is None or session is None:
             raise ScriptFailure(NOT_RUNNING)
         server = self._server
-        row = run.admitted.get(argv[0])
-        if (
-            row is None
-            or (len(argv) != row.arity and not row.accepts(len(argv)))
-            or (server.cluster is not None and row.has_keys and key_slot(argv[1]) != run.served_slot)
-        ):
-            row = self._admit(run, session, argv)
+        row = self._admit(run, session, argv)
         keyspace = server.keyspace
         dirty_before = keyspace.dirty
         reply = server.handlers.call(session, row, argv)
@@ -168,18 +125,12 @@ class ScriptCalls:
             raise self._refused(None, b"ERR Unknown Redis command called from script")
         if not row.accepts(len(argv)) or row.handler is None:
             raise self._refused(row, b"ERR Wrong number of args calling Redis command from script")
-        traits = self._traits.get(row)
-        if traits is None:
-            traits = self._traits[row] = _Traits(row.flags)
-        if traits.is_forbidden and not self.allows_all_commands:
+        if row.flags & Flag.NOSCRIPT and not self.allows_all_commands:
             raise self._refused(row, b"ERR This Redis command is not allowed from script")
-        if not run.has_fresh_data and not traits.is_for_stale_data:
-            if is_stale(server):
-                raise self._refused(row, b"ERR Can not execute the command on a stale replica")
-            run.has_fresh_data = True
+        if not row.flags & Flag.STALE and is_stale(server):
+            raise self._refused(row, b"ERR Can not execute the command on a stale replica")
         user = run.caller.user
-        is_unrestricted = user.is_unrestricted
-        denial = None if is_unrestricted else server.acl.check(user, row, argv, session.db.index)
+        denial = None if user.is_unrestricted else server.acl.check(user, row, argv, session.db.index)
         if denial is not None:
             server.access.note_denial(run.caller, denial.reason, denial.subject(argv), context="lua")
             raise self._refused(row, b"ERR " + denial.script_text())
@@ -189,19 +140,10 @@ class ScriptCalls:
             if server.pauses.paused_slots and self._writes_paused_slot(row, argv):
                 raise self._refused(row, _NOT_LOCAL)
             if row.is_write and not run.has_written:
-                self._check_first_write(run, row, needs_memory=traits.needs_memory)
+                self._check_first_write(run, row)
         cluster = server.cluster
         if cluster is not None and row.has_keys:
             self._check_keys(cluster, run, session, row, argv)
-        if traits.may_change_checks:
-            run.forget_checks()
-        elif (
-            row.subcommands is None
-            and b"|" not in row.name
-            and is_unrestricted
-            and (cluster is None or row.single_key or not row.has_keys)
-        ):
-            run.admitted[argv[0]] = row
         return row
 
     def _refused(self, row: Command | None, message: bytes) -> ScriptFailure:
@@ -217,7 +159,7 @@ class ScriptCalls:
             return True
         return row.is_write and any(pauses.paused_slots >> key_slot(key) & 1 for key in keys_of(row, argv))
 
-    def _check_first_write(self, run: ScriptRun, row: Command, *, needs_memory: bool) -> None:
+    def _check_first_write(self, run: ScriptRun, row: Command) -> None:
         """Refuse the script's first write if the node accepts none. Raises ScriptFailure."""
         server = self._server
         obeys = run.caller.is_master_link
@@ -233,7 +175,7 @@ class ScriptCalls:
             and server.settings.maxmemory
             and not obeys
             and server.memory_limit.is_out_of_memory
-            and needs_memory
+            and row.flags & Flag.DENYOOM
         ):
             raise self._refused(row, errors.OOM)
         run.has_written = True
@@ -244,9 +186,32 @@ class ScriptCalls:
         """Refuse keys that other nodes serve, and keys of a second slot unless the script allows them."""
         server = self._server
         keys = keys_of(row, argv)
-        caller = run.caller
-        if not keys or caller.is_master_link:
+        if not keys or run.caller.is_master_link:
             return
+        slot = key_slot(keys[0])
+        if not server.dispatcher.fast_slots()[slot] or not _are_in_slot(keys, slot):
+            self._route(cluster, run, session, row, argv, keys)
+        # An undeclared key may be one that MIGRATE has sent, and would delete after this write.
+        if row.is_write and server.pauses.holds_slots and server.pauses.holds_write_to({slot}):
+            raise self._refused(row, _NOT_LOCAL)
+        if not run.allows_cross_slot:
+            if run.slot is None:
+                run.slot = slot
+            elif run.slot != slot:
+                raise self._refused(row, b"ERR Script attempted to access keys that do not hash to the same slot")
+
+    def _route(
+        self,
+        cluster: ClusterState,
+        run: ScriptRun,
+        session: Session,
+        row: Command,
+        argv: list[bytes],
+        keys: list[bytes],
+    ) -> None:
+        """Refuse keys that this node may not use now. Raises ScriptFailure."""
+        server = self._server
+        caller = run.caller
         request = Request(
             keys=keys,
             is_write=row.is_write,
@@ -260,23 +225,13 @@ class ScriptCalls:
             outcome = route_in_script(cluster, request, policy, session.db, (row, argv), run.keys_here)
         else:
             outcome = route(cluster, request, session.db.contains, policy)
-        slot = key_slot(keys[0])
-        if outcome is not Serve.HERE or server.pauses.closed_slots >> slot & 1:
+        if outcome is not Serve.HERE or server.pauses.closed_slots >> key_slot(keys[0]) & 1:
             raise self._refused(
                 row,
                 (_IN_DETAIL if server.settings.dialect.scripts_explain_cluster_refusals else _WHILE_DOWN)
                 .get(outcome, _NOT_LOCAL)
                 .replace(b"{name}", row.name),
             )
-        is_held = server.pauses.holds_slots and server.pauses.holds_write_to({slot})
-        if is_held and row.is_write:  # The key is undeclared, and MIGRATE could delete it after this write.
-            raise self._refused(row, _NOT_LOCAL)
-        run.served_slot = slot if server.dispatcher.fast_slots()[slot] and not is_held else -1
-        if not run.allows_cross_slot:
-            if run.slot is None:
-                run.slot = slot
-            elif run.slot != slot:
-                raise self._refused(row, b"ERR Script attempted to access keys that do not hash to the same slot")
 
     def _collect(self, run: ScriptRun, session: Session, row: Command, argv: list[bytes]) -> None:
         """Add the command's effects to the script's unit."""
@@ -300,6 +255,10 @@ class ScriptCalls:
         row = self._server.commands.find(run.argv[0])
         if row is not None:
             self._server.tracking.remember_keys(run.caller, row, run.argv)
+
+
+def _are_in_slot(keys: list[bytes], slot: int) -> bool:
+    return len(keys) == 1 or {key_slot(key) for key in keys} == {slot}
 
 
 _NOT_LOCAL: Final = b"ERR Script attempted to access a non local key in a cluster node"

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import attrs
-
 from cluster import errors
 from cluster.errors import CommandError
 from cluster.node.execution.checks import disk_error
@@ -21,13 +19,13 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 
-@attrs.frozen(eq=False)
 class ScriptCommandFlags:
     """The command flags that the checks use for a script."""
 
-    flags: int
-    is_write: bool
-    may_replicate: bool
+    def __init__(self, flags: int) -> None:
+        self.flags = flags
+        self.is_write = flags & Flag.WRITE != 0
+        self.may_replicate = flags & (Flag.WRITE | Flag.MAY_REPLICATE) != 0
 
 
 def flags_of_script(flags: int, declared: int) -> ScriptCommandFlags:
@@ -40,12 +38,12 @@ def flags_of_script(flags: int, declared: int) -> ScriptCommandFlags:
             flags |= Flag.WRITE
         if declared & ScriptFlag.ALLOW_STALE:
             flags |= Flag.STALE
-    return ScriptCommandFlags(flags, bool(flags & Flag.WRITE), bool(flags & (Flag.WRITE | Flag.MAY_REPLICATE)))
+    return ScriptCommandFlags(flags)
 
 
 def is_stale(server: Server) -> bool:
     """Return whether this is a replica without a link to its master, and replica-serve-stale-data is ``no``."""
-    return not server.replication.state.serves_fresh_data and not server.settings.replica_serve_stale_data
+    return not server.settings.replica_serve_stale_data and not server.replication.state.serves_fresh_data
 
 
 def check_declared(server: Server, client: Session, flags: int, *, is_read_only: bool) -> None:

@@ -16,8 +16,6 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import TYPE_CHECKING, Any, Final
 
-import attrs
-
 from cluster import clock, errors
 from cluster.errors import CommandError
 from cluster.node.execution.script_calls import ScriptCalls, ScriptRun
@@ -25,17 +23,7 @@ from cluster.node.execution.script_checks import ScriptCommandFlags, check_decla
 from cluster.node.execution.script_debugging import ScriptDebugging
 from cluster.resp.encode import ONE, bulk, encoders_of, error, integer
 from cluster.scripting.api import sha1_hex
-from cluster.scripting.engine import (
-    MISSING,
-    CompileError,
-    Failed,
-    FailedOddly,
-    LuaEngine,
-    LuaMissing,
-    Outcome,
-    Reply,
-    Value,
-)
+from cluster.scripting.engine import MISSING, CompileError, Failed, FailedOddly, LuaEngine, LuaMissing, Outcome, Reply
 from cluster.scripting.flags import HeaderError, ScriptFlag, read_script_header
 from cluster.scripting.functions import Function, FunctionStore
 from cluster.sessions.registry import Command
@@ -47,20 +35,20 @@ if TYPE_CHECKING:
 
 BUSY_SCRIPT: Final = b"BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
 BUSY_FUNCTION: Final = b"BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
+_SHA_DIGITS: Final = 40
 _ENTRY_BYTES: Final = 160
 _INT64_MIN: Final = -(1 << 63)
-_UNDECLARED: Final = int(ScriptFlag.COMPATIBLE)
 _LOG_LEVELS: Final = ("debug", "verbose", "notice", "warning")
 
 
-@attrs.frozen(eq=False)
 class CachedScript:
     """A compiled script."""
 
-    sha: bytes
-    body: bytes
-    flags: int
-    function: Any
+    def __init__(self, sha: bytes, body: bytes, flags: int, function: Any) -> None:
+        self.sha = sha
+        self.body = body
+        self.flags = flags
+        self.function = function
 
 
 class Scripting:
@@ -78,7 +66,6 @@ class Scripting:
         self._evictable: OrderedDict[bytes, None] = OrderedDict()
         """The SHA1s of the scripts that may leave the cache, the least recently used first."""
         self._encoders = encoders_of(server.settings.dialect)
-        self._script_flags: dict[tuple[bytes, int], ScriptCommandFlags] = {}
         self._calls = ScriptCalls(server)
         self.call = self._calls.call
         self.functions: FunctionStore = FunctionStore(lambda store: LuaEngine(self, store, server.settings))
@@ -140,7 +127,8 @@ class Scripting:
 
     def find(self, sha: bytes) -> CachedScript | None:
         """Return the cached script with this SHA1, in upper or lower case."""
-        return self.cache.get(sha) or self.cache.get(sha.lower())
+        script = self.cache.get(sha)
+        return self.cache.get(sha.lower()) if script is None and len(sha) == _SHA_DIGITS else script
 
     def sweep(self) -> None:
         """Collect the garbage of both interpreters if that is quick, before their memory is reported."""
@@ -166,25 +154,23 @@ class Scripting:
 
     def script_flags(self, row: Command, argv: list[bytes]) -> ScriptCommandFlags:
         """Return the flags to check before a script runs: its command's, adjusted by the script's shebang line."""
-        name = row.name
-        declared: int | None = None
-        if name.startswith(b"fcall"):
-            function = self.functions.find(argv[1])
-            declared = None if function is None else function.flags
-        elif name.startswith(b"evalsha"):
-            script = self.find(argv[1]) if len(argv[1]) == 40 else None
-            declared = None if script is None else script.flags
-        elif argv[1].startswith(b"#!"):
-            try:
-                declared = read_script_header(argv[1], self._server.settings.dialect)[0]
-            except HeaderError:
-                pass
-        if declared is None:
-            declared = ScriptFlag.COMPATIBLE
-        flags = self._script_flags.get((name, declared))
-        if flags is None:
-            flags = self._script_flags[name, declared] = flags_of_script(row.flags, declared)
-        return flags
+        return flags_of_script(row.flags, self._declared_flags(row.name, argv[1]))
+
+    def _declared_flags(self, command: bytes, script: bytes) -> int:
+        """Return the flags that a script declares. ``script`` is its source, its SHA1 or a function's name."""
+        if command.startswith(b"fcall"):
+            function = self.functions.find(script)
+            return ScriptFlag.COMPATIBLE if function is None else function.flags
+        is_sha = command.startswith(b"evalsha")
+        cached = self.find(script) if is_sha else self._scripts.get(script)
+        if cached is not None:
+            return cached.flags
+        if is_sha:
+            return ScriptFlag.COMPATIBLE
+        try:
+            return read_script_header(script, self._server.settings.dialect)[0]
+        except HeaderError:
+            return ScriptFlag.COMPATIBLE
 
     def busy_text(self) -> bytes:
         """Return the error that clients get while a script is busy."""
@@ -192,41 +178,38 @@ class Scripting:
 
     # Running ------------------------------------------------------------------------------------------------------
 
-    def run_script(self, client: Session, argv: list[bytes], key_count: int, script: CachedScript) -> bytes:
+    def run_script(
+        self, client: Session, argv: list[bytes], key_count: int, script: CachedScript, *, is_read_only: bool
+    ) -> bytes:
         """Run a script for EVAL, EVALSHA or their read-only variants; return the encoded reply."""
         if script.sha in self._evictable:
             self._evictable.move_to_end(script.sha)
-        run = self._prepare(client, argv, key_count, script.sha, script.flags, is_eval=True)
+        run = ScriptRun(client, script.sha, argv, is_eval=True, is_read_only=is_read_only)
+        self._prepare(run, key_count, script.flags)
         return self._run(run, self.engine, script.function, key_count)
 
-    def run_function(self, client: Session, argv: list[bytes], key_count: int, function: Function) -> bytes:
+    def run_function(
+        self, client: Session, argv: list[bytes], key_count: int, function: Function, *, is_read_only: bool
+    ) -> bytes:
         """Run a function for FCALL or FCALL_RO; return the encoded reply."""
-        run = self._prepare(client, argv, key_count, function.name, function.flags, is_eval=False)
+        run = ScriptRun(client, function.name, argv, is_eval=False, is_read_only=is_read_only)
+        self._prepare(run, key_count, function.flags)
         return self._run(run, self.functions.engine, function.callback, key_count)
 
-    def _prepare(
-        self, client: Session, argv: list[bytes], key_count: int, name: bytes, flags: int, *, is_eval: bool
-    ) -> ScriptRun:
-        """Create the record of a run. Raises CommandError if the script may not run now (scriptPrepareForRun)."""
+    def _prepare(self, run: ScriptRun, key_count: int, flags: int) -> None:
+        """Apply the declared flags to a run. Raises CommandError if the script may not run (scriptPrepareForRun)."""
         if self.current is not None:
             raise CommandError(b"ERR scripts cannot be run by scripts")
-        row = self._server.commands.find(argv[0])
-        is_read_only = row is not None and row.name.endswith(b"_ro")
-        if flags == _UNDECLARED:
+        if flags == ScriptFlag.COMPATIBLE:
             if is_stale(self._server):
                 raise CommandError(errors.MASTERDOWN)
-            return ScriptRun(client, name, argv, is_eval=is_eval, is_read_only=is_read_only)
-        check_declared(self._server, client, flags, is_read_only=is_read_only)
-        return ScriptRun(
-            client,
-            name,
-            argv,
-            is_eval=is_eval,
-            is_read_only=is_read_only or bool(flags & ScriptFlag.NO_WRITES),
-            allows_oom=bool(flags & ScriptFlag.ALLOW_OOM),
-            allows_cross_slot=bool(flags & ScriptFlag.ALLOW_CROSS_SLOT),
-            slot=key_slot(argv[3]) if key_count else None,
-        )
+            return
+        check_declared(self._server, run.caller, flags, is_read_only=run.is_read_only)
+        run.is_read_only = run.is_read_only or flags & ScriptFlag.NO_WRITES != 0
+        run.allows_oom = flags & ScriptFlag.ALLOW_OOM != 0
+        run.allows_cross_slot = flags & ScriptFlag.ALLOW_CROSS_SLOT != 0
+        if key_count:
+            run.slot = key_slot(run.argv[3])
 
     def _run(self, run: ScriptRun, engine: LuaEngine, function: Any, key_count: int) -> bytes:
         server = self._server
@@ -253,26 +236,26 @@ class Scripting:
                 server.fast_path.refresh()
         if server.fast_path.counts_slot_usage and not run.allows_cross_slot:
             server.slot_usage.slot_of_script = run.slot
-        if server.exit_requested.is_set():
+        if run.is_killed and server.exit_requested.is_set():
             server.keyspace.effects.clear()  # After SHUTDOWN NOSAVE, nothing more is propagated.
         client.propagated_commands = []
         return reply
 
     def _encode(self, run: ScriptRun, outcome: Outcome, session: Session) -> bytes:
-        if type(outcome) is Value and type(outcome.value) is bytes:  # The most frequent case, tested without the match.
-            return bulk(outcome.value)
+        if isinstance(outcome, bytes):
+            return bulk(outcome)
         proto = run.caller.encoder
+        if outcome is None:
+            return proto.null
+        if isinstance(outcome, bool):
+            if session.encoder.version == 2:
+                return ONE if outcome else proto.null
+            return proto.boolean(outcome)
+        if isinstance(outcome, int):
+            return integer(outcome)
+        if isinstance(outcome, float):
+            return integer(_to_int64(outcome))
         match outcome:
-            case Value(value):
-                if isinstance(value, bytes):
-                    return bulk(value)
-                if value is None:
-                    return proto.null
-                if isinstance(value, bool):
-                    if session.encoder.version == 2:
-                        return ONE if value else proto.null
-                    return proto.boolean(value)
-                return integer(value if isinstance(value, int) else _to_int64(value))
             case Reply(encoded):
                 return encoded
             case FailedOddly(message):
@@ -377,7 +360,6 @@ class Scripting:
         finally:
             keyspace.effects = effects
             keyspace.now_ms = now_ms
-            run.forget_checks()
             server.tracking.begin_command(run.caller)
         if server.exit_requested.is_set():
             run.is_killed = True

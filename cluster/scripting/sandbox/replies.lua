@@ -19,7 +19,22 @@ local bulk_headers = setmetatable({}, {
 
 -- luaReplyToRedisReply requires four free slots on its C stack.
 local SLOTS_MAX = 8000 - 4
-local parts, count, client_protocol, script_protocol
+local parts, count
+
+-- Most replies are the same in both versions of RESP, so the server is asked for the versions only when needed.
+local client_version, script_version
+
+local function client_protocol()
+    if not client_version then
+        client_version, script_version = protocols()
+    end
+    return client_version
+end
+
+local function script_protocol()
+    client_protocol()
+    return script_version
+end
 
 local function add(part)
     count = count + 1
@@ -32,7 +47,7 @@ local function add_bulk(text)
 end
 
 local function add_null()
-    add(client_protocol == 2 and "$-1\r\n" or "_\r\n")
+    add(client_protocol() == 2 and "$-1\r\n" or "_\r\n")
 end
 
 local function one_line(text)
@@ -55,7 +70,7 @@ end
 
 local function add_double(number)
     local text = short_double and number ~= 0 and short_double(number) or format("%.17g", number)
-    if client_protocol == 2 then
+    if client_protocol() == 2 then
         add_bulk(text)
     else
         add("," .. text .. "\r\n")
@@ -63,7 +78,7 @@ local function add_double(number)
 end
 
 local function add_verbatim(text, kind)
-    if client_protocol == 2 then
+    if client_protocol() == 2 then
         add_bulk(text)
     else
         add(format("=%d\r\n", #text + 4) .. format("%-3s", (until_nul(kind) .. ""):sub(1, 3)) .. ":")
@@ -80,7 +95,7 @@ local function add_pairs(map, slots)
         add_value(value, slots + 3)
         size = size + 1
     end
-    parts[header] = format(client_protocol == 2 and "*%d\r\n" or "%%%d\r\n", client_protocol == 2 and size * 2 or size)
+    parts[header] = format(client_protocol() == 2 and "*%d\r\n" or "%%%d\r\n", client_protocol() == 2 and size * 2 or size)
 end
 
 local function add_members(set, slots)
@@ -90,7 +105,7 @@ local function add_members(set, slots)
         add_value(member, slots + 3)
         size = size + 1
     end
-    parts[header] = format(client_protocol == 2 and "*%d\r\n" or "~%d\r\n", size)
+    parts[header] = format(client_protocol() == 2 and "*%d\r\n" or "~%d\r\n", size)
 end
 
 local function add_array(array, slots)
@@ -131,7 +146,7 @@ local function add_table(value, slots)
     local digits = rawget(value, "big_number")
     if type(digits) == "string" then
         digits = one_line(digits)
-        if client_protocol == 2 then
+        if client_protocol() == 2 then
             return add_bulk(digits)
         end
         return add("(" .. digits .. "\r\n")
@@ -167,13 +182,13 @@ function add_value(value, slots)
     elseif kind == "table" then
         add_table(value, slots)
     elseif kind == "boolean" then
-        if script_protocol == 2 then
+        if script_protocol() == 2 then
             if value then
                 add(":1\r\n")
             else
                 add_null()
             end
-        elseif client_protocol == 2 then
+        elseif client_protocol() == 2 then
             add(value and ":1\r\n" or ":0\r\n")
         else
             add(value and "#t\r\n" or "#f\r\n")
@@ -184,8 +199,7 @@ function add_value(value, slots)
 end
 
 local function encode(value)
-    parts, count = {}, 0
-    client_protocol, script_protocol = protocols()
+    parts, count, client_version = { "", "", "", "", "", "", "", "" }, 0, nil  -- A short reply needs no larger table.
     add_table(value, 2)
     local pieces = parts
     parts = nil

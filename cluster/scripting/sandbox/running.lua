@@ -11,21 +11,21 @@ local environment, environment_metatable = sandbox.environment, sandbox.environm
 local presentable, restore_collection, state = sandbox.presentable, sandbox.restore_collection, sandbox.state
 local HOOK_INSTRUCTIONS = sandbox.HOOK_INSTRUCTIONS
 
--- Returns the result of a script as one of these lists:
+-- Returns the result of a script: a simple value alone, or one of these lists:
 --
--- 0 and a simple value; 1 and an encoded reply; 2, text, source, line and whether the error was counted already, where
--- the first three may be nil; 3 and the text of an error that is not a table.
+-- 1 and an encoded reply; 2, text, source, line and whether the error was counted already, where the first three may be
+-- nil; 3 and the text of an error that is not a table.
 local function outcome(done, value)
     state.is_running = false
     restore_collection()
     if done then
         local kind = type(value)
-        if kind == "table" then
+        if kind == "number" or kind == "string" or kind == "boolean" then
+            return value
+        elseif kind == "table" then
             return 1, encode(value)
-        elseif kind == "string" or kind == "number" or kind == "boolean" then
-            return 0, value
         end
-        return 0, nil
+        return nil
     elseif type(value) ~= "table" then
         value = presentable(value)
         return 3, type(value) == "string" and value or "execution failure"
@@ -37,37 +37,21 @@ local function outcome(done, value)
     return 2, text, source, line, rawget(value, "ignore_error_stats_update") == true
 end
 
-local function split(key_count, all, size)
-    if key_count == 0 then
-        return {}, all
-    elseif key_count == size then
-        return all, {}
-    end
-    local keys, arguments = {}, {}
-    for index = 1, key_count do
-        keys[index] = all[index]
-    end
-    for index = key_count + 1, size do
-        arguments[index - key_count] = all[index]
-    end
-    return keys, arguments
-end
-
 -- In the functions below, the code after xpcall and pcall is on the same line, because the hook may run for each new
 -- line.
 
-local function evaluate(chunk, key_count, all, size)
-    globals.KEYS, globals.ARGV = split(key_count, all, size)
+local function evaluate(chunk, keys, arguments)
+    globals.KEYS, globals.ARGV = keys, arguments
     state.is_running, state.called = true, chunk
     local done, value = xpcall(chunk, describe) if state.each_line then state.is_calming = true calm_hook() end
     return outcome(done, value)
 end
 
 -- Runs a script with the debugger's hook instead of the usual one. The debugger sees only calls that Python runs.
-local function run_debugged(chunk, key_count, all, size)
+local function run_debugged(chunk, keys, arguments)
     local quick_call, quick_pcall = api.call, api.pcall
     api.call, api.pcall = sandbox.any_call, sandbox.any_pcall
-    globals.KEYS, globals.ARGV = split(key_count, all, size)
+    globals.KEYS, globals.ARGV = keys, arguments
     state.is_running, state.is_debugging, state.called = true, true, chunk
     sethook(state.debugger.hook, "l", HOOK_INSTRUCTIONS)
     local done, value = xpcall(chunk, describe) state.is_calming = state.each_line calm_hook()
@@ -76,8 +60,7 @@ local function run_debugged(chunk, key_count, all, size)
     return outcome(done, value)
 end
 
-local function call_function(callback, key_count, all, size)
-    local keys, arguments = split(key_count, all, size)
+local function call_function(callback, keys, arguments)
     state.is_running, state.called = true, callback
     local done, value = xpcall(function() return callback(keys, arguments) end, describe) if state.each_line then state.is_calming = true calm_hook() end
     return outcome(done, value)
@@ -85,8 +68,13 @@ end
 
 local run = sandbox.is_function_engine and call_function or evaluate
 
+-- Takes the keys and the arguments singly, because Lua creates small tables faster than Python.
 local function run_with(chunk, key_count, ...)
-    return run(chunk, key_count, { ... }, select("#", ...))
+    if key_count == 1 then
+        local key = ...
+        return run(chunk, { key }, { select(2, ...) })
+    end
+    return run(chunk, { unpack({ ... }, 1, key_count) }, { select(key_count + 1, ...) })
 end
 
 -- Runs the body of a library, which registers functions. Returns true, or false and the text of the error.
