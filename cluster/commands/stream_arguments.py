@@ -22,13 +22,6 @@ _ID_TEXT_BYTES_MAX: Final = 127
 _SPACES: Final = b" \t\n\v\f\r"
 
 
-def checked_stream(value: object) -> StreamValue | None:
-    """Return the value if it is a stream or missing. Raises CommandError (WRONGTYPE)."""
-    if value is None or type(value) is StreamValue:
-        return value
-    raise CommandError(errors.WRONGTYPE)
-
-
 # Ids ------------------------------------------------------------------------------------------------------------
 
 
@@ -71,7 +64,7 @@ def read_id(text: bytes, missing_sequence: int = 0) -> StreamId | None:
     if len(text) > _ID_TEXT_BYTES_MAX:
         return None
     milliseconds_text, dash, sequence_text = text.partition(b"-")
-    if b"\0" in text:
+    if 0 in text:
         milliseconds_text, dash, sequence_text = errors.quoted(text).partition(b"-")
     milliseconds = _parse_part(milliseconds_text)
     sequence = _parse_part(sequence_text) if dash else missing_sequence
@@ -233,8 +226,7 @@ def encode_range(
 ) -> list[bytes]:
     """Encode the entries from ``start`` to ``end``, at most ``most`` of them (0: all)."""
     encoded: list[bytes] = []
-    spans = stream.spans_backwards(start, end, most) if backwards else stream.spans(start, end, most)
-    for node, positions in spans:
+    for node, positions in stream.spans(start, end, most, backwards):
         encoded += node.encode(positions)
     return encoded
 

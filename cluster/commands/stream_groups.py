@@ -6,14 +6,10 @@ do not count as changes of the key for WATCH.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Final
-
-import attrs
 
 from cluster import errors
 from cluster.commands.stream_arguments import (
-    checked_stream,
     id_reply,
     parse_any_id,
     parse_end,
@@ -23,9 +19,9 @@ from cluster.commands.stream_arguments import (
 )
 from cluster.commands.stream_reading import claim_effect, create_consumer, position_effect
 from cluster.errors import CommandError
-from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Consumer, Group, Pending, PendingList
+from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Consumer, Group, Pending
 from cluster.keyspace.stream_ids import StreamId, as_int64
-from cluster.keyspace.streams import StreamValue
+from cluster.keyspace.streams import StreamValue, checked_stream
 from cluster.native.kernel import id_text
 from cluster.native.stream_nodes import StreamNode
 from cluster.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, array, bulk, integer
@@ -44,10 +40,10 @@ _ATTEMPTS_FACTOR: Final = 10
 # XGROUP ---------------------------------------------------------------------------------------------------------
 
 
-@attrs.define
 class _GroupOptions:
-    makes_stream: bool = False
-    entries_read: int = ENTRIES_READ_UNKNOWN
+    def __init__(self) -> None:
+        self.makes_stream = False
+        self.entries_read: int = ENTRIES_READ_UNKNOWN
 
 
 def _parse_group_options(argv: list[bytes], *, is_create: bool) -> _GroupOptions:
@@ -77,7 +73,7 @@ def syntax_error(argv: list[bytes]) -> CommandError:
 
 def _stream_of(client: Session, key: bytes) -> StreamValue:
     """Return the stream that an XGROUP subcommand names. Raises CommandError."""
-    stream = checked_stream(client.db.lookup_for_write(key))
+    stream = client.db.stream_to_change(key)
     if stream is None:
         raise CommandError(
             b"ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the "
@@ -106,7 +102,7 @@ def xgroup_create(client: Session, argv: list[bytes]) -> bytes:
     """Handle XGROUP CREATE key group id|$ [MKSTREAM] [ENTRIESREAD entries-read]."""
     options = _parse_group_options(argv, is_create=True)
     db, key, name = client.db, argv[2], argv[3]
-    stream = checked_stream(db.lookup_for_write(key)) if options.makes_stream else _stream_of(client, key)
+    stream = db.stream_to_change(key) if options.makes_stream else _stream_of(client, key)
     if len(argv) > 8:
         raise syntax_error(argv)
     if argv[4] == b"$":
@@ -116,11 +112,11 @@ def xgroup_create(client: Session, argv: list[bytes]) -> bytes:
     if stream is None:
         stream = StreamValue()
         db.put(key, stream)
-        db.keyspace.dirty -= 1
     elif name in stream.groups:
         raise CommandError(b"BUSYGROUP Consumer Group name already exists")
+    else:
+        db.count_changes()
     stream.groups[name] = Group(last_id, options.entries_read)
-    db.keyspace.dirty += 1
     db.notify("t", b"xgroup-create", key)
     return OK
 
@@ -134,7 +130,7 @@ def xgroup_setid(client: Session, argv: list[bytes]) -> bytes:
         raise syntax_error(argv)
     group.last_id = _stream_of(client, argv[2]).last_id if argv[4] == b"$" else parse_any_id(argv[4])
     group.entries_read = options.entries_read
-    client.db.keyspace.dirty += 1
+    client.db.count_changes()
     client.db.notify("t", b"xgroup-setid", argv[2])
     return OK
 
@@ -144,7 +140,7 @@ def xgroup_destroy(client: Session, argv: list[bytes]) -> bytes:
     key = argv[2]
     if _stream_of(client, key).groups.pop(argv[3], None) is None:
         return ZERO
-    client.db.keyspace.dirty += 1
+    client.db.count_changes()
     client.db.notify("t", b"xgroup-destroy", key)
     client.server.blocking.key_changed(client.db, key)  # Ends XREADGROUP of clients blocked on this group.
     return ONE
@@ -166,7 +162,7 @@ def xgroup_delconsumer(client: Session, argv: list[bytes]) -> bytes:
     if consumer is None:
         return ZERO
     pending = group.remove_consumer(consumer)
-    client.db.keyspace.dirty += 1
+    client.db.count_changes()
     client.db.notify("t", b"xgroup-delconsumer", argv[2])
     return integer(pending)
 
@@ -201,29 +197,23 @@ def xgroup_help(client: Session, argv: list[bytes]) -> bytes:
 @command("xack")
 def xack(client: Session, argv: list[bytes]) -> bytes:
     """Handle XACK key group id [id ...]."""
-    stream = checked_stream(client.db.lookup_for_read(argv[1]))
+    stream = client.db.stream_to_read(argv[1])
     group = None if stream is None else stream.groups.get(argv[2])
     if group is None:
         return ZERO
-    acknowledged = sum([group.forget(entry_id) for entry_id in [parse_id(text) for text in argv[3:]]])
-    client.db.keyspace.dirty += acknowledged
+    acknowledged = 0
+    for entry_id in [parse_id(text) for text in argv[3:]]:
+        if group.forget(entry_id):
+            acknowledged += 1
+    client.db.count_changes(acknowledged)
     return integer(acknowledged)
 
 
-@attrs.frozen
-class _PendingQuery:
-    """The arguments of XPENDING's long form."""
-
-    start: StreamId
-    end: StreamId
-    count: int
-    least_idle_ms: int
-    consumer: bytes | None
-
-
-def _parse_pending_query(argv: list[bytes]) -> _PendingQuery | None:
+@command("xpending")
+def xpending(client: Session, argv: list[bytes]) -> bytes:
+    """Handle XPENDING key group [[IDLE min-idle-time] start end count [consumer]]."""
     if len(argv) == 3:
-        return None
+        return _pending_summary(client, _claimed_from(client.db.stream_to_read(argv[1]), argv)[1])
     if not 6 <= len(argv) <= 9:
         raise CommandError(errors.SYNTAX)
     place, least_idle_ms = 3, 0
@@ -232,31 +222,26 @@ def _parse_pending_query(argv: list[bytes]) -> _PendingQuery | None:
         if len(argv) < 8:
             raise CommandError(errors.SYNTAX)
         place = 5
-    count = max(parse_integer(argv[place + 2]), 0)
+    count = parse_integer(argv[place + 2])
     start, end = parse_start(argv[place]), parse_end(argv[place + 1])
-    consumer = argv[place + 3] if place + 3 < len(argv) else None
-    return _PendingQuery(start, end, count, least_idle_ms, consumer)
+    _stream, group = _claimed_from(client.db.stream_to_read(argv[1]), argv)
+    owner = group.consumers.get(argv[place + 3]) if place + 3 < len(argv) else group
+    if owner is None or count <= 0:
+        return EMPTY_ARRAY
+    now_ms = client.db.keyspace.now_ms
+    found: list[bytes] = []
+    for pending in owner.pending.ascending(start, end):
+        idle_ms = as_int64(now_ms - pending.delivered_ms)
+        if not least_idle_ms or idle_ms >= least_idle_ms:
+            numbers = integer(max(idle_ms, 0)) + integer(as_int64(pending.delivery_count))
+            found.append(b"".join([b"*4\r\n", id_reply(pending.entry_id), bulk(pending.owner), numbers]))
+            if len(found) == count:
+                break
+    return array(found)
 
 
-@command("xpending")
-def xpending(client: Session, argv: list[bytes]) -> bytes:
-    """Handle XPENDING key group [[IDLE min-idle-time] start end count [consumer]]."""
-    query = _parse_pending_query(argv)
-    _stream, group = _claimed_from(client.db.lookup_for_read(argv[1]), argv)
-    if query is None:
-        return _pending_summary(client, group)
-    pending_list: PendingList = group.pending
-    if query.consumer is not None:
-        consumer = group.consumers.get(query.consumer)
-        if consumer is None:
-            return EMPTY_ARRAY
-        pending_list = consumer.pending
-    return array(list(_pending_details(query, pending_list, client.db.keyspace.now_ms)))
-
-
-def _claimed_from(value: object, argv: list[bytes]) -> tuple[StreamValue, Group]:
+def _claimed_from(stream: StreamValue | None, argv: list[bytes]) -> tuple[StreamValue, Group]:
     """Return the stream and group that XPENDING, XCLAIM or XAUTOCLAIM names. Raises CommandError."""
-    stream = checked_stream(value)
     group = None if stream is None else stream.groups.get(argv[2])
     if stream is None or group is None:
         raise CommandError(
@@ -278,28 +263,6 @@ def _pending_summary(client: Session, group: Group) -> bytes:
     return array([integer(len(pending)), id_reply(pending.first()), id_reply(pending.last()), array(owners)])
 
 
-def _pending_details(query: _PendingQuery, pending_list: PendingList, now_ms: int) -> Iterator[bytes]:
-    found = 0
-    for entry_id in pending_list.ascending(query.start) if query.count else ():
-        if entry_id > query.end:
-            return
-        pending = pending_list.entries[entry_id]
-        idle_ms = as_int64(now_ms - pending.delivered_ms)
-        if query.least_idle_ms and idle_ms < query.least_idle_ms:
-            continue
-        yield array(
-            [
-                id_reply(entry_id),
-                bulk(pending.owner),
-                integer(max(idle_ms, 0)),
-                integer(as_int64(pending.delivery_count)),
-            ]
-        )
-        found += 1
-        if found == query.count:
-            return
-
-
 # Claiming -------------------------------------------------------------------------------------------------------
 
 
@@ -319,10 +282,10 @@ class _Claims:
         if client.server.settings.dialect.notes_every_read_attempt:
             self._claimant()
 
-    def drop(self, entry_id: StreamId, id_argument: bytes) -> None:
+    def drop(self, pending: Pending, id_argument: bytes) -> None:
         """Remove a pending entry that no longer exists in the stream."""
-        self._note_change(id_argument, self._group.pending.entries[entry_id])
-        self._group.forget(entry_id)
+        self._note_change(id_argument, pending)
+        self._group.forget(pending.entry_id)
 
     def claim(
         self,
@@ -336,11 +299,11 @@ class _Claims:
         group = self._group
         consumer = self._claimant()
         consumer.active_ms = consumer.seen_ms
-        pending = group.pending.entries.get(entry_id)
+        pending = group.pending.get(entry_id)
         if pending is None:
             pending = group.deliver(entry_id, consumer, delivered_ms)
         else:
-            group.hand_over(entry_id, pending, consumer)
+            group.hand_over(pending, consumer)
         pending.delivered_ms = delivered_ms
         if delivery_count is not None:
             pending.delivery_count = delivery_count
@@ -361,22 +324,22 @@ class _Claims:
         return self._consumer
 
     def _note_change(self, id_argument: bytes, pending: Pending) -> None:
-        keyspace = self._client.db.keyspace
-        keyspace.dirty += 1
+        db = self._client.db
+        db.count_changes()
         self.changes += 1
-        if keyspace.collects_effects:
+        if db.keyspace.collects_effects:
             self.effects.append(claim_effect(self._key, self._group_name, self._group, id_argument, pending))
 
 
-@attrs.define
 class _ClaimOptions:
     """The options of XCLAIM after the ids."""
 
-    delivered_ms: int
-    delivery_count: int | None = None
-    forces: bool = False
-    just_ids: bool = False
-    last_id: StreamId = 0
+    def __init__(self, delivered_ms: int) -> None:
+        self.delivered_ms = delivered_ms
+        self.delivery_count: int | None = None
+        self.forces = False
+        self.just_ids = False
+        self.last_id: StreamId = 0
 
 
 def _parse_claim_options(words: list[bytes], now_ms: int) -> _ClaimOptions:
@@ -417,10 +380,9 @@ def xclaim(client: Session, argv: list[bytes]) -> bytes:
 
     They are [IDLE ms] [TIME ms] [RETRYCOUNT n] [FORCE] [JUSTID] [LASTID id].
     """
-    stream, group = _claimed_from(client.db.lookup_for_read(argv[1]), argv)
+    stream, group = _claimed_from(client.db.stream_to_read(argv[1]), argv)
     least_idle_ms = _parse_least_idle(argv[4], b"XCLAIM")
-    keyspace = client.db.keyspace
-    now_ms = keyspace.now_ms
+    now_ms = client.db.keyspace.now_ms
     ids: list[StreamId] = []
     for text in argv[5:]:
         entry_id = read_id(text)
@@ -434,27 +396,27 @@ def xclaim(client: Session, argv: list[bytes]) -> bytes:
     claims = _Claims(client, argv, group, just_ids=options.just_ids)
     client.propagated_commands = claims.effects
     for entry_id, text in zip(ids, argv[5:], strict=False):
-        pending = group.pending.entries.get(entry_id)
+        pending = group.pending.get(entry_id)
         place = stream.find(entry_id)
         if place is None:
             if pending is not None:
-                claims.drop(entry_id, text)
+                claims.drop(pending, text)
         elif options.forces if pending is None else now_ms - pending.delivered_ms >= least_idle_ms or not least_idle_ms:
             claims.claim(entry_id, place, text, options.delivered_ms, options.delivery_count)
     if moves_on and not claims.changes:
         claims.effects.append(position_effect(argv[1], argv[2], group))
-        keyspace.dirty += 1
+        client.db.count_changes()
     return array(claims.claimed)
 
 
 @command("xautoclaim")
 def xautoclaim(client: Session, argv: list[bytes]) -> bytes:
     """Handle XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]."""
-    value = client.db.lookup_for_read(argv[1])
+    value = client.db.lookup_for_read(argv[1])  # Redis checks the type after the arguments.
     least_idle_ms = _parse_least_idle(argv[4], b"XAUTOCLAIM")
     start = parse_start(argv[5])
     count, just_ids = _parse_autoclaim_options(argv[6:])
-    stream, group = _claimed_from(value, argv)
+    stream, group = _claimed_from(checked_stream(value), argv)
     if count * 16 >= _ADDRESSABLE_BYTES:
         raise CommandError(b"ERR Insufficient memory, failed allocating transient memory, COUNT too high.")
     now_ms = client.db.keyspace.now_ms
@@ -463,17 +425,18 @@ def xautoclaim(client: Session, argv: list[bytes]) -> bytes:
     deleted: list[bytes] = []
     attempts = count * _ATTEMPTS_FACTOR
     next_id = 0
-    for entry_id in group.pending.ascending(start):
+    for pending in group.pending.ascending(start):
+        entry_id = pending.entry_id
         if not attempts or not count:
             next_id = entry_id
             break
         attempts -= 1
         place = stream.find(entry_id)
         if place is None:
-            claims.drop(entry_id, id_text(entry_id))
+            claims.drop(pending, id_text(entry_id))
             deleted.append(id_reply(entry_id))
             count -= 1
-        elif not least_idle_ms or now_ms - group.pending.entries[entry_id].delivered_ms >= least_idle_ms:
+        elif not least_idle_ms or now_ms - pending.delivered_ms >= least_idle_ms:
             claims.claim(entry_id, place, id_text(entry_id), now_ms)
             count -= 1
     return array([id_reply(next_id), array(claims.claimed), array(deleted)])

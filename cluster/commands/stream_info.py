@@ -6,10 +6,10 @@ from itertools import islice
 from typing import Final
 
 from cluster import errors
-from cluster.commands.stream_arguments import checked_stream, encode_range, id_reply
+from cluster.commands.stream_arguments import encode_range, id_reply
 from cluster.commands.stream_groups import no_such_group, syntax_error
 from cluster.errors import CommandError
-from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, NEVER_ACTIVE, Consumer, Group, PendingList
+from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, NEVER_ACTIVE, Consumer, Group, Pending
 from cluster.keyspace.group_progress import lag_of
 from cluster.keyspace.stream_ids import MAX_ID, as_int64
 from cluster.keyspace.streams import StreamValue
@@ -24,7 +24,7 @@ _FULL_COUNT: Final = 10
 
 
 def _read_stream(client: Session, key: bytes) -> StreamValue:
-    stream = checked_stream(client.db.lookup_for_read(key))
+    stream = client.db.stream_to_read(key)
     if stream is None:
         raise CommandError(errors.NO_SUCH_KEY)
     return stream
@@ -78,13 +78,7 @@ def _parse_full(argv: list[bytes]) -> int:
 
 
 def _full_group(client: Session, stream: StreamValue, name: bytes, group: Group, count: int) -> bytes:
-    pending = []
-    for entry_id in _first_ids(group.pending, count):
-        entry = group.pending.entries[entry_id]
-        owner = bulk(entry.owner)
-        pending.append(
-            array([id_reply(entry_id), owner, integer(entry.delivered_ms), integer(as_int64(entry.delivery_count))])
-        )
+    pending = [_delivery(entry, [bulk(entry.owner)]) for entry in islice(group.pending.ascending(), count or None)]
     consumers = [_full_consumer(client, consumer, count) for _name, consumer in sorted(group.consumers.items())]
     return _map(
         client,
@@ -101,12 +95,7 @@ def _full_group(client: Session, stream: StreamValue, name: bytes, group: Group,
 
 
 def _full_consumer(client: Session, consumer: Consumer, count: int) -> bytes:
-    pending = []
-    for entry_id in _first_ids(consumer.pending, count):
-        entry = consumer.pending.entries[entry_id]
-        pending.append(
-            array([id_reply(entry_id), integer(entry.delivered_ms), integer(as_int64(entry.delivery_count))])
-        )
+    pending = [_delivery(entry, []) for entry in islice(consumer.pending.ascending(), count or None)]
     return _map(
         client,
         {
@@ -126,8 +115,9 @@ def _activity(client: Session, name: bytes, consumer: Consumer, time_ms: int) ->
     return {name: integer(NEVER_ACTIVE if consumer.active_ms == NEVER_ACTIVE else time_ms)}
 
 
-def _first_ids(pending: PendingList, count: int) -> islice[int]:
-    return islice(pending.ascending(), count or None)
+def _delivery(entry: Pending, owner: list[bytes]) -> bytes:
+    numbers = integer(entry.delivered_ms), integer(as_int64(entry.delivery_count))
+    return array([id_reply(entry.entry_id), *owner, *numbers])
 
 
 def _entries_read(client: Session, group: Group) -> bytes:

@@ -6,15 +6,10 @@ served when entries were added, or when another stream replaced the key.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import partial
 from typing import Final
-
-import attrs
 
 from cluster import clock, errors
 from cluster.commands.stream_arguments import (
-    checked_stream,
     encode_entry,
     encode_range,
     id_reply,
@@ -37,25 +32,27 @@ _BLOCKED_COUNT: Final = 1000
 """Number of entries for a blocked client without COUNT (XREAD_BLOCKED_DEFAULT_COUNT)."""
 _NEW: Final = MAX_ID
 """Value that stands for the id ``>``."""
+_OPTION_WORDS: Final = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
+"""The number of words of each option, with its name."""
 
-Propagate = Callable[[list[bytes]], object]
-"""Function that is called with each command to replicate."""
 
-
-@attrs.define
 class ReadRequest:
     """The arguments of XREAD and XREADGROUP."""
 
-    keys: list[bytes] = attrs.field(factory=list)
-    id_texts: list[bytes] = attrs.field(factory=list)
-    count: int = 0
-    """Greatest number of entries per stream; 0: all."""
-    timeout_ms: int | None = None
-    """The argument of BLOCK, 0 for no timeout; None without BLOCK."""
-    group: bytes = b""
-    consumer: bytes = b""
-    has_group: bool = False
-    no_ack: bool = False
+    def __init__(self) -> None:
+        self.keys: list[bytes] = []
+        self.after: list[StreamId] = []
+        """For each key, the id after which the client reads."""
+        self.count = 0
+        """Greatest number of entries per stream; 0: all."""
+        self.timeout_ms: int | None = None
+        """The argument of BLOCK, 0 for no timeout; None without BLOCK."""
+        self.group = b""
+        self.consumer = b""
+        self.has_group = False
+        self.no_ack = False
+        self.effects: list[list[bytes]] = []
+        """The commands that repeat the read on replicas."""
 
 
 def _parse(client: Session, argv: list[bytes], *, is_group_read: bool) -> ReadRequest:
@@ -73,8 +70,7 @@ def _parse(client: Session, argv: list[bytes], *, is_group_read: bool) -> ReadRe
             place += 1
             request.count = max(parse_integer(argv[place]), 0)
         elif word == b"STREAMS" and place < last:
-            rest = argv[place + 1 :]
-            if len(rest) % 2:
+            if (last - place) % 2:
                 words = (
                     client.server.settings.dialect.xreadgroup_words
                     if is_group_read
@@ -83,12 +79,12 @@ def _parse(client: Session, argv: list[bytes], *, is_group_read: bool) -> ReadRe
                 raise CommandError(
                     b"ERR Unbalanced %b list of streams: for each stream key %b must be specified." % words
                 )
-            request.keys, request.id_texts = rest[: len(rest) // 2], rest[len(rest) // 2 :]
+            request.keys = argv[place + 1 : place + 1 + (last - place) // 2]
             break
         elif word == b"GROUP" and place + 1 < last:
             _check_group_read(word, is_group_read=is_group_read)
             request.has_group = True
-            request.group, request.consumer = argv[place + 1 : place + 3]
+            request.group, request.consumer = argv[place + 1], argv[place + 2]
             place += 2
         elif word == b"NOACK":
             _check_group_read(word, is_group_read=is_group_read)
@@ -100,6 +96,13 @@ def _parse(client: Session, argv: list[bytes], *, is_group_read: bool) -> ReadRe
         raise CommandError(errors.SYNTAX)
     if is_group_read and not request.has_group:
         raise CommandError(b"ERR Missing GROUP option for XREADGROUP")
+    place = len(argv) - len(request.keys)
+    for key in request.keys:
+        text = argv[place]
+        request.after.append(
+            _group_read_id(client, request, key, text) if is_group_read else _last_known_id(client, key, text)
+        )
+        place += 1
     return request
 
 
@@ -116,16 +119,15 @@ def _stream_keys(argv: list[bytes]) -> list[int]:
 
     Options are skipped together with their arguments, because an argument may be the word STREAMS.
     """
-    skip = {b"BLOCK": 1, b"COUNT": 1, b"GROUP": 2, b"NOACK": 0}
     index = 1
     while index < len(argv):
         word = argv[index].upper()
         if word == b"STREAMS":
             count = len(argv) - index - 1
-            return [] if count % 2 else list(range(index + 1, index + 1 + count // 2))
-        if word not in skip:
+            return [] if count % 2 else [index + 1 + number for number in range(count // 2)]
+        if word not in _OPTION_WORDS:
             return []
-        index += 1 + skip[word]
+        index += _OPTION_WORDS[word]
     return []
 
 
@@ -133,25 +135,24 @@ def _stream_keys(argv: list[bytes]) -> list[int]:
 def xread(client: Session, argv: list[bytes]) -> bytes | None:
     """Handle XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]."""
     request = _parse(client, argv, is_group_read=False)
-    db = client.db
-    after = [_last_known_id(client, key, text) for key, text in zip(request.keys, request.id_texts, strict=True)]
-    found = _read(db, request, after)
-    return _reply(client, found) if found else _wait(client, request, after)
+    found = _read(client.db, request)
+    return _reply(client, found) if found else _wait(client, request)
 
 
-def _read(db: Database, request: ReadRequest, after: list[StreamId]) -> list[bytes]:
+def _read(db: Database, request: ReadRequest) -> list[bytes]:
     """Return the encoded keys of the streams with new entries, each followed by these entries."""
     found: list[bytes] = []
-    for key, last_id in zip(request.keys, after, strict=True):
-        stream = db.lookup_for_read(key)
+    for place, key in enumerate(request.keys):
+        last_id = request.after[place]
+        stream = db.stream_to_read(key)
         if stream is not None and stream.length and stream.greatest_id() > last_id:
-            found += (bulk(key), array(encode_range(stream, last_id + 1, MAX_ID, request.count)))
+            found += [bulk(key), array(encode_range(stream, last_id + 1, MAX_ID, request.count))]
     return found
 
 
 def _last_known_id(client: Session, key: bytes, text: bytes) -> StreamId:
     """Return the id after which the client wants to read. Raises CommandError."""
-    stream = checked_stream(client.db.lookup_for_read(key))
+    stream = client.db.stream_to_read(key)
     if text == b"$":
         return 0 if stream is None else stream.last_id
     if text == b"+" and (
@@ -173,52 +174,49 @@ def _last_known_id(client: Session, key: bytes, text: bytes) -> StreamId:
 def xreadgroup(client: Session, argv: list[bytes]) -> bytes | None:
     """Handle XREADGROUP GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key [key ...] id [id ...]."""
     request = _parse(client, argv, is_group_read=True)
-    db = client.db
-    after = [
-        _group_read_id(client, request, key, text) for key, text in zip(request.keys, request.id_texts, strict=True)
-    ]
-    effects: list[list[bytes]] = []
-    client.propagated_commands = effects
-    propagate: Propagate = effects.append if db.keyspace.collects_effects else _do_not_propagate
-    found = _read_in_group(client, request, after, propagate)
-    return _reply(client, found) if found else _wait(client, request, after)
+    client.propagated_commands = request.effects
+    found = _read_in_group(client, request)
+    return _reply(client, found) if found else _wait(client, request)
 
 
-def _read_in_group(client: Session, request: ReadRequest, after: list[StreamId], propagate: Propagate) -> list[bytes]:
+def _read_in_group(client: Session, request: ReadRequest) -> list[bytes]:
     """Do for a consumer what :func:`_read` does for other clients."""
     db = client.db
     found: list[bytes] = []
-    for key, last_id in zip(request.keys, after, strict=True):
-        stream: StreamValue | None = db.lookup_for_read(key)
+    for place, key in enumerate(request.keys):
+        last_id = request.after[place]
+        stream = db.stream_to_read(key)
         if stream is None:
             continue
         group = stream.groups[request.group]
         if last_id == _NEW and not (stream.length and stream.greatest_id() > group.last_id):
             if client.server.settings.dialect.notes_every_read_attempt:
-                _consumer(db, key, request, group, propagate)
+                _consumer(db, key, request, group)
             continue
-        consumer = _consumer(db, key, request, group, propagate)
+        consumer = _consumer(db, key, request, group)
         if last_id == _NEW:
-            entries = _deliver(client, key, request, stream, group, consumer, request.count, propagate)
+            entries = _deliver(client, key, request, stream, group, consumer, request.count)
         else:
             entries = _history(client, stream, consumer, last_id + 1, request.count)
-        found += (bulk(key), array(entries))
+        found += [bulk(key), array(entries)]
         if last_id == _NEW or client.server.settings.dialect.counts_history_as_change:
-            db.keyspace.dirty += 1
+            db.count_changes()
     return found
 
 
 def _group_read_id(client: Session, request: ReadRequest, key: bytes, text: bytes) -> StreamId:
-    stream = checked_stream(client.db.lookup_for_read(key))
+    stream = client.db.stream_to_read(key)
     if stream is None or request.group not in stream.groups:
         raise CommandError(_no_group(request, key))
+    if text == b">":
+        return _NEW
     if text in ((b"$", b"+") if client.server.settings.dialect.xread_takes_plus else (b"$",)):
         raise CommandError(
             b"ERR The %b ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer "
             b"by specifying a proper ID, or use the > ID to get new messages. The %b ID would just return an empty "
             b"result set." % (text, text)
         )
-    return _NEW if text == b">" else parse_id(text)
+    return parse_id(text)
 
 
 def _no_group(request: ReadRequest, key: bytes) -> bytes:
@@ -230,18 +228,13 @@ def _reply(client: Session, found: list[bytes]) -> bytes:
     """Encode streams with their entries: as a map in RESP3, as pairs in RESP2."""
     if client.encoder.version > 2:
         return client.encoder.map(found)
-    pairs = [b"*2\r\n" + key + entries for key, entries in zip(found[::2], found[1::2], strict=True)]
-    return array(pairs)
+    return array([b"".join([b"*2\r\n", found[place], found[place + 1]]) for place in range(0, len(found), 2)])
 
 
 # Reading in a group ---------------------------------------------------------------------------------------------
 
 
-def _do_not_propagate(_effect: list[bytes]) -> None:
-    """Do nothing: no replica or append-only file needs the command."""
-
-
-def _consumer(db: Database, key: bytes, request: ReadRequest, group: Group, propagate: Propagate) -> Consumer:
+def _consumer(db: Database, key: bytes, request: ReadRequest, group: Group) -> Consumer:
     """Return the consumer that reads; create it if it does not exist."""
     now_ms = db.keyspace.now_ms
     consumer = group.consumers.get(request.consumer)
@@ -250,14 +243,14 @@ def _consumer(db: Database, key: bytes, request: ReadRequest, group: Group, prop
         return consumer
     consumer = create_consumer(db, key, group, request.consumer)
     if request.no_ack:  # Otherwise the XCLAIM commands create it on replicas.
-        propagate([b"XGROUP", b"CREATECONSUMER", key, request.group, request.consumer])
+        request.effects.append([b"XGROUP", b"CREATECONSUMER", key, request.group, request.consumer])
     return consumer
 
 
 def create_consumer(db: Database, key: bytes, group: Group, name: bytes) -> Consumer:
     """Add a consumer to a group. This counts as a change for snapshots."""
     consumer = group.add_consumer(name, db.keyspace.now_ms)
-    db.keyspace.dirty += 1
+    db.count_changes()
     db.notify("t", b"xgroup-createconsumer", key)
     return consumer
 
@@ -270,26 +263,26 @@ def _deliver(
     group: Group,
     consumer: Consumer,
     most: int,
-    propagate: Propagate,
 ) -> list[bytes]:
     """Deliver entries that no consumer of the group has read yet to this consumer, and encode them."""
     now_ms = client.db.keyspace.now_ms
-    is_propagated = propagate is not _do_not_propagate
+    is_propagated = client.db.keyspace.collects_effects
     encoded: list[bytes] = []
     for node, positions in stream.spans(group.last_id + 1, MAX_ID, most):
-        for entry_id in map(node.id_at, positions):
+        for position in positions:
+            entry_id = node.id_at(position)
             group.entries_read = read_with(stream, group, entry_id)
             group.last_id = entry_id
             if not request.no_ack:
                 pending = group.deliver(entry_id, consumer, now_ms)
                 if is_propagated:
-                    propagate(claim_effect(key, request.group, group, id_text(entry_id), pending))
+                    request.effects.append(claim_effect(key, request.group, group, id_text(entry_id), pending))
         encoded += node.encode(positions)
     group.entries_read = as_int64(group.entries_read)
     if encoded and not request.no_ack:
         consumer.active_ms = now_ms
-    if encoded:  # XCLAIM does not carry the group's counter of read entries.
-        propagate(position_effect(key, request.group, group))
+    if encoded and is_propagated:  # XCLAIM does not carry the group's counter of read entries.
+        request.effects.append(position_effect(key, request.group, group))
     return encoded
 
 
@@ -314,12 +307,11 @@ def _history(client: Session, stream: StreamValue, consumer: Consumer, start: St
     """
     now_ms = client.db.keyspace.now_ms
     encoded: list[bytes] = []
-    for entry_id in consumer.pending.ascending(start):
-        entry = encode_entry(stream, entry_id)
+    for pending in consumer.pending.ascending(start):
+        entry = encode_entry(stream, pending.entry_id)
         if entry is None:
-            entry = b"*2\r\n" + id_reply(entry_id) + client.encoder.null_array
+            entry = b"*2\r\n" + id_reply(pending.entry_id) + client.encoder.null_array
         else:
-            pending = consumer.pending.entries[entry_id]
             pending.delivered_ms = now_ms
             pending.delivery_count += 1
         encoded.append(entry)
@@ -331,17 +323,18 @@ def _history(client: Session, stream: StreamValue, consumer: Consumer, start: St
 # Blocking -------------------------------------------------------------------------------------------------------
 
 
-def _wait(client: Session, request: ReadRequest, after: list[StreamId]) -> bytes | None:
+def _wait(client: Session, request: ReadRequest) -> bytes | None:
     """Block the client if BLOCK was given and blocking is allowed; else reply that there is nothing to read."""
     timeout_ms = request.timeout_ms
     if timeout_ms is None or not may_block(client):
         return client.encoder.null_array
     db = client.db
-    reader = _BlockedReader(db, request, dict(zip(reversed(request.keys), reversed(after), strict=True)))
+    request.effects = []  # The command that blocks keeps its own.
+    reader = _BlockedReader(db, request, dict(zip(reversed(request.keys), reversed(request.after), strict=True)))
 
     def serve(key: bytes, stream: StreamValue) -> bytes | None:
         if client.server.settings.dialect.retries_blocked_read:
-            return _read_again(client, request, after)
+            return _read_again(client, request)
         return reader.serve(client, key, stream)
 
     def if_gone(key: bytes, exists: bool) -> bytes:
@@ -365,22 +358,26 @@ def _wait(client: Session, request: ReadRequest, after: list[StreamId]) -> bytes
     return None
 
 
-def _read_again(client: Session, request: ReadRequest, after: list[StreamId]) -> bytes | None:
+def _read_again(client: Session, request: ReadRequest) -> bytes | None:
     """Repeat the request of a blocked client. Return None if it has to wait on. Raises CommandError."""
     db = client.db
     if request.has_group:
         for key in request.keys:
             _group_read_id(client, request, key, b">")
-        found = _read_in_group(client, request, after, _propagate_at_once(db))
+        found = _read_in_group(client, request)
+        _propagate_at_once(db, request)
     else:
         for key in request.keys:
-            checked_stream(db.lookup_for_read(key))
-        found = _read(db, request, after)
+            db.stream_to_read(key)
+        found = _read(db, request)
     return _reply(client, found) if found else None
 
 
-def _propagate_at_once(db: Database) -> Propagate:
-    return partial(db.keyspace.propagate, db.index) if db.keyspace.collects_effects else _do_not_propagate
+def _propagate_at_once(db: Database, request: ReadRequest) -> None:
+    """Replicate the read of a blocked client, which has no running command to carry the effects."""
+    effects, request.effects = request.effects, []
+    for effect in effects:
+        db.keyspace.propagate(db.index, effect)
 
 
 class _BlockedReader:
@@ -412,7 +409,7 @@ class _BlockedReader:
         if group is None:
             entries = encode_range(stream, after + 1, MAX_ID, most)
         else:
-            propagate = _propagate_at_once(db)
-            consumer = _consumer(db, key, request, group, propagate)
-            entries = _deliver(client, key, request, stream, group, consumer, most, propagate)
+            consumer = _consumer(db, key, request, group)
+            entries = _deliver(client, key, request, stream, group, consumer, most)
+            _propagate_at_once(db, request)
         return _reply(client, [bulk(key), array(entries)])

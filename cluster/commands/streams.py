@@ -14,7 +14,6 @@ from typing import Final
 from cluster import errors
 from cluster.commands.stream_arguments import (
     TrimOptions,
-    checked_stream,
     encode_range,
     exact_trim,
     parse_end,
@@ -52,7 +51,7 @@ def xadd(client: Session, argv: list[bytes]) -> bytes:
     if options.says_sequence and entry_id == 0:
         raise CommandError(b"ERR The ID specified in XADD must be greater than 0-0")
     db, key = client.db, argv[1]
-    stream = checked_stream(db.lookup_for_write(key))
+    stream = db.stream_to_change(key)
     is_new = stream is None
     if stream is None:
         if not options.creates:
@@ -126,7 +125,7 @@ def xsetid(client: Session, argv: list[bytes]) -> bytes:
             if last_id < max_deleted_id:
                 raise CommandError(b"ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id")
     db, key = client.db, argv[1]
-    stream = checked_stream(db.lookup_for_write(key))
+    stream = db.stream_to_change(key)
     if stream is None:
         raise CommandError(errors.NO_SUCH_KEY)
     is_below_top = stream.length > 0 and last_id < stream.greatest_id()
@@ -142,7 +141,7 @@ def xsetid(client: Session, argv: list[bytes]) -> bytes:
         stream.entries_added = entries_added
     if max_deleted_id:
         stream.max_deleted_id = max_deleted_id
-    db.keyspace.dirty += 1
+    db.count_changes()
     db.notify("t", b"xsetid", key)
     return OK
 
@@ -152,7 +151,7 @@ def xsetid(client: Session, argv: list[bytes]) -> bytes:
 
 @command("xlen")
 def xlen(client: Session, argv: list[bytes]) -> bytes:
-    stream = checked_stream(client.db.lookup_for_read(argv[1]))
+    stream = client.db.stream_to_read(argv[1])
     return ZERO if stream is None else integer(stream.length)
 
 
@@ -171,14 +170,12 @@ def xrevrange(client: Session, argv: list[bytes]) -> bytes:
 def _range(client: Session, argv: list[bytes], start_text: bytes, end_text: bytes, *, backwards: bool) -> bytes:
     start, end = parse_start(start_text), parse_end(end_text)
     most: int | None = None
-    rest = iter(argv[4:])
-    for word in rest:
-        argument = next(rest, None)
-        if word.upper() != b"COUNT" or argument is None:
+    for place in range(4, len(argv), 2):
+        if argv[place].upper() != b"COUNT" or place + 1 == len(argv):
             raise CommandError(errors.SYNTAX)
         # Redis keeps -1 for "no COUNT given". It turns a negative COUNT into 0, which returns no entries.
-        most = max(parse_integer(argument), 0)
-    stream = checked_stream(client.db.lookup_for_read(argv[1]))
+        most = max(parse_integer(argv[place + 1]), 0)
+    stream = client.db.stream_to_read(argv[1])
     if stream is None:
         return EMPTY_ARRAY
     if most == 0:
@@ -192,7 +189,7 @@ def _range(client: Session, argv: list[bytes], start_text: bytes, end_text: byte
 @command("xdel")
 def xdel(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
-    stream = checked_stream(db.lookup_for_write(key))
+    stream = db.stream_to_change(key)
     if stream is None:
         return ZERO
     deleted = stream.delete([parse_id(text) for text in argv[2:]])
@@ -208,7 +205,7 @@ def xtrim(client: Session, argv: list[bytes]) -> bytes:
     options = parse_trim_options(client, argv, is_xadd=False)
     assert options.trim is not None
     db, key = client.db, argv[1]
-    stream = checked_stream(db.lookup_for_write(key))
+    stream = db.stream_to_change(key)
     if stream is None:
         return ZERO
     deleted = stream.trim(options.trim)

@@ -96,20 +96,6 @@ def _check_arity(argv: list[bytes], fewest: int, most: int = _ANY) -> None:
         raise errors.wrong_arity(argv[0].upper())
 
 
-def _checked(value: object) -> VectorSetValue | None:
-    if value is None or type(value) is VectorSetValue:
-        return value
-    raise CommandError(errors.WRONGTYPE)
-
-
-def _for_read(client: Session, key: bytes) -> VectorSetValue | None:
-    return _checked(client.db.lookup_for_read(key))
-
-
-def _for_write(client: Session, key: bytes) -> VectorSetValue | None:
-    return _checked(client.db.lookup_for_write(key))
-
-
 def _wrong_dimensions(count: int, shape: Shape) -> CommandError:
     return CommandError(b"ERR Vector dimension mismatch - got %d but set has %d" % (count, shape.dimensions))
 
@@ -136,7 +122,7 @@ def vadd(client: Session, argv: list[bytes]) -> bytes:
     quantization = _QUANTIZATIONS[next((option for option in reversed(options) if option in _QUANTIZATIONS), b"q8")]
     links = options.get(b"m", _DEFAULT_LINKS)
     asked = Shape(reduced or len(vector), quantization, links, len(vector) if reduced else 0)
-    found = _for_write(client, key)
+    found = client.db.vector_set_to_change(key)
     value = VectorSetValue(asked) if found is None else found
     shape = value.shape
     if quantization != shape.quantization:
@@ -160,7 +146,7 @@ def vadd(client: Session, argv: list[bytes]) -> bytes:
 @command("vrem")
 def vrem(client: Session, argv: list[bytes]) -> bytes:
     _check_arity(argv, 3, 3)
-    value = _for_write(client, argv[1])
+    value = client.db.vector_set_to_change(argv[1])
     if value is None or not value.remove(argv[2]):
         return client.encoder.boolean(False)
     if not value:
@@ -172,7 +158,7 @@ def vrem(client: Session, argv: list[bytes]) -> bytes:
 @command("vsetattr")
 def vsetattr(client: Session, argv: list[bytes]) -> bytes:
     _check_arity(argv, 4, 4)
-    value = _for_write(client, argv[1])
+    value = client.db.vector_set_to_change(argv[1])
     if value is None or (element := value.get(argv[2])) is None:
         return client.encoder.boolean(False)
     value.set(argv[2], element._replace(attributes=argv[3]))
@@ -186,7 +172,7 @@ def vsetattr(client: Session, argv: list[bytes]) -> bytes:
 @command("vsim")
 def vsim(client: Session, argv: list[bytes]) -> bytes:
     _check_arity(argv, 4)
-    value = _for_read(client, argv[1])
+    value = client.db.vector_set_to_read(argv[1])
     if value is None:
         return EMPTY_ARRAY
     shape = value.shape
@@ -211,7 +197,7 @@ def vlinks(client: Session, argv: list[bytes]) -> bytes:
     """Answer with one layer: as many nearest neighbours as the lowest layer of Redis's graph can have."""
     has_scores = len(argv) == 4 and argv[3].lower() == b"withscores"
     _check_arity(argv, 3, 3 + has_scores)
-    value = _for_read(client, argv[1])
+    value = client.db.vector_set_to_read(argv[1])
     if value is None or (element := value.get(argv[2])) is None:
         return client.encoder.null
     count = 2 * value.shape.links
@@ -239,13 +225,13 @@ def _results(
 @command("vcard")
 def vcard(client: Session, argv: list[bytes]) -> bytes:
     _check_arity(argv, 2, 2)
-    return integer(len(_for_read(client, argv[1]) or ()))
+    return integer(len(client.db.vector_set_to_read(argv[1]) or ()))
 
 
 @command("vdim")
 def vdim(client: Session, argv: list[bytes]) -> bytes:
     _check_arity(argv, 2, 2)
-    value = _for_read(client, argv[1])
+    value = client.db.vector_set_to_read(argv[1])
     if value is None:
         raise CommandError(b"ERR key does not exist")
     return integer(value.shape.dimensions)
@@ -254,14 +240,14 @@ def vdim(client: Session, argv: list[bytes]) -> bytes:
 @command("vismember")
 def vismember(client: Session, argv: list[bytes]) -> bytes:
     _check_arity(argv, 3, 3)
-    value = _for_read(client, argv[1])
+    value = client.db.vector_set_to_read(argv[1])
     return client.encoder.boolean(value is not None and argv[2] in value.records)
 
 
 @command("vgetattr")
 def vgetattr(client: Session, argv: list[bytes]) -> bytes:
     _check_arity(argv, 3, 3)
-    value = _for_read(client, argv[1])
+    value = client.db.vector_set_to_read(argv[1])
     if value is None or (element := value.get(argv[2])) is None:
         return client.encoder.null
     return client.encoder.bulk_or_null(element.attributes or None)
@@ -271,7 +257,7 @@ def vgetattr(client: Session, argv: list[bytes]) -> bytes:
 def vemb(client: Session, argv: list[bytes]) -> bytes:
     _check_arity(argv, 3)
     options = _parse_options(argv[3:], {b"raw": None}, b"ERR invalid option")
-    value = _for_read(client, argv[1])
+    value = client.db.vector_set_to_read(argv[1])
     if value is None or (element := value.get(argv[2])) is None:
         return client.encoder.null
     double = client.encoder.double
@@ -284,7 +270,7 @@ def vemb(client: Session, argv: list[bytes]) -> bytes:
 @command("vinfo")
 def vinfo(client: Session, argv: list[bytes]) -> bytes:
     _check_arity(argv, 2, 2)
-    value = _for_read(client, argv[1])
+    value = client.db.vector_set_to_read(argv[1])
     if value is None:
         return client.encoder.null_array
     numbers = {
@@ -310,10 +296,10 @@ def vrandmember(client: Session, argv: list[bytes]) -> bytes:
     _check_arity(argv, 2, 3)
     rng = client.server.rng
     if len(argv) == 2:
-        value = _for_read(client, argv[1])
+        value = client.db.vector_set_to_read(argv[1])
         return client.encoder.null if value is None else bulk(random_members(value.records, 1, rng)[0])
     count = parse_integer(argv[2], b"ERR COUNT value is not an integer")
-    if count == 0 or (value := _for_read(client, argv[1])) is None:
+    if count == 0 or (value := client.db.vector_set_to_read(argv[1])) is None:
         return EMPTY_ARRAY
     check_repeated_draws(client, count)
     draw = distinct_members if count > 0 else random_members

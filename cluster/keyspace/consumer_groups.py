@@ -13,33 +13,34 @@ Units       ``*_ms``: Unix milliseconds.
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
+from operator import attrgetter
 from typing import Final
 
-import attrs
-
 from cluster.keyspace.reclaim import LARGE, RECLAIMER
-from cluster.keyspace.stream_ids import StreamId
+from cluster.keyspace.stream_ids import MAX_ID, StreamId
 
 ENTRIES_READ_UNKNOWN: Final = -1
 """SCG_INVALID_ENTRIES_READ."""
 
 NEVER_ACTIVE: Final = -1
 
-_STALE_ALWAYS_ALLOWED: Final = 64
+_entry_id: Final = attrgetter("entry_id")
+_GAPS_ALWAYS_ALLOWED: Final = 64
 _GROUP_BYTES: Final = 450
 _CONSUMER_BYTES: Final = 350
-_PENDING_BYTES: Final = 210
+_PENDING_BYTES: Final = 165
 """The memory of each, with its places in dicts and lists, on average."""
 
 
 class Pending:
     """The delivery of an entry that has not been acknowledged."""
 
-    __slots__ = ("delivered_ms", "delivery_count", "owner")
+    __slots__ = ("delivered_ms", "delivery_count", "entry_id", "owner")
 
-    def __init__(self, owner: bytes, delivered_ms: int, delivery_count: int = 1) -> None:
+    def __init__(self, entry_id: StreamId, owner: bytes, delivered_ms: int, delivery_count: int = 1) -> None:
+        self.entry_id = entry_id
         self.owner = owner
         """The consumer's name."""
         self.delivered_ms = delivered_ms
@@ -47,102 +48,134 @@ class Pending:
 
 
 class PendingList:
-    """A collection of pending entries, by id and in the order of their ids.
+    """Pending entries in the order of their ids. Bisection finds an id, because ids collide in a dict.
 
-    ``_order`` may contain ids of removed entries. Iteration skips them, and they are deleted when they are as many as
-    the others. Most acknowledgements remove the first entry; ``_first`` lets later calls start behind it.
+    A removed entry leaves a gap: its id stays, and None takes its place. The gaps are closed when they outnumber the
+    entries.
     """
 
-    __slots__ = ("_first", "_order", "entries")
+    __slots__ = ("_count", "_entries", "_first", "_ids")
 
     def __init__(self) -> None:
-        self.entries: dict[StreamId, Pending] = {}
-        self._order: list[StreamId] = []
+        self._ids: list[StreamId] = []
+        self._entries: list[Pending | None] = []
+        self._count = 0
         self._first = 0
-        """The position in ``_order`` before which all ids are removed."""
+        """The place of the first entry. The ids ascend from there on."""
 
     @classmethod
-    def of(cls, entries: dict[StreamId, Pending]) -> PendingList:
-        """Create a list from entries in any order."""
+    def of(cls, entries: list[Pending]) -> PendingList:
+        """Create a list from entries in any order. Of entries with the same id, only one is kept."""
         pending = cls()
-        pending.entries = entries
-        pending._order = sorted(entries)
+        for entry in sorted(entries, key=_entry_id):
+            pending.add(entry)
         return pending
 
     def __del__(self) -> None:
-        if len(self.entries) > LARGE:
-            RECLAIMER.free_later(self.entries, size_bytes=_PENDING_BYTES * len(self.entries))
-            RECLAIMER.free_later(self._order)
+        if self._count > LARGE:
+            RECLAIMER.free_later(self._entries, size_bytes=_PENDING_BYTES * self._count)
+            RECLAIMER.free_later(self._ids)
 
     def __len__(self) -> int:
-        return len(self.entries)
+        return self._count
 
-    def add(self, entry_id: StreamId, pending: Pending) -> None:
-        """Add an entry that is not in the list."""
-        self.entries[entry_id] = pending
-        order = self._order
-        if not order or entry_id > order[-1]:
-            order.append(entry_id)
+    def _place(self, entry_id: StreamId) -> int:
+        """Return the place of an id, or -1. New entries and the first one need no search."""
+        ids = self._ids
+        if not ids or entry_id > ids[-1]:
+            return -1
+        if entry_id == ids[self._first]:
+            return self._first
+        place = bisect_left(ids, entry_id, self._first)
+        return place if ids[place] == entry_id else -1
+
+    def get(self, entry_id: StreamId) -> Pending | None:
+        """Return the entry with this id, or None."""
+        place = self._place(entry_id)
+        return None if place < 0 else self._entries[place]
+
+    def add(self, pending: Pending) -> None:
+        """Add an entry, or replace the entry with the same id."""
+        ids, entries, entry_id = self._ids, self._entries, pending.entry_id
+        if not ids or entry_id > ids[-1]:
+            ids.append(entry_id)
+            entries.append(pending)
+            self._count += 1
             return
-        place = bisect_left(order, entry_id)
-        if order[place] != entry_id:
-            order.insert(place, entry_id)
+        place = bisect_left(ids, entry_id, self._first)
+        if ids[place] != entry_id:
+            if place and entries[place - 1] is None:
+                place -= 1
+            else:
+                ids.insert(place, entry_id)
+                entries.insert(place, None)
+        if entries[place] is None:
+            self._count += 1
+        ids[place], entries[place] = entry_id, pending
         self._first = min(self._first, place)
 
     def remove(self, entry_id: StreamId) -> Pending | None:
         """Remove and return an entry; return None if it is not in the list."""
-        pending = self.entries.pop(entry_id, None)
-        if pending is not None and len(self._order) > 2 * len(self.entries) + _STALE_ALWAYS_ALLOWED:
-            self._order = [each for each in self._order if each in self.entries]
+        place, entries = self._place(entry_id), self._entries
+        pending = None if place < 0 else entries[place]
+        if pending is None:
+            return None
+        entries[place] = None
+        self._count -= 1
+        if not self._count or len(entries) > 2 * self._count + _GAPS_ALWAYS_ALLOWED:
+            self._ids = [each.entry_id for each in entries if each is not None]
+            self._entries = [each for each in entries if each is not None]
             self._first = 0
+        else:
+            while entries[self._first] is None:
+                self._first += 1
         return pending
 
     def first(self) -> StreamId:
         """Return the smallest id. The list must not be empty."""
-        return next(self.ascending())
+        return self._ids[self._first]
 
     def last(self) -> StreamId:
         """Return the greatest id. The list must not be empty."""
-        order = self._order
-        while order[-1] not in self.entries:
-            order.pop()
-        return order[-1]
+        while self._entries[-1] is None:
+            self._entries.pop()
+            self._ids.pop()
+        return self._ids[-1]
 
-    def ascending(self, start: StreamId = 0) -> Iterator[StreamId]:
-        """Yield the ids from ``start`` on. Entries may be removed meanwhile, but not added."""
-        order, entries = self._order, self.entries
-        first = self._first
-        while first < len(order) and order[first] not in entries:
-            first += 1
-        self._first = first
-        for place in range(max(first, bisect_left(order, start, first)), len(order)):
-            entry_id = order[place]
-            if entry_id in entries:
-                yield entry_id
+    def ascending(self, start: StreamId = 0, end: StreamId = MAX_ID) -> Iterator[Pending]:
+        """Yield the entries with ids from ``start`` to ``end``. Entries may be removed meanwhile, but not added."""
+        entries = self._entries
+        for place in range(bisect_left(self._ids, start, self._first), bisect_right(self._ids, end, self._first)):
+            pending = entries[place]
+            if pending is not None:
+                yield pending
+                if entries is not self._entries:  # The gaps were closed.
+                    yield from self.ascending(pending.entry_id + 1, end)
+                    return
 
 
-@attrs.define(eq=False)
 class Consumer:
     """A consumer of a group."""
 
-    name: bytes
-    seen_ms: int
-    pending: PendingList = attrs.field(factory=PendingList)
-    active_ms: int = NEVER_ACTIVE
-    """The time at which the consumer last got a pending entry."""
+    def __init__(self, name: bytes, seen_ms: int) -> None:
+        self.name = name
+        self.seen_ms = seen_ms
+        self.pending = PendingList()
+        self.active_ms: int = NEVER_ACTIVE
+        """The time at which the consumer last got a pending entry."""
 
 
-@attrs.define(eq=False)
 class Group:
     """A group of consumers that share the entries of a stream."""
 
-    last_id: StreamId
-    """The greatest delivered id. The special id ``>`` means all entries after it."""
-    entries_read: int = ENTRIES_READ_UNKNOWN
-    """Number of all entries ever added up to ``last_id``."""
-    pending: PendingList = attrs.field(factory=PendingList)
-    consumers: dict[bytes, Consumer] = attrs.field(factory=dict)
-    _name_bytes: int = attrs.field(default=0, init=False)
+    def __init__(self, last_id: StreamId, entries_read: int = ENTRIES_READ_UNKNOWN) -> None:
+        self.last_id = last_id
+        """The greatest delivered id. The special id ``>`` means all entries after it."""
+        self.entries_read = entries_read
+        """Number of all entries ever added up to ``last_id``."""
+        self.pending = PendingList()
+        self.consumers: dict[bytes, Consumer] = {}
+        self._name_bytes = 0
 
     def add_consumer(self, name: bytes, now_ms: int) -> Consumer:
         """Create a consumer and return it."""
@@ -152,31 +185,31 @@ class Group:
 
     def remove_consumer(self, consumer: Consumer) -> int:
         """Remove a consumer with its pending entries; return their number."""
-        for entry_id in consumer.pending.entries:
-            self.pending.remove(entry_id)
+        for pending in consumer.pending.ascending():
+            self.pending.remove(pending.entry_id)
         del self.consumers[consumer.name]
         self._name_bytes -= len(consumer.name)
         return len(consumer.pending)
 
     def deliver(self, entry_id: StreamId, consumer: Consumer, now_ms: int) -> Pending:
         """Deliver an entry to a consumer. A pending entry moves to this consumer and counts as delivered once."""
-        pending = self.pending.entries.get(entry_id)
+        pending = self.pending.get(entry_id)
         if pending is None:
-            pending = Pending(consumer.name, now_ms)
-            self.pending.add(entry_id, pending)
-            consumer.pending.add(entry_id, pending)
+            pending = Pending(entry_id, consumer.name, now_ms)
+            self.pending.add(pending)
+            consumer.pending.add(pending)
         else:
             pending.delivered_ms = now_ms
             pending.delivery_count = 1
-            self.hand_over(entry_id, pending, consumer)
+            self.hand_over(pending, consumer)
         return pending
 
-    def hand_over(self, entry_id: StreamId, pending: Pending, consumer: Consumer) -> None:
+    def hand_over(self, pending: Pending, consumer: Consumer) -> None:
         """Move a pending entry to another consumer."""
         if pending.owner != consumer.name:
-            self.consumers[pending.owner].pending.remove(entry_id)
+            self.consumers[pending.owner].pending.remove(pending.entry_id)
             pending.owner = consumer.name
-            consumer.pending.add(entry_id, pending)
+            consumer.pending.add(pending)
 
     def forget(self, entry_id: StreamId) -> bool:
         """Remove an acknowledged or deleted entry from the pending entries; return False if it was not there."""
@@ -191,15 +224,14 @@ class Group:
         other = Group(self.last_id, self.entries_read)
         for name, consumer in self.consumers.items():
             other.add_consumer(name, consumer.seen_ms).active_ms = consumer.active_ms
-        for entry_id in self.pending.ascending():
-            pending = self.pending.entries[entry_id]
+        for pending in self.pending.ascending():
             consumer = other.consumers[pending.owner]
-            copied = Pending(consumer.name, pending.delivered_ms, pending.delivery_count)
-            other.pending.add(entry_id, copied)
-            consumer.pending.add(entry_id, copied)
+            copied = Pending(pending.entry_id, consumer.name, pending.delivered_ms, pending.delivery_count)
+            other.pending.add(copied)
+            consumer.pending.add(copied)
         return other
 
     def memory_bytes(self) -> int:
         """Return the memory that the group needs."""
         consumers = _CONSUMER_BYTES * len(self.consumers) + self._name_bytes
-        return _GROUP_BYTES + consumers + _PENDING_BYTES * len(self.pending.entries)
+        return _GROUP_BYTES + consumers + _PENDING_BYTES * len(self.pending)

@@ -29,7 +29,9 @@ from cluster.keyspace.hidden_slots import HiddenSlots
 from cluster.keyspace.packed import pack, unpack
 from cluster.keyspace.reclaim import LAZY_EFFORT, RECLAIMER
 from cluster.keyspace.slot_sizes import measure
+from cluster.keyspace.streams import StreamValue, checked_stream
 from cluster.keyspace.values import effort, memory_bytes, mix_value
+from cluster.keyspace.vector_sets import VectorSetValue, checked_vector_set
 from cluster.native.kernel import IS_COMPILED
 from cluster.native.members import RankedTable, ranked
 from cluster.native.table import EXPIRED, KEY_CLOCK, TABLE, KeyClock, PackedValue, Table
@@ -274,6 +276,18 @@ class Database:
     def set_to_change(self, key: bytes) -> Set:
         return Set(self, key, True)
 
+    def stream_to_read(self, key: bytes) -> StreamValue | None:
+        return checked_stream(self.lookup_for_read(key))
+
+    def stream_to_change(self, key: bytes) -> StreamValue | None:
+        return checked_stream(self.claim(key))
+
+    def vector_set_to_read(self, key: bytes) -> VectorSetValue | None:
+        return checked_vector_set(self.lookup_for_read(key))
+
+    def vector_set_to_change(self, key: bytes) -> VectorSetValue | None:
+        return checked_vector_set(self.claim(key))
+
     def open(self, key: bytes, kind: int, may_change: bool) -> object:
         """Return the value for a Collection: True for a packed one of this kind, None for a missing key."""
         value = self.table.open(key, kind)
@@ -469,6 +483,10 @@ class Database:
         keyspace.dirty += count
         if keyspace.observed:
             self.touched(key)
+
+    def count_changes(self, count: int = 1) -> None:
+        """Count changes that the observers of a key do not see, such as those of a consumer group."""
+        self.keyspace.dirty += count
 
     def members_removed(self, key: bytes, count: int, event_class: str, event: bytes) -> None:
         """Signal that a collection has lost members. If these were the last ones, the key must be gone already."""

@@ -18,6 +18,7 @@ from itertools import pairwise
 from operator import attrgetter
 from typing import ClassVar, Final
 
+from cluster.errors import WRONGTYPE, CommandError
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Group
 from cluster.keyspace.digest import mix
 from cluster.keyspace.reclaim import LARGE, LAZY_EFFORT, RECLAIMER
@@ -32,6 +33,9 @@ _PLACE_BYTES: Final = 72
 _MANY: Final = 1 << 60
 """A number that Python handles quickly. Only greater counters can overflow soon."""
 _master_id: Final = attrgetter("master_id")
+
+Span = tuple[StreamNode, list[int]]
+"""A node, and the positions of some of its entries."""
 
 
 class Trim:
@@ -140,44 +144,32 @@ class StreamValue:
 
     # Finding --------------------------------------------------------------------------------------------------
 
-    def spans(
-        self, start: StreamId = 0, end: StreamId = MAX_ID, most: int = 0
-    ) -> Iterator[tuple[StreamNode, list[int]]]:
-        """Yield the places of the live entries from ``start`` to ``end``: nodes, and ascending positions in each.
-
-        The entries are at most ``most`` (0: all).
-        """
+    def spans(self, start: StreamId = 0, end: StreamId = MAX_ID, most: int = 0, backwards: bool = False) -> list[Span]:
+        """Return the places of the live entries from ``start`` to ``end``, at most ``most`` of them (0: all)."""
+        found: list[Span] = []
+        if start > MAX_ID:
+            return found
         nodes = self.nodes
-        first = bisect_right(nodes, start, key=_master_id) - 1 if start else 0
-        for place in range(max(first, 0), len(nodes) if start <= MAX_ID else 0):
+        place = self._place_of(end) if backwards else max(self._place_of(start), 0) if start else 0
+        while 0 <= place < len(nodes):
             node = nodes[place]
-            if node.master_id > end and node.is_sorted:
-                return
-            positions = node.span(start, end, most, False)
+            positions = node.span(start, end, most, backwards)
             if positions:
-                yield node, positions
-                if most:
-                    most -= len(positions)
-                    if not most:
-                        return
+                found.append((node, positions))
+                if len(positions) == most:
+                    break
+                most = max(most - len(positions), 0)
+            elif (node.last_id < start if backwards else node.master_id > end) and node.is_sorted:
+                break
+            place += -1 if backwards else 1
+        return found
 
-    def spans_backwards(
-        self, start: StreamId = 0, end: StreamId = MAX_ID, most: int = 0
-    ) -> Iterator[tuple[StreamNode, list[int]]]:
-        """Yield the same places as :meth:`spans` in the opposite order."""
+    def _place_of(self, entry_id: StreamId) -> int:
+        """Return the place of the last node that begins at or before an id, or -1. Most readers ask for the end."""
         nodes = self.nodes
-        last = len(nodes) - 1 if end == MAX_ID else bisect_right(nodes, end, key=_master_id) - 1
-        for place in range(last if start <= MAX_ID else -1, -1, -1):
-            node = nodes[place]
-            if node.last_id < start and node.is_sorted:
-                return
-            positions = node.span(start, end, most, True)
-            if positions:
-                yield node, positions
-                if most:
-                    most -= len(positions)
-                    if not most:
-                        return
+        if not nodes or nodes[-1].master_id <= entry_id:
+            return len(nodes) - 1
+        return bisect_right(nodes, entry_id, key=_master_id) - 1
 
     def find(self, entry_id: StreamId) -> tuple[StreamNode, int] | None:
         """Return the node and the position of a live entry, or None."""
@@ -187,8 +179,8 @@ class StreamValue:
 
     def entries(self) -> Iterator[tuple[StreamId, Sequence[bytes]]]:
         """Yield the id of every live entry, and its fields and values, alternating."""
-        for node, positions in self.spans():
-            for position in positions:
+        for node in self.nodes:
+            for position in node.span(0, MAX_ID, 0, False):
                 yield node.id_at(position), node.pairs_at(position)
 
     def greatest_id(self) -> StreamId:
@@ -222,7 +214,7 @@ class StreamValue:
                 continue
             node, position = found
             if node.live_count == 1:
-                self._drop_nodes(bisect_right(self.nodes, node.master_id, key=_master_id) - 1, 1)
+                self._drop_nodes(self._place_of(node.master_id), 1)
             else:
                 node.delete([position])
             self.length -= 1
@@ -346,6 +338,13 @@ class StreamValue:
             self._counted += 1
         size = _EMPTY_BYTES + self._counted_bytes + _PLACE_BYTES * len(nodes)
         return size + (sys.getsizeof(nodes[-1]) if nodes else 0)
+
+
+def checked_stream(value: object) -> StreamValue | None:
+    """Return the value if it is a stream or missing. Raises CommandError (WRONGTYPE)."""
+    if value is None or type(value) is StreamValue:
+        return value
+    raise CommandError(WRONGTYPE)
 
 
 def _radix_nodes(ids: list[StreamId]) -> int:

@@ -15,6 +15,7 @@ from array import array
 from collections.abc import Callable, Iterable, Sequence
 from typing import ClassVar, Final, NamedTuple
 
+from cluster.errors import WRONGTYPE, CommandError
 from cluster.keyspace.digest import mix, xor
 from cluster.native.members import MEMBER_TABLE, MemberTable
 
@@ -196,3 +197,10 @@ def _element(record: bytes, direction_bytes: int) -> Element:
     length, peak = _HEADER.unpack_from(record)
     end = _HEADER.size + direction_bytes
     return Element(length, peak, record[_HEADER.size : end], record[end:])
+
+
+def checked_vector_set(value: object) -> VectorSetValue | None:
+    """Return the value if it is a vector set or missing. Raises CommandError (WRONGTYPE)."""
+    if value is None or type(value) is VectorSetValue:
+        return value
+    raise CommandError(WRONGTYPE)

@@ -99,10 +99,9 @@ def _rewrite_stream(key: bytes, value: StreamValue) -> Iterator[Sequence[bytes]]
         for consumer in sorted(group.consumers.values(), key=lambda each: each.name):
             if not len(consumer.pending):
                 yield b"XGROUP", b"CREATECONSUMER", key, name, consumer.name
-            for entry_id in consumer.pending.ascending():
-                pending = consumer.pending.entries[entry_id]
+            for pending in consumer.pending.ascending():
                 yield (
-                    *(b"XCLAIM", key, name, consumer.name, b"0", id_text(entry_id)),
+                    *(b"XCLAIM", key, name, consumer.name, b"0", id_text(pending.entry_id)),
                     *(b"TIME", b"%d" % pending.delivered_ms, b"RETRYCOUNT", b"%d" % pending.delivery_count),
                     *(b"JUSTID", b"FORCE"),
                 )

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice
+from itertools import groupby, islice
 from typing import Any, Final
 
 import attrs
@@ -110,10 +110,8 @@ def _write_rare_types(
 
 def _deleted_but_pending(stream: StreamValue) -> list[int]:
     """Return the ids that a group has pending, and whose entries are deleted."""
-    ids = {entry_id for group in stream.groups.values() for entry_id in group.pending.entries}
-    if ids:
-        ids.difference_update(entry_id for entry_id, _pairs in stream.entries())
-    return sorted(ids)
+    ids = sorted(pending.entry_id for group in stream.groups.values() for pending in group.pending.ascending())
+    return [entry_id for entry_id, _repeats in groupby(ids) if stream.find(entry_id) is None]
 
 
 def _stream_commands(

@@ -70,7 +70,7 @@ def read_stream(cursor: Cursor, version: int, read_nodes: NodeReader) -> StreamV
         stream.max_deleted_id = _id_as_lengths(cursor)
         stream.entries_added = cursor.length()
     else:
-        stream.first_id = next((node.id_at(positions[0]) for node, positions in stream.spans()), MAX_ID)
+        stream.first_id = next((node.id_at(positions[0]) for node, positions in stream.spans(most=1)), MAX_ID)
         stream.entries_added = stream.length
     if length != stream.length:
         if not stream.nodes and cursor.repairs is None:  # Repairs may have dropped all nodes.
@@ -95,16 +95,16 @@ def _id_as_lengths(cursor: Cursor) -> StreamId:
 
 def stored_nodes(cursor: Cursor) -> Iterator[tuple[StreamId, bytes]]:
     """Yield the master id and the listpack of each node at the cursor."""
-    seen: set[StreamId] = set()
+    seen: set[bytes] = set()
     for _ in range(cursor.length()):
         raw_id = cursor.string()
         if len(raw_id) != 16:
             raise cursor.error("Stream node key entry is not the size of a stream ID")
         master_id = int.from_bytes(raw_id, "big")
         blob = cursor.string()
-        if master_id in seen:
+        if raw_id in seen:
             raise cursor.error("Listpack re-added with existing key")
-        seen.add(master_id)
+        seen.add(raw_id)
         yield master_id, blob
 
 
@@ -209,54 +209,52 @@ def _read_group(cursor: Cursor, version: int, stream: StreamValue) -> Group:
         group.entries_read = ENTRIES_READ_UNKNOWN if entries_read == MAX_PART else entries_read
     else:
         group.entries_read = stream.entries_up_to(group.last_id)
-    entries: dict[StreamId, Pending] = {}
+    unowned: dict[bytes, Pending] = {}  # The keys are the ids as the file has them, which do not collide.
     for _ in range(cursor.length()):
-        entry_id = int.from_bytes(cursor.take(16), "big")
-        if entry_id in entries:
+        raw_id = cursor.take(16)
+        if raw_id in unowned:
             raise cursor.error("Duplicated global PEL entry loading stream consumer group")
-        entries[entry_id] = Pending(b"", cursor.milliseconds(), cursor.length())
-    group.pending = PendingList.of(entries)
-    unowned = set(entries)
+        unowned[raw_id] = Pending(int.from_bytes(raw_id, "big"), b"", cursor.milliseconds(), cursor.length())
+    group.pending = PendingList.of(list(unowned.values()))
     for _ in range(cursor.length()):
         _read_consumer(cursor, version, group, unowned)
     if unowned:
         cursor.forgive("Stream CG PEL entry without consumer", NO_CONSUMER)
-        _find_owner(group, unowned)
+        _find_owner(group, list(unowned.values()))
     return group
 
 
-def _find_owner(group: Group, unowned: set[StreamId]) -> None:
+def _find_owner(group: Group, unowned: list[Pending]) -> None:
     """Assign pending entries to the group's first consumer, so that they can be claimed; without one, drop them."""
     if not group.consumers:
         group.pending = PendingList()
         return
     consumer = group.consumers[min(group.consumers)]
-    found = {entry_id: group.pending.entries[entry_id] for entry_id in unowned}
-    for pending in found.values():
+    for pending in unowned:
         pending.owner = consumer.name
-    consumer.pending = PendingList.of(consumer.pending.entries | found)
+    consumer.pending = PendingList.of([*consumer.pending.ascending(), *unowned])
 
 
-def _read_consumer(cursor: Cursor, version: int, group: Group, unowned: set[StreamId]) -> None:
+def _read_consumer(cursor: Cursor, version: int, group: Group, unowned: dict[bytes, Pending]) -> None:
     name = cursor.string()
     if name in group.consumers:
         raise cursor.error("Duplicate stream consumer detected.")
     consumer = group.add_consumer(name, cursor.milliseconds())
     consumer.active_ms = cursor.milliseconds() if version >= 3 else consumer.seen_ms
-    entries: dict[StreamId, Pending] = {}
+    entries: list[Pending] = []
     for _ in range(cursor.length()):
-        entry_id = int.from_bytes(cursor.take(16), "big")
-        pending = group.pending.entries.get(entry_id)
+        raw_id = cursor.take(16)
+        pending = unowned.pop(raw_id, None)
         if pending is None:
-            raise cursor.error("Consumer entry not found in group global PEL")
-        if entry_id not in unowned:
+            pending = group.pending.get(int.from_bytes(raw_id, "big"))
+            if pending is None:
+                raise cursor.error("Consumer entry not found in group global PEL")
             if pending.owner == name:
                 raise cursor.error("Duplicated consumer PEL entry  loading a stream consumer group")
             cursor.repair(TWO_CONSUMERS)
-            group.consumers[pending.owner].pending.remove(entry_id)
-        unowned.discard(entry_id)
+            group.consumers[pending.owner].pending.remove(pending.entry_id)
         pending.owner = name
-        entries[entry_id] = pending
+        entries.append(pending)
     consumer.pending = PendingList.of(entries)
 
 
@@ -317,10 +315,9 @@ def _group_pieces(group: Group) -> Iterator[bytes]:
     yield _lengths_of(group.last_id)
     yield encode_length(group.entries_read & MAX_PART)
     yield encode_length(len(group.pending))
-    for entry_id in group.pending.ascending():
-        pending = group.pending.entries[entry_id]
+    for pending in group.pending.ascending():
         yield (
-            _id_as_bytes(entry_id)
+            _id_as_bytes(pending.entry_id)
             + _INT64.pack(pending.delivered_ms)
             + encode_length(pending.delivery_count & MAX_PART)
         )
@@ -328,4 +325,4 @@ def _group_pieces(group: Group) -> Iterator[bytes]:
     for name, consumer in sorted(group.consumers.items()):
         yield encode_string(name, compress=False)
         yield _INT64.pack(consumer.seen_ms) + encode_length(len(consumer.pending))
-        yield b"".join(map(_id_as_bytes, consumer.pending.ascending()))
+        yield b"".join([_id_as_bytes(pending.entry_id) for pending in consumer.pending.ascending()])

@@ -383,7 +383,7 @@ def test_counters_wrap_as_64_bits_do(bench: ServerHarness, client: BenchClient) 
     assert client.ask("XPENDING", "s", "g", "-", "+", "1").endswith(least)
     assert b"entries-read\r\n:-92233720368547758" in client.ask("XINFO", "GROUPS", "s")
     stream = bench.server.keyspace.databases[0].table.peek(b"s")
-    stream.entries_added = stream.groups[b"g"].pending.entries[1 << 64].delivery_count = 2**64 - 1
+    stream.entries_added = stream.groups[b"g"].pending.get(1 << 64).delivery_count = 2**64 - 1
     client.ask("XADD", "s", "3-0", "f", "v")
     client.ask("XCLAIM", "s", "g", "c", "0", "1-0")
     payload = client.ask("DUMP", "s")

@@ -13,6 +13,10 @@ from cluster.keyspace.consumer_groups import Group, Pending, PendingList
 _ids = st.integers(0, 50)
 
 
+def ids_of(pending: PendingList, *bounds: int) -> list[int]:
+    return [entry.entry_id for entry in pending.ascending(*bounds)]
+
+
 @given(
     st.lists(st.one_of(st.tuples(st.just("add"), _ids), st.tuples(st.just("remove"), _ids), st.tuples(st.just("ack"))))
 )
@@ -22,39 +26,56 @@ def test_pending_entries_are_kept_in_order(steps: list[tuple[str, int]]) -> None
         entry_id = rest[0] if rest else min(model, default=0)
         if name == "add":
             if entry_id not in model:
-                model[entry_id] = Pending(b"", entry_id)
-                pending.add(entry_id, model[entry_id])
+                model[entry_id] = Pending(entry_id, b"", entry_id)
+                pending.add(model[entry_id])
         else:
             assert pending.remove(entry_id) is model.pop(entry_id, None)
         assert len(pending) == len(model)
-        assert list(pending.ascending()) == sorted(model)
-        assert list(pending.ascending(20)) == sorted(one for one in model if one >= 20)
+        assert ids_of(pending) == sorted(model)
+        assert ids_of(pending, 20, 40) == sorted(one for one in model if 20 <= one <= 40)
         if model:
             assert (pending.first(), pending.last()) == (min(model), max(model))
-    assert pending.entries == model
+    assert all(pending.get(entry_id) is model.get(entry_id) for entry_id in range(52))
+
+
+def test_ids_are_never_hashed() -> None:
+    """The ids of a busy stream collide in a dict, which makes every search linear."""
+
+    class Unhashable(int):
+        __hash__ = None  # type: ignore[assignment]
+
+    group = Group(0)
+    one, other = group.add_consumer(b"a", 0), group.add_consumer(b"b", 0)
+    ids = [Unhashable(1 << 104 | sequence) for sequence in range(5)]
+    for entry_id in ids:
+        group.deliver(entry_id, one, 0)
+    group.deliver(ids[3], other, 1)
+    assert group.forget(ids[2])
+    assert group.copy().remove_consumer(one) == 3
+    assert ids_of(PendingList.of(list(group.pending.ascending())[::-1])) == [ids[0], ids[1], ids[3], ids[4]]
 
 
 def test_what_is_gone_is_swept_out() -> None:
     pending = PendingList()
     for entry_id in range(10_000):
-        pending.add(entry_id, Pending(b"", 0))
+        pending.add(Pending(entry_id, b"", 0))
     for entry_id in range(9_990):
         pending.remove(entry_id)
-    assert len(pending._order) < 200
-    assert list(pending.ascending()) == list(range(9_990, 10_000))
+    assert len(pending._ids) < 200
+    assert ids_of(pending) == list(range(9_990, 10_000))
 
 
 def test_entries_may_go_while_they_are_walked_through() -> None:
     pending = PendingList()
     for entry_id in range(1000):
-        pending.add(entry_id, Pending(b"", 0))
+        pending.add(Pending(entry_id, b"", 0))
     seen = []
-    for entry_id in pending.ascending(100):
+    for entry_id in (entry.entry_id for entry in pending.ascending(100)):
         seen.append(entry_id)
         pending.remove(entry_id)
         pending.remove(entry_id + 1)
     assert seen == list(range(100, 1000, 2))
-    assert list(pending.ascending()) == list(range(100))
+    assert ids_of(pending) == list(range(100))
 
 
 @given(
@@ -73,8 +94,8 @@ def test_each_pending_entry_belongs_to_one_consumer(steps: list[tuple[str, int, 
             pending = group.deliver(entry_id, consumer, now_ms)
             owners[entry_id] = owner
             assert (pending.delivered_ms, pending.delivery_count) == (now_ms, 1)
-        elif name == "hand over" and entry_id in owners:
-            group.hand_over(entry_id, group.pending.entries[entry_id], consumer)
+        elif name == "hand over" and (found := group.pending.get(entry_id)):
+            group.hand_over(found, consumer)
             owners[entry_id] = owner
         elif name == "forget":
             assert group.forget(entry_id) == (owners.pop(entry_id, None) is not None)
@@ -83,10 +104,10 @@ def test_each_pending_entry_belongs_to_one_consumer(steps: list[tuple[str, int, 
             assert group.remove_consumer(consumer) == len(theirs)
             for one in theirs:
                 del owners[one]
-        assert {one: entry.owner for one, entry in group.pending.entries.items()} == owners
+        assert {entry.entry_id: entry.owner for entry in group.pending.ascending()} == owners
         for other, each in group.consumers.items():
-            assert list(each.pending.ascending()) == sorted(one for one, who in owners.items() if who == other)
-            assert all(group.pending.entries[one] is entry for one, entry in each.pending.entries.items())
+            assert ids_of(each.pending) == sorted(one for one, who in owners.items() if who == other)
+            assert all(group.pending.get(entry.entry_id) is entry for entry in each.pending.ascending())
 
 
 def test_nothing_of_a_group_outlives_it() -> None:

@@ -92,7 +92,7 @@ def _do(stream: StreamValue, model: _Model, step: tuple[Any, ...], node_bytes: i
             assert found == model.between(start, end)
             backwards = [
                 pair(node.id_at(place))
-                for node, places in stream.spans_backwards(make_id(*start), make_id(*end))
+                for node, places in stream.spans(make_id(*start), make_id(*end), backwards=True)
                 for place in places
             ]
             assert backwards == [entry_id for entry_id, _pairs in reversed(found)]

@@ -249,12 +249,15 @@ def group_of(entries: list[int], consumers: dict[bytes, bytes]) -> Group:
 def test_a_pending_entry_of_two_consumers_is_the_last_ones() -> None:
     group = group_of([1, 2], {b"a": pending(1, 2), b"b": pending(1)})
     assert [len(group.consumers[name].pending) for name in (b"a", b"b")] == [1, 1]
-    assert group.pending.entries[make_id(5, 1)].owner == b"b"
+    assert [(one.entry_id, one.owner) for one in group.pending.ascending()] == [
+        (make_id(5, 1), b"b"),
+        (make_id(5, 2), b"a"),
+    ]
 
 
 def test_a_pending_entry_of_nobody_goes_to_the_first_consumer() -> None:
     group = group_of([1, 2], {b"b": pending(2), b"a": pending()})
-    assert list(group.consumers[b"a"].pending.ascending()) == [make_id(5, 1)]
+    assert [one.entry_id for one in group.consumers[b"a"].pending.ascending()] == [make_id(5, 1)]
     assert len(group_of([1], {}).pending) == 0
 
 

@@ -42,9 +42,9 @@ def group_of(
     for name, deliveries in pending.items():
         consumer = group.add_consumer(name, seen_ms)
         for entry_id, delivered_ms, delivery_count in deliveries:
-            entry = Pending(name, delivered_ms, delivery_count)
-            group.pending.add(make_id(*entry_id), entry)
-            consumer.pending.add(make_id(*entry_id), entry)
+            entry = Pending(make_id(*entry_id), name, delivered_ms, delivery_count)
+            group.pending.add(entry)
+            consumer.pending.add(entry)
     return group
 
 
@@ -76,9 +76,8 @@ def entries_of(stream: StreamValue) -> list[tuple[IdPair, list[bytes]]]:
 
 
 def _described_group(group: Group) -> dict[str, Any]:
-    def pending(ids: list[StreamId]) -> list[Any]:
-        entries = [(entry_id, group.pending.entries[entry_id]) for entry_id in ids]
-        return [(pair(entry_id), entry.owner, entry.delivered_ms, entry.delivery_count) for entry_id, entry in entries]
+    def pending(entries: list[Pending]) -> list[Any]:
+        return [(pair(entry.entry_id), entry.owner, entry.delivered_ms, entry.delivery_count) for entry in entries]
 
     return {
         "last_id": pair(group.last_id),
