@@ -8,15 +8,18 @@ Source      acl.c of Redis 7.0.15.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from cluster.acl.catalog import Catalog
-from cluster.acl.checks import Checker, CommandRow, KeyFinder
+from cluster.acl.checks import Checker, Denial, KeyFinder
 from cluster.acl.errors import DefinitionError, RuleError
 from cluster.acl.log import AccessLog
 from cluster.acl.selectors import READ, c_string
 from cluster.acl.users import User, merge_selectors
 from cluster.settings import Settings
+
+if TYPE_CHECKING:
+    from cluster.sessions.registry import Command
 
 DEFAULT_NAME: Final = b"default"
 _ALL_POWERFUL: Final = (b"+@all", b"~*", b"&*", b"on", b"nopass")
@@ -38,8 +41,6 @@ class AccessControl:
         self._settings = settings
         self.catalog = Catalog(read_records, settings.dialect)
         self._checker = Checker(find_keys, database_count)
-        self.check = self._checker.check
-        """Function that returns why a user may not run a request (user, command row, arguments, database), or None."""
         self.log = AccessLog()
         self.default = self._all_powerful(DEFAULT_NAME)
         self.superuser = self._all_powerful(b"(superuser)")
@@ -133,6 +134,10 @@ class AccessControl:
         staged.apply(b">" + password if password else b"nopass")
         self._replace_rules(self.default, staged)
 
-    def may_read_all_keys(self, user: User, row: CommandRow, argv: list[bytes], database: int = 0) -> bool:
+    def check(self, user: User, row: Command, argv: list[bytes], database: int = 0) -> Denial | None:
+        """Return why ``user`` may not run ``argv`` in the selected database, or None if it may."""
+        return self._checker.check(user, row, argv, database)
+
+    def may_read_all_keys(self, user: User, row: Command, argv: list[bytes], database: int = 0) -> bool:
         """Return whether ``user`` may run ``argv`` and also read any key, as SORT needs for BY and GET."""
         return self._checker.may_use_all_keys(user, row, argv, READ, database)

@@ -8,15 +8,17 @@ the last argument is given.
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Collection
-from typing import Any, Final, Protocol
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
 
 import attrs
 
 from cluster.acl.databases import used_databases
-from cluster.acl.selectors import READ, WRITE, Selector, c_string
+from cluster.acl.selectors import READ, READ_AND_WRITE, WRITE, Selector, c_string
 from cluster.acl.users import User
-from cluster.keyspace.glob import matches
+
+if TYPE_CHECKING:
+    from cluster.sessions.registry import Command
 
 
 class Reason(enum.IntEnum):
@@ -104,38 +106,18 @@ _SCRIPT_REASONS: Final = {
 }
 
 
-class CommandRow(Protocol):
-    """The members of a command row (cluster.sessions.registry.Command) that the check uses."""
-
-    @property
-    def name(self) -> bytes: ...
-    @property
-    def acl_categories(self) -> list[str]: ...
-    @property
-    def acl_names(self) -> tuple[bytes, ...]: ...
-    @property
-    def declaration(self) -> CommandDeclaration: ...
-
-
-class CommandDeclaration(Protocol):
-    """The member of a row's declaration that the check uses."""
-
-    @property
-    def channels(self) -> ChannelArguments | None: ...
-
-
-@attrs.frozen
 class ChannelArguments:
     """The channel arguments of a command: from argument 1 up to, not including, ``end`` (None: all).
 
     Commands that unsubscribe have none, because unsubscribing needs no permission.
     """
 
-    end: int | None = None
-    are_patterns: bool = False
+    def __init__(self, end: int | None = None, are_patterns: bool = False) -> None:
+        self.end = end
+        self.are_patterns = are_patterns
 
 
-KeyFinder = Callable[[Any, list[bytes]], list[tuple[int, list[str]]]]
+KeyFinder = Callable[["Command", list[bytes]], list[tuple[int, list[str]]]]
 """Function (row, argv) → positions of keys with the flags of their specs. Never raises.
 
 The implementation is in cluster.sessions.key_positions.
@@ -152,59 +134,55 @@ class Checker:
         self._database_count = database_count
         self._find_keys = find_keys
 
-    def check(self, user: User, row: CommandRow, argv: list[bytes], database: int = 0) -> Denial | None:
+    def check(self, user: User, row: Command, argv: list[bytes], database: int) -> Denial | None:
         """Return why ``user`` may not run ``argv`` in the selected database, or None if it may."""
         if user.is_unrestricted:
             return None
-        keys = self._keys(row, argv)
-        worst: Denial | None = None
+        worst: tuple[Reason, int] | None = None
         for selector in user.selectors:
-            denial = self._check_databases(selector, row, argv, database) or _check_selector(selector, row, argv, keys)
-            if denial is None:
+            refusal = self._refusal(selector, row, argv, database)
+            if refusal is None:
                 return None
-            if worst is None or (denial.reason, denial.position) > (worst.reason, worst.position):
-                worst = denial
-        if worst is not None and user.root.catalog.dialect.acl_errors_name_user:
-            return attrs.evolve(worst, user=user.name)
-        return worst
+            if worst is None or refusal > worst:
+                worst = refusal
+        assert worst is not None
+        return Denial(
+            worst[0], row.name, worst[1], user.name if user.root.catalog.dialect.acl_errors_name_user else None
+        )
 
-    def _check_databases(self, selector: Selector, row: CommandRow, argv: list[bytes], selected: int) -> Denial | None:
+    def may_use_all_keys(self, user: User, row: Command, argv: list[bytes], needed: int, database: int) -> bool:
+        """Return whether ``user`` may run ``argv`` and also access any key with the ``needed`` permission."""
+        return user.is_unrestricted or any(
+            (selector.all_keys or selector.key_patterns.get(b"*", 0) & needed == needed)
+            and self._refusal(selector, row, argv, database) is None
+            for selector in user.selectors
+        )
+
+    def _refusal(self, selector: Selector, row: Command, argv: list[bytes], selected: int) -> tuple[Reason, int] | None:
+        """Return why one selector refuses a request and the position of the argument concerned, or None."""
         if selector.databases is not None:
             has_keys = selector.catalog.by_name[row.name].has_keys
             for index, position in used_databases(
                 row.name, row.acl_categories, argv, has_keys=has_keys, selected=selected, count=self._database_count
             ):
                 if index not in selector.databases:
-                    return Denial(Reason.DATABASE, row.name, position)
+                    return Reason.DATABASE, position
+        for name in row.acl_names:
+            if not selector.allows_command(name, argv):
+                return Reason.COMMAND, 0
+        # For a single key with all permissions, the flags of the command's key spec do not matter.
+        if row.has_keys and not (
+            selector.all_keys or (row.single_key and selector.allows_key(argv[1], READ_AND_WRITE))
+        ):
+            for position, flags in self._find_keys(row, argv):
+                if "not_key" not in flags and not selector.allows_key(argv[position], _needed(flags)):
+                    return Reason.KEY, position
+        channels = row.declaration.channels
+        if channels is not None and not selector.all_channels:
+            for position in range(1, len(argv) if channels.end is None else channels.end):
+                if not selector.allows_channel(argv[position], is_pattern=channels.are_patterns):
+                    return Reason.CHANNEL, position
         return None
-
-    def may_use_all_keys(self, user: User, row: CommandRow, argv: list[bytes], needed: int, database: int) -> bool:
-        """Return whether ``user`` may run ``argv`` and also access any key with the ``needed`` permission."""
-        if user.is_unrestricted:
-            return True
-        keys = self._keys(row, argv)
-        return any(
-            (selector.all_keys or selector.key_patterns.get(b"*", 0) & needed == needed)
-            and self._check_databases(selector, row, argv, database) is None
-            and _check_selector(selector, row, argv, keys) is None
-            for selector in user.selectors
-        )
-
-    def _keys(self, row: CommandRow, argv: list[bytes]) -> Callable[[], list[tuple[int, int]]]:
-        """Return a function that finds the keys and the permission each needs, and computes them once only."""
-        found: list[tuple[int, int]] | None = None
-
-        def keys() -> list[tuple[int, int]]:
-            nonlocal found
-            if found is None:
-                found = [
-                    (position, _needed(flags))
-                    for position, flags in self._find_keys(row, argv)
-                    if "not_key" not in flags
-                ]
-            return found
-
-        return keys
 
 
 def _needed(flags: list[str]) -> int:
@@ -212,37 +190,3 @@ def _needed(flags: list[str]) -> int:
     for flag in flags:
         needed |= _NEEDED.get(flag, 0)
     return needed
-
-
-def _check_selector(
-    selector: Selector,
-    row: CommandRow,
-    argv: list[bytes],
-    keys: Callable[[], list[tuple[int, int]]],
-) -> Denial | None:
-    for name in row.acl_names:
-        command = selector.catalog.by_name[name]
-        if not selector.all_commands and not selector.commands & command.bit and not command.needs_no_permission:
-            arguments = selector.first_arguments.get(command.bit)
-            if arguments is None or len(argv) < 2 or argv[1].lower() not in arguments:
-                return Denial(Reason.COMMAND, row.name)
-    channels = row.declaration.channels
-    if not selector.all_keys and command.has_keys:
-        for position, needed in keys():
-            if not selector.allows_key(argv[position], needed):
-                return Denial(Reason.KEY, row.name, position)
-    if not selector.all_channels and channels is not None:
-        for position in range(1, len(argv) if channels.end is None else channels.end):
-            if not may_use_channel(selector.channel_patterns, argv[position], is_pattern=channels.are_patterns):
-                return Denial(Reason.CHANNEL, row.name, position)
-    return None
-
-
-def may_use_channel(patterns: Collection[bytes], channel: bytes, *, is_pattern: bool) -> bool:
-    """Return whether one of ``patterns`` allows the channel.
-
-    A channel must match a pattern. A pattern to subscribe to must be equal to one of them.
-    """
-    if is_pattern:
-        return c_string(channel) in patterns
-    return any(matches(pattern, channel) for pattern in patterns)

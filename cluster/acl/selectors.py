@@ -9,15 +9,13 @@ Source: ACLSetSelector in acl.c. As in C, words are compared without regard to c
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, Self
-
-import attrs
+from typing import Final
 
 from cluster.acl import errors
 from cluster.acl.catalog import ALL_COMMANDS, NO_COMMANDS, Catalog, CatalogCommand
 from cluster.acl.databases import parse_databases
 from cluster.acl.errors import RuleError, UnknownCommandError
-from cluster.keyspace.glob import Matcher, compile_glob
+from cluster.keyspace.glob import Glob
 
 _BLANKS: Final = frozenset(b" \t\n\v\f\r\0")
 _DATABASE_WORDS: Final[dict[bytes, frozenset[int] | None]] = {b"alldbs": None, b"resetdbs": frozenset()}
@@ -28,50 +26,72 @@ READ_AND_WRITE: Final = READ | WRITE
 """Permissions on keys: those that a key pattern gives, and those that a request needs."""
 
 
-@attrs.define(eq=False)
 class Selector:
     """The permissions that the rules applied so far give."""
 
-    catalog: Catalog
-    all_channels: bool = False
-    all_keys: bool = False
-    all_commands: bool = False
-    """True after +@all, until a rule forbids a command. ``commands`` then need not be checked."""
-    commands: int = NO_COMMANDS
-    first_arguments: dict[int, dict[bytes, bytes]] = attrs.field(factory=dict)
-    """First arguments that are allowed although their command is forbidden, by the bit of the command. Each is stored
-    as it was given, under its lower-case form."""
-    key_patterns: dict[bytes, int] = attrs.field(factory=dict)
-    channel_patterns: dict[bytes, None] = attrs.field(factory=dict)
-    """The patterns in the order in which they were added."""
-    command_rules: dict[bytes, bytes] = attrs.field(factory=dict)
-    """The rules for commands and categories since +@all or -@all, in their order: the sign of each name."""
-    databases: frozenset[int] | None = None
-    """The databases that may be used; None: all."""
-    _key_matchers: list[tuple[Matcher, int]] | None = attrs.field(default=None, init=False)
+    def __init__(self, catalog: Catalog, *, all_channels: bool = False) -> None:
+        self.catalog = catalog
+        self.all_channels = all_channels
+        self.all_keys = False
+        self.all_commands = False
+        """True after +@all, until a rule forbids a command. ``commands`` then need not be checked."""
+        self.commands = NO_COMMANDS
+        self.first_arguments: dict[int, dict[bytes, bytes]] = {}
+        """First arguments that are allowed although their command is forbidden, by the bit of the command. Each is
+        stored as it was given, under its lower-case form."""
+        self.key_patterns: dict[bytes, int] = {}
+        self.channel_patterns: dict[bytes, None] = {}
+        """The patterns in the order in which they were added."""
+        self.command_rules: dict[bytes, bytes] = {}
+        """The rules for commands and categories since +@all or -@all, in their order: the sign of each name."""
+        self.databases: frozenset[int] | None = None
+        """The databases that may be used; None: all."""
+        # The checks fill these three on first use, and each rule empties them.
+        self._allowed_names: set[bytes] = set()
+        self._key_globs: list[tuple[Glob, int]] = []
+        self._channel_globs: list[Glob] = []
 
-    def copy(self) -> Self:
-        return attrs.evolve(
-            self,
-            first_arguments={bit: dict(arguments) for bit, arguments in self.first_arguments.items()},
-            command_rules=dict(self.command_rules),
-            key_patterns=dict(self.key_patterns),
-            channel_patterns=dict(self.channel_patterns),
-        )
+    def copy(self) -> Selector:
+        twin = Selector(self.catalog, all_channels=self.all_channels)
+        twin.all_keys, twin.all_commands = self.all_keys, self.all_commands
+        twin.commands, twin.databases = self.commands, self.databases
+        twin.first_arguments = {bit: dict(arguments) for bit, arguments in self.first_arguments.items()}
+        twin.command_rules = dict(self.command_rules)
+        twin.key_patterns = dict(self.key_patterns)
+        twin.channel_patterns = dict(self.channel_patterns)
+        return twin
 
     @property
     def is_unrestricted(self) -> bool:
         return self.all_commands and self.all_keys and self.all_channels and self.databases is None
 
+    def allows_command(self, name: bytes, argv: list[bytes]) -> bool:
+        """Return whether the command of this full name may run with the first argument of ``argv``."""
+        if self.all_commands or name in self._allowed_names:
+            return True
+        command = self.catalog.by_name[name]
+        if self.commands & command.bit or command.needs_no_permission:
+            self._allowed_names.add(name)
+            return True
+        return len(argv) > 1 and argv[1].lower() in self.first_arguments.get(command.bit, ())
+
     def allows_key(self, key: bytes, needed: int) -> bool:
         """Return whether a single key pattern gives all ``needed`` permissions on the key."""
-        if self._key_matchers is None:
-            self._key_matchers = [(compile_glob(pattern), each) for pattern, each in self.key_patterns.items()]
-        return any(permission & needed == needed and matches(key) for matches, permission in self._key_matchers)
+        if not self._key_globs:
+            self._key_globs = [(Glob(pattern), permission) for pattern, permission in self.key_patterns.items()]
+        return any(permission & needed == needed and glob.matches(key) for glob, permission in self._key_globs)
+
+    def allows_channel(self, channel: bytes, *, is_pattern: bool) -> bool:
+        """Return whether a channel matches a pattern. A pattern to subscribe to must be equal to one."""
+        if is_pattern:
+            return c_string(channel) in self.channel_patterns
+        if not self._channel_globs:
+            self._channel_globs = [Glob(pattern) for pattern in self.channel_patterns]
+        return any(glob.matches(channel) for glob in self._channel_globs)
 
     def apply(self, rule: bytes) -> None:
         """Apply one rule. On RuleError nothing has changed."""
-        self._key_matchers = None
+        self._allowed_names, self._key_globs, self._channel_globs = set(), [], []
         word = c_string(rule)
         action = _WORDS.get(word.lower())
         if action is not None:

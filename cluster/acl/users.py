@@ -9,9 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from hashlib import sha256
 from hmac import compare_digest
-from typing import Final, Self
-
-import attrs
+from typing import Final
 
 from cluster.acl import errors
 from cluster.acl.catalog import Catalog
@@ -23,26 +21,29 @@ _HASH_LENGTH: Final = 64
 _HEX: Final = frozenset(b"0123456789abcdef")
 
 
-@attrs.define(eq=False)
 class User:
     """One user. ``selectors[0]`` is the root selector, which rules outside of parentheses change."""
 
-    name: bytes
-    selectors: list[Selector]
-    enabled: bool = False
-    nopass: bool = False
-    sanitizes_payload: bool | None = None
-    """True after ``sanitize-payload``, False after ``skip-sanitize-payload``, None before either."""
-    passwords: dict[bytes, None] = attrs.field(factory=dict)
-    """The hashed passwords in the order in which they were added."""
-    _is_unrestricted: bool | None = attrs.field(default=None, init=False)
-    description: bytes | None = attrs.field(default=None, init=False)
-    """The text that cluster.acl.describe made of the rules; None after they changed."""
+    def __init__(self, name: bytes, selectors: list[Selector], *, sanitizes_payload: bool | None = None) -> None:
+        self.name = name
+        self.selectors = selectors
+        self.enabled = False
+        self.nopass = False
+        self.sanitizes_payload = sanitizes_payload
+        """True after ``sanitize-payload``, False after ``skip-sanitize-payload``, None before either."""
+        self.passwords: dict[bytes, None] = {}
+        """The hashed passwords in the order in which they were added."""
+        self.is_unrestricted = False
+        """True when one selector allows everything, so that no request needs a check."""
+        self._has_unrestricted_addition = False
+        """True when a selector other than the root does so. Such a selector never changes."""
+        self.description: bytes | None = None
+        """The text that cluster.acl.describe made of the rules; None after they changed."""
 
-    @classmethod
-    def create(cls, name: bytes, catalog: Catalog, *, all_channels: bool = False) -> Self:
+    @staticmethod
+    def create(name: bytes, catalog: Catalog, *, all_channels: bool = False) -> User:
         """Create a user that may do nothing, except use all channels if ``all_channels`` is set."""
-        return cls(
+        return User(
             name,
             [Selector(catalog, all_channels=all_channels)],
             sanitizes_payload=(catalog.dialect.acl_sanitizes_at_first or None),
@@ -51,13 +52,6 @@ class User:
     @property
     def root(self) -> Selector:
         return self.selectors[0]
-
-    @property
-    def is_unrestricted(self) -> bool:
-        """True when one selector allows everything, so that no request needs a check."""
-        if self._is_unrestricted is None:
-            self._is_unrestricted = any(selector.is_unrestricted for selector in self.selectors)
-        return self._is_unrestricted
 
     @property
     def needs_no_password(self) -> bool:
@@ -75,7 +69,8 @@ class User:
         self.enabled, self.nopass, self.sanitizes_payload = other.enabled, other.nopass, other.sanitizes_payload
         self.passwords = dict(other.passwords)
         self.selectors = [selector.copy() for selector in other.selectors]
-        self._is_unrestricted = self.description = None
+        self.is_unrestricted, self.description = other.is_unrestricted, None
+        self._has_unrestricted_addition = other._has_unrestricted_addition
 
     def accepts_password(self, password: bytes) -> bool:
         """Check a password; the comparison takes equally long for nearly right and wrong ones."""
@@ -90,7 +85,7 @@ class User:
 
     def apply(self, rule: bytes, *, all_channels_by_default: bool = False) -> None:
         """Apply one rule; a selector is one rule, parentheses included. Raises RuleError."""
-        self._is_unrestricted = self.description = None
+        self.description = None
         if not rule:
             return
         word = c_string(rule).lower()
@@ -105,6 +100,7 @@ class User:
             self._add_selector(rule, all_channels_by_default)
         else:
             self.root.apply(rule)
+        self.is_unrestricted = self._has_unrestricted_addition or self.root.is_unrestricted
 
     def _set_on(self) -> None:
         self.enabled = True
@@ -128,10 +124,12 @@ class User:
 
     def _clear_selectors(self) -> None:
         del self.selectors[1:]
+        self._has_unrestricted_addition = False
 
     def _reset(self, all_channels: bool) -> None:
         """Reset the rules to those of a new user, but with ``sanitize-payload`` set."""
         self._reset_passwords()
+        self._clear_selectors()
         self.selectors = [Selector(self.root.catalog, all_channels=all_channels)]
         self.enabled = False
         self.sanitizes_payload = True
@@ -159,6 +157,7 @@ class User:
         for word in split_inline(rule[1:-1]) or []:
             selector.apply(word)
         self.selectors.append(selector)
+        self._has_unrestricted_addition |= selector.is_unrestricted
 
 
 _WORDS: Final[dict[bytes, Callable[[User], None]]] = {

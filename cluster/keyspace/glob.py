@@ -1,8 +1,11 @@
-"""Glob patterns, matched as Redis does (stringmatchlen in util.c). A pattern is compiled to a regular expression once.
+"""Glob patterns, matched as Redis does (stringmatchlen in util.c).
 
 ``*`` matches any bytes, ``?`` one byte, ``[a-c]`` and ``[^a-c]`` one byte of a class. ``\\`` takes the next byte
 literally, also when case is ignored. An unterminated class ends with the pattern. An empty name matches only the empty
 pattern and ``*``.
+
+A plain text, with or without a star at its end, is compared directly. Other patterns are compiled to a regular
+expression once.
 
 Each star becomes an atomic, lazy group, so that no pattern takes exponential time. The time is at most proportional to
 the length of the pattern multiplied by that of the name. A regular expression needs a hundred times the memory of its
@@ -26,23 +29,39 @@ STARS_MAX: Final = 1000
 """Stars in a row count once, and those at the end do not count."""
 
 
+class Glob:
+    """One pattern, prepared for many names."""
+
+    def __init__(self, pattern: bytes, ignore_case: bool = False) -> None:
+        is_long = len(pattern) > COMPILED_BYTES_MAX
+        self._prefix = b"" if ignore_case or is_long else _plain_at(pattern, 0, ignore_case=False)
+        rest = pattern[len(self._prefix) :]
+        self._is_prefix = rest == b"*"
+        self._match: Callable[[bytes], object] | None = None
+        """The test of the whole name, if the prefix does not decide."""
+        if is_long and pattern.count(b"*") > STARS_MAX and _has_too_many_stars(pattern):
+            self._match = lambda name: False
+        elif is_long:
+            self._match = partial(match_step_by_step, pattern, ignore_case=ignore_case)
+        elif rest and not self._is_prefix:
+            self._match = re.compile(rb"(?!\Z)" + _translate(pattern, ignore_case), re.DOTALL).match
+
+    def matches(self, name: bytes) -> bool:
+        """Return True if the whole name matches."""
+        if not name.startswith(self._prefix):
+            return False
+        if self._match is not None:
+            return bool(self._match(name))
+        return self._is_prefix or len(name) == len(self._prefix)
+
+
+_recent_glob: Final = lru_cache(maxsize=256)(Glob)
+
+
 def compile_glob(pattern: bytes, *, ignore_case: bool = False) -> Matcher:
     """Return a function that returns True if the whole name matches ``pattern``."""
-    if len(pattern) > COMPILED_BYTES_MAX:
-        if pattern.count(b"*") > STARS_MAX and _has_too_many_stars(pattern):
-            return lambda name: False
-        return partial(match_step_by_step, pattern, ignore_case=ignore_case)
-    return _compile(pattern, ignore_case)
-
-
-@lru_cache(maxsize=256)
-def _compile(pattern: bytes, ignore_case: bool) -> Matcher:
-    if pattern == b"*":
-        return lambda name: True
-    if not ignore_case and not any(byte in pattern for byte in b"*?[\\"):
-        return lambda name: name == pattern
-    match = re.compile((rb"(?!\Z)" if pattern else b"") + _translate(pattern, ignore_case), re.DOTALL).match
-    return lambda name: match(name) is not None
+    glob = Glob(pattern, ignore_case) if len(pattern) > COMPILED_BYTES_MAX else _recent_glob(pattern, ignore_case)
+    return glob.matches
 
 
 def text_within(pattern: bytes) -> bytes:

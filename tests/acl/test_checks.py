@@ -126,3 +126,22 @@ def test_sort_may_read_everything_or_use_no_patterns(rules: str, may: bool) -> N
     user = acl.find(b"someone")
     assert user is not None
     assert acl.may_read_all_keys(user, ROWS["sort"], [b"SORT", b"a", b"BY", b"x*"]) == may
+
+
+def test_a_later_rule_applies_to_a_request_that_was_allowed() -> None:
+    acl = AccessControl(Settings(), read_records, key_positions_or_none)
+    user = acl.new_user(b"someone")
+    for rules, request, reason in (
+        ("+get +publish ~a* &a*", "GET ab", None),
+        ("", "PUBLISH ab text", None),
+        ("~b*", "GET bc", None),
+        ("resetkeys ~b*", "GET ab", Reason.KEY),
+        ("resetchannels &b*", "PUBLISH ab text", Reason.CHANNEL),
+        ("-get", "GET bc", Reason.COMMAND),
+        ("+get|bc", "GET bc", None),
+        ("", "GET bd", Reason.COMMAND),
+    ):
+        for rule in rules.encode().split():
+            acl.apply(user, rule)
+        found = acl.check(user, ROWS[request.split()[0].lower()], request.encode().split())
+        assert (found and found.reason) == reason, rules

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
-from cluster.acl.checks import Reason, may_use_channel
+from cluster.acl.checks import Reason
 from cluster.acl.errors import DefinitionError, RuleError
 from cluster.acl.file import configuration_line, parse_users, users_text
 from cluster.acl.log import LogEntry
@@ -82,12 +82,11 @@ class UserChanges:
 
     def _disconnect_subscribers(self, user: User) -> None:
         """Disconnect a user's clients that are subscribed to a channel which the user may not use."""
-        patterns = [pattern for selector in user.selectors for pattern in selector.channel_patterns]
         for client in list(self._server.sessions.by_id.values()):
             held = client.subscriptions
             if client.user is user and held is not None:
                 if not all(
-                    may_use_channel(patterns, name, is_pattern=kind is Kind.PATTERN)
+                    any(selector.allows_channel(name, is_pattern=kind is Kind.PATTERN) for selector in user.selectors)
                     for kind, names in held.names.items()
                     for name in names
                 ):
