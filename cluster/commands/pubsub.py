@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from cluster import clock, errors
+from cluster import errors
 from cluster.acl.checks import ChannelArguments
 from cluster.errors import CommandError
 from cluster.keyspace.effects import ReplicasOnly
@@ -116,8 +116,9 @@ def _pass_on(client: Session, argv: list[bytes], *, is_sharded: bool) -> None:
     if engine is None:
         client.db.keyspace.propagate(client.db.index, ReplicasOnly(argv))
     elif mode is None or not mode.holds_message(client, argv[1], argv[2], is_sharded=is_sharded):
-        engine.publish(argv[1], argv[2], is_sharded, clock.monotonic_ms())
-        client.server.passes.has_changes = True
+        if len(engine.state.nodes) > 1:
+            engine.publish(argv[1], argv[2], is_sharded, client.server.passes.now_ms)
+            client.server.passes.has_changes = True
 
 
 # Reports on subscriptions ---------------------------------------------------------------------------------------

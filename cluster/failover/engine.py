@@ -29,7 +29,7 @@ from cluster.gossip.effects import Effect, LocalEffect, LogLevel
 from cluster.gossip.engine import GossipEngine
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.facts import NodeFacts
-from cluster.gossip.messages import Message
+from cluster.gossip.messages import Message, Publish
 from cluster.gossip.state import ClusterHealth, ClusterState, Link, Node, Todo
 from cluster.housekeeping import ReportException, reraise
 from cluster.settings import Settings
@@ -207,8 +207,7 @@ class ClusterEngine:
     def publish(self, channel: bytes, payload: bytes, is_sharded: bool, now_ms: int) -> None:
         """Send a client's PUBLISH to every node, or its SPUBLISH to this shard, with the next ``before_sleep``."""
         self._ctx.now_ms = now_ms
-        send = outgoing.publish_to_shard if is_sharded else outgoing.publish
-        send(self._ctx, channel, payload)
+        outgoing.publish(self._ctx, Publish(channel, payload), is_sharded=is_sharded)
 
     def is_master_unconfirmed(self) -> bool:
         """Return whether this replica must keep its data, because a snapshot may be of another node, or empty."""

@@ -212,8 +212,8 @@ class ClusterBus:
                     self._open(link, host, port)
                 case CloseLink(link):
                     self._close(link)
-                case Send(links, message):
-                    self._send(links, message)
+                case Send():
+                    self._send(effect)
                 case _:
                     perform_local(self._actions, (effect,))
         if self._to_write:
@@ -329,14 +329,14 @@ class ClusterBus:
         connection = self._connections[link.link_id] = Connection(link)
         self._nursery.start_soon(self._connect, connection, host, port)
 
-    def _send(self, links: Iterable[Link], message: Message) -> None:
-        packet, sizes = b"", self._engine.state.bytes_sent
-        for link in links:
+    def _send(self, order: Send) -> None:
+        packets, sizes, kind = b"", self._engine.state.bytes_sent, order.message.type
+        for link in order.links:
             connection = self._connections.get(link.link_id)
             if connection is not None:
-                packet = packet or encode(message)
-                connection.chunks.append(packet)
-                sizes[message.type] = sizes.get(message.type, 0) + len(packet)
+                packets = packets or encode(order.message, order.more)
+                connection.chunks.append(packets)
+                sizes[kind] = sizes.get(kind, 0) + len(packets)
                 self._to_write[link.link_id] = connection
 
     def _close(self, link: Link) -> None:

@@ -17,7 +17,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.gossip.messages import Message, MessageType
+from cluster.gossip.messages import Message, MessageType, Publish
 from cluster.gossip.state import Link
 
 NEEDS_DISK: Final = frozenset({MessageType.FAILOVER_AUTH_REQUEST, MessageType.FAILOVER_AUTH_ACK, MessageType.MODULE})
@@ -185,6 +185,8 @@ class Send:
 
     links: tuple[Link, ...]
     message: Message
+    more: list[Publish] = attrs.field(factory=list, hash=False)
+    """The bodies of further messages with the same header, for a run of PUBLISH or of SPUBLISH."""
 
 
 BusEffect: TypeAlias = OpenLink | CloseLink | Send

@@ -155,9 +155,6 @@ def send(ctx: Context, links: Iterable[Link | None], header: Header, body: Body)
     if open_links:
         ctx.bus_effects.append(Send(open_links, Message(header, body)))
         ctx.state.messages_sent[header.type] += len(open_links)
-        if isinstance(body, Publish):  # A transaction can queue many before the adapter sees the first.
-            for link in open_links:
-                link.send_buffer_allocated_bytes += len(body.channel) + len(body.payload)
 
 
 def _is_left_out(node: Node) -> bool:
@@ -282,19 +279,29 @@ def send_update(ctx: Context, target: Node, owner: Node) -> None:
     send(ctx, (target.link,), build_header(ctx, MessageType.UPDATE), body)
 
 
-def publish(ctx: Context, channel: bytes, payload: bytes) -> None:
-    """Send a client's PUBLISH to all nodes."""
-    broadcast(ctx, build_header(ctx, MessageType.PUBLISH), Publish(channel, payload))
+def publish(ctx: Context, body: Publish, *, is_sharded: bool) -> None:
+    """Send a client's PUBLISH to all nodes, or its SPUBLISH to the nodes of this shard.
 
-
-def publish_to_shard(ctx: Context, channel: bytes, payload: bytes) -> None:
-    """Send a client's SPUBLISH to the nodes of this shard."""
-    master = ctx.state.myself.shard_master
-    if master is None:
+    Messages that follow one another to the same links share the header of the first.
+    """
+    state = ctx.state
+    nodes: Iterable[Node] = state.nodes.values()
+    if is_sharded:
+        master = state.myself.shard_master
+        nodes = () if master is None else (master, *master.replicas)
+    links = tuple([link for node in nodes if (link := node.link) and link.is_open and not _is_left_out(node)])
+    if not links:
         return
-    members = [node for node in (master, *master.replicas) if not _is_left_out(node)]
-    header = build_header(ctx, MessageType.PUBLISHSHARD)
-    send(ctx, [node.link for node in members], header, Publish(channel, payload))
+    kind = MessageType.PUBLISHSHARD if is_sharded else MessageType.PUBLISH
+    last = ctx.bus_effects[-1] if ctx.bus_effects else None
+    if isinstance(last, Send) and last.message.header.type is kind and last.links == links:
+        last.more.append(body)
+        state.messages_sent[kind] += len(links)
+    else:
+        send(ctx, links, build_header(ctx, kind), body)
+    size = len(body.channel) + len(body.payload)
+    for link in links:  # A transaction can queue many messages before the adapter sees the first.
+        link.send_buffer_allocated_bytes += size
 
 
 def _suspected(ctx: Context) -> list[GossipEntry]:

@@ -16,7 +16,7 @@ before the packet takes memory.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import cache
 from struct import Struct
 from typing import Any, Final
@@ -114,8 +114,8 @@ class Discarded:
 # -- encoding -----------------------------------------------------------------------------------------------------
 
 
-def encode(message: Message) -> bytes:
-    """Return the packet of ``message``."""
+def encode(message: Message, more: Sequence[Publish] = ()) -> bytes:
+    """Return the packet of ``message``, followed by a packet with the same header for each body in ``more``."""
     header, body = message.header, message.body
     count = extensions = 0
     mflags = int(header.mflags)
@@ -135,7 +135,7 @@ def encode(message: Message) -> bytes:
         case Fail():
             payload = _text(body.node_id).ljust(NODE_ID_LENGTH, b"\0")
         case Publish():
-            payload = PUBLISH_HEAD.pack(len(body.channel), len(body.payload)) + body.channel + body.payload
+            payload = _encode_publish(body)
         case Update():
             payload = UPDATE_BODY.pack(body.config_epoch, _text(body.node_id), body.slots)
         case Module():
@@ -167,7 +167,14 @@ def encode(message: Message) -> bytes:
         header.state,
         mflags,
     )
-    return head + payload
+    parts, after_length = [head, payload], head[FRAME_HEAD_BYTES:]
+    for payload in map(_encode_publish, more):
+        parts += FRAME_HEAD.pack(SIGNATURE, HEADER_BYTES + len(payload)), after_length, payload
+    return b"".join(parts)
+
+
+def _encode_publish(body: Publish) -> bytes:
+    return PUBLISH_HEAD.pack(len(body.channel), len(body.payload)) + body.channel + body.payload
 
 
 @cache
@@ -468,6 +475,8 @@ class FrameDecoder:
 
     def _packets(self) -> Iterator[Message | Discarded]:
         buffer = self._buffer
+        header: Header | None = None  # The header of the last publication. The next one often has the same bytes.
+        after_length = b""
         while len(buffer) >= FRAME_HEAD_BYTES:
             signature, length = FRAME_HEAD.unpack_from(buffer)
             if signature != SIGNATURE or not HEADER_BYTES <= length <= MAX_PACKET_BYTES:
@@ -480,4 +489,11 @@ class FrameDecoder:
             packet = bytes(memoryview(buffer)[:length])
             del buffer[:length]
             self.packet_bytes = length
-            yield decode(packet)
+            if header is not None and packet.startswith(after_length, FRAME_HEAD_BYTES):
+                body = _decode_publish(packet, header.type)
+                yield body if isinstance(body, Discarded) else Message(header, body)
+                continue
+            item = decode(packet)
+            if isinstance(item, Message) and isinstance(item.body, Publish):
+                header, after_length = item.header, packet[FRAME_HEAD_BYTES:HEADER_BYTES]
+            yield item

@@ -106,6 +106,23 @@ def test_a_publish_goes_to_everybody_but_handshakes() -> None:
     assert send.message.body == Publish(b"news", b"text")
 
 
+def test_publications_in_a_row_share_a_header_until_the_receivers_or_the_type_change() -> None:
+    bench = EngineHarness(slots=[1], epoch=1)
+    first = bench.peer("r", of=bench.myself)
+    for payload, is_sharded in ((b"1", False), (b"2", False), (b"3", True), (b"4", True)):
+        bench.engine.publish(b"c", payload, is_sharded, bench.now_ms)
+    bench.state.remove_replica(first)
+    bench.engine.publish(b"c", b"for no other node", True, bench.now_ms)
+
+    sends = of_kind(bench.do([]), Send)
+
+    assert [(send.message.type, send.message.body, send.more) for send in sends] == [
+        (MessageType.PUBLISH, Publish(b"c", b"1"), [Publish(b"c", b"2")]),
+        (MessageType.PUBLISHSHARD, Publish(b"c", b"3"), [Publish(b"c", b"4")]),
+    ]
+    assert bench.state.messages_sent[MessageType.PUBLISH] == 2
+
+
 @pytest.mark.parametrize("i_am", ["master", "replica"])
 def test_a_shard_publish_goes_to_the_shard(i_am: str) -> None:
     bench = EngineHarness(slots=[1] if i_am == "master" else [], epoch=1)

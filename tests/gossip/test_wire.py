@@ -399,3 +399,14 @@ class TestDiscarded:
         item = decode(packet)
         assert isinstance(item, Message)
         assert item.body == Gossip()
+
+
+def test_publications_with_one_header_are_packets_of_their_own() -> None:
+    bodies = [Publish(b"c", b"x" * size) for size in (3, 0, 70)]
+    run = [message(body, MessageType.PUBLISH) for body in bodies]
+    later = attrs.evolve(run[0], header=attrs.evolve(run[0].header, repl_offset=12345))
+    others = [message(bodies[0], MessageType.PUBLISHSHARD), later]
+    packets = encode(run[0], bodies[1:])
+
+    assert packets == b"".join(map(encode, run))
+    assert list(FrameDecoder().feed(packets + b"".join(map(encode, others)))) == run + others
