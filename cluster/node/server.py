@@ -168,6 +168,8 @@ class Server:
         """Returns the text of INFO for the named sections, in lower case; also default, all and everything."""
         self.memory_overview = partial(overview, self)
         """Returns the memory usage by purpose, as MEMORY STATS and INFO show it."""
+        self.topologies: dict[object, tuple[object, bytes]] = {}
+        """The last replies of CLUSTER SLOTS and SHARDS for each kind of client, with the facts that they show."""
         self.debug = DebugSettings()
 
         # Files

@@ -15,7 +15,7 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
-from cluster.commands.management.cluster_reports import Reporter, replicas_of
+from cluster.commands.management.cluster_reports import Reporter, replicas_of, topology
 from cluster.commands.management.cluster_shared import (
     carry_out,
     cluster_operations,
@@ -100,12 +100,12 @@ def cluster_nodes(client: Session, argv: list[bytes]) -> bytes:
 
 @command("cluster|slots")
 def cluster_slots(client: Session, argv: list[bytes]) -> bytes:
-    return _reporter(client).slots()
+    return topology(client, cluster_state(client), as_shards=False)
 
 
 @command("cluster|shards")
 def cluster_shards(client: Session, argv: list[bytes]) -> bytes:
-    return _reporter(client).shards()
+    return topology(client, cluster_state(client), as_shards=True)
 
 
 @command("cluster|links")

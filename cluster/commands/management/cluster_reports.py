@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 import attrs
@@ -30,6 +31,10 @@ _BYTE_COUNTS: Final = {
     "pubsub_bytes": (MessageType.PUBLISH, MessageType.PUBLISHSHARD),
     "module_bytes": (MessageType.MODULE,),
 }
+_SHOWN_OF_NODE: Final = attrgetter(
+    "node_id", "flags", "ip", "port", "plain_port", "hostname", "profile", "own_shard_id", "master"
+)
+"""The fields of a node that CLUSTER SLOTS and SHARDS read, besides its offset, its slots and its replicas."""
 
 
 @attrs.frozen
@@ -135,7 +140,8 @@ class Reporter:
         return [node for master in masters for node in (master, *replicas_of(master, self.dialect)) if node.has_address]
 
     def _shard(self, masters: list[Node], members: list[Node]) -> bytes:
-        bounds = [integer(bound) for run in bitmap_to_ranges(masters[0].slots) for bound in run]
+        # Every second edge is the slot after a range.
+        bounds = [integer(edge - place % 2) for place, edge in enumerate(sorted(masters[0].slot_edges))]
         nodes = [self._details(self.as_told(node)) for node in members]
         shard_id = [bulk(b"id"), _text(masters[0].shard_id)] if self.dialect.shows_shard_id else []
         return self.proto.map([bulk(b"slots"), array(bounds), bulk(b"nodes"), array(nodes), *shard_id])
@@ -199,6 +205,31 @@ class Reporter:
         """Return the reply of CLUSTER INFO."""
         text = "".join(f"{line}\r\n" for line in info_lines(self.state, self.dialect))
         return self.proto.verbatim((text + more_lines).encode())
+
+
+def topology(client: Session, state: ClusterState, *, as_shards: bool) -> bytes:
+    """Return the reply of CLUSTER SLOTS or SHARDS. It is kept for as long as the facts that it shows are the same.
+
+    ``routing_version`` stands for the slots and the replicas of all nodes.
+    """
+    server, nodes = client.server, state.nodes.values()
+    settings, replication = server.settings, server.replication.state
+    offsets = [node.repl_offset for node in nodes]
+    offsets.append(0 if has_foreign_data(server) else replication.replica_offset)
+    facts = (
+        state.routing_version,
+        state.durable_members,
+        settings.cluster_preferred_endpoint_type,
+        settings.tls_cluster,
+        list(map(_SHOWN_OF_NODE, nodes)),
+        [*offsets, replication.master_repl_offset] if as_shards else list(map(bool, offsets)),
+    )
+    variant = (as_shards, client.encoder.version, client.uses_tls, client.address.startswith("["))
+    kept = server.topologies.get(variant)
+    if kept is None or kept[0] != facts:
+        reporter = Reporter.of(client, state)
+        kept = server.topologies[variant] = (facts, reporter.shards() if as_shards else reporter.slots())
+    return kept[1]
 
 
 def replicas_of(master: Node, dialect: Dialect) -> list[Node]:

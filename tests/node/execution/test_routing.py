@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
+
 import pytest
 
-from cluster.commands.management.cluster_reports import Reporter
+from cluster.commands.management.cluster_reports import Reporter, topology
+from cluster.gossip.profiles import Profile
 from cluster.gossip.state import ClusterHealth, ClusterState, Node, NodeFlags, new_state
 from tests.support.sessions import BenchClient, ServerHarness
 
@@ -109,6 +113,47 @@ def test_no_client_is_sent_to_a_node_without_an_address(state: ClusterState, cli
     assert client.ask("GET", "b") == client.ask("GET", "") == b"-CLUSTERDOWN Hash slot not served\r\n"
     for reply in (reporter.slots(), reporter.shards()):
         assert [node for node in state.nodes.values() if node.node_id.encode() in reply] == [state.myself]
+
+
+def test_the_kept_topology_follows_every_change_that_it_shows(
+    bench: ServerHarness, state: ClusterState, client: BenchClient
+) -> None:
+    master, replica = state.nodes[OTHER], Node("c" * 40, NodeFlags.SLAVE, ip="10.0.0.3", port=7002)
+    state.add_node(replica)
+    settings, session = bench.server.settings, client.session
+
+    def put(record: object, name: str, value: object) -> Callable[[], None]:
+        return partial(setattr, record, name, value)
+
+    changes: list[Callable[[], object]] = [
+        lambda: state.assign_slot(0, master),
+        lambda: state.assign_slot(1, master),
+        lambda: state.set_replica_of(replica, master),
+        put(state, "durable_members", (replica.node_id,)),
+        put(state, "durable_members", ()),
+        put(replica, "repl_offset", 5),
+        put(replica, "repl_offset", 6),
+        put(replica, "flags", NodeFlags.SLAVE | NodeFlags.FAIL),
+        put(master, "ip", "10.0.0.9"),
+        put(master, "port", 7009),
+        put(master, "plain_port", 7010),
+        put(master, "hostname", "nine"),
+        put(master, "profile", Profile(client_ipv4="10.1.1.1", client_ipv6="::9")),
+        lambda: state.rename_node(master, "d" * 40),
+        put(session, "address", "[::1]:50000"),
+        put(settings, "cluster_preferred_endpoint_type", "hostname"),
+        put(settings, "tls_cluster", True),
+        put(bench.server.replication.state, "master_repl_offset", 77),
+        lambda: client.ask("HELLO", 3),
+    ]
+    last = None
+    for number, change in enumerate(changes):
+        change()
+        fresh = Reporter.of(session, state)
+        replies = client.ask("CLUSTER", "SLOTS"), client.ask("CLUSTER", "SHARDS")
+        assert replies == (fresh.slots(), fresh.shards()) != last, number
+        last = replies
+    assert topology(session, state, as_shards=False) is topology(session, state, as_shards=False)
 
 
 def test_a_replica_with_the_data_of_another_shard_serves_no_reads_and_is_not_offered(
