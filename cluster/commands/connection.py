@@ -6,7 +6,6 @@ connection.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Final
 
 from cluster import clock, errors
@@ -26,7 +25,8 @@ from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, Session
 from cluster.sessions.transactions import unwatch_all
 from cluster.settings import encode_text
 
-_INT32_MIN, _INT32_MAX = -(2**31), 2**31 - 1
+_INT32_MIN: Final = -(2**31)
+_INT32_MAX: Final = 2**31 - 1
 _UNBLOCKED = b"UNBLOCKED client unblocked via CLIENT UNBLOCK"
 _HELP_OF_7_4: Final = [
     b"KILL MAXAGE <seconds>",
@@ -138,22 +138,6 @@ def hello(client: Session, argv: list[bytes]) -> bytes:
         raise
 
 
-def _hello_options(client: Session, argv: list[bytes]) -> Iterator[tuple[bytes, list[bytes]]]:
-    """Yield the options of HELLO with their arguments. Raises CommandError at the first invalid one."""
-    position = 2
-    while position < len(argv):
-        option, more = argv[position].upper(), len(argv) - position - 1
-        if option == b"AUTH" and more >= 2:
-            client.redact(argv, position + 1, position + 2)
-            yield option, argv[position + 1 : position + 3]
-            position += 3
-        elif option == b"SETNAME" and more >= 1:
-            yield option, [_checked_name(argv[position + 1])]
-            position += 2
-        else:
-            raise CommandError(b"ERR Syntax error in HELLO option '%b'" % errors.quoted(argv[position]))
-
-
 def _hello(client: Session, argv: list[bytes]) -> bytes:
     """Switch the protocol and apply AUTH and SETNAME. A request with an invalid option changes nothing."""
     proto = client.encoder
@@ -162,40 +146,45 @@ def _hello(client: Session, argv: list[bytes]) -> bytes:
         if version not in (2, 3):
             raise CommandError(b"NOPROTO unsupported protocol version")
         proto = encoders_of(client.server.settings.dialect)[version]
-    for option, words in sorted(dict(_hello_options(client, argv)).items()):  # The last AUTH, then the last SETNAME.
-        if option == b"AUTH":
-            _authenticate(client, argv, words[0], words[1])
-        elif client.authenticated:
-            client.name = words[0]
+    login: list[bytes] = []
+    new_name: bytes | None = None
+    position = 2
+    while position < len(argv):
+        option, more = argv[position].upper(), len(argv) - position - 1
+        if option == b"AUTH" and more >= 2:
+            client.redact(argv, position + 1, position + 2)
+            login = argv[position + 1 : position + 3]
+            position += 3
+        elif option == b"SETNAME" and more >= 1:
+            new_name = _checked_name(argv[position + 1])
+            position += 2
+        else:
+            raise CommandError(b"ERR Syntax error in HELLO option '%b'" % errors.quoted(argv[position]))
+    if login:
+        _authenticate(client, argv, login[0], login[1])
     if not client.authenticated:
         raise CommandError(
             b"NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> "
             b"<pass> option can be used to authenticate the client and select the RESP protocol version at the same "
             b"time"
         )
+    if new_name is not None:
+        client.name = new_name
     client.encoder = proto
     client.refresh_fast_path()  # Subscriptions do not restrict a client that uses RESP3.
     server = client.server
-    if server.config.sentinel_mode:
-        mode_and_role = [bulk(b"mode"), bulk(b"sentinel")]
-    else:
-        mode_and_role = [
-            *(bulk(b"mode"), bulk(b"standalone" if server.cluster is None else b"cluster")),
-            *(bulk(b"role"), bulk(b"replica" if server.replication.state.is_replica else b"master")),
-        ]
-    zone = encode_text(server.settings.availability_zone) if server.settings.dialect.shows_zone else b""
     name, server_version = name_and_version(server.settings)
-    return proto.map(
-        [
-            *(bulk(b"server"), bulk(name)),
-            *(bulk(b"version"), bulk(server_version)),
-            *(bulk(b"proto"), integer(proto.version)),
-            *(bulk(b"id"), integer(client.id)),
-            *mode_and_role,
-            *(bulk(b"modules"), EMPTY_ARRAY),
-            *((bulk(b"availability_zone"), bulk(zone)) if zone else ()),
-        ]
-    )
+    parts = [bulk(b"server"), bulk(name), bulk(b"version"), bulk(server_version)]
+    parts += [bulk(b"proto"), integer(proto.version), bulk(b"id"), integer(client.id), bulk(b"mode")]
+    if server.config.sentinel_mode:
+        parts.append(bulk(b"sentinel"))
+    else:
+        parts.append(bulk(b"standalone" if server.cluster is None else b"cluster"))
+        parts += [bulk(b"role"), bulk(b"replica" if server.replication.state.is_replica else b"master")]
+    parts += [bulk(b"modules"), EMPTY_ARRAY]
+    if server.settings.availability_zone and server.settings.dialect.shows_zone:
+        parts += [bulk(b"availability_zone"), bulk(encode_text(server.settings.availability_zone))]
+    return proto.map(parts)
 
 
 def _is_attribute(value: bytes) -> bool:

@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.keyspace.glob import Matcher, compile_glob, text_within
-from cluster.resp.encode import Encoder, bulk, integer
+from cluster.resp.encode import bulk, bulk_array, integer
 from cluster.sessions.session import Session
 from cluster.slots.hashing import key_slot
 
@@ -180,35 +180,42 @@ class ChannelTable:
 
     # Delivering messages --------------------------------------------------------------------------------------
 
+    def has_subscribers(self) -> bool:
+        """Return whether any channel or pattern has a subscriber."""
+        return len(self._channels) > 0 or len(self._patterns) > 0
+
     def publish(self, channel: bytes, payload: bytes) -> int:
         """Deliver a message to the subscribers on this node; return the number of subscriptions it matched."""
         receivers = 0
         subscribers = self._channels.get(channel)
         if subscribers is not None:
-            receivers += _deliver(subscribers, (b"message", channel, payload))
+            receivers += _deliver(subscribers, [b"message", channel, payload])
+        if not self._patterns:
+            return receivers
         name = channel.decode("latin-1")
         for pattern in [pattern for pattern, text in self._texts.items() if text in name]:
             matches = self._matchers.get(pattern)
             if matches is None:
                 matches = self._matchers[pattern] = channel_matcher(pattern)
             if matches(channel):
-                receivers += _deliver(self._patterns[pattern], (b"pmessage", pattern, channel, payload))
+                receivers += _deliver(self._patterns[pattern], [b"pmessage", pattern, channel, payload])
         return receivers
 
     def publish_to_shard(self, channel: bytes, payload: bytes) -> int:
         """Deliver a message to the subscribers of a shard channel. Patterns do not apply to shard channels."""
         subscribers = self._shard_channels.get(channel)
-        return 0 if subscribers is None else _deliver(subscribers, (b"smessage", channel, payload))
+        return 0 if subscribers is None else _deliver(subscribers, [b"smessage", channel, payload])
 
 
-def _deliver(subscribers: Subscribers, words: tuple[bytes, ...]) -> int:
+def _deliver(subscribers: Subscribers, words: list[bytes]) -> int:
     """Send a message to clients. It is encoded once for each protocol, and the clients share the bytes."""
-    encoded: dict[Encoder, bytes] = {}
+    as_array, as_push = bulk_array(words), b""
     for client in subscribers:
         if client.replica is not None:
             continue  # Subscribed in RESP3, then sent PSYNC: a message would corrupt its replication stream.
-        data = encoded.get(client.encoder)
-        if data is None:
-            data = encoded[client.encoder] = client.encoder.push([bulk(word) for word in words])
-        client.push(data)
+        if client.encoder.version == 2:
+            client.push(as_array)
+        else:
+            as_push = as_push or b">" + as_array[1:]
+            client.push(as_push)
     return len(subscribers)

@@ -17,7 +17,7 @@ class KeyspaceEvents:
 
     def __init__(self, keyspace: Keyspace, channels: ChannelTable, settings: Settings) -> None:
         self._keyspace = keyspace
-        self._publish = channels.publish
+        self._channels = channels
         self._settings = settings
         self.settings_changed()
 
@@ -30,10 +30,12 @@ class KeyspaceEvents:
             database.announce_new(has_target and bool(wanted & NOTIFY_NEW))
 
     def _notify(self, event_class: str, event: bytes, key: bytes, database_index: int) -> None:
+        if not self._channels.has_subscribers():
+            return
         wanted = self._settings.notify_keyspace_events
         if not wanted & EVENT_CLASSES[event_class] or self._keyspace.hidden.has_key(key):
             return
         if wanted & NOTIFY_KEYSPACE:
-            self._publish(b"__keyspace@%d__:%b" % (database_index, key), event)
+            self._channels.publish(b"__keyspace@%d__:%b" % (database_index, key), event)
         if wanted & NOTIFY_KEYEVENT:
-            self._publish(b"__keyevent@%d__:%b" % (database_index, event), key)
+            self._channels.publish(b"__keyevent@%d__:%b" % (database_index, event), key)

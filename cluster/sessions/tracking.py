@@ -15,10 +15,8 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-import attrs
-
 from cluster.keyspace.database import Database
-from cluster.resp.encode import bulk, bulk_array, integer
+from cluster.resp.encode import RESP2, RESP3, bulk, bulk_array, integer
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command, Flag
 from cluster.sessions.session import Session
@@ -26,30 +24,31 @@ from cluster.sessions.session import Session
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
-_CHANNEL: Final = b"__redis__:invalidate"
-"""The channel on which RESP2 clients receive redirected invalidations."""
+_INVALIDATE: Final = RESP3.push_header(2) + bulk(b"invalidate")
+_REDIRECTED: Final = RESP2.push_header(3) + bulk(b"message") + bulk(b"__redis__:invalidate")
+"""The beginnings of an invalidation. RESP2 clients receive redirected ones as messages of a channel."""
 _EVICTIONS_PER_ROUND: Final = 100
 _CANDIDATES: Final = 1024
 _ITEM_BYTES: Final = 90
 
 
-@attrs.define(eq=False)
 class Tracking:
     """The options of CLIENT TRACKING ON."""
 
-    redirect_id: int = 0
-    """Id of the client that gets the invalidations instead; 0: none (REDIRECT)."""
-    is_broadcast: bool = False
-    is_opt_in: bool = False
-    is_opt_out: bool = False
-    is_noloop: bool = False
-    is_caching: bool = False
-    """True after CLIENT CACHING: the next command is the exception to OPTIN or OPTOUT."""
-    is_broken: bool = False
-    """True if the client of ``redirect_id`` has disconnected."""
-    prefixes: set[bytes] = attrs.field(factory=set)
-    prefix_bytes: int = 0
-    """The length of all prefixes together; set by :meth:`TrackingTable.enable`."""
+    def __init__(self) -> None:
+        self.redirect_id = 0
+        """Id of the client that gets the invalidations instead; 0: none (REDIRECT)."""
+        self.is_broadcast = False
+        self.is_opt_in = False
+        self.is_opt_out = False
+        self.is_noloop = False
+        self.is_caching = False
+        """True after CLIENT CACHING: the next command is the exception to OPTIN or OPTOUT."""
+        self.is_broken = False
+        """True if the client of ``redirect_id`` has disconnected."""
+        self.prefixes: set[bytes] = set()
+        self.prefix_bytes = 0
+        """The length of all prefixes together; set by :meth:`TrackingTable.enable`."""
 
     def remembers(self) -> bool:
         """Return whether the keys of the command that is running are remembered."""
@@ -207,7 +206,7 @@ class TrackingTable:
             self._stop_if_idle()
 
     def _invalidate(self, key: bytes, holders: int | set[int], *, at_once: bool = False) -> None:
-        client_ids = sorted(holders) if isinstance(holders, set) else (holders,)
+        client_ids = sorted(holders) if isinstance(holders, set) else [holders]
         self.item_count -= len(client_ids)
         self._key_bytes -= len(key)
         sessions = self._server.sessions.by_id
@@ -304,7 +303,7 @@ class TrackingTable:
         if target.replica is not None:
             return
         if target.encoder.version > 2:
-            target.push(target.encoder.push([bulk(b"invalidate"), what]))
+            target.push(_INVALIDATE + what)
         elif record.redirect_id and target.subscriptions is not None:
-            target.push(target.encoder.push([bulk(b"message"), bulk(_CHANNEL), what]))
+            target.push(_REDIRECTED + what)
         # RESP2 has no push messages: without REDIRECT such a client gets nothing.
