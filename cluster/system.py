@@ -166,8 +166,8 @@ def stop_listening(sock: socket.socket) -> None:
 def resident_bytes() -> tuple[int, int]:
     """Return the resident set size, and the part of it that belongs to no file. Without /proc, both are its peak."""
     try:
-        with open("/proc/self/statm", "rb") as statm:
-            pages = [int(word) for word in statm.read().split()]
+        with open("/proc/self/statm", "rb", buffering=0) as statm:
+            pages = [int(word) for word in statm.read(256).split()]
     except (OSError, ValueError):
         peak = _peak_resident_bytes()
         return peak, peak

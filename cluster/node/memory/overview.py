@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from functools import cache
 from typing import TYPE_CHECKING
 
 import attrs
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 
+@cache
 def total_system_bytes() -> int:
     """Return the physical memory of the machine, or 0 if it is unknown."""
     try:

@@ -12,6 +12,7 @@ import platform
 import resource
 import sys
 from collections.abc import Callable, Iterator
+from functools import cache
 from typing import TYPE_CHECKING
 
 from cluster import __version__, clock, system
@@ -63,7 +64,12 @@ _SHOWN: dict[str, Dialects] = {
 
 def is_shown(name: str, server: Server) -> bool:
     """Return whether the server's dialect has a field, or the section of this title."""
-    return name not in _SHOWN or server.settings.compatible_with in _SHOWN[name]
+    return name not in _hidden(server.settings.compatible_with)
+
+
+@cache
+def _hidden(dialect: str) -> frozenset[str]:
+    return frozenset(name for name, dialects in _SHOWN.items() if dialect not in dialects)
 
 
 def human(size: int) -> str:
@@ -74,6 +80,11 @@ def human(size: int) -> str:
         if size < 1024 ** (power + 1):
             return f"{size / 1024**power:.2f}{unit}"
     return f"{size}B"
+
+
+@cache
+def _operating_system() -> str:
+    return f"{platform.system()} {platform.release()} {platform.machine()}"
 
 
 def _server(server: Server) -> Iterator[Field]:
@@ -88,7 +99,7 @@ def _server(server: Server) -> Iterator[Field]:
     yield "redis_build_id", "0"
     mode = "cluster" if server.cluster is not None else "sentinel" if server.config.sentinel_mode else "standalone"
     yield "server_mode" if calls_itself_valkey(settings) else "redis_mode", mode
-    yield "os", f"{platform.system()} {platform.release()} {platform.machine()}"
+    yield "os", _operating_system()
     yield "arch_bits", 64 if sys.maxsize > 2**32 else 32
     yield "monotonic_clock", "POSIX clock_gettime"
     yield "multiplexing_api", system.POLLING_CALL
@@ -348,7 +359,8 @@ def _stats(server: Server) -> Iterator[Field]:
     yield "reply_buffer_expands", 0
     yield "eventloop_cycles", statistics.passes
     yield "eventloop_duration_sum", statistics.passes_ns // 1000
-    yield "eventloop_duration_cmd_sum", sum(row.usec for row in server.commands.used_rows())
+    if is_shown("eventloop_duration_cmd_sum", server):  # The sum walks through all commands.
+        yield "eventloop_duration_cmd_sum", sum(row.usec for row in server.commands.used_rows())
     passes, passes_ns = meters["passes"].per_second(), meters["passes_ns"].per_second()
     yield "instantaneous_eventloop_cycles_per_sec", round(passes)
     yield "instantaneous_eventloop_duration_usec", int(passes_ns / passes / 1000) if passes else 0
@@ -464,13 +476,11 @@ def info_text(server: Server, wanted: set[bytes]) -> bytes:
     """Return the text of the named sections, in the order of the table."""
     has_all = not wanted.isdisjoint((b"all", b"everything"))
     has_default = not wanted or b"default" in wanted
-    names = [name for name in SECTIONS if has_all or name in wanted or (has_default and name not in _NOT_DEFAULT)]
-    names = [name for name in names if name in wanted or name not in _ONLY_BY_NAME]
-    names = [name for name in names if is_shown(SECTIONS[name][0], server)]
-    return encode_text("\r\n".join([_section_text(server, name) for name in names]))
-
-
-def _section_text(server: Server, name: bytes) -> str:
-    title, fields = SECTIONS[name]
-    lines = [f"{field}:{value}\r\n" for field, value in fields(server) if is_shown(field, server)]
-    return f"# {title}\r\n" + "".join(lines)
+    hidden = _hidden(server.settings.compatible_with)
+    texts = []
+    for name, (title, fields) in SECTIONS.items():
+        is_implied = name not in _ONLY_BY_NAME and (has_all or (has_default and name not in _NOT_DEFAULT))
+        if (is_implied or name in wanted) and title not in hidden:
+            lines = [f"{field}:{value}\r\n" for field, value in fields(server) if field not in hidden]
+            texts.append(f"# {title}\r\n" + "".join(lines))
+    return encode_text("\r\n".join(texts))
