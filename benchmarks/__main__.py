@@ -76,6 +76,7 @@ def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
     return {
         "commands": lambda progress: commands.measure(few, scale, progress),
         "everyday": lambda progress: everyday.measure(min(few, 3), scale, progress),
+        "every-command": lambda progress: everyday.measure_commands(scale, progress),
         "cluster-mode": lambda progress: throughput.measure(few, scale, progress),
         "tls": lambda progress: encrypted.measure(few, scale, progress),
         "cache": lambda progress: cache.measure(min(few, 3), scale, progress),

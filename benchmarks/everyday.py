@@ -1,4 +1,5 @@
-"""Processor time of the server for the requests that applications send (everyday_cases.py).
+"""Processor time of the server for the requests that applications send (everyday_cases.py), and for each
+command (command_cases.py).
 
 redis-benchmark's own tests have no transactions, scripts or blocking commands. The client here is Python and too slow
 to keep a server busy, so the figure is the server's processor time and not a rate.
@@ -9,16 +10,18 @@ from __future__ import annotations
 import contextlib
 import itertools
 import random
+import re
 import shlex
 import statistics
 import time
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import hiredis
 
+from benchmarks.command_cases import COMMAND_CASES
 from benchmarks.everyday_cases import CASES, GROUPS, Case
 from benchmarks.figures import Progress, Row, Section, ratio
 from benchmarks.throughput import own_all_slots
@@ -30,6 +33,14 @@ NUMBERS: Final = 20_000
 PIPELINES: Final = (1, 16)
 LOADING_PIPELINE: Final = 1000
 SAMPLE_SECONDS: Final = 0.15
+PEERS: Final[Mapping[Kind, str]] = {"real": "Redis 7.0", "redis-8.8": "Redis 8.8", "valkey-9.1": "Valkey 9.1"}
+METHOD: Final = (
+    "The server's processor time for one request, user and system. One node in cluster mode that owns all slots. "
+    "Repetitions: {repetitions}, in which all servers get the same requests. Each case is compared with the best of "
+    "Redis 7.0, Redis 8.8 and Valkey 9.1. With -P 1 a connection sends one run of a case at once, such as a whole "
+    "transaction. With -P 16 it sends as many runs as fit into 16 requests. Channels have no subscribers. Means are "
+    "geometric, of the medians of the cases."
+)
 
 
 class Batch(NamedTuple):
@@ -40,38 +51,60 @@ class Batch(NamedTuple):
 
 
 def measure(repetitions: int, scale: float, progress: Progress) -> Section:
-    """Run every case `repetitions` times on both servers, with and without pipelines."""
+    """Run every everyday case `repetitions` times on all servers, with and without pipelines."""
     numbers = random.Random(1).sample(range(1, NUMBERS + 1), int(NUMBERS * scale))
-    rows: dict[int, dict[str, Row]] = {pipeline: {} for pipeline in PIPELINES}
-    with KINDS["ours"](cluster=True) as ours, KINDS["real"](cluster=True) as real:
-        own_all_slots(ours)
-        own_all_slots(real)
-        for name, case in CASES.items():
-            data = _batches(_runs(case.data, sorted(numbers)), LOADING_PIPELINE) if case.data else []
-            runs = _runs(case.requests, numbers)
-            for pipeline in PIPELINES:
-                batches = _batches(runs, pipeline)
-                costs: dict[Kind, list[float]] = defaultdict(list)
-                for repetition in range(repetitions):
-                    servers = (ours, real) if repetition % 2 == 0 else (real, ours)
-                    for kind, cost_us in _costs_us(servers, case, data, batches, SAMPLE_SECONDS * scale):
-                        costs[kind].append(round(cost_us, 3))
-                row = rows[pipeline][name] = Row(f"{name}, -P {pipeline}", costs["ours"], costs["real"])
-                progress(f"{row.name}: {ratio(row):.2f}")
+    rows = _rows(CASES, numbers, PIPELINES, repetitions, SAMPLE_SECONDS * scale, progress)
     return Section(
-        command=f"{CONNECTIONS} connections, the cases of `everyday_cases.py`",
+        command=f"{CONNECTIONS} connections, the cases of `everyday_cases.py`, beside the best of three servers",
         unit="µs",
         rows=[
-            *(row for pipeline in PIPELINES for row in _summary(rows[pipeline], pipeline)),
+            *(row for pipeline in PIPELINES for row in _summary(rows[pipeline], pipeline, GROUPS)),
             *(row for pipeline in PIPELINES for row in rows[pipeline].values()),
         ],
-        remark=(
-            "The server's processor time for one request, user and system. One node in cluster mode that owns all "
-            f"slots; {repetitions} repetitions, in which both servers get the same requests. With -P 1 a connection "
-            "sends one run of a case at once, such as a whole transaction. With -P 16 it sends as many runs as fit "
-            "into 16 requests. Channels have no subscribers. Means are geometric, of the medians of the cases."
-        ),
+        remark=METHOD.format(repetitions=repetitions),
     )
+
+
+def measure_commands(scale: float, progress: Progress) -> Section:
+    """Run the case of each command once, in pipelines."""
+    pipeline = PIPELINES[-1]
+    rows = _rows(COMMAND_CASES, range(100), [pipeline], 1, SAMPLE_SECONDS * scale / 2, progress)[pipeline]
+    return Section(
+        command=f"{CONNECTIONS} connections, the cases of `command_cases.py`, beside the best of three servers",
+        unit="µs",
+        rows=[*_summary(rows, pipeline, {}), *rows.values()],
+        remark=METHOD.format(repetitions=1),
+    )
+
+
+def _rows(
+    cases: Mapping[str, Case],
+    numbers: Sequence[int],
+    pipelines: Sequence[int],
+    repetitions: int,
+    seconds: float,
+    progress: Progress,
+) -> dict[int, dict[str, Row]]:
+    """Return a row for each pipeline and case, with the real server that needs the least time for it."""
+    rows: dict[int, dict[str, Row]] = {pipeline: {} for pipeline in pipelines}
+    with contextlib.ExitStack() as stack:
+        servers = [stack.enter_context(KINDS[kind](cluster=True)) for kind in ("ours", *PEERS)]
+        for server in servers:
+            own_all_slots(server)
+        for name, case in cases.items():
+            data = _batches(_runs(case.data, sorted(numbers)), LOADING_PIPELINE) if case.data else []
+            runs = _runs(case.requests, numbers)
+            for pipeline in pipelines:
+                batches = _batches(runs, pipeline)
+                costs: dict[Kind, list[float]] = defaultdict(list)
+                for _ in range(repetitions):
+                    for kind, cost_us in _costs_us(servers, case, data, batches, seconds):
+                        costs[kind].append(round(cost_us, 3))
+                best = min((kind for kind in PEERS if kind in costs), key=lambda kind: statistics.median(costs[kind]))
+                row = Row(f"{name}, -P {pipeline}", costs["ours"], costs[best], {"best": PEERS[best]})
+                rows[pipeline][name] = row
+                progress(f"{row.name}: {ratio(row):.2f}")
+    return rows
 
 
 def _runs(text: str, numbers: Iterable[int]) -> list[Batch]:
@@ -80,7 +113,7 @@ def _runs(text: str, numbers: Iterable[int]) -> list[Batch]:
     runs = []
     for number in numbers:
         large, small = b"%d" % number, b"%02d" % (number % 100)
-        filled = (tuple(word.replace(b"#", large).replace(b"%", small) for word in words) for words in requests)
+        filled = (tuple(re.sub(b"#(?!!)", large, word).replace(b"%", small) for word in words) for words in requests)
         runs.append(Batch(b"".join(map(hiredis.pack_command, filled)), len(requests)))  # type: ignore[arg-type]
     return runs
 
@@ -95,14 +128,22 @@ def _batches(runs: Sequence[Batch], pipeline: int) -> list[Batch]:
 def _costs_us(
     servers: Iterable[Server], case: Case, data: Sequence[Batch], batches: Sequence[Batch], seconds: float
 ) -> Iterator[tuple[Kind, float]]:
-    """Yield each server's time for one request. The first runs for `seconds`, and the next gets the same requests."""
+    """Yield each server's time for one request. The first runs for `seconds`, and the others get the same requests.
+
+    A real server that lacks a command is left out.
+    """
     first_requests = 0
     for server in servers:
         with _prepared(server, case, data) as connections:
             supply = itertools.cycle(batches)
             requests, end, before_ns = 0, time.monotonic() + seconds, _processor_ns(server)
-            while requests < first_requests if first_requests else time.monotonic() < end:
-                requests += _exchange(connections, supply)
+            try:
+                while requests < first_requests if first_requests else time.monotonic() < end:
+                    requests += _exchange(connections, supply)
+            except ReplyError as refusal:
+                if server.kind == "ours" or not str(refusal).startswith("ERR unknown"):
+                    raise
+                continue
             yield server.kind, (_processor_ns(server) - before_ns) / 1000 / requests
         first_requests = requests
 
@@ -138,7 +179,7 @@ def _processor_ns(server: Server) -> int:
     return sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{server.pid}/task").glob("*/schedstat"))
 
 
-def _summary(rows: dict[str, Row], pipeline: int) -> list[Row]:
+def _summary(rows: dict[str, Row], pipeline: int, groups: Mapping[str, Iterable[str]]) -> list[Row]:
     """Return the mean of all cases, the mean of each group, and the case with the greatest ratio."""
     means = [
         Row(
@@ -146,7 +187,7 @@ def _summary(rows: dict[str, Row], pipeline: int) -> list[Row]:
             [statistics.geometric_mean(statistics.median(rows[name].ours) for name in names)],
             [statistics.geometric_mean(statistics.median(rows[name].real or ()) for name in names)],
         )
-        for title, names in {"all cases": CASES, **GROUPS}.items()
+        for title, names in {"all cases": rows, **groups}.items()
     ]
     worst = max(rows, key=lambda name: ratio(rows[name]) or 0.0)
     return [*means, Row(f"worst case, -P {pipeline}", rows[worst].ours, rows[worst].real, {"case": worst})]

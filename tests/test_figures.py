@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import shlex
 import statistics
 
 from benchmarks import headlines, report
+from benchmarks.command_cases import COMMAND_CASES
 from benchmarks.everyday_cases import CASES
 from benchmarks.figures import FOLDER, ratio, saved, saved_row
+from cluster.sessions.registry import load_command_table
 
 ADVICE = "python -m benchmarks --pages writes the saved figures"
 
@@ -36,3 +39,15 @@ def test_the_claims_beside_the_table_hold() -> None:
     assert share("commands", "geometric mean, -P 1") > 0.9, "keeps up in redis-benchmark"
     for depth in ("-P 1", "-P 16"):
         assert share("everyday", f"{report.COMPOUND}, {depth}") > share("everyday", f"all cases, {depth}"), "behind"
+
+
+def test_every_command_with_keys_has_a_case() -> None:
+    """The exceptions need a payload, another node or a debugging mode, or are vector sets."""
+    table = load_command_table()
+    requests = [shlex.split(part) for case in COMMAND_CASES.values() for part in case.requests.split(";")]
+    measured = {table.resolve([word.encode() for word in words]) for words in requests}
+
+    missing = {row.name for row in table.all_rows() if row.has_keys and row not in measured}
+
+    exceptions = {b"migrate", b"move", b"object|freq", b"pfdebug", b"restore", b"restore-asking"}
+    assert {name for name in missing if not name.startswith(b"v")} == exceptions
