@@ -16,9 +16,13 @@ import itertools
 import sys
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ProcessPoolExecutor
+from random import Random
 from typing import TextIO
 
+import attrs
+
 from cluster import clock
+from cluster.dialects.table import IN_ALL
 from cluster.simulation.runs import ALL_SCENARIOS, SENTINELS, Run, as_test, failure_of, plan_run, run, shorten
 
 LAST_LINES = 40
@@ -80,6 +84,7 @@ def _parser() -> argparse.ArgumentParser:
         metavar="N",
         help="the number of Sentinels in their scenarios (3 to 9)",
     )
+    parser.add_argument("--compatible-with", choices=IN_ALL, help="the dialect; without it, each seed draws one")
     parser.add_argument("--minutes", type=float, help="virtual minutes with faults (default: a third, or less)")
     parser.add_argument("--scenario", help="the kind of faults, or a pattern such as `durable*`; `list` prints all")
     parser.add_argument(
@@ -103,7 +108,7 @@ def _until(end_ms: int, first: int) -> Iterator[int]:
 
 def _plan(scenario: str, seed: int, options: argparse.Namespace) -> Run:
     try:
-        return plan_run(
+        plan = plan_run(
             scenario,
             seed,
             nodes=options.nodes,
@@ -113,6 +118,8 @@ def _plan(scenario: str, seed: int, options: argparse.Namespace) -> Run:
         )
     except ValueError as problem:
         sys.exit(f"--nodes: {problem}")
+    dialect = options.compatible_with or Random(f"dialect {seed}").choice(IN_ALL)
+    return attrs.evolve(plan, settings=plan.settings | {"compatible_with": dialect})
 
 
 def _try(scenario: str, plan: Run, options: argparse.Namespace) -> bool:

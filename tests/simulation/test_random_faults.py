@@ -1,6 +1,8 @@
 """The scenarios of the simulator, with a few seeds. After the faults all nodes must agree on a healthy cluster.
 
-The error names the seed. ``python -m cluster.simulation --scenario NAME --seed SEED`` repeats a run, with more faults.
+The error names the seed. This command repeats a run, with more faults:
+
+    python -m cluster.simulation --scenario NAME --seed SEED --compatible-with redis-7.0
 """
 
 from __future__ import annotations
@@ -12,9 +14,12 @@ import sys
 import attrs
 import pytest
 
+from cluster.dialects.table import IN_ALL, VALKEY_9_1
+from cluster.simulation.__main__ import main
 from cluster.simulation.faults import Fault
 from cluster.simulation.runs import ALL_SCENARIOS, Run, as_test, failure_of, plan_run, run, shorten
 from cluster.simulation.scenarios import Cluster
+from cluster.simulation.world import World
 
 DURATION_MS = 10_000
 
@@ -40,6 +45,20 @@ def test_one_seed_gives_one_trace_in_any_process() -> None:
 
     assert traces[0] == traces[1]
     assert traces[0].count(b"\n") > 50
+
+
+def test_the_seed_draws_the_dialect_unless_an_option_names_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    dialects: list[str] = []
+
+    def note(plan: Run, _on_trace: object) -> None:
+        dialects.append(World(plan.seed, 0, **plan.settings).new_settings().dialect.name)
+
+    monkeypatch.setattr("cluster.simulation.__main__.run", note)
+    main(["0", "12"])
+    main(["0", "12", "--compatible-with", VALKEY_9_1])
+
+    assert set(dialects[:12]) == set(IN_ALL)
+    assert set(dialects[12:]) == {VALKEY_9_1}
 
 
 def test_a_failing_run_is_shortened_to_the_faults_that_it_needs(monkeypatch: pytest.MonkeyPatch) -> None:

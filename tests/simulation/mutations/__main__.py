@@ -19,6 +19,7 @@ FIRST_SHARE = 0.4
 """The part of the time for the scenario that is tried first."""
 TIME_IS_OVER = (-signal.SIGXCPU, -signal.SIGKILL)
 """The exit codes of a simulator that has used all its time."""
+SIMULATOR = [sys.executable, "-m", "cluster.simulation", "--runs-to-shorten", "0", "--compatible-with", "redis-7.0"]
 
 
 def find(mutation: Mutation, seconds: float) -> tuple[str, float]:
@@ -37,7 +38,7 @@ def fails_unchanged(failure: str) -> bool:
     named = re.match(r"seed (\d+), scenario ([\w-]+):", failure)
     if named is None:
         return False
-    command = [sys.executable, "-m", "cluster.simulation", "--runs-to-shorten", "0", "--seed", named[1]]
+    command = [*SIMULATOR, "--seed", named[1]]
     return (
         subprocess.run([*command, "--scenario", named[2]], cwd=ROOT, capture_output=True, check=False).returncode != 0
     )
@@ -51,7 +52,7 @@ def _child_seconds() -> float:
 def _simulate(folder: str, seconds: float, *options: str) -> str:
     """Run seeds with the package in ``folder`` for a time. Return the failure, or nothing."""
     limit_s = round(seconds) + 1
-    command = [sys.executable, "-m", "cluster.simulation", "--runs-to-shorten", "0", "--for", "1e9", *options]
+    command = [*SIMULATOR, "--for", "1e9", *options]
     # The copy comes first in sys.path, because it is in the current directory.
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
     ended = subprocess.run(
