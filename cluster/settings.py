@@ -381,3 +381,7 @@ class Settings:
 
     def __attrs_post_init__(self) -> None:
         self.dialect = DIALECTS[self.compatible_with]
+
+    def refuses(self, exists: bool) -> bool:
+        """Return whether ``strict-compatibility`` takes an option away. ``exists`` is its row in the dialect."""
+        return self.strict_compatibility and not exists

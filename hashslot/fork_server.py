@@ -76,7 +76,7 @@ def _import_server() -> Callable[[list[str]], int]:
     from cluster.node.process.start import run_process
     from cluster.sessions.registry import load_command_table
 
-    load_command_table()  # This imports the commands.
+    load_command_table("redis-7.0")  # This imports the commands of all dialects.
     gc.freeze()  # As Python's documentation advises before a fork: collections in the nodes then copy fewer pages.
     return run_process
 

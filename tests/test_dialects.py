@@ -24,6 +24,15 @@ from tests.support.servers import OurNode
 from tests.support.sessions import BenchClient
 
 
+def test_the_dialect_follows_compatible_with() -> None:
+    settings = Settings(compatible_with=REDIS_8_0)
+    assert settings.dialect.version == "8.0.6"
+
+    settings.compatible_with = VALKEY_9_1
+
+    assert settings.dialect.version == "9.1.2"
+
+
 def configured(path: Path, text: str, overrides: bytes = b"") -> Config:
     path.write_text(text)
     settings = Settings()

@@ -32,7 +32,11 @@ class AccessControl:
     """The users of the server and their permissions."""
 
     def __init__(
-        self, settings: Settings, read_records: Callable[[], list[Any]], find_keys: KeyFinder, database_count: int = 1
+        self,
+        settings: Settings,
+        read_records: Callable[[str], list[Any]],
+        find_keys: KeyFinder,
+        database_count: int = 1,
     ) -> None:
         """Create the user ``default``; ``read_records`` returns the recorded command table.
 

@@ -57,7 +57,7 @@ class Category:
 class Catalog:
     """All commands by name and by category."""
 
-    def __init__(self, read_records: Callable[[], list[Any]], dialect: Dialect) -> None:
+    def __init__(self, read_records: Callable[[str], list[Any]], dialect: Dialect) -> None:
         """Create the catalog; ``read_records`` returns the recorded command table (cluster.sessions.registry)."""
         self._read_records = read_records
         self.dialect = dialect
@@ -105,7 +105,7 @@ class Catalog:
                 found[category.removeprefix("@")].append(row)
             return row
 
-        for record in self._read_records():
+        for record in self._read_records(self.dialect.name):
             subcommands = tuple(build(each, (), True) for each in record[9])
             commands.append(build(record, subcommands, False))
         categories = {

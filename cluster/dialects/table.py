@@ -1,6 +1,7 @@
 """The servers that a node can answer like (``compatible-with``), and every point in which they differ.
 
-Code reads a row as ``settings.dialect.NAME``.
+Code reads a row as ``settings.dialect.NAME``. The comment on the first line of each row is its entry in
+docs/redis-8-and-valkey-9-differences.md; ``# --- title`` lines are the headings there.
 """
 
 from __future__ import annotations
@@ -30,189 +31,198 @@ class Dialect:
 
     def __init__(self, name: str) -> None:
         newer, redis_8, valkey = name != REDIS_7_0, name == REDIS_8_0, name == VALKEY_9_1
-
         self.name: Final = name
-        self.server_name: Final = "valkey" if valkey else "redis"
-        self.version: Final = self._pick("7.0.15", "8.0.6", "9.1.2")
-        self.redis_version: Final = self._pick("7.0.15", "8.0.6", "7.2.4")
-        self.acl_load_keeps_clients: Final = newer
-        self.acl_errors_name_user: Final = newer
-        self.acl_shows_sanitizing: Final = not valkey
-        self.acl_repeats_rules: Final = newer
-        self.acl_has_database_rules: Final = valkey
-        self.acl_sanitizes_at_first: Final = newer
-        self.checks_bit_range_first: Final = newer
-        """Whether BITCOUNT and BITPOS refuse a bad range before they look at the key."""
-        self.bitcount_end_is_optional: Final = valkey
-        self.has_later_client_help: Final = newer
-        self.shows_zone: Final = valkey
-        self.restore_may_unlink: Final = newer
-        self.embeds_with_key: Final = valkey
-        self.has_more_listpacks: Final = newer
-        self.has_valkey_field_grammar: Final = valkey
-        self.no_such_geo_member: Final = (
+
+        # --- Names and versions
+        self.server_name: Final = "valkey" if valkey else "redis"  # The server has this name.
+        self.version: Final = self._pick("7.0.15", "8.0.6", "9.1.2")  # The server has this version.
+        self.redis_version: Final = self._pick("7.0.15", "8.0.6", "7.2.4")  # INFO names this Redis version.
+        self.rewords_texts: Final = newer  # Errors and help have the words of later versions.
+        self.has_valkey_words: Final = valkey  # Errors, help and the log have Valkey's words.
+        self.has_valkey_defaults: Final = valkey  # Defaults are lazy freeing and a backlog of 10 MB.
+        self.family: Final = Family.VALKEY if valkey else Family.REDIS  # Expiring fields are saved for these servers.
+
+        # --- Commands and options that a node has anyway, except with `strict-compatibility`
+        self.borrows_commands: Final = not newer  # The commands of Redis 8.0 are an addition.
+        self.has_scan_novalues: Final = newer  # The real server has HSCAN NOVALUES.
+        self.xread_takes_plus: Final = newer  # The real server has the id `+` in XREAD.
+        self.has_kill_maxage: Final = newer  # The real server has CLIENT KILL MAXAGE.
+        self.has_shutdown_failover: Final = valkey  # The real server has SHUTDOWN FAILOVER.
+
+        # --- Keys and strings
+        self.has_ifeq: Final = valkey  # SET has IFEQ.
+        self.set_skips_expired_value: Final = valkey  # SET with a past time deletes the key at once.
+        self.counts_past_time_as_expiry: Final = valkey  # A deletion by a past time counts as an expiry.
+        self.getex_checks_time_first: Final = valkey  # GETEX checks its time before the key.
+        self.checks_bit_range_first: Final = newer  # BITCOUNT and BITPOS check the range before the key.
+        self.bitcount_end_is_optional: Final = valkey  # BITCOUNT takes a start without an end.
+        self.shares_integers: Final = not valkey  # OBJECT REFCOUNT shows small integers as shared.
+        self.embeds_with_key: Final = valkey  # The key counts towards the size limit of `embstr`.
+        self.has_more_listpacks: Final = newer  # Small sets and lists have the encoding `listpack`.
+        self.counts_sync_as_lazy: Final = redis_8  # A flush with SYNC also counts as lazy freeing.
+        self.refuses_negative_cursor: Final = newer  # The scans refuse a negative cursor.
+        self.scan_refuses_unknown_type: Final = valkey  # SCAN refuses an unknown TYPE.
+        self.scan_peeks_at_type: Final = valkey  # SCAN TYPE leaves expired keys of other types alone.
+        self.scan_explains_misplaced_option: Final = newer  # NOVALUES in the wrong scan has its own error.
+        self.scan_pages_small_collections: Final = not newer  # Scans obey COUNT also in small collections.
+
+        # --- Collections
+        self.has_valkey_field_grammar: Final = valkey  # Expiring fields have Valkey's options and errors.
+        self.hdel_skips_expired: Final = valkey  # HDEL does not count an expired field as deleted.
+        self.has_short_doubles: Final = newer  # The score 1.1 reads `1.1`, not `1.1000000000000001`.
+        self.zrank_has_options: Final = newer  # An unknown word after ZRANK's member is a syntax error.
+        self.has_scan_noscores: Final = valkey  # ZSCAN has NOSCORES.
+        self.has_polygons: Final = valkey  # GEOSEARCH has BYPOLYGON.
+        self.has_short_coordinates: Final = redis_8  # Coordinates have the format of scores.
+        self.no_such_geo_member: Final = (  # A search around a missing member fails with this error.
             b"ERR member {} does not exist" if valkey else b"ERR could not decode requested zset member"
         )
-        self.has_polygons: Final = valkey
-        self.has_short_coordinates: Final = redis_8
-        self.hdel_skips_expired: Final = valkey
-        """Redis counts a field as deleted that has expired but is still stored."""
-        self.shares_integers: Final = not valkey
-        self.scan_peeks_at_type: Final = valkey
-        """Whether SCAN TYPE leaves keys of other types alone, even expired ones."""
-        self.counts_unusable_databases: Final = not newer
-        """True if ``databases`` limits the number of a database in cluster mode too."""
-        self.counts_sync_as_lazy: Final = redis_8
-        """Redis 8 frees in the background also for SYNC, if it can block the client."""
-        self.acl_log_has_ids: Final = newer
-        self.acl_dryrun_hides_names: Final = newer
-        self.has_client_type_primary: Final = valkey
-        """The names of client types, each with the value that Session.client_type returns."""
-        self.has_more_client_filters: Final = valkey
-        self.has_kill_maxage: Final = newer
-        self.closes_links_on_drop: Final = valkey
-        self.invalid_meet_port: Final = (
-            b"ERR Invalid %b port specified: %b" if newer else b"ERR Invalid TCP %b port specified: %b"
-        )
-        self.names_port_out_of_range: Final = valkey
-        self.has_keyslot_without_cluster: Final = valkey
-        self.has_readonly_without_cluster: Final = valkey
-        self.takes_several_failover_modes: Final = valkey
-        self.replicas_show_open_slots: Final = valkey
-        self.has_myshardid: Final = newer
-        self.sorts_replicas: Final = valkey
-        self.shows_shard_id: Final = valkey
-        self.counts_failed_nodes: Final = valkey
-        self.counts_bus_bytes: Final = valkey
-        self.replicates_setslot: Final = valkey
-        self.setslot_refuses_myself: Final = valkey
-        self.has_cluster_databases: Final = valkey
-        self.has_htstats_full: Final = newer
-        """The newer servers take the option FULL. The statistics here are always complete."""
-        self.has_empty_set_of_subcommands: Final = not valkey
-        self.latency_latest_columns: Final = 6 if valkey else 4
-        self.has_bgsave_cancel: Final = valkey
-        self.has_shutdown_safe: Final = valkey
-        self.has_shutdown_failover: Final = valkey
-        self.time_stands_still_in_scripts: Final = newer
-        self.has_script_show: Final = valkey
-        self.members_per_srem: Final = 1024 if newer else 1
-        self.spop_may_unlink: Final = newer
-        self.sorts_by_pattern_of_one_slot: Final = newer
-        self.has_short_doubles: Final = newer
-        self.zrank_has_options: Final = newer
-        """Whether a wrong word after the member of ZRANK is a syntax error. Otherwise it is one argument too many."""
-        self.shows_consumer_activity: Final = newer
-        self.notes_every_read_attempt: Final = newer
-        """Whether a read or a claim that finds nothing creates the consumer, and counts as seeing it."""
-        self.xread_takes_block_in_scripts: Final = newer
-        self.counts_history_as_change: Final = self._pick(True, False, True)
-        self.retries_blocked_read: Final = newer
-        """Whether a woken client repeats its request. Otherwise it reads only the stream that woke it."""
-        self.xread_takes_plus: Final = newer
-        self.plus_finds_last_remaining: Final = not valkey
-        """Whether the id ``+`` finds an earlier entry after the last one was deleted."""
-        self.xread_words: Final = self._pick(
+
+        # --- Streams
+        self.notes_every_read_attempt: Final = newer  # An empty read or claim creates or sees its consumer.
+        self.shows_consumer_activity: Final = newer  # XINFO shows `inactive` and `active-time`.
+        self.lag_needs_counter: Final = valkey  # XINFO never takes a stream's length for a group's lag.
+        self.plus_finds_last_remaining: Final = not valkey  # The id `+` finds the last remaining entry.
+        self.counts_history_as_change: Final = self._pick(True, False, True)  # Reading pending entries is a change.
+        self.xsetid_names_top_item_first: Final = not newer  # XSETID checks the top item before deleted ids.
+        self.xread_words: Final = self._pick(  # The error for an unbalanced XREAD has these words.
             (b"XREAD", b"an ID or '$'"), (b"'xread'", b"an ID, '+', or '$'"), (b"'xread'", b"an ID or '$'")
         )
-        self.xreadgroup_words: Final = (b"'xreadgroup'", b"an ID or '>'") if newer else (b"XREAD", b"an ID or '$'")
-        self.xsetid_names_top_item_first: Final = not newer
-        """Whether XSETID names the top item for an id that is also below a deleted entry."""
-        self.has_ifeq: Final = valkey
-        self.counts_past_time_as_expiry: Final = valkey
-        self.getex_checks_time_first: Final = valkey
-        self.getdel_may_unlink: Final = not newer
-        self.set_skips_expired_value: Final = valkey
-        """Whether SET with a time in the past deletes the key at once, instead of storing an expired value."""
-        self.propagates_pxat_unchanged: Final = newer
-        self.family: Final = Family.VALKEY if valkey else Family.REDIS
-        """The family for which a node writes expiring fields if the reader is unknown."""
-        self.rewords_texts: Final = newer
-        self.ranks_replicas_by_id: Final = valkey
-        """True if, of two replicas with the same offset, the one with the smaller node id has the better rank."""
-        self.forgets_twice: Final = newer
-        """True if CLUSTER FORGET accepts a node that is removed already, as gossip may have done."""
-        self.logs_node_names: Final = newer
-        self.reporter_needs_slots: Final = valkey
-        self.saves_node_name: Final = newer
-        """None: a line has no fields after the hostname."""
-        self.closes_slots_by_gossip: Final = valkey
-        """True if a master closes a slot when CLUSTER SETSLOT NODE has reached only the other end."""
-        self.spreads_forget: Final = newer
-        self.announces_both_ports: Final = newer
-        self.logs_empty_master: Final = valkey
-        self.new_master_in_log: Final = "node {node} in shard {shard}" if valkey else "{node}"
-        self.lag_needs_counter: Final = valkey
-        """The function that returns the number of entries that a group has not read yet, or None if it is unknown."""
-        self.has_client_fields_of_7_4: Final = newer
-        self.has_client_capa: Final = valkey
-        self.last_client_fields: Final = self._pick(
-            "", " io-thread=0", " tot-net-in={0.received_bytes} tot-net-out={0.sent_bytes} tot-cmds={0.commands_run}"
+        self.xreadgroup_words: Final = (  # The error for an unbalanced XREADGROUP has these words.
+            (b"'xreadgroup'", b"an ID or '>'") if newer else (b"XREAD", b"an ID or '$'")
         )
-        self.invalid_master_port: Final = "Invalid primary port" if valkey else "Invalid master port"
-        self.has_valkey_defaults: Final = valkey
-        """The defaults that differ from those in Settings, by the name of the field."""
-        self.hidden_directive: Final = "aof-disable-auto-gc" if newer else ""
-        self.word_before_version: Final = "Version" if valkey else "Redis"
-        self.config_get_sorts: Final = valkey
-        self.not_in_transaction: Final = (
+
+        # --- Blocked clients
+        self.pops_from_first_key: Final = newer  # A woken client pops from its first key that exists.
+        self.retries_blocked_read: Final = newer  # A woken reader reads all of its streams again.
+        self.wake_leaves_expired_key: Final = newer  # Waking a client does not delete an expired key.
+        self.refuses_endless_timeout: Final = newer  # The end of a timeout must fit into 64 bits.
+        self.counts_after_wait: Final = newer  # Statistics count a blocked command when its wait ends.
+
+        # --- Connections
+        self.replies_first: Final = newer  # A reply precedes the messages that its command causes.
+        self.limits_whole_input: Final = newer  # `client-query-buffer-limit` also counts MULTI's queue.
+        self.not_in_transaction: Final = (  # MULTI refuses a forbidden command with this error.
             b"ERR Command '{name}' not allowed inside a transaction"
             if valkey
             else b"ERR Command not allowed inside a transaction"
         )
-        self.replies_first: Final = newer
-        """Whether the messages that a command causes for its own client follow its reply."""
-        self.limits_whole_input: Final = newer
-        """Whether client-query-buffer-limit counts the queue of MULTI, and the read that completes a request."""
-        self.counts_after_wait: Final = newer
-        """Whether the statistics and the slow log get a blocked command only when its wait ends."""
-        self.scripts_name_unknown_subcommand: Final = valkey
-        self.tracks_declared_keys: Final = not newer
-        self.scripts_explain_cluster_refusals: Final = redis_8
-        self.script_error_place: Final = (
-            b" script: on %(source)b:%(line)b." if valkey else b" script: %(name)b, on %(source)b:%(line)b."
+        self.has_client_capa: Final = valkey  # CLIENT LIST and CLIENT HELP show CAPA.
+        self.has_more_client_filters: Final = valkey  # CLIENT LIST and CLIENT KILL take Valkey's filters.
+        self.has_client_type_primary: Final = valkey  # The client type `master` is also called `primary`.
+        self.has_later_client_help: Final = newer  # CLIENT HELP lists MAXAGE, SETINFO and NO-TOUCH.
+        self.has_client_fields_of_7_4: Final = newer  # CLIENT LIST has the fields and flags of Redis 7.4.
+        self.last_client_fields: Final = self._pick(  # A line of CLIENT LIST ends with these fields.
+            "", " io-thread=0", " tot-net-in={0.received_bytes} tot-net-out={0.sent_bytes} tot-cmds={0.commands_run}"
         )
-        self.odd_script_failure: Final = (
-            b"ERR Error running script, %(text)b" if valkey else b"ERR Error running script %(name)b, %(text)b"
-        )
-        self.eval_scripts_max: Final = 500 if newer else 0
-        """The most scripts of EVAL in the cache; 0: no limit. Scripts of SCRIPT LOAD always stay."""
-        self.has_command_log: Final = valkey
-        self.shows_emptied_databases: Final = newer
-        """True if MEMORY STATS has a database that has lost its keys in another way than by a flush."""
-        self.errors_above_limit: Final = self._pick("left out", "stop the counting", "counted together")
-        self.expiring_hashes_field: Final = self._pick("", ",subexpiry={}", ",keys_with_volatile_items={}")
-        self.has_valkey_words: Final = valkey
-        self.slowlog_uses_ids_while_off: Final = not newer
-        self.slowlog_names_script_caller: Final = valkey
-        self.reports_stack_on_sigalrm: Final = newer
-        """Whether an operator gets a stack trace by sending SIGALRM, also without the watchdog."""
-        self.sentinel_config_takes_many: Final = newer
-        self.counts_second_channels: Final = valkey
-        self.replica_type_field: Final = ",type=replica" if valkey else ""
-        self.selects_after_multi: Final = newer
-        """Whether the first SELECT of a transaction stands inside of it."""
-        self.has_server_api: Final = valkey
-        self.scripts_have_clock: Final = newer
-        self.unknown_engine: Final = (
+
+        # --- Users
+        self.acl_repeats_rules: Final = newer  # ACL LIST shows rules as given, not in a canonical form.
+        self.acl_has_database_rules: Final = valkey  # Rules can name databases with `db=`.
+        self.acl_sanitizes_at_first: Final = newer  # A new user has the flag `sanitize-payload`.
+        self.acl_shows_sanitizing: Final = not valkey  # ACL LIST and ACL GETUSER show `sanitize-payload`.
+        self.acl_errors_name_user: Final = newer  # NOPERM errors name the user.
+        self.acl_load_keeps_clients: Final = newer  # ACL LOAD keeps the clients of users that remain.
+        self.acl_log_has_ids: Final = newer  # Entries of ACL LOG have an id and timestamps.
+        self.acl_hides_names: Final = newer  # Logs hide the names in ACL DELUSER and ACL GETUSER.
+
+        # --- Scripts
+        self.has_server_api: Final = valkey  # Scripts have `server` beside `redis`.
+        self.scripts_have_clock: Final = newer  # Scripts have `os.clock`.
+        self.has_script_show: Final = valkey  # SCRIPT HELP lists SHOW.
+        self.eval_scripts_max: Final = 500 if newer else 0  # The cache keeps so many scripts of EVAL (0: all).
+        self.time_stands_still_in_scripts: Final = newer  # TIME stands still during a script.
+        self.xread_takes_block_in_scripts: Final = newer  # Scripts may use BLOCK, and get a reply at once.
+        self.tracks_declared_keys: Final = not newer  # Client-side caching also tracks the declared keys.
+        self.ignores_case_of_engine: Final = valkey  # A shebang may name the engine in capitals.
+        self.scripts_name_unknown_subcommand: Final = valkey  # An unknown subcommand has its own error.
+        self.scripts_explain_cluster_refusals: Final = redis_8  # Each refusal of a slot has its own error.
+        self.unknown_engine: Final = (  # A shebang with an unknown engine fails with this error.
             b"Could not find scripting engine '%b'" if valkey else b"Unexpected engine in script shebang: #!%b"
         )
-        self.ignores_case_of_engine: Final = valkey
-        self.wake_leaves_expired_key: Final = newer
-        self.pops_from_first_key: Final = newer
-        """Whether a woken client pops from the first of its keys that exists, and not from the one that woke it."""
-        self.refuses_endless_timeout: Final = newer
-        """Whether the end of a timeout must fit into 64 bits."""
-        self.borrows_commands: Final = not newer
-        self.has_scan_noscores: Final = valkey
-        """The options that leave the values out, each with its command."""
-        self.has_scan_novalues: Final = newer
-        self.scan_explains_misplaced_option: Final = newer
-        self.refuses_negative_cursor: Final = newer
-        self.scan_refuses_unknown_type: Final = valkey
-        self.scan_pages_small_collections: Final = not newer
-        self.has_slot_stats: Final = valkey
-        self.saves_whole_profile: Final = valkey
+        self.script_error_place: Final = (  # The error of a script ends with this text.
+            b" script: on %(source)b:%(line)b." if valkey else b" script: %(name)b, on %(source)b:%(line)b."
+        )
+        self.odd_script_failure: Final = (  # A script that fails without a proper error gets this one.
+            b"ERR Error running script, %(text)b" if valkey else b"ERR Error running script %(name)b, %(text)b"
+        )
+
+        # --- Administration
+        self.config_get_sorts: Final = valkey  # CONFIG GET sorts the names.
+        self.hidden_directive: Final = "aof-disable-auto-gc" if newer else ""  # CONFIG GET's patterns skip this too.
+        self.word_before_version: Final = "Version" if valkey else "Redis"  # Config errors name the version so.
+        self.invalid_master_port: Final = (  # `replicaof` refuses a bad port with this error.
+            "Invalid primary port" if valkey else "Invalid master port"
+        )
+        self.has_bgsave_cancel: Final = valkey  # BGSAVE has CANCEL.
+        self.has_shutdown_safe: Final = valkey  # SHUTDOWN has SAFE.
+        self.has_htstats_full: Final = newer  # DEBUG HTSTATS and HTSTATS-KEY take FULL.
+        self.has_empty_set_of_subcommands: Final = not valkey  # COMMAND shows an empty set for no subcommands.
+        self.reports_stack_on_sigalrm: Final = newer  # SIGALRM logs a stack trace without the watchdog.
+        self.sentinel_config_takes_many: Final = newer  # SENTINEL CONFIG takes several parameters.
+
+        # --- Statistics
+        self.has_command_log: Final = valkey  # COMMANDLOG records large requests and replies.
+        self.slowlog_uses_ids_while_off: Final = not newer  # A slow log of length 0 still uses up ids.
+        self.slowlog_names_script_caller: Final = valkey  # The slow log names the caller of a script.
+        self.latency_latest_columns: Final = 6 if valkey else 4  # LATENCY LATEST has so many columns.
+        self.shows_emptied_databases: Final = newer  # MEMORY STATS lists databases emptied without a flush.
+        self.errors_above_limit: Final = self._pick(  # New error codes meet this rule when `INFO errorstats` is full.
+            "leave out", "stop counting", "count together"
+        )
+        self.expiring_hashes_field: Final = self._pick(  # `INFO keyspace` counts hashes with expiring fields here.
+            "", ",subexpiry={}", ",keys_with_volatile_items={}"
+        )
+
+        # --- Replication and the append-only file
+        self.propagates_pxat_unchanged: Final = newer  # SET with PXAT is propagated unchanged.
+        self.getdel_may_unlink: Final = not newer  # Lazy freeing propagates GETDEL as UNLINK.
+        self.restore_may_unlink: Final = newer  # Lazy freeing propagates an expired RESTORE as UNLINK.
+        self.spop_may_unlink: Final = newer  # Lazy freeing propagates SPOP of all members as UNLINK.
+        self.members_per_srem: Final = 1024 if newer else 1  # SPOP propagates so many members per SREM.
+        self.selects_after_multi: Final = newer  # The first SELECT of a transaction follows its MULTI.
+        self.counts_second_channels: Final = valkey  # `INFO replication` has `replicas_waiting_psync`.
+        self.replica_type_field: Final = ",type=replica" if valkey else ""  # INFO adds this to a replica.
+
+        # --- Commands in a cluster
+        self.has_cluster_databases: Final = valkey  # MOVE is allowed with a single database too.
+        self.counts_unusable_databases: Final = not newer  # `databases` bounds an index in a cluster too.
+        self.sorts_by_pattern_of_one_slot: Final = newer  # SORT takes BY and GET in the slot of its key.
+        self.has_keyslot_without_cluster: Final = valkey  # CLUSTER KEYSLOT works without a cluster.
+        self.has_readonly_without_cluster: Final = valkey  # READONLY and READWRITE work without a cluster.
+        self.takes_several_failover_modes: Final = valkey  # CLUSTER FAILOVER takes FORCE with TAKEOVER.
+        self.replicates_setslot: Final = valkey  # CLUSTER SETSLOT takes TIMEOUT and waits for replicas.
+        self.setslot_refuses_myself: Final = valkey  # A node refuses to open a slot towards itself.
+        self.forgets_twice: Final = newer  # CLUSTER FORGET accepts a node that is forgotten already.
+        self.names_port_out_of_range: Final = valkey  # CLUSTER MEET has an error for a port out of range.
+        self.invalid_meet_port: Final = (  # CLUSTER MEET refuses a port that is no number with this error.
+            b"ERR Invalid %b port specified: %b" if newer else b"ERR Invalid TCP %b port specified: %b"
+        )
+        self.closes_links_on_drop: Final = valkey  # DEBUG has CLOSE-CLUSTER-LINK-ON-PACKET-DROP.
+
+        # --- Reports of a cluster
+        self.sorts_replicas: Final = valkey  # CLUSTER SLOTS and CLUSTER REPLICAS sort replicas by id.
+        self.replicas_show_open_slots: Final = valkey  # CLUSTER NODES shows open slots on a replica too.
+        self.shows_shard_id: Final = valkey  # CLUSTER SHARDS has the id of each shard.
+        self.shows_zone: Final = valkey  # HELLO and the cluster's reports show `availability-zone`.
+        self.counts_failed_nodes: Final = valkey  # CLUSTER INFO counts failed nodes.
+        self.counts_bus_bytes: Final = valkey  # CLUSTER INFO counts the bytes of the bus.
+        self.has_myshardid: Final = newer  # CLUSTER HELP lists MYSHARDID.
+        self.has_slot_stats: Final = valkey  # CLUSTER HELP lists SLOT-STATS.
+        self.logs_node_names: Final = newer  # The log adds `cluster-announce-human-nodename` to ids.
+        self.logs_empty_master: Final = valkey  # A master logs that its last slot has moved away.
+        self.new_master_in_log: Final = (  # The log names a new master in this form.
+            "node {node} in shard {shard}" if valkey else "{node}"
+        )
+
+        # --- The cluster bus
+        self.spreads_forget: Final = newer  # CLUSTER FORGET reaches all nodes but those of Redis 7.0.
+        self.reporter_needs_slots: Final = valkey  # Only masters with slots report failures.
+        self.ranks_replicas_by_id: Final = valkey  # Among equal replicas, the smaller id ranks first.
+        self.closes_slots_by_gossip: Final = valkey  # A target takes a slot that its source gave away.
+        self.announces_both_ports: Final = newer  # The TLS port and the plain port are both announced.
+        self.saves_node_name: Final = newer  # `nodes.conf` has fields after the hostname.
+        self.saves_whole_profile: Final = valkey  # `nodes.conf` also has client addresses and zones.
 
     def _pick(self, redis_7_0: T, redis_8_0: T, valkey_9_1: T) -> T:
         return (redis_7_0, redis_8_0, valkey_9_1)[IN_ALL.index(self.name)]

@@ -174,20 +174,9 @@ def format_nodes_conf(state: ClusterState, settings: Settings | None = None) -> 
 
 def _newer_fields(node: Node, settings: Settings | None) -> str:
     """Return the fields after the hostname, each with its comma."""
-    if (
-        settings is None
-        or (
-            names := (
-                Profile._fields
-                if settings.dialect.saves_whole_profile
-                else ("nodename",)
-                if settings.dialect.saves_node_name
-                else None
-            )
-        )
-        is None
-    ):
+    if settings is None or not settings.dialect.saves_node_name:
         return ""
+    names = Profile._fields if settings.dialect.saves_whole_profile else ("nodename",)
     text = f",{'tcp' if settings.tls_cluster else 'tls'}-port={node.plain_port}"
     if node.profile != NO_PROFILE:
         values = {name.replace("_", "-"): str(getattr(node.profile, name) or "") for name in names}

@@ -111,12 +111,7 @@ class Server:
         self.collector = Collector()
 
         # Clients
-        self.acl = AccessControl(
-            self.settings,
-            partial(records, self.settings.compatible_with),
-            key_positions_or_none,
-            len(self.keyspace.databases),
-        )
+        self.acl = AccessControl(self.settings, records, key_positions_or_none, len(self.keyspace.databases))
         """Users and their permissions; ``acl.check`` decides about a request."""
         self.access = UserChanges(self)
         """Changes to users that affect sessions, and the ACL file (ACL LOAD, ACL SAVE)."""

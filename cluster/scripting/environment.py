@@ -14,14 +14,13 @@ def _version_constants(name: bytes, version: str) -> dict[bytes, Any]:
 
 def environment_of(settings: Settings) -> dict[bytes, Any]:
     """Return the table ``sandbox.dialect``."""
+    dialect = settings.dialect
+    constants = _version_constants(b"REDIS", dialect.redis_version)
+    if dialect.has_server_api:
+        constants |= {b"SERVER_NAME": b"valkey", **_version_constants(b"VALKEY", dialect.version)}
     return {
-        b"api_names": ([b"redis", b"server"] if settings.dialect.has_server_api else [b"redis"]),
-        b"constants": _version_constants(b"REDIS", settings.dialect.redis_version)
-        | (
-            {b"SERVER_NAME": b"valkey", **_version_constants(b"VALKEY", settings.dialect.version)}
-            if settings.dialect.has_server_api
-            else {}
-        ),
-        b"has_clock": settings.dialect.scripts_have_clock,
-        b"has_short_doubles": settings.dialect.has_short_doubles,
+        b"api_names": [b"redis", b"server"] if dialect.has_server_api else [b"redis"],
+        b"constants": constants,
+        b"has_clock": dialect.scripts_have_clock,
+        b"has_short_doubles": dialect.has_short_doubles,
     }

@@ -40,8 +40,7 @@ def _recorded(dialect: str) -> Docs:
 def docs_of(dialect: str) -> Docs:
     """Return the documentation of commands and subcommands by their full names."""
     recorded = {each: _recorded(each) for each in DIALECTS}
-    lender = REDIS_8_0 if DIALECTS[dialect].borrows_commands else None
-    docs = recorded[lender] | recorded[dialect] if lender else recorded[dialect]
+    docs = recorded[REDIS_8_0] | recorded[dialect] if DIALECTS[dialect].borrows_commands else recorded[dialect]
     docs = {name: doc for name, doc in recorded[VALKEY_9_1].items() if name.startswith("cluster|")} | docs
     for name, doc in docs.items():
         for field in [field for field, value in doc.items() if value is None]:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.dialects.table import DIALECTS, REDIS_7_0, REDIS_8_0, VALKEY_9_1
+from cluster.dialects.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
 
 Record = list[Any]
 
@@ -57,13 +57,9 @@ def own_records(dialect: str) -> list[Record]:
     return [by_name[name] for name in sorted(by_name)]
 
 
-def borrowed_records(dialect: str) -> list[Record]:
-    """Return the records of the commands and subcommands in BORROWED."""
-    return [
-        record
-        for record in flatten(changed_records(REDIS_8_0))
-        if record[0].lower() in (LENT_BY_REDIS_8 if DIALECTS[dialect].borrows_commands else {})
-    ]
+def borrowed_records() -> list[Record]:
+    """Return the records of the commands and subcommands in LENT_BY_REDIS_8."""
+    return [record for record in flatten(changed_records(REDIS_8_0)) if record[0].lower() in LENT_BY_REDIS_8]
 
 
 def flatten(records: list[Record]) -> Iterator[Record]:

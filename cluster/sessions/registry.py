@@ -17,7 +17,7 @@ import importlib
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster.dialects.table import DIALECTS, REDIS_7_0
+from cluster.dialects.table import DIALECTS
 from cluster.sessions import records as recorded
 
 if TYPE_CHECKING:
@@ -449,7 +449,7 @@ def recorded_names() -> Iterator[bytes]:
             yield record[0].lower().encode()
 
 
-def read_records(dialect: str = REDIS_7_0) -> list[list[Any]]:
+def read_records(dialect: str) -> list[list[Any]]:
     """Return the commands, each with its subcommands, that ACL rules may name."""
     declared = [
         each.metadata.record(name)
@@ -459,17 +459,15 @@ def read_records(dialect: str = REDIS_7_0) -> list[list[Any]]:
     return recorded.with_additions(recorded.own_records(dialect), declared)
 
 
-def load_command_table(dialect: str = REDIS_7_0, *, is_strict: bool = False) -> CommandTable:
+def load_command_table(dialect: str, *, is_strict: bool = False) -> CommandTable:
     """Import every command module and join its handlers to the metadata. A strict table borrows no commands."""
     for module in _HANDLER_MODULES:
         importlib.import_module(module)
     declared = dict(_declarations)
-    records = recorded.with_additions(read_records(dialect), [] if is_strict else recorded.borrowed_records(dialect))
+    borrows = DIALECTS[dialect].borrows_commands and not is_strict
+    records = recorded.with_additions(read_records(dialect), recorded.borrowed_records() if borrows else [])
     table = CommandTable([row for record in records if (row := _build_row(record, declared)) is not None])
-    permissions, arities = (
-        (recorded.LENT_BY_REDIS_8 if DIALECTS[dialect].borrows_commands else {}),
-        {} if is_strict else (recorded.BORROWED_ARITIES if DIALECTS[dialect].borrows_commands else {}),
-    )
+    permissions, arities = (recorded.LENT_BY_REDIS_8, recorded.BORROWED_ARITIES) if borrows else ({}, {})
     for each in table.all_rows():
         each.arity = arities.get(each.name, each.arity)
         if needed := permissions.get(each.name.decode()):

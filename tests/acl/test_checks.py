@@ -6,11 +6,12 @@ import pytest
 
 from cluster.acl.access import AccessControl
 from cluster.acl.checks import Denial, Reason
+from cluster.dialects.table import REDIS_7_0
 from cluster.sessions.key_positions import key_positions_or_none
 from cluster.sessions.registry import load_command_table, read_records
 from cluster.settings import Settings
 
-ROWS = {row.name.decode(): row for row in load_command_table().all_rows()}
+ROWS = {row.name.decode(): row for row in load_command_table(REDIS_7_0).all_rows()}
 
 
 def denial(rules: str, request: str, *, row: str | None = None) -> Denial | None:

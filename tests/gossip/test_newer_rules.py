@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.commands.management.cluster_reports import replicas_of
+from cluster.dialects.table import DIALECTS
 from cluster.failover.election import my_rank
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.messages import MessageType
@@ -63,7 +64,7 @@ def test_replies_list_replicas_in_the_same_order_on_all_nodes(dialect: str, is_v
     node = EngineHarness(compatible_with=dialect)
     late, early = node.peer("b", of=node.myself), node.peer("a", of=node.myself)
 
-    assert replicas_of(node.myself, dialect) == ([early, late] if is_valkey else [late, early])
+    assert replicas_of(node.myself, DIALECTS[dialect]) == ([early, late] if is_valkey else [late, early])
 
 
 @BOTH

@@ -12,7 +12,7 @@ from random import Random, randrange
 import pytest
 from hypothesis import settings
 
-from cluster.dialects.table import REDIS_8_0, VALKEY_9_1
+from cluster.dialects.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import load_command_table
 from tests.support.differential import scenario
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.newer_servers
 
 _LONG_DOUBLE = re.compile(rb"(?:\$\d+\r\n|,)(-?(?=[\d.]{17})\d+\.\d+(?:e[+-]\d+)?|-?\d{19,})(?=\r\n)")
 _WAYS = ("plain", "plain", "script", "transaction", "keys", "permission")
-_TABLE = load_command_table()
+_TABLE = load_command_table(REDIS_7_0)
 _LEFT_OUT = re.compile(
     rb"""
     script\ help | module\ list | client\ setname\ \0 | z.*\ (0x1p3|\ 1)

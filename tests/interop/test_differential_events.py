@@ -14,6 +14,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cluster.dialects.table import REDIS_7_0
 from cluster.sessions.records import LENT_BY_REDIS_8
 from cluster.sessions.registry import load_command_table
 from tests.support.differential import (
@@ -178,7 +179,7 @@ def test_every_command_that_writes(pair: EventPair) -> None:
 
 
 def test_that_these_are_all_commands_that_write() -> None:
-    table = load_command_table()
+    table = load_command_table(REDIS_7_0)
     rows = [table.resolve(list(request)) for request in changes.REQUESTS]
     asked = {row.name for row in rows if row is not None}
     elsewhere = {

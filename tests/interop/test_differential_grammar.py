@@ -13,6 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cluster.dialects.table import REDIS_7_0
 from cluster.sessions.records import LENT_BY_REDIS_8
 from cluster.sessions.registry import load_command_table
 from tests.support.differential import grammar
@@ -59,4 +60,4 @@ def test_the_grammar_knows_every_command() -> None:
     containers = {name.partition(b"|")[0] for name in names if b"|" in name}
     later = {name.encode() for name in LENT_BY_REDIS_8}
 
-    assert {row.name for row in load_command_table().all_rows()} - names - containers - later == set()
+    assert {row.name for row in load_command_table(REDIS_7_0).all_rows()} - names - containers - later == set()

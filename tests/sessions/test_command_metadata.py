@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.dialects.table import REDIS_7_0
 from cluster.sessions.key_positions import InvalidKeys, _find, key_positions
 from cluster.sessions.registry import CommandTable, Flag, load_command_table, recorded_names
 from tests.support.servers import OurNode
@@ -11,7 +12,7 @@ from tests.support.servers import OurNode
 
 @pytest.fixture
 def table() -> CommandTable:
-    return load_command_table()
+    return load_command_table(REDIS_7_0)
 
 
 def test_every_row_can_run(table: CommandTable) -> None:

@@ -6,6 +6,7 @@ import re
 
 import pytest
 
+from cluster.dialects.table import REDIS_7_0
 from cluster.keyspace.hashes import HashValue
 from cluster.resp.encode import array, integer
 from cluster.sessions import registry
@@ -97,7 +98,7 @@ def test_rules_name_it_and_its_categories(client: BenchClient) -> None:
 
 def test_an_option_of_a_later_version_is_told_beside_the_handler(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry, "_declarations", dict(registry._declarations))
-    handler = load_command_table().by_name[b"ping"].handler
+    handler = load_command_table(REDIS_7_0).by_name[b"ping"].handler
     assert handler is not None
     twice = {"name": "twice", "type": "pure-token", "token": "TWICE"}
     command("ping", Flag.ALLOWED_WHEN_SUBSCRIBED, arguments=(twice,))(handler)
@@ -110,15 +111,15 @@ def test_the_start_fails_for_what_nobody_could_call(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(registry, "_declarations", dict(registry._declarations))
     command("nosuch")(lambda client, argv: b"")
     with pytest.raises(RuntimeError, match="without metadata: \\['nosuch'\\]"):
-        load_command_table()
+        load_command_table(REDIS_7_0)
     monkeypatch.setattr(registry, "_HANDLER_MODULES", ("cluster.commands.strigns",))
     with pytest.raises(ModuleNotFoundError):
-        load_command_table()
+        load_command_table(REDIS_7_0)
 
 
 def test_metadata_becomes_the_record_that_redis_would_give() -> None:
     """The declarations reproduce the recorded metadata of all commands."""
-    for record in read_records():
+    for record in read_records(REDIS_7_0):
         for name, arity, flags, *_range, categories, tips, specs, _subcommands in (record, *record[9]):
             given = [flag for flag in flags if flag != "movablekeys"]
             implied = {"fast", "slow", *flags, "read" if "readonly" in flags else ""}

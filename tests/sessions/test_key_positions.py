@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from cluster.dialects.table import REDIS_7_0
 from cluster.sessions.key_positions import key_positions, keys_of
 from cluster.sessions.registry import Flag, load_command_table
 from cluster.slots.hashing import key_slot
@@ -16,7 +17,7 @@ from tests.support.servers import RealRedis
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError
 
-_WITH_KEYS = {name.decode(): row for name, row in load_command_table().by_name.items() if row.has_keys}
+_WITH_KEYS = {name.decode(): row for name, row in load_command_table(REDIS_7_0).by_name.items() if row.has_keys}
 
 _WORDS = st.sampled_from(
     [

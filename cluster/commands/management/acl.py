@@ -41,7 +41,7 @@ def _refuse_more_than(count: int, argv: list[bytes]) -> None:
 
 
 def _hide_names(client: Session, argv: list[bytes]) -> None:
-    if client.server.settings.dialect.acl_dryrun_hides_names:
+    if client.server.settings.dialect.acl_hides_names:
         client.redact(argv, *range(2, len(argv)))
 
 

@@ -45,9 +45,8 @@ def _by_id(client: Session, name: bytes, value: bytes) -> _Test:
 
 
 def _by_type(client: Session, name: bytes, value: bytes) -> _Test:
-    wanted = (_VALKEY_TYPES if client.server.settings.dialect.has_client_type_primary else _REDIS_TYPES).get(
-        value.lower()
-    )
+    types = _VALKEY_TYPES if client.server.settings.dialect.has_client_type_primary else _REDIS_TYPES
+    wanted = types.get(value.lower())
     if wanted is None:
         raise CommandError(b"ERR Unknown client type '%b'" % errors.quoted(value))
     return lambda session: session.client_type() == wanted
@@ -132,21 +131,19 @@ def _select(client: Session, arguments: list[bytes]) -> list[Session]:
     """Return the clients that pass all filters. A repeated filter replaces the earlier one. Raises CommandError."""
     settings = client.server.settings
     tests: dict[bytes, _Test] = {}
-    ids: dict[bytes, set[int]] = {
-        name: set() for name in ((b"ID", b"NOT-ID") if settings.dialect.has_more_client_filters else ())
-    }
+    has_more = settings.dialect.has_more_client_filters
+    filters = _OF_VALKEY | _NEGATED if has_more else _OF_REDIS
+    ids: dict[bytes, set[int]] = {b"ID": set(), b"NOT-ID": set()} if has_more else {}
     words = deque(arguments)
     while words:
         name = words.popleft().upper()
-        if name == b"MAXAGE" and settings.strict_compatibility and not settings.dialect.has_kill_maxage:
+        if name == b"MAXAGE" and settings.refuses(settings.dialect.has_kill_maxage):
             raise CommandError(errors.SYNTAX)
         if name in ids and len(arguments) > 1:
             while words and parse_int64(words[0]) is not None:
                 ids[name].add(_parse_id(words.popleft()))
             tests[name] = _among(ids[name])
-        elif words and (
-            parse := (_OF_VALKEY | _NEGATED if settings.dialect.has_more_client_filters else _OF_REDIS).get(name)
-        ):
+        elif words and (parse := filters.get(name)):
             tests[name] = parse(client, name, words.popleft())
         else:
             raise CommandError(errors.SYNTAX)

@@ -156,13 +156,9 @@ def cluster_count_failure_reports(client: Session, argv: list[bytes]) -> bytes:
 def cluster_help(client: Session, argv: list[bytes]) -> bytes:
     cluster_state(client)
     has_moves = client.server.commands.resolve([argv[0], b"migrateslots"]) is not None
-    lines = (
-        _HELP
-        + (_MYSHARDID_HELP if client.server.settings.dialect.has_myshardid else [])
-        + (_SLOT_STATS_HELP if client.server.settings.dialect.has_slot_stats else [])
-        + (_MOVES_HELP if has_moves else [])
-    )
-    return help_reply(client, b"CLUSTER", lines)
+    dialect = client.server.settings.dialect
+    later = (_MYSHARDID_HELP if dialect.has_myshardid else []) + (_SLOT_STATS_HELP if dialect.has_slot_stats else [])
+    return help_reply(client, b"CLUSTER", _HELP + later + (_MOVES_HELP if has_moves else []))
 
 
 # --- keys and slots --------------------------------------------------------------------------------------------------

@@ -121,15 +121,11 @@ def shutdown(client: Session, argv: list[bytes]) -> bytes | None:
     A successful shutdown sends no reply. The client gets one only if the shutdown fails or is aborted.
     """
     words = [word.lower() for word in argv[1:]]
-    if not set(words) <= (
-        _REDIS_SHUTDOWN | {b"safe"} if client.server.settings.dialect.has_shutdown_safe else _REDIS_SHUTDOWN
-    ) or {b"save", b"nosave"} <= set(words):
+    settings = client.server.settings
+    known = _REDIS_SHUTDOWN | {b"safe"} if settings.dialect.has_shutdown_safe else _REDIS_SHUTDOWN
+    if not set(words) <= known or {b"save", b"nosave"} <= set(words):
         raise CommandError(errors.SYNTAX)
-    if (
-        b"failover" in words
-        and client.server.settings.strict_compatibility
-        and not client.server.settings.dialect.has_shutdown_failover
-    ):
+    if b"failover" in words and settings.refuses(settings.dialect.has_shutdown_failover):
         raise CommandError(errors.SYNTAX)
     stopping = client.server.stopping
     if b"abort" in words:

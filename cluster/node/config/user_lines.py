@@ -23,7 +23,7 @@ class UserLines:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
-        self._catalog = Catalog(lambda: read_records(settings.compatible_with), settings.dialect)
+        self._catalog = Catalog(read_records, settings.dialect)
         self._names: set[bytes] = set()
 
     def check(self, arguments: Sequence[bytes]) -> None:

@@ -35,7 +35,7 @@ def _count_together(server: Server, code: bytes, is_of_script: bool) -> bytes | 
     return b"ERRORSTATS_OVERFLOW" if is_of_script else code
 
 
-_ABOVE_LIMIT: Final = {"left out": _leave_out, "stop the counting": _stop_counting, "counted together": _count_together}
+_ABOVE_LIMIT: Final = {"leave out": _leave_out, "stop counting": _stop_counting, "count together": _count_together}
 
 
 def code_above_limit(server: Server, code: bytes, is_of_script: bool) -> bytes | None:

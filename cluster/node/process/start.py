@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator
 import trio
 
 from cluster import __version__, clock
+from cluster.dialects.table import REDIS_7_0
 from cluster.errors import ConfigError, reason_of
 from cluster.node.clients.listening import raise_descriptor_limit, remove_unix_socket, start_listening
 from cluster.node.clients.migrate_connections import MigrateConnections
@@ -88,7 +89,7 @@ def _run(options: LaunchOptions, config: Config) -> int:
 def _command_names(options: LaunchOptions) -> Iterator[bytes]:
     """Yield the names of all commands, for rename-command."""
     if options.sentinel_mode:
-        return (record[0].encode() for record in sentinel_records())
+        return (record[0].encode() for record in sentinel_records(REDIS_7_0))
     return recorded_names()
 
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.dialects.table import DIALECTS, REDIS_7_0
+from cluster.dialects.table import DIALECTS
 from cluster.sessions import documentation
 from cluster.sessions.registry import Command, CommandTable, Declaration, Handler, load_command_table, read_records
 
@@ -21,7 +21,7 @@ _TABLES: Final = {dialect: documentation.recorded_file(_FOLDER, "command_table",
 _TAKES_COORDINATED: Final = "sentinel|failover"
 
 
-def sentinel_records(dialect: str = REDIS_7_0, *, is_strict: bool = False) -> list[Any]:
+def sentinel_records(dialect: str, *, is_strict: bool = False) -> list[Any]:
     """Return the metadata of all commands of a Sentinel. ACL rules may name exactly these commands."""
     own: list[Any] = json.loads(_TABLES[dialect])
     for record in own[0][9]:
@@ -33,9 +33,7 @@ def sentinel_records(dialect: str = REDIS_7_0, *, is_strict: bool = False) -> li
     return sorted([*shared, *own], key=lambda row: row[0])
 
 
-def build_command_table(
-    handlers: Mapping[str, Handler], dialect: str = REDIS_7_0, *, is_strict: bool = False
-) -> CommandTable:
+def build_command_table(handlers: Mapping[str, Handler], dialect: str, *, is_strict: bool = False) -> CommandTable:
     """Return the command table. Commands without a handler in ``handlers`` use the node's."""
     documentation.add_folder(_FOLDER)
     of_node = load_command_table(dialect)

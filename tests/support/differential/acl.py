@@ -8,6 +8,7 @@ from __future__ import annotations
 from hypothesis import strategies as st
 
 from cluster.acl.catalog import CATEGORIES
+from cluster.dialects.table import REDIS_7_0
 from cluster.sessions.registry import read_records
 from tests.support.differential.corrections import reopens_selector
 from tests.support.differential.vocabulary import Request, Requests, weighted, words
@@ -16,7 +17,7 @@ USERS = (b"alice", b"bob", b"default")
 KEYS = (b"foo", b"foobar", b"bar", b"b?r", b"read", b"rw")
 CHANNELS = (b"news", b"news:1", b"n*", b"*")
 
-_records = read_records()
+_records = read_records(REDIS_7_0)
 COMMANDS = [name for record in _records for name in (record[0], *(each[0] for each in record[9]))]
 """The full names of commands and subcommands."""
 
