@@ -27,7 +27,6 @@ from cluster.sessions.scanning import (
 from cluster.sessions.session import Session
 
 _NOT_FINITE: Final = b"ERR increment would produce NaN or Infinity"
-_INFINITE_WORDS: Final = frozenset({b"inf", b"infinity"})
 
 
 # Setting --------------------------------------------------------------------------------------------------------
@@ -79,25 +78,16 @@ def hincrby(client: Session, argv: list[bytes]) -> bytes:
     return integer(total)
 
 
-def _is_infinite(text: bytes) -> bool:
-    return (text[1:] if text[:1] in (b"+", b"-") else text).lower() in _INFINITE_WORDS
-
-
 @command("hincrbyfloat")
 def hincrbyfloat(client: Session, argv: list[bytes]) -> bytes:
-    amount = long_double.parse_long_double(argv[3])
-    if amount is None or isinstance(amount, float):
-        raise CommandError(b"ERR value is NaN or Infinity" if _is_infinite(argv[3]) else errors.NOT_A_FLOAT)
+    if not long_double.is_finite(argv[3]):
+        raise CommandError(b"ERR value is NaN or Infinity" if long_double.is_infinite(argv[3]) else errors.NOT_A_FLOAT)
     fields = client.db.hash_to_change(argv[1])
     text = fields.get(argv[2])
-    current = long_double.parse_long_double(b"0" if text is None else text)
-    if current is None:
-        assert text is not None
-        raise CommandError(_NOT_FINITE if _is_infinite(text) else b"ERR hash value is not a float")
-    try:
-        total = long_double.format_long_double(long_double.add(current, amount))
-    except OverflowError:
-        raise CommandError(_NOT_FINITE) from None
+    current = b"0" if text is None else text
+    total = long_double.add(current, argv[3])
+    if total is None:
+        raise CommandError(_NOT_FINITE if long_double.is_number(current) else b"ERR hash value is not a float")
     fields.put([argv[2], total], keeps_times=True)
     fields.changed(b"hincrbyfloat")
     if fields.expire_at(argv[2]) is not None:

@@ -47,8 +47,10 @@ def pfadd(client: Session, argv: list[bytes]) -> bytes:
         db.put(key, content)
     else:
         content = _mutable(client, key, found)
+    most_sparse_bytes, updates = client.server.settings.hll_sparse_max_bytes, 0
     try:
-        updates = hyperloglog.add_many(content, argv[2:], client.server.settings.hll_sparse_max_bytes)
+        for index in range(2, len(argv)):
+            updates += hyperloglog.add(content, argv[index], most_sparse_bytes)
     except CorruptedError:
         raise CommandError(_CORRUPTED) from None
     if not updates and found is not None:
@@ -92,7 +94,7 @@ def _cardinality_reply(cardinality: int) -> bytes:
 
 def _union(client: Session, keys: list[bytes]) -> tuple[bytes, bool]:
     """Return the registers of the union of several keys, and whether one of them is dense. Raises CommandError."""
-    values = bytes(hyperloglog.REGISTER_COUNT)
+    values = hyperloglog.NO_REGISTERS
     has_dense = False
     for key in keys:
         content = _checked(client.db.lookup_for_read(key))
@@ -100,7 +102,7 @@ def _union(client: Session, keys: list[bytes]) -> tuple[bytes, bool]:
             continue
         has_dense = has_dense or content[4] == hyperloglog.DENSE
         try:
-            values = hyperloglog.greatest(values, hyperloglog.registers(content))
+            values = hyperloglog.registers(content, values)
         except CorruptedError:
             raise CommandError(_CORRUPTED) from None
     return values, has_dense

@@ -473,15 +473,12 @@ def _increment(client: Session, key: bytes, amount: int) -> bytes:
 def incrbyfloat(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
     value = string_or_none(db.lookup_for_write(key))
-    current = long_double.parse_long_double(b"0" if value is None else content_of(value))
-    amount = long_double.parse_long_double(argv[2])
-    if current is None or amount is None:
-        raise CommandError(errors.NOT_A_FLOAT)
-    try:
-        text = long_double.format_long_double(long_double.add(current, amount))
-    except OverflowError:
-        raise CommandError(b"ERR increment would produce NaN or Infinity") from None
-    db.put(key, PlainText(text), keep_ttl=True)
+    current = b"0" if value is None else to_bytes(value)
+    text = long_double.add(current, argv[2])
+    if text is None:
+        are_numbers = long_double.is_number(current) and long_double.is_number(argv[2])
+        raise CommandError(b"ERR increment would produce NaN or Infinity" if are_numbers else errors.NOT_A_FLOAT)
+    db.put(key, text if b"." in text else PlainText(text), keep_ttl=True)
     db.notify("$", b"incrbyfloat", key)
     client.propagated_commands = [[b"SET", key, text, b"KEEPTTL"]]
     return bulk(text)

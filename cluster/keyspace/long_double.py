@@ -1,4 +1,4 @@
-"""The x87 80-bit ``long double`` of INCRBYFLOAT and HINCRBYFLOAT, computed with exact fractions.
+"""The x87 80-bit ``long double`` of INCRBYFLOAT, HINCRBYFLOAT and timeouts, computed with integers.
 
 Redis adds with a mantissa of 64 bits and prints with ``%.17Lf`` without trailing zeros. Doubles or decimals would give
 other digits (0.1 + 0.2 must be 0.3). Source: string2ld and ld2string (LD_STR_HUMAN) in util.c of Redis 7.0; strtold of
@@ -10,104 +10,128 @@ take two steps.
 
 from __future__ import annotations
 
-import math
 import re
-from fractions import Fraction
+from typing import Final
 
-MANTISSA_BITS = 64
-_MAX_EXPONENT = 16384
-_LEAST = Fraction(1, 2) ** 16446
-"""Numbers up to half of the smallest denormal are rounded to zero."""
-_LARGEST_TEXT_BYTES = 5 * 1024 - 1  # MAX_LONG_DOUBLE_CHARS
-_DIGITS_AT_ONCE = 4000
-_FRACTION_DIGITS = 17
+from cluster.native import kernel
 
-_DECIMAL = re.compile(rb"([+-]?)(\d*)(?:\.(\d*))?(?:[eE]([+-]?)0*(\d+))?\Z")
-_HEXADECIMAL = re.compile(rb"([+-]?)0[xX]([0-9a-fA-F]*)(?:\.([0-9a-fA-F]*))?(?:[pP]([+-]?)0*(\d+))?\Z")
-_INFINITY = re.compile(rb"[+-]?inf(?:inity)?\Z", re.IGNORECASE)
+Number = tuple[int, int]
+"""A finite number: a signed mantissa, and the exponent of the power of two that multiplies it."""
 
+_MANTISSA_BITS: Final = 64
+_MAX_EXPONENT: Final = 16384
+_LEAST_EXPONENT: Final = -16446
+"""Numbers up to this power of two, half of the smallest denormal, are rounded to zero."""
+_LARGEST_TEXT_BYTES: Final = 5 * 1024 - 1  # MAX_LONG_DOUBLE_CHARS
+_DIGITS_AT_ONCE: Final = 4000
+_LARGE: Final[int] = pow(10, _DIGITS_AT_ONCE)
+_PRINTED_UNITS: Final = 10**17
 
-def round_to_mantissa(value: Fraction) -> Fraction:
-    """Return the nearest long double; ties go to the even one. Raises OverflowError beyond its range."""
-    if value == 0:
-        return value
-    magnitude = abs(value)
-    exponent = magnitude.numerator.bit_length() - magnitude.denominator.bit_length() - MANTISSA_BITS
-    scaled = magnitude / Fraction(2) ** exponent
-    if scaled >= 2**MANTISSA_BITS:
-        exponent += 1
-        scaled /= 2
-    elif scaled < 2 ** (MANTISSA_BITS - 1):
-        exponent -= 1
-        scaled *= 2
-    mantissa = round(scaled)  # Fraction rounds half to even.
-    if mantissa.bit_length() + exponent > _MAX_EXPONENT:
-        raise OverflowError
-    rounded = mantissa * Fraction(2) ** exponent
-    return rounded if value > 0 else -rounded
+_SHORT_DECIMAL: Final = re.compile(rb"-?\d{1,30}(?:\.\d{0,30})?").fullmatch
+_DECIMAL: Final = re.compile(rb"([+-]?)(\d*)(?:\.(\d*))?(?:[eE]([+-]?)0*(\d+))?\Z")
+_HEXADECIMAL: Final = re.compile(rb"([+-]?)0[xX]([0-9a-fA-F]*)(?:\.([0-9a-fA-F]*))?(?:[pP]([+-]?)0*(\d+))?\Z")
+_INFINITY: Final = re.compile(rb"[+-]?inf(?:inity)?\Z", re.IGNORECASE)
+_add_decimals: Final = kernel.add_decimals
 
 
-def parse_long_double(text: bytes | bytearray) -> Fraction | float | None:
-    """Return the long double that ``text`` spells, ``math.inf`` or ``-math.inf``; None if ``text`` is no number."""
-    if not 0 < len(text) <= _LARGEST_TEXT_BYTES:
+def is_finite(text: bytes) -> bool:
+    """Return whether a text spells a finite long double."""
+    return _SHORT_DECIMAL(text) is not None or _parse(text) is not None
+
+
+def is_infinite(text: bytes) -> bool:
+    """Return whether a text spells infinity, with or without a sign."""
+    return _INFINITY.match(text) is not None
+
+
+def is_number(text: bytes) -> bool:
+    """Return whether a text spells a long double, finite or not."""
+    return is_finite(text) or is_infinite(text)
+
+
+def add(left: bytes, right: bytes) -> bytes | None:
+    """Return the text of the sum, or None unless both numbers and their sum are finite."""
+    text = _add_decimals(left, right)
+    return add_in_python(left, right) if text is None else text
+
+
+def add_in_python(left: bytes, right: bytes) -> bytes | None:
+    """Do the same as :func:`add` without C's ``long double``."""
+    first, second = _parse(left), _parse(right)
+    if first is None or second is None:
         return None
-    text = bytes(text)
-    if _INFINITY.match(text):
-        return -math.inf if text.startswith(b"-") else math.inf
-    base = 10
-    match = _DECIMAL.match(text)
-    if match is None:
-        base = 16
-        match = _HEXADECIMAL.match(text)
+    exponent = min(first[1], second[1])
+    total = _nearest((first[0] << first[1] - exponent) + (second[0] << second[1] - exponent), 1, exponent)
+    return None if total is None else _format(total)
+
+
+def milliseconds(text: bytes) -> int | None:
+    """Convert seconds to milliseconds, rounded up; None if the text is no number. Infinity gives ±2**64."""
+    whole = kernel.parse_int64(text)
+    if whole is not None and 0 <= whole < 1 << 50:
+        return whole * 1000
+    seconds = _parse(text)
+    if seconds is None and not is_infinite(text):
+        return None
+    product = None if seconds is None else _nearest(seconds[0] * 1000, 1, seconds[1])
+    if product is None:
+        return -(2**64) if text.startswith(b"-") else 2**64
+    mantissa, exponent = product
+    return mantissa << exponent if exponent >= 0 else -(-mantissa >> -exponent)
+
+
+def _divide(dividend: int, divisor: int) -> int:
+    """Return the integer that is nearest to the quotient; ties go to the even one."""
+    quotient, rest = divmod(dividend, divisor)
+    return quotient + 1 if 2 * rest + (quotient & 1) > divisor else quotient
+
+
+def _nearest(dividend: int, divisor: int, exponent: int) -> Number | None:
+    """Return the long double that is nearest to ``dividend / divisor * 2**exponent``, or None beyond the range."""
+    shift = _MANTISSA_BITS - dividend.bit_length() + divisor.bit_length()
+    dividend, divisor = dividend << max(shift, 0), divisor << max(-shift, 0)
+    if abs(dividend) >> _MANTISSA_BITS >= divisor:
+        divisor, shift = 2 * divisor, shift - 1
+    mantissa = _divide(dividend, divisor)
+    return None if mantissa.bit_length() + exponent - shift > _MAX_EXPONENT else (mantissa, exponent - shift)
+
+
+def _parse(text: bytes) -> Number | None:
+    """Return the finite long double that a text spells, or None."""
+    if len(text) > _LARGEST_TEXT_BYTES:
+        return None
+    decimal = _DECIMAL.match(text)
+    match = decimal or _HEXADECIMAL.match(text)
     if match is None:
         return None
     sign, whole, fraction, exponent_sign, exponent_digits = match.groups(b"")
     if not whole and not fraction:
         return None
-    digits = _to_integer(whole + fraction, base)
-    if not digits:
-        return Fraction(0)
-    if len(exponent_digits) > 6:
+    dividend, divisor = _to_integer(whole + fraction) if decimal else int(whole + fraction, 16), 1
+    if not dividend:
+        return 0, 0
+    if len(exponent_digits) > 5 or abs(exponent := int(exponent_sign + (exponent_digits or b"0"))) > 50_000:
         return None  # The number is out of range, whatever its digits are.
-    exponent = int(exponent_sign + (exponent_digits or b"0"))
-    if abs(exponent) > 50_000:
+    exponent -= len(fraction) if decimal else 4 * len(fraction)
+    if decimal:  # A power of ten is that of five times that of two.
+        dividend, divisor = dividend * 5 ** max(exponent, 0), 5 ** max(-exponent, 0)
+    above_least = exponent - _LEAST_EXPONENT
+    if exponent < -1000 and dividend << max(above_least, 0) <= divisor << max(-above_least, 0):
         return None
-    if base == 10:
-        value = digits * Fraction(10) ** (exponent - len(fraction))
-    else:
-        value = digits * Fraction(2) ** (exponent - 4 * len(fraction))
-    if value <= _LEAST:
-        return None
-    try:
-        return round_to_mantissa(-value if sign == b"-" else value)
-    except OverflowError:
-        return None
+    return _nearest(-dividend if sign == b"-" else dividend, divisor, exponent)
 
 
-def _to_integer(digits: bytes, base: int) -> int:
-    if base == 16 or len(digits) <= _DIGITS_AT_ONCE:
-        return int(digits, base)
-    rest = digits[_DIGITS_AT_ONCE:]
-    power: int = 10 ** len(rest)
-    return int(digits[:_DIGITS_AT_ONCE]) * power + int(rest)
+def _to_integer(digits: bytes) -> int:
+    if len(digits) <= _DIGITS_AT_ONCE:
+        return int(digits)
+    return int(digits[:-_DIGITS_AT_ONCE]) * _LARGE + int(digits[-_DIGITS_AT_ONCE:])
 
 
-def add(left: Fraction | float, right: Fraction | float) -> Fraction:
-    """Return the sum as a long double. Raises OverflowError if it is infinite or not a number."""
-    if isinstance(left, float) or isinstance(right, float):
-        raise OverflowError
-    return round_to_mantissa(left + right)
-
-
-def format_long_double(value: Fraction) -> bytes:
+def _format(number: Number) -> bytes:
     """Format a number with ``%.17Lf`` and remove trailing zeros."""
-    scaled = round(abs(value) * 10**_FRACTION_DIGITS)
-    whole, fraction = divmod(scaled, 10**_FRACTION_DIGITS)
-    text = b"%b.%017d" % (_to_text(whole), fraction)
-    text = text.rstrip(b"0").rstrip(b".")
-    return b"-" + text if value < 0 and text != b"0" else text
-
-
-def _to_text(number: int) -> bytes:
-    head, tail = divmod(number, 10**_DIGITS_AT_ONCE)
-    return b"%d%0*d" % (head, _DIGITS_AT_ONCE, tail) if head else b"%d" % tail
+    mantissa, exponent = number
+    units = _divide(abs(mantissa) * _PRINTED_UNITS << max(exponent, 0), 1 << max(-exponent, 0))
+    head, tail = divmod(units, _LARGE)
+    digits = f"{head}{tail:04000}" if head else f"{tail:018}"
+    text = f"{digits[:-17]}.{digits[-17:]}".rstrip("0").rstrip(".").encode()
+    return b"-" + text if mantissa < 0 and units else text

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from typing import Any, Final, TypeGuard
 
+from cluster.native import kernel
 from cluster.native.table import PackedValue
 
 EMBSTR_MAX_BYTES: Final = 44
@@ -22,6 +23,7 @@ EMBSTR_MAX_BYTES: Final = 44
 
 INT64_MIN: Final = -(2**63)
 INT64_MAX: Final = 2**63 - 1
+parse_int64: Final = kernel.parse_int64
 
 
 StringValue = bytes | int | bytearray
@@ -49,23 +51,6 @@ def content_of(value: StringValue) -> bytes | bytearray:
 def string_length(value: StringValue) -> int:
     """Return the length in bytes (STRLEN)."""
     return len(b"%d" % value) if type(value) is int else len(value)  # type: ignore[arg-type]
-
-
-def parse_int64(text: bytes | bytearray) -> int | None:
-    """Return the integer that ``text`` spells exactly as Redis prints it (``string2ll``), or None.
-
-    Not accepted are ``+``, spaces, leading zeros, ``-0`` and numbers beyond 64 bits.
-    """
-    length = len(text)
-    if not 0 < length <= 20:
-        return None
-    digits = text[1:] if text[0] == 0x2D else text
-    if not digits.isdigit():
-        return None
-    if digits[0] == 0x30 and length > 1:
-        return None
-    number = int(text)
-    return number if INT64_MIN <= number <= INT64_MAX else None
 
 
 _SHORT_DIGITS: Final = 10

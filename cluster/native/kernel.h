@@ -14,6 +14,9 @@ typedef PyObject *Function(PyObject *module, PyObject *argument);
 /* requests.c */
 extern FastFunction scan, bulk_strings;
 extern Function share_names, bulk, bulk_array, integer, format_double, key_slot;
+/* numbers.c, registers.c */
+extern FastFunction add_decimals, find_run, merge_registers;
+extern Function parse_int64, register_of, count_ranks;
 /* sockets.c */
 extern FastFunction receive, send_reply, ready_sockets;
 /* script_calls.c */
@@ -47,6 +50,22 @@ int add_member_types(PyObject *module);
 extern PyObject *abandoned;
 /* stream_nodes.c: the same for the type StreamNode. */
 int add_stream_type(PyObject *module);
+
+/* Read bytes or a bytearray. Return -1 with an exception set for other objects. */
+static inline int read_buffer(PyObject *value, const char **text, size_t *length)
+{
+    if (PyBytes_Check(value)) {
+        *text = PyBytes_AS_STRING(value);
+        *length = PyBytes_GET_SIZE(value);
+    } else if (PyByteArray_Check(value)) {
+        *text = PyByteArray_AS_STRING(value);
+        *length = PyByteArray_GET_SIZE(value);
+    } else {
+        PyErr_SetString(PyExc_TypeError, "a string must be bytes or bytearray");
+        return -1;
+    }
+    return 0;
+}
 
 /* requests.c: the hash slot of a key. */
 #define SLOTS 16384

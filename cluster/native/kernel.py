@@ -129,6 +129,31 @@ def format_double(value: float) -> bytes:
     return b"%.17g" % value
 
 
+def parse_int64(text: bytes | bytearray) -> int | None:
+    """Return the integer that ``text`` spells exactly as Redis prints it (``string2ll``), or None.
+
+    Not accepted are ``+``, spaces, leading zeros, ``-0`` and numbers beyond 64 bits.
+    """
+    length = len(text)
+    if not 0 < length <= 20:
+        return None
+    digits = text[1:] if text[0] == 0x2D else text
+    if not digits.isdigit():
+        return None
+    if digits[0] == 0x30 and length > 1:
+        return None
+    number = int(text)
+    return number if -(2**63) <= number < 2**63 else None
+
+
+def add_decimals(left: bytes, right: bytes) -> bytes | None:
+    """Return the same as ``add`` in keyspace/long_double.py, or None to leave the sum to that function.
+
+    Only the compiled build adds, only usual numbers, and only where C's ``long double`` has a mantissa of 64 bits.
+    """
+    return None
+
+
 def key_slot(key: bytes) -> int:
     """Return the hash slot of ``key``; see cluster.slots.hashing."""
     if b"{" in key:

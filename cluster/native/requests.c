@@ -166,21 +166,6 @@ PyObject *scan(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     return PyErr_Occurred() ? NULL : PyLong_FromSsize_t(at - start);
 }
 
-static inline int read_text(PyObject *value, const char **text, size_t *length)
-{
-    if (PyBytes_Check(value)) {
-        *text = PyBytes_AS_STRING(value);
-        *length = PyBytes_GET_SIZE(value);
-    } else if (PyByteArray_Check(value)) {
-        *text = PyByteArray_AS_STRING(value);
-        *length = PyByteArray_GET_SIZE(value);
-    } else {
-        PyErr_SetString(PyExc_TypeError, "a bulk string must be bytes or bytearray");
-        return -1;
-    }
-    return 0;
-}
-
 static inline size_t digits_of(uint64_t number)
 {
     size_t digits = 1;
@@ -222,7 +207,7 @@ PyObject *bulk(PyObject *module, PyObject *value)
 {
     const char *text;
     size_t length;
-    if (read_text(value, &text, &length) < 0)
+    if (read_buffer(value, &text, &length) < 0)
         return NULL;
     PyObject *reply = PyBytes_FromStringAndSize(NULL, bulk_size(length));
     if (reply != NULL)
@@ -241,7 +226,7 @@ static PyObject *encode(PyObject *const *items, Py_ssize_t count, Py_ssize_t tot
     const char *text;
     size_t length, size = header_size(total);
     for (Py_ssize_t index = 0; index < count; index++) {
-        if (read_text(items[index], &text, &length) < 0)
+        if (read_buffer(items[index], &text, &length) < 0)
             return NULL;
         size += bulk_size(length);
     }
@@ -252,7 +237,7 @@ static PyObject *encode(PyObject *const *items, Py_ssize_t count, Py_ssize_t tot
     if (total > 0)
         to = write_header(to, '*', total);
     for (Py_ssize_t index = 0; index < count; index++) {
-        read_text(items[index], &text, &length);
+        read_buffer(items[index], &text, &length);
         to = write_bulk(to, text, length);
     }
     return reply;

@@ -12,7 +12,6 @@ Source      blocked.c (handleClientsBlockedOnKeys, blockForKeys), timeout.c.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
@@ -20,7 +19,7 @@ from cluster import clock
 from cluster.errors import CommandError
 from cluster.housekeeping import attempt
 from cluster.keyspace.database import Database
-from cluster.keyspace.long_double import parse_long_double, round_to_mantissa
+from cluster.keyspace.long_double import milliseconds
 from cluster.keyspace.packed import class_of
 from cluster.keyspace.strings import INT64_MAX
 from cluster.resp.encode import error
@@ -367,15 +366,11 @@ def parse_timeout_ms(client: Session, text: bytes) -> int:
 
 def parse_deadline(client: Session, text: bytes) -> int | None:
     """Convert a timeout in seconds to a deadline in monotonic ms; None for 0 (no timeout). Raises CommandError."""
-    try:
-        seconds = parse_long_double(text)
-    except OverflowError:
-        seconds = None
-    if seconds is None:
+    timeout_ms = milliseconds(text)
+    if timeout_ms is None:
         raise CommandError(_BAD_TIMEOUT)
-    timeout_ms = seconds if isinstance(seconds, float) else math.ceil(round_to_mantissa(seconds * 1000))
     _check_end(client, timeout_ms)
     # Redis 7.0 converts a number that does not fit 64 bits to the smallest integer, whatever its sign.
     if not 0 <= timeout_ms <= INT64_MAX:
         raise CommandError(b"ERR timeout is negative")
-    return clock.monotonic_ms() + int(timeout_ms) if timeout_ms else None
+    return clock.monotonic_ms() + timeout_ms if timeout_ms else None

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from fractions import Fraction
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.keyspace.long_double import add, format_long_double, parse_long_double
+from cluster.keyspace.long_double import add, is_number
 from tests.support.servers import RealRedis
 from tests.support.wire import ReplyError
 
@@ -42,15 +41,10 @@ def test_sums_agree_digit_for_digit(server: RealRedis, left: bytes, right: bytes
 
 
 def _sum(left: bytes, right: bytes) -> bytes | str:
-    left_value, right_value = parse_long_double(left), parse_long_double(right)
-    if left_value is None or right_value is None:
+    if not is_number(left) or not is_number(right):
         return "ERR value is not a valid float"
-    try:
-        return format_long_double(add(left_value, right_value))
-    except OverflowError:
-        return "ERR increment would produce NaN or Infinity"
+    return add(left, right) or "ERR increment would produce NaN or Infinity"
 
 
 def test_the_examples_above_do_add_up() -> None:
     assert _sum(b"0.1", b"0.2") == b"0.3"
-    assert parse_long_double(b"0.5") == Fraction(1, 2)

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from cluster.keyspace import hyperloglog as hll
 from cluster.keyspace.hyperloglog import CorruptedError
+from cluster.native.registers import murmur_hash64a
 from tests.support.examples import examples
 
 MOST = 3000
@@ -21,12 +22,16 @@ def model_registers(elements: list[bytes]) -> bytes:
     """Return the registers according to the definition."""
     registers = bytearray(hll.REGISTER_COUNT)
     for element in elements:
-        hashed = hll.murmur_hash64a(element, SEED)
+        hashed = murmur_hash64a(element, SEED)
         index, rest, rank = hashed % hll.REGISTER_COUNT, hashed >> 14, 1
         while rank < 51 and not rest & 1:
             rest, rank = rest >> 1, rank + 1
         registers[index] = max(registers[index], rank)
     return bytes(registers)
+
+
+def add_all(content: bytearray, elements: list[bytes]) -> int:
+    return sum(hll.add(content, element, MOST) for element in elements)
 
 
 def numbered(rng: random.Random, count: int) -> list[bytes]:
@@ -42,18 +47,15 @@ def test_registers_are_those_of_the_reference() -> None:
 
 @settings(max_examples=examples(30))
 @given(seed=st.integers(0, 2**32), counts=st.lists(st.sampled_from((1, 3, 40, 700)), min_size=1, max_size=4))
-def test_both_encodings_and_both_ways_to_add_hold_the_same_registers(seed: int, counts: list[int]) -> None:
+def test_both_encodings_hold_the_same_registers(seed: int, counts: list[int]) -> None:
     rng = random.Random(seed)
-    single, several, dense = hll.new(), hll.new(), hll.new()
+    single, dense = hll.new(), hll.new()
     hll.make_dense(dense)
     added: list[bytes] = []
     for count in counts:
         elements = numbered(rng, count)
         added += elements
-        changes = sum([hll.add(single, element, MOST) for element in elements])
-        assert hll.add_many(several, elements, MOST) == changes
-        assert sum([hll.add(dense, element, MOST) for element in elements]) == changes
-        assert single[hll.HEADER_BYTES :] == several[hll.HEADER_BYTES :]
+        assert add_all(single, elements) == add_all(dense, elements)
     expected = model_registers(added)
     assert hll.registers(single) == hll.registers(dense) == expected
     assert hll.count(single) == hll.count(dense) == hll.estimate(expected)
@@ -78,7 +80,7 @@ def test_it_becomes_dense_at_the_limit_and_stays_so() -> None:
 @pytest.mark.parametrize("count", [10, 1000, 20_000, 100_000])
 def test_the_estimate_is_as_near_as_it_should_be(count: int) -> None:
     content = hll.new()
-    hll.add_many(content, [b"%d" % number for number in range(count)], MOST)
+    add_all(content, [b"%d" % number for number in range(count)])
     assert abs(hll.count(content) - count) <= max(1, count * 4 * 1.04 / 128)
 
 
@@ -90,8 +92,8 @@ def test_merging_is_the_greatest_of_each_register(seed: int, sizes: list[int]) -
     merged = bytes(hll.REGISTER_COUNT)
     for group in groups:
         content = hll.new()
-        hll.add_many(content, group, MOST)
-        merged = hll.greatest(merged, hll.registers(content))
+        add_all(content, group)
+        merged = hll.registers(content, merged)
     everything = [element for group in groups for element in group]
     assert merged == model_registers(everything)
     # The bytes are the same for a merge into an empty value, into one with registers, and register by register.
@@ -99,10 +101,10 @@ def test_merging_is_the_greatest_of_each_register(seed: int, sizes: list[int]) -
     hll.store(fresh, merged, MOST)
     for index, rank in enumerate(merged):
         if rank:
-            hll.raise_many(stepwise, [(index, rank)], MOST)
+            hll.raise_register(stepwise, index, rank, MOST)
     assert fresh[hll.HEADER_BYTES :] == stepwise[hll.HEADER_BYTES :]
     partly = hll.new()
-    hll.add_many(partly, groups[0], MOST)
+    add_all(partly, groups[0])
     hll.store(partly, merged, MOST)
     assert hll.registers(partly) == merged
 
@@ -114,7 +116,7 @@ def test_no_damage_leads_to_anything_but_corrupted(runs: bytes, element: bytes) 
     for act in (
         lambda: hll.count(content),
         lambda: hll.registers(content),
-        lambda: hll.add_many(bytearray(content), [element] * 20, MOST),
+        lambda: add_all(bytearray(content), [element] * 20),
         lambda: hll.store(bytearray(content), model_registers([element]), MOST),
         lambda: hll.add(content, element, MOST),
     ):

@@ -1,0 +1,49 @@
+/* Numbers in strings. kernel.py describes the functions. */
+
+#include "snapshots.h"
+#include <errno.h>
+#include <float.h>
+
+#define DECIMAL_MAX_BYTES 64
+
+PyObject *parse_int64(PyObject *module, PyObject *text)
+{
+    const char *bytes;
+    size_t size;
+    int64_t number;
+    if (read_buffer(text, &bytes, &size) < 0)
+        return NULL;
+    return parse_integer((const uint8_t *)bytes, size, &number) ? PyLong_FromLongLong(number) : Py_NewRef(Py_None);
+}
+
+/* Read a short decimal number below 1e30. Return 0 for any other text. A zero byte follows the text. */
+static int read_decimal(const char *text, size_t size, long double *number)
+{
+    char *end;
+    if (size == 0 || size > DECIMAL_MAX_BYTES || strspn(text, "0123456789.+-eE") != size)
+        return 0;
+    errno = 0;
+    *number = strtold(text, &end);
+    return errno == 0 && end == text + size && fabsl(*number) < 1e30L;
+}
+
+PyObject *add_decimals(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
+{
+    char text[DECIMAL_MAX_BYTES], *texts[2];
+    Py_ssize_t sizes[2];
+    long double left, right;
+    if (nargs != 2)
+        return PyErr_Format(PyExc_TypeError, "add_decimals() takes two texts");
+    if (PyBytes_AsStringAndSize(args[0], texts, sizes) < 0 || PyBytes_AsStringAndSize(args[1], texts + 1, sizes + 1) < 0)
+        return NULL;
+    if (LDBL_MANT_DIG != 64 || !read_decimal(texts[0], sizes[0], &left) || !read_decimal(texts[1], sizes[1], &right))
+        Py_RETURN_NONE;
+    int size = snprintf(text, sizeof text, "%.17Lf", left + right);
+    if (text[size - 18] != '.') /* The locale has another decimal point. */
+        Py_RETURN_NONE;
+    while (text[size - 1] == '0')
+        size--;
+    size -= text[size - 1] == '.';
+    int is_minus_zero = size == 2 && text[0] == '-' && text[1] == '0';
+    return PyBytes_FromStringAndSize(text + is_minus_zero, size - is_minus_zero);
+}

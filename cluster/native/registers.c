@@ -1,0 +1,97 @@
+/* The loops over the registers of a HyperLogLog. registers.py describes the functions. */
+
+#include "kernel.h"
+
+#define REGISTERS 16384
+#define HEADER_BYTES 16
+#define MULTIPLIER 0xC6A4A7935BD1E995ULL
+
+PyObject *register_of(PyObject *module, PyObject *element)
+{
+    const char *text;
+    size_t size;
+    if (read_buffer(element, &text, &size) < 0)
+        return NULL;
+    uint64_t hash = 0xADC83B19 ^ size * MULTIPLIER;
+    for (size_t at = 0; at < size; at += 8) {
+        uint64_t word = 0;
+        for (size_t index = 0; index < 8 && at + index < size; index++)
+            word |= (uint64_t)(uint8_t)text[at + index] << 8 * index;
+        if (at + 8 <= size)
+            word = (word * MULTIPLIER ^ word * MULTIPLIER >> 47) * MULTIPLIER;
+        hash = (hash ^ word) * MULTIPLIER;
+    }
+    hash = (hash ^ hash >> 47) * MULTIPLIER;
+    hash ^= hash >> 47;
+    return PyLong_FromLong((hash & (REGISTERS - 1)) << 6 | (__builtin_ctzll(hash >> 14 | 1ULL << 50) + 1));
+}
+
+/* Return the length of the run at `*place`, and move behind its opcode. The zero byte behind the string may be read. */
+static inline long next_run(const char *content, size_t *place)
+{
+    uint8_t code = content[(*place)++];
+    if (code >> 6 == 1)
+        return ((code & 63) << 8 | (uint8_t)content[(*place)++]) + 1;
+    return (code & (code & 0x80 ? 3 : 63)) + 1;
+}
+
+PyObject *find_run(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
+{
+    const char *content;
+    size_t size;
+    if (nargs != 2)
+        return PyErr_Format(PyExc_TypeError, "find_run() takes a string and an index");
+    long index = PyLong_AsLong(args[1]), first = 0, before = -1;
+    if (PyErr_Occurred() || read_buffer(args[0], &content, &size) < 0)
+        return NULL;
+    for (size_t next = HEADER_BYTES; next < size;) {
+        long place = next, length = next_run(content, &next);
+        if (first + length > index)
+            return Py_BuildValue("llll", place, first, length, before);
+        first += length;
+        before = place;
+    }
+    Py_RETURN_NONE;
+}
+
+PyObject *merge_registers(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
+{
+    const char *content;
+    size_t size;
+    if (nargs != 2 || !PyBytes_Check(args[0]) || PyBytes_GET_SIZE(args[0]) != REGISTERS)
+        return PyErr_Format(PyExc_TypeError, "merge_registers() takes registers and a string");
+    if (read_buffer(args[1], &content, &size) < 0)
+        return NULL;
+    uint8_t ranks[REGISTERS];
+    memcpy(ranks, PyBytes_AS_STRING(args[0]), REGISTERS);
+    int is_dense = size == HEADER_BYTES + REGISTERS * 6 / 8 && content[4] == 0;
+    long index = 0;
+    for (const uint8_t *at = (const uint8_t *)content + HEADER_BYTES; is_dense && index < REGISTERS; at += 3)
+        for (uint32_t four = at[0] | at[1] << 8 | at[2] << 16, count = 0; count < 4; count++, index++, four >>= 6)
+            ranks[index] = Py_MAX(ranks[index], four & 63);
+    for (size_t next = HEADER_BYTES; !is_dense && next < size && index <= REGISTERS;) {
+        uint8_t code = content[next];
+        long end = index + next_run(content, &next);
+        for (; code & 0x80 && index < end && end <= REGISTERS; index++)
+            ranks[index] = Py_MAX(ranks[index], (code >> 2 & 31) + 1);
+        index = end;
+    }
+    return index == REGISTERS ? PyBytes_FromStringAndSize((char *)ranks, REGISTERS) : Py_NewRef(Py_None);
+}
+
+PyObject *count_ranks(PyObject *module, PyObject *registers)
+{
+    if (!PyBytes_Check(registers) || PyBytes_GET_SIZE(registers) != REGISTERS)
+        return PyErr_Format(PyExc_TypeError, "count_ranks() takes registers");
+    uint16_t counts[64] = {REGISTERS};
+    for (const char *at = PyBytes_AS_STRING(registers), *end = at + REGISTERS; at < end; at += 8)
+        for (int index = memcmp(at, "\0\0\0\0\0\0\0", 8) ? 0 : 8; index < 8; index++)
+            counts[at[index] & 63] += at[index] != 0;
+    for (int rank = 1; rank < 64; rank++)
+        counts[0] -= counts[rank];
+    PyObject *list = PyList_New(64);
+    for (int rank = 0; list != NULL && rank < 64; rank++)
+        if (PyList_SetItem(list, rank, PyLong_FromLong(counts[rank])) < 0 || PyErr_Occurred())
+            Py_CLEAR(list);
+    return list;
+}

@@ -1,0 +1,147 @@
+"""The loops over the registers of a HyperLogLog (keyspace/hyperloglog.py). The compiled build has them in registers.c.
+
+This module is the reference. It leaves long loops to Python's own C: base64 unpacks the registers to one byte each,
+because it also splits bytes into groups of six bits.
+"""
+
+from __future__ import annotations
+
+import binascii
+import re
+from collections.abc import Callable
+from struct import unpack_from
+from typing import Final
+
+from cluster.native import kernel
+
+REGISTER_COUNT: Final = 1 << 14
+HEADER_BYTES: Final = 16
+ALPHABET: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
+_DIGITS_TO_NUMBERS: Final = bytes.maketrans(ALPHABET, bytes(range(64)))
+_EVERY_0X80: Final = int.from_bytes(b"\x80" * REGISTER_COUNT, "little")
+_MASK64: Final = 2**64 - 1
+_MULTIPLIER: Final = 0xC6A4A7935BD1E995
+_SEED: Final = 0xADC83B19
+_LONG_ZEROS: Final = re.compile(b"[\x40-\x7f]")
+_SPANS: Final = bytes((code & 3) + 1 if code & 0x80 else (code & 63) + 1 for code in range(256))
+"""Number of registers that each opcode of one byte covers."""
+_RUNS: Final = [bytes([(code >> 2 & 31) + 1 if code & 0x80 else 0]) * _SPANS[code] for code in range(256)]
+"""The values of these registers."""
+_STRIDE: Final = 64
+
+
+def murmur_hash64a(data: bytes, seed: int) -> int:
+    """Return the 64-bit MurmurHash2 of ``data``."""
+    size = len(data)
+    result = seed ^ (size * _MULTIPLIER & _MASK64)
+    whole = size >> 3
+    if whole:
+        for word in unpack_from(f"<{whole}Q", data):
+            word = word * _MULTIPLIER & _MASK64
+            result = (result ^ ((word ^ (word >> 47)) * _MULTIPLIER & _MASK64)) * _MULTIPLIER & _MASK64
+    if size & 7:
+        result = (result ^ int.from_bytes(data[whole << 3 :], "little")) * _MULTIPLIER & _MASK64
+    result = (result ^ (result >> 47)) * _MULTIPLIER & _MASK64
+    return result ^ (result >> 47)
+
+
+def register_of(element: bytes) -> int:
+    """Return 64 times an element's register, plus its rank: the position of the lowest set bit in the hash's rest."""
+    hashed = murmur_hash64a(element, _SEED)
+    rest = hashed >> 14 | 1 << 50
+    return hashed % REGISTER_COUNT * 64 + (rest & -rest).bit_length()
+
+
+def find_run(content: bytearray, index: int) -> tuple[int, int, int, int] | None:
+    """Find the opcode that covers a register.
+
+    Returns its place, its first register, the length of its run and the place of the opcode before it (or -1). Returns
+    None if there is none.
+    """
+    spans = content.translate(_SPANS)
+    end = len(content)
+    place, first, before = HEADER_BYTES, 0, -1
+    while place < end:
+        found = _LONG_ZEROS.search(content, place)
+        stop = found.start() if found else end
+        # Opcodes of one byte up to `stop`: add them up in strides until the stride with the register.
+        while place < stop:
+            stride_end = min(place + _STRIDE, stop)
+            covered = sum(spans[place:stride_end])
+            if first + covered > index:
+                break
+            first += covered
+            before, place = stride_end - 1, stride_end
+        while place < stop:
+            if first + spans[place] > index:
+                return place, first, spans[place], before
+            first += spans[place]
+            before, place = place, place + 1
+        if found:
+            length = long_zeros_length(content, place)
+            if first + length > index:
+                return place, first, length, before
+            first += length
+            before, place = place, place + 2
+    return None
+
+
+def merge_registers(floor: bytes, content: bytes | bytearray) -> bytes | None:
+    """Return the registers of a string, a byte each, and none lower than in ``floor``. None: it is corrupted."""
+    if content[4]:
+        values = _expand(content)
+    else:  # Base64 starts with the highest bits, so the bytes are reversed.
+        values = binascii.b2a_base64(content[HEADER_BYTES:][::-1], newline=False).translate(_DIGITS_TO_NUMBERS)[::-1]
+    if values is None or floor == bytes(REGISTER_COUNT):
+        return values
+    ours, theirs = int.from_bytes(floor, "little"), int.from_bytes(values, "little")
+    not_less = ((ours | _EVERY_0X80) - theirs) & _EVERY_0X80  # One subtraction compares all registers.
+    chosen = not_less - (not_less >> 7)
+    return (theirs ^ ((ours ^ theirs) & chosen)).to_bytes(REGISTER_COUNT, "little")
+
+
+def _expand(content: bytes | bytearray) -> bytes | None:
+    """Return the registers of all runs, or None unless the runs cover exactly all registers.
+
+    It stops as soon as there are too many registers, because forged runs could need thousands of times their size.
+    """
+    parts: list[bytes] = []
+    covered = 0
+    place, end = HEADER_BYTES, len(content)
+    while place < end:
+        found = _LONG_ZEROS.search(content, place)
+        stop = found.start() if found else end
+        if stop - place > REGISTER_COUNT:
+            return None
+        part = b"".join(map(_RUNS.__getitem__, content[place:stop]))
+        if found:
+            part += bytes(long_zeros_length(content, stop))
+        parts.append(part)
+        covered += len(part)
+        if covered > REGISTER_COUNT:
+            return None
+        place = stop + 2
+    return b"".join(parts) if covered == REGISTER_COUNT else None
+
+
+def long_zeros_length(content: bytes | bytearray, place: int) -> int:
+    """Return the length of the run whose opcode of two bytes is at ``place``."""
+    low = content[place + 1] if place + 1 < len(content) else 0
+    return ((content[place] & 63) << 8 | low) + 1
+
+
+def count_ranks(values: bytes) -> list[int]:
+    """Return how many registers (a byte each) have each of the 64 ranks."""
+    counts: list[int] = []
+    while sum(counts) < REGISTER_COUNT:
+        counts.append(values.count(len(counts)))
+    return counts + [0] * (64 - len(counts))
+
+
+REGISTER_OF: Final[Callable[[bytes], int]] = getattr(kernel, "register_of", register_of)
+FIND_RUN: Final[Callable[[bytearray, int], tuple[int, int, int, int] | None]] = getattr(kernel, "find_run", find_run)
+MERGE_REGISTERS: Final[Callable[[bytes, bytes | bytearray], bytes | None]] = getattr(
+    kernel, "merge_registers", merge_registers
+)
+COUNT_RANKS: Final[Callable[[bytes], list[int]]] = getattr(kernel, "count_ranks", count_ranks)
+"""The functions of this build."""
