@@ -202,8 +202,11 @@ def llen(client: Session, argv: list[bytes]) -> bytes:
 @command("lindex")
 def lindex(client: Session, argv: list[bytes]) -> bytes:
     elements = client.db.list_to_read(argv[1])
-    element = elements.get(parse_integer(argv[2])) if elements.exists() else None
-    return client.encoder.null if element is None else bulk(element)
+    size = elements.size()
+    if not size or not -size <= (index := parse_integer(argv[2])) < size:
+        return client.encoder.null
+    node, begin, behind = elements.pieces(index % size, index % size + 1)[0]
+    return bulk_strings(node, begin, behind, 0)
 
 
 @command("lrange")

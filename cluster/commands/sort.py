@@ -10,26 +10,24 @@ locale.
 from __future__ import annotations
 
 import locale
+import math
 import re
 import sys
 from collections.abc import Callable
 from functools import lru_cache
 from typing import Any, Final
 
-import attrs
-
 from cluster import errors
 from cluster.errors import CommandError
+from cluster.keyspace.database import Database
 from cluster.keyspace.expiring_hashes import ExpiringHash
-from cluster.keyspace.field_expiry import read_fields
 from cluster.keyspace.hashes import HashValue
-from cluster.keyspace.lists import ListValue
 from cluster.keyspace.partial_sort import first_of
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
-from cluster.keyspace.strings import is_string, to_bytes
+from cluster.keyspace.strings import is_string, parse_int64, to_bytes
 from cluster.persistence.rdb_values import list_of
-from cluster.resp.encode import bulk, integer
+from cluster.resp.encode import array, bulk, bulk_array, integer
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import Positions, command
 from cluster.sessions.session import Session
@@ -38,49 +36,74 @@ from cluster.slots.hashing import key_slot
 
 _NO_NUMBER: Final = b"ERR One or more scores can't be converted into double"
 _PLAIN_LOCALES: Final = frozenset({"C", "POSIX", "C.UTF-8", "C.utf8"})
+_ARGUMENTS: Final = {b"LIMIT": 2, b"STORE": 1, b"BY": 1, b"GET": 1}
+"""The number of arguments of each option that has some."""
 _SPACES: Final = b" \t\n\v\f\r"
-_HEXADECIMAL: Final = rb"[+-]?0[xX]"
 
 
 # Options --------------------------------------------------------------------------------------------------------------
 
 
-@attrs.define
+class _Pattern:
+    """The pattern of BY or GET: ``#`` is the element, ``a*b`` a string key, ``a*b->c`` field c of a hash."""
+
+    def __init__(self, text: bytes) -> None:
+        seen = _c_string(text)
+        star = seen.find(b"*")
+        arrow = seen.find(b"->", star + 1)
+        self.has_star = star >= 0
+        self._is_element = text == b"#"
+        self._field = text[arrow + 2 :] if 0 <= arrow < len(seen) - 2 else None
+        self._before = text[:star]
+        self._behind = text[star + 1 : len(text) if self._field is None else arrow]
+
+    def look_up(self, db: Database, element: bytes) -> bytes | None:
+        if not self.has_star:
+            return element if self._is_element else None
+        key = self._before + element + self._behind
+        if self._field is not None and db.class_at(key) in (HashValue, ExpiringHash):
+            return db.hash_to_read(key).get(self._field)
+        value = db.lookup_for_read(key)
+        return to_bytes(value) if self._field is None and is_string(value) else None
+
+
 class _Options:
-    descending: bool = False
-    alpha: bool = False
-    limit: tuple[int, int] = (0, -1)
-    by: bytes | None = None
-    """The pattern of the keys to sort by."""
-    is_sorted: bool = True
-    """False after BY without ``*``: the elements keep the order of the collection."""
-    get: list[bytes] = attrs.field(factory=list)
-    store: bytes | None = None
+    def __init__(self) -> None:
+        self.descending = False
+        self.alpha = False
+        self.limit = (0, -1)
+        self.by: _Pattern | None = None
+        self.is_sorted = True
+        """False after BY without ``*``: the elements keep the order of the collection."""
+        self.get: list[_Pattern] = []
+        self.store: bytes | None = None
 
 
 def _parse_options(client: Session, argv: list[bytes], *, may_store: bool) -> _Options:
     options = _Options()
-    words = iter(enumerate(argv))
-    next(words), next(words)
-    for position, word in words:
-        name, left = word.upper(), len(argv) - position - 1
+    position = 2
+    while position < len(argv):
+        name = argv[position].upper()
+        first, position = position + 1, position + 1 + _ARGUMENTS.get(name, 0)
+        if position > len(argv):
+            raise CommandError(errors.SYNTAX)
         if name in (b"ASC", b"DESC"):
             options.descending = name == b"DESC"
         elif name == b"ALPHA":
             options.alpha = True
-        elif name == b"LIMIT" and left >= 2:
-            options.limit = parse_integer(next(words)[1]), parse_integer(next(words)[1])
-        elif name == b"STORE" and left and may_store:
-            options.store = next(words)[1]
-        elif name == b"BY" and left:
-            options.by = next(words)[1]
-            if b"*" not in _c_string(options.by):
-                options.is_sorted = False
+        elif name == b"LIMIT":
+            options.limit = parse_integer(argv[first]), parse_integer(argv[first + 1])
+        elif name == b"STORE" and may_store:
+            options.store = argv[first]
+        elif name == b"BY":
+            options.by = _Pattern(argv[first])
+            if options.by.has_star:
+                _check_may_look_up(client, argv, name, argv[first])
             else:
-                _check_may_look_up(client, argv, b"BY", options.by)
-        elif name == b"GET" and left:
-            options.get.append(next(words)[1])
-            _check_may_look_up(client, argv, b"GET", options.get[-1])
+                options.is_sorted = False
+        elif name == b"GET":
+            options.get.append(_Pattern(argv[first]))
+            _check_may_look_up(client, argv, name, argv[first])
         else:
             raise CommandError(errors.SYNTAX)
     return options
@@ -108,45 +131,24 @@ def _c_string(text: bytes) -> bytes:
     return text.split(b"\x00", 1)[0]
 
 
-# Keys named after elements ------------------------------------------------------------------------------------------
-
-
-def _look_up(client: Session, pattern: bytes, element: bytes) -> bytes | None:
-    """Look up a pattern: ``#`` is the element, ``a*b`` a string key, ``a*b->c`` field c of a hash."""
-    if pattern == b"#":
-        return element
-    seen = _c_string(pattern)
-    star = seen.find(b"*")
-    if star < 0:
-        return None
-    arrow = seen.find(b"->", star + 1)
-    field: bytes | None = None
-    end = len(pattern)
-    if arrow >= 0 and arrow + 2 < len(seen):
-        field, end = pattern[arrow + 2 :], arrow
-    key = pattern[:star] + element + pattern[star + 1 : end]
-    value = client.db.lookup_for_read(key)
-    if field is None:
-        return to_bytes(value) if is_string(value) else None
-    if type(value) is ExpiringHash:
-        return read_fields(client.db, key, value, [field])[0]
-    return value.get(field) if type(value) is HashValue else None
+# Weights ----------------------------------------------------------------------------------------------------------
 
 
 def _score(text: bytes) -> float | None:
     """Parse a number as strtod does, with 0 for an empty text; None if it is invalid."""
+    if (whole := parse_int64(text)) is not None:
+        return float(whole)
     text = _c_string(text)
     if not text:
         return 0.0
     digits = text.lstrip(_SPACES)
     if digits == digits.rstrip(_SPACES) and b"_" not in digits:
+        is_hexadecimal = b"x" in digits or b"X" in digits
         try:
-            is_hexadecimal = re.match(_HEXADECIMAL, digits) is not None
             number = float.fromhex(digits.decode()) if is_hexadecimal else float(digits)
         except (ValueError, OverflowError):
             return None
-        is_infinite = number in (float("inf"), float("-inf"))
-        if is_infinite == (b"n" in digits.lower()) and not _is_underflow(number, digits, is_hexadecimal):
+        if math.isinf(number) == (b"n" in digits.lower()) and not _is_underflow(number, digits, is_hexadecimal):
             return number
     return None
 
@@ -180,9 +182,9 @@ def _sorted(client: Session, elements: list[bytes], options: _Options) -> list[b
     by, descending = options.by, options.descending
     start, stop = _limits(options, len(elements))
     if not options.alpha:
-        weights = elements if by is None else [_look_up(client, by, element) for element in elements]
         scored = []
-        for element, weight in zip(elements, weights, strict=True):
+        for element in elements:
+            weight = element if by is None else by.look_up(client.db, element)
             score = 0.0 if weight is None else _score(weight)
             if score is None:
                 raise CommandError(_NO_NUMBER)
@@ -194,7 +196,7 @@ def _sorted(client: Session, elements: list[bytes], options: _Options) -> list[b
     )
     if by is None:
         return sorted(elements, key=key, reverse=descending)[start:stop]
-    found = [_look_up(client, by, element) for element in elements]
+    found = [by.look_up(client.db, element) for element in elements]
     # Elements without a weight come first.
     keys = [() if weight is None else (key(weight),) for weight in found]
     if start == stop or (start, stop) == (0, len(elements)):
@@ -212,49 +214,54 @@ def _limits(options: _Options, size: int) -> tuple[int, int]:
     return start, size if count < 0 else min(start + count, size)
 
 
-def _select(client: Session, value: Any, options: _Options) -> list[bytes]:
-    """Return the selected elements in the requested order. Raises CommandError."""
+def _window(size: int, options: _Options) -> tuple[int, int]:
+    """Return the positions to read of a list or sorted set: all, or those that LIMIT selects if nothing is sorted."""
     if options.is_sorted:
-        return _sorted(client, list(value), options)
-    start, stop = _limits(options, len(value))
-    if type(value) is SetValue or not options.descending:
-        return list(value.slice(start, stop)) if type(value) is ListValue else list(value)[start:stop]
-    return list(value)[::-1][start:stop]
+        return 0, size
+    start, stop = _limits(options, size)
+    return (size - stop, size - start) if options.descending else (start, stop)
+
+
+def _read(client: Session, key: bytes, options: _Options) -> list[bytes]:
+    """Return all elements if they are to be sorted, otherwise the selected ones. Raises CommandError (WRONGTYPE)."""
+    db = client.db
+    kind = db.class_at(key)
+    if kind is SetValue:
+        if not options.is_sorted and (options.store is not None or client.is_script):
+            # Sets have no order. Sort them, so that replicas store the same list and scripts have the same effects.
+            options.is_sorted, options.alpha, options.by = True, True, None
+        members = db.set_to_read(key)
+        return members.members() if options.is_sorted else members.slice(*_limits(options, members.size()))
+    if kind is SortedSetValue:
+        if db.lookup_for_read(key) is None or (ordered := db.unpacked_value(key)) is None:
+            return []
+        ordered.expand()  # Redis converts the key.
+        found: list[bytes] = ordered.ranking.window(*_window(len(ordered), options))[0]
+    else:
+        elements = db.list_to_read(key)
+        found = elements.slice(*_window(elements.size(), options))
+    return found[::-1] if options.descending and not options.is_sorted else found
 
 
 def _sort(client: Session, argv: list[bytes], *, may_store: bool) -> bytes:
-    options = _parse_options(client, argv, may_store=may_store)
-    value = client.db.lookup_for_read(argv[1])
-    if value is None:
-        value = ListValue()
-    elif type(value) not in (ListValue, SetValue, SortedSetValue):
-        raise CommandError(errors.WRONGTYPE)
-    if type(value) is SortedSetValue and (stored := client.db.unpacked_value(argv[1])) is not None:
-        stored.expand()  # Redis converts the key, and ``value`` may be a copy of a packed set.
-    if not options.is_sorted and type(value) is SetValue and (options.store is not None or client.is_script):
-        # Sets have no order. Sort the elements, so that replicas store the same list and scripts have the same effects.
-        options.is_sorted, options.alpha, options.by = True, True, None
-    elements = _select(client, value, options)
-    if options.store is not None:
-        return _store(client, elements, options, options.store)
-    if not options.get:
-        return b"*%d\r\n%b" % (len(elements), b"".join(map(bulk, elements)))
-    bulk_or_null = client.encoder.bulk_or_null
-    parts = [bulk_or_null(_look_up(client, pattern, element)) for element in elements for pattern in options.get]
-    return b"*%d\r\n%b" % (len(parts), b"".join(parts))
-
-
-def _store(client: Session, elements: list[bytes], options: _Options, target: bytes) -> bytes:
-    db = client.db
+    db, options = client.db, _parse_options(client, argv, may_store=may_store)
+    elements = _read(client, argv[1], options)
+    if options.is_sorted:
+        elements = _sorted(client, elements, options)
     if options.get:
-        elements = [_look_up(client, pattern, element) or b"" for element in elements for pattern in options.get]
+        texts = [pattern.look_up(db, element) for element in elements for pattern in options.get]
+        if options.store is None:
+            return array([client.encoder.null if text is None else bulk(text) for text in texts])
+        elements = [text or b"" for text in texts]
+    if options.store is None:
+        return bulk_array(elements)
     if elements:
-        db.put(target, list_of(elements, client.server.settings))
-        db.keyspace.dirty += len(elements) - 1
-        db.notify("l", b"sortstore", target)
-    elif db.claim(target) is not None:
-        db.delete(target)
-        db.notify("g", b"del", target)
+        db.store(options.store, list_of(elements, client.server.settings))
+        db.changed(options.store, len(elements))
+        db.notify("l", b"sortstore", options.store)
+    elif db.claim(options.store) is not None:
+        db.delete(options.store)
+        db.notify("g", b"del", options.store)
     return integer(len(elements))
 
 

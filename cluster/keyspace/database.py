@@ -26,7 +26,7 @@ from cluster.keyspace.effects import FileOnly, Housekeeping
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.keyspace.hidden_slots import HiddenSlots
-from cluster.keyspace.packed import pack, unpack
+from cluster.keyspace.packed import class_of, pack, unpack
 from cluster.keyspace.reclaim import LAZY_EFFORT, RECLAIMER
 from cluster.keyspace.slot_sizes import measure
 from cluster.keyspace.streams import StreamValue, checked_stream
@@ -287,6 +287,10 @@ class Database:
 
     def vector_set_to_change(self, key: bytes) -> VectorSetValue | None:
         return checked_vector_set(self.claim(key))
+
+    def class_at(self, key: bytes) -> type:
+        """Return the class of a key's value, for a command that takes several types. Counts nothing, ignores expiry."""
+        return class_of(self.table.peek(key))
 
     def open(self, key: bytes, kind: int, may_change: bool) -> object:
         """Return the value for a Collection: True for a packed one of this kind, None for a missing key."""

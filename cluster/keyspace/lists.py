@@ -282,11 +282,6 @@ class ListValue:
 
     # By position ----------------------------------------------------------------------------------------------
 
-    def get(self, index: int) -> bytes | None:
-        """Return the element at ``index``, or None. A negative index counts from the right."""
-        found = self._locate(index)
-        return None if found is None else _unpack(found[0])[found[1]]
-
     def set(self, index: int, element: bytes) -> bool:
         """Replace the element at ``index``; return False if there is none. A negative index counts from the right."""
         found = self._locate(index)

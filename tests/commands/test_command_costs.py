@@ -171,6 +171,7 @@ _REQUESTS: list[tuple[Callable[[BenchClient, int], None], list[Request]]] = [
         [
             *_OF_ANY_VALUE,
             ("SCARD", "k"),
+            ("SORT", "k", "BY", "nosort", "DESC", "LIMIT", 2, 3),
             ("SISMEMBER", "k", "m5"),
             ("SMISMEMBER", "k", "m5", "x"),
             ("SRANDMEMBER", "k"),
@@ -192,6 +193,7 @@ _REQUESTS: list[tuple[Callable[[BenchClient, int], None], list[Request]]] = [
         [
             *_OF_ANY_VALUE,
             ("ZCARD", "k"),
+            ("SORT", "k", "BY", "nosort", "DESC", "LIMIT", 2, 3),
             ("ZSCORE", "k", "m5"),
             ("ZMSCORE", "k", "m5", "x"),
             ("ZRANK", "k", "m500"),
@@ -246,6 +248,7 @@ _REQUESTS: list[tuple[Callable[[BenchClient, int], None], list[Request]]] = [
         [
             *_OF_ANY_VALUE,
             ("LLEN", "k"),
+            ("SORT", "k", "BY", "nosort", "DESC", "LIMIT", 2, 3),
             ("LINDEX", "k", 0),
             ("LINDEX", "k", -1),
             ("LRANGE", "k", 0, 5),
@@ -328,7 +331,7 @@ _REQUESTS: list[tuple[Callable[[BenchClient, int], None], list[Request]]] = [
 
 _GROWS = {
     *("bitop", "dump", "hgetall", "hkeys", "hvals", "keys", "lcs", "lrem", "migrate", "restore", "sdiff", "sdiffstore"),
-    *("smembers", "sort", "sort_ro", "sunion", "sunionstore", "xgroup|destroy", "zdiff", "zdiffstore", "zunion"),
+    *("smembers", "sort_ro", "sunion", "sunionstore", "xgroup|destroy", "zdiff", "zdiffstore", "zunion"),
     "zunionstore",
 }
 _GROUPS = ["bitmap", "geo", "generic", "hash", "hyperloglog", "list", "set", "sorted-set", "stream", "string"]

@@ -7,6 +7,9 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.keyspace.lists import ListValue
+from cluster.keyspace.packed import MOST_SEARCHED
+from cluster.native.table import PackedValue
 from tests.support.sessions import BenchClient, ServerHarness
 from tests.support.still_time import StillTime
 from tests.support.wire import encode
@@ -127,3 +130,39 @@ def test_what_a_copy_becomes_is_its_own(client: BenchClient) -> None:
     client.pipeline(("COPY", "k", "c"), ("LSET", "c", "0", "x"), ("LSET", "c", "500", "x"), ("LSET", "c", "-1", "x"))
     assert client.ask("LRANGE", "k", "0", "-1") == encode(*(str(number) for number in range(1000)))
     assert client.ask("LPOS", "c", "x", "COUNT", "0") == b"*3\r\n:0\r\n:500\r\n:999\r\n"
+
+
+@pytest.mark.parametrize(
+    ("request_", "reply", "left"),
+    [
+        ("LTRIM k 1 -2", b"+OK", "1 a b"),
+        ("LREM k 2 a", b":2", "1 b a"),
+        ("LREM k -2 a", b":2", "a 1 b"),
+        ("LREM k 0 a", b":3", "1 b"),
+        ("LSET k -2 x", b"+OK", "a 1 a x a"),
+        ("LINSERT k AFTER 1 x", b":6", "a 1 x a b a"),
+        ("LINSERT k before a x", b":6", "x a 1 a b a"),
+        ("LMOVE k k RIGHT LEFT", b"$1 a", "a a 1 a b"),
+        ("RPOP k 2", b"*2 $1 a $1 b", "a 1 a"),
+        ("LINDEX k -4", b"$1 1", "a 1 a b a"),
+        ("LPOS k a RANK -2 COUNT 0 MAXLEN 4", b"*1 :2", "a 1 a b a"),
+    ],
+)
+def test_small_lists_stay_packed(
+    each_build: str, bench: ServerHarness, client: BenchClient, request_: str, reply: bytes, left: str
+) -> None:
+    client.ask("RPUSH", "k", "a", "1", "a", "b", "a")
+    assert client.ask(*request_.split()).split() == reply.split()
+    assert client.ask("LRANGE", "k", 0, -1) == encode(*left.split())
+    assert each_build != "C" or type(bench.server.keyspace.databases[0].table.peek(b"k")) is PackedValue
+
+
+def test_a_list_at_the_limit_of_packing_is_unpacked_once(bench: ServerHarness, client: BenchClient) -> None:
+    client.ask("RPUSH", "k", *range(MOST_SEARCHED))
+    client.pipeline(("MULTI",), ("LPUSH", "k", "x"), ("LTRIM", "k", 0, MOST_SEARCHED - 1), ("EXEC",))
+    assert type(bench.server.keyspace.databases[0].table.peek(b"k")) is ListValue
+
+
+def test_rotating_a_single_element_keeps_the_expiry_time(client: BenchClient) -> None:
+    client.pipeline(("RPUSH", "k", "a"), ("EXPIREAT", "k", 1 << 33), ("RPOPLPUSH", "k", "k"))
+    assert client.pipeline(("EXPIRETIME", "k"), ("LLEN", "k")) == b":%d\r\n:1\r\n" % (1 << 33)

@@ -39,7 +39,6 @@ _steps = st.lists(
         st.tuples(st.just("pop_many_left"), st.integers(1, 400)),
         st.tuples(st.just("pop_many_right"), st.integers(1, 400)),
         st.tuples(st.just("set"), _places, _elements),
-        st.tuples(st.just("get"), _places),
         st.tuples(st.just("slice"), st.integers(0, 900), st.integers(0, 900)),
         st.tuples(st.just("trim"), st.integers(0, 300), st.integers(0, 900)),
         st.tuples(st.just("insert"), st.integers(0, 900), _elements),
@@ -93,8 +92,6 @@ def expect(model: list[bytes], step: tuple[Any, ...]) -> Any:
                 return False
             model[index] = element
             return True
-        case ("get", index):
-            return model[index] if -len(model) <= index < len(model) else None
         case ("slice", start, stop):
             return model[start:stop]
         case ("trim", start, stop):
@@ -171,7 +168,7 @@ def test_memory_is_judged_by_samples() -> None:
 def test_bulky_elements_are_kept_as_they_are() -> None:
     bulky = [bytes(10_000) + b"%d" % number for number in range(1000)]
     value = ListValue.of(bulky)
-    assert value.get(500) is bulky[500]
+    assert value.slice(500, 501)[0] is bulky[500]
     assert sys.getrefcount(bulky[500]) > 2
 
 

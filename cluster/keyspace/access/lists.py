@@ -21,7 +21,7 @@ _KIND: Final[int] = LIST
 
 @final
 class List(Collection):
-    """A list; see collection.py. A negative index counts from the right. ``stop`` is exclusive, and never negative."""
+    """A list; see collection.py. Indexes are not negative, and ``stop`` is exclusive."""
 
     def __init__(self, db: Database, key: bytes, may_change: bool) -> None:
         """Look the key up. Raises CommandError (WRONGTYPE)."""
@@ -41,13 +41,6 @@ class List(Collection):
             count: int = self.db.table.size(self.key, _KIND)
             return count
         return 0 if self._value is None else len(self._value)
-
-    def get(self, index: int) -> bytes | None:
-        """Return the element at an index, or None."""
-        if not self._is_packed:
-            return None if self._value is None else self._value.get(index)
-        found: list[bytes] = self.db.table.entries(self.key, _KIND, index, index)
-        return found[0] if found else None
 
     def slice(self, start: int, stop: int) -> list[bytes]:
         """Return the elements from ``start`` up to ``stop``."""
@@ -97,7 +90,7 @@ class List(Collection):
         return len(value)
 
     def insert(self, index: int, element: bytes, replaces: bool = False) -> None:
-        """Insert an element so that it gets this index, or replace the element there. The index is not negative."""
+        """Insert an element so that it gets this index, or replace the element there."""
         settings = self.db.keyspace.settings
         if self._is_packed and (
             self.db.table.insert(self.key, _KIND, element, index, replaces, settings.list_max_listpack_size) is None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, final
 
 from cluster import errors
@@ -53,6 +54,10 @@ class Set(Collection):
             members: list[bytes] = self.db.table.entries(self.key, _KIND, 0, -1)
             return members
         return [] if self._value is None else list(self._value)
+
+    def slice(self, start: int, stop: int) -> list[bytes]:
+        """Return a part of :meth:`members`, without listing the members behind it."""
+        return self.members()[start:stop] if self._value is None else list(islice(self._value, start, stop))
 
     def draw(self, rng: random.Random) -> bytes | None:
         """Return a random member, or None."""
