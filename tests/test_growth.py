@@ -17,8 +17,7 @@ from cluster.keyspace.glob import matches
 from cluster.node.config.rewrite import ConfText
 from cluster.persistence.dump_payload import restore
 from cluster.persistence.rdb_format import RdbType, encode_length
-from cluster.resp.fast_parser import FastParser
-from cluster.resp.parser import ParserLimits
+from cluster.resp.parser import FastParser, ParserLimits
 from cluster.sessions.key_positions import key_positions_or_none
 from cluster.sessions.registry import read_records
 from cluster.settings import Settings

@@ -11,8 +11,8 @@ Invariants  This module is the reference: the C returns the same for the same ar
             The scanner never disagrees with the exact parser: that parser returns the same arguments for the same
             bytes. The scanner stops before the first request that is incomplete, large or unusual (a sign, a leading
             zero, another line end, inline).
-            An argument that equals the one at the same place in the request before is the same object. A pipeline often
-            repeats a command, a key or a field: callers can compare identities, and Python computes its hash once.
+            In C, an argument that equals the one at the same place in the request before is the same object. A pipeline
+            often repeats a command, a key or a field, and Python then computes its hash once.
 Source      networking.c (processMultibulkBuffer), crc16.c.
 """
 
@@ -30,7 +30,8 @@ if TYPE_CHECKING:
 
 IS_COMPILED: Final = not __file__.endswith(".py")
 """True in the compiled build, where the extension takes this module's place."""
-_COUNT_MAX: Final = 1024
+_COUNTS: Final = {b"*%d" % count: count for count in range(1, 1025)}
+_SIZES: Final = {b"$%d" % size: size for size in range(1024)}
 _LENGTH_MAX: Final = 32 * 1024 - 1
 """The length of the longest argument that ``scan`` accepts: one less than BIG_BULK_BYTES of parser.py."""
 _BULK_HEADS: Final = tuple(b"$%d\r\n" % n for n in range(1024))
@@ -41,28 +42,37 @@ def scan(data: bytes, requests: list[list[bytes]], ends: list[int] | None = None
 
     If ``ends`` is a list, it gets the position behind each request.
     """
-    taken = 0
-    previous: list[bytes] = []
-    while True:
-        count, at = _read_header(data, taken, b"*", _COUNT_MAX)
-        if count < 1:
-            return taken
-        arguments: list[bytes] = []
-        for place in range(count):
-            length, at = _read_header(data, at, b"$", _LENGTH_MAX)
-            end = at + length
-            if length < 0 or data[end : end + 2] != b"\r\n":
+    lines = data.split(b"\r\n")
+    last = len(lines) - 1  # No line end follows this piece.
+    line = taken = 0
+    while count := _COUNTS.get(lines[line]):
+        position = taken + len(lines[line]) + 2
+        arguments = []
+        for _ in range(count):
+            line += 2
+            if line >= last:
                 return taken
-            argument = data[at:end]
-            if place < len(previous) and previous[place] == argument:
-                argument = previous[place]
+            header, argument = lines[line - 1], lines[line]
+            position += len(header) + 2
+            if _SIZES.get(header) != len(argument):  # The argument is long, or has line ends in it.
+                size = _size_of(header)
+                argument = data[position : position + size]
+                if size < 0 or not data.startswith(b"\r\n", position + size):
+                    return taken
+                line += argument.count(b"\r\n")
+            position += len(argument) + 2
             arguments.append(argument)
-            at = end + 2
         requests.append(arguments)
+        line, taken = line + 1, position
         if ends is not None:
-            ends.append(at)
-        taken = at
-        previous = arguments
+            ends.append(taken)
+    return taken
+
+
+def _size_of(header: bytes) -> int:
+    """Return the size in a header such as ``$5``; -1 if the header is not usual."""
+    size = int(header[1:]) if len(header) < 8 and header[1:].isdigit() else -1
+    return size if size <= _LENGTH_MAX and header == b"$%d" % size else -1
 
 
 def share_names(names: list[bytes]) -> None:
@@ -70,16 +80,6 @@ def share_names(names: list[bytes]) -> None:
 
     Only the compiled build does it, and not for all names.
     """
-
-
-def _read_header(data: bytes, at: int, kind: bytes, most: int) -> tuple[int, int]:
-    """Return the number in a header such as ``$5``, and the position behind it; -1 if the header is not usual."""
-    end = data.find(b"\r\n", at, at + 8)
-    digits = data[at + 1 : end]
-    if end < 0 or data[at : at + 1] != kind or not digits.isdigit() or (digits[0] == 48 and len(digits) > 1):
-        return -1, at
-    number = int(digits)
-    return (number if number <= most else -1), end + 2
 
 
 def bulk(value: bytes | bytearray) -> bytes:

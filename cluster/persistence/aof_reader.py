@@ -17,7 +17,10 @@ from typing import BinaryIO, Final
 
 from cluster.errors import AofError
 from cluster.keyspace.strings import atoll
-from cluster.resp.bulk_reader import Batch, read_canonical
+from cluster.native.kernel import scan
+
+Batch = list[tuple[list[bytes], int]]
+"""Commands, each with the position behind it."""
 
 WINDOW_BYTES: Final = 256 * 1024
 LINE_BYTES_MAX: Final = 1023
@@ -126,10 +129,10 @@ class AofReader:
     def _read_ahead(self) -> Batch:
         """Return the commands in their usual spelling that come next in the window."""
         start = self._position
-        ahead = read_canonical(self._buffer[start : start + WINDOW_BYTES], start + self._base)
-        if ahead:
-            self._position = ahead[-1][1] - self._base
-        return ahead
+        commands: list[list[bytes]] = []
+        ends: list[int] = []
+        self._position += scan(self._buffer[start : start + WINDOW_BYTES], commands, ends)
+        return [(command, self._base + start + end) for command, end in zip(commands, ends, strict=True)]
 
     # Step by step -----------------------------------------------------------------------------------------------
 

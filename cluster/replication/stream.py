@@ -13,7 +13,7 @@ Source      Redis 7.0 networking.c (processMultibulkBuffer, processInlineBuffer,
 
 from __future__ import annotations
 
-from cluster.resp.bulk_reader import read_lists
+from cluster.native.kernel import scan
 
 WORDS_MAX = 0x7FFFFFFF
 BULK_MAX_BYTES = (1 << 32) - 1
@@ -132,7 +132,8 @@ class StreamParser:
     def _read_window(self) -> None:
         """Read all commands in their usual spelling from the next window. If there is none, pause this method."""
         start = self._position
-        self.ahead, self._ends = read_lists(self._buffer[start : start + _WINDOW_BYTES])
+        self.ahead, self._ends = [], []
+        scan(self._buffer[start : start + _WINDOW_BYTES], self.ahead, self._ends)
         self._ends_base = start + self._base
         self.next_ahead = 0
         if self.ahead:

@@ -1,5 +1,9 @@
-"""The exact, incremental request parser. It defines which bytes are a valid request.
+"""The incremental request parser.
 
+Role        :class:`RequestParser` defines which bytes are a valid request. :class:`FastParser` leaves requests in their
+            usual spelling to the kernel's ``scan``, which returns the same arguments for them.
+Decision    hiredis does not parse requests. It accepts some that Redis refuses, and a client could make it allocate
+            unlimited memory.
 Invariants  The requests and the error do not depend on how the stream is divided into chunks. No input raises an
             exception.
             A header alone never allocates memory: an incomplete bulk string takes only as much as has arrived.
@@ -23,6 +27,7 @@ from io import BytesIO
 from typing import Final
 
 from cluster.errors import ProtocolError
+from cluster.native import kernel
 
 MAX_LINE_BYTES: Final = 64 * 1024  # The limit for an unfinished header or inline line (PROTO_INLINE_MAX_SIZE).
 BIG_BULK_BYTES: Final = 32 * 1024  # From this size on, a bulk string has its own buffer (PROTO_MBULK_BIG_ARG).
@@ -31,13 +36,13 @@ UNAUTHENTICATED_MAX_ARGUMENTS: Final = 10
 UNAUTHENTICATED_MAX_BULK_BYTES: Final = 16 * 1024
 
 # The usual spellings of headers, which are looked up and not parsed.
-BULK_HEADERS: Final = [b"$%d" % size for size in range(2048)]
-BULK_SIZES: Final = {header: size for size, header in enumerate(BULK_HEADERS)}
+BULK_SIZES: Final = {b"$%d" % size: size for size in range(2048)}
 ARGUMENT_COUNTS: Final = {b"*%d" % count: count for count in range(1, 1025)}
 
 _ASTERISK: Final = ord("*")
 _DOLLAR: Final = ord("$")
 _EMPTY_LINES_BYTES: Final = 256
+_scan: Final = kernel.scan
 
 # Error text for the client → its name in the log, where the two differ.
 _LOG_REASONS: Final = {
@@ -374,6 +379,46 @@ class RequestParser:
 
 
 _LINE_ENDS_TO_SPACES: Final = bytes.maketrans(b"\r\n", b"  ")
+
+
+class FastParser(RequestParser):
+    """A faster RequestParser with the same results."""
+
+    __slots__ = ()
+
+    def feed(self, data: bytes) -> list[list[bytes]]:
+        """Take ``data`` and return all requests that are complete now."""
+        if self.pending or not self.authenticated:
+            return self._feed_behind(data)
+        requests: list[list[bytes]] = []
+        taken: int = _scan(data, requests)
+        self.is_exact = taken == len(data) > 0
+        if taken < len(data) and data[taken] != _ASTERISK:
+            taken += _scan_single_words(data[taken:], requests)
+        if taken < len(data):
+            requests += RequestParser.feed(self, data[taken:])  # The request is incomplete or unusual.
+        return requests
+
+    def _feed_behind(self, data: bytes) -> list[list[bytes]]:
+        """Complete the pending request, then parse the rest like a new chunk."""
+        requests: list[list[bytes]] = []
+        if (request := self.next(data)) is not None:
+            rest = self._take_unread()
+            self.pending = False
+            requests = [request, *(self.feed(rest) if self.authenticated else RequestParser.feed(self, rest))]
+        self.is_exact = False
+        return requests
+
+
+def _scan_single_words(data: bytes, requests: list[list[bytes]]) -> int:
+    """Append the inline requests of one plain word at the start, such as a health check's PING; return their size."""
+    taken = 0
+    for line in data.split(b"\r\n")[:-1]:
+        if not line.isalnum() or len(line) >= MAX_LINE_BYTES:
+            break
+        requests.append([line])
+        taken += len(line) + 2
+    return taken
 
 
 def parse_length(text: bytes) -> int | None:

@@ -13,8 +13,7 @@ from cluster.errors import BusError
 from cluster.gossip import messages as bus
 from cluster.gossip import wire
 from cluster.gossip.state import NodeFlags
-from cluster.resp.fast_parser import FastParser
-from cluster.resp.parser import BIG_BULK_BYTES, ParserLimits, RequestParser
+from cluster.resp.parser import BIG_BULK_BYTES, FastParser, ParserLimits, RequestParser
 from cluster.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
 from tests.fuzz.target import MANY, Target, halves
 
@@ -46,10 +45,6 @@ def resp_target() -> Target:
         assert outcome(FastParser(limits, authenticated), (data,)) == expected
         cut = halves(data, key >> 3)
         assert outcome((RequestParser if key & 8 else FastParser)(limits, authenticated), cut) == expected
-        if authenticated and data:
-            scanning = FastParser(limits)
-            requests = scanning.feed_by_scanning(data)
-            assert (requests, scanning.error.message if scanning.error else None) == expected
 
     samples = (
         b"*1\r\n$4\r\nPING\r\n",

@@ -15,8 +15,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.resp.fast_parser import FastParser
-from cluster.resp.parser import ParserLimits
+from cluster.resp.parser import FastParser, ParserLimits
 from tests.support.servers import OurNode, RealRedis, Server
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, encode

@@ -38,6 +38,8 @@ def scanned(module: ModuleType, data: bytes) -> tuple[int, list[list[bytes]], li
 @given(streams | pipelines.map(lambda pipeline: b"".join(map(bulk_array, pipeline))))
 @example(b"*1\r\n$4\r\nPING\r\n*1\r\n$0\r\n\r\n*1\r\n$1\r\na\n\r")
 @example(b"*1\r\n$00\r\n\r\n")
+@example(bulk_array([b"\r\n", b"\n\r", b"a\r\n$1\r\nb\r", b"x" * 32767]) * 2 + bulk_array([b"x" * 32768]))
+@example(b"*1\r\n$-1\r\n\r\n")
 @example(b"*01\r\n$1\r\na\r\n")
 @example(b"*1\r\n$1\r\na\r")
 @example(b"*1\r\n$1\r\na")
@@ -46,16 +48,15 @@ def scanned(module: ModuleType, data: bytes) -> tuple[int, list[list[bytes]], li
 @example(b"*1025\r\n" + b"$0\r\n\r\n" * 1025)
 @example(b"*1\r\n$99999999999999999999999\r\n")
 def test_scan(compiled: ModuleType, data: bytes) -> None:
-    assert scanned(compiled, data) == scanned(kernel, data)
+    assert scanned(compiled, data)[:3] == scanned(kernel, data)[:3]
 
 
 def test_a_repeated_argument_is_one_object(compiled: ModuleType) -> None:
     pipeline = [[b"HSET", b"key:1", b"name", b"x"], [b"HSET", b"key:2", b"name", b"y"], [b"GET", b"key:2"]]
-    for module in (compiled, kernel):
-        _taken, requests, _ends, shared = scanned(module, b"".join(map(bulk_array, pipeline)))
+    _taken, requests, _ends, shared = scanned(compiled, b"".join(map(bulk_array, pipeline)))
 
-        assert requests == pipeline
-        assert shared == [[True, False, True, False], [False, True]]
+    assert requests == pipeline
+    assert shared == [[True, False, True, False], [False, True]]
 
 
 @given(st.lists(values | st.sampled_from((b"x" * 9, b"x" * 10, b"x" * 1023, b"x" * 1024)), max_size=20))

@@ -9,8 +9,7 @@ from collections.abc import Callable, Iterator
 import attrs
 import pytest
 
-from cluster.resp.fast_parser import FastParser
-from cluster.resp.parser import MAX_LINE_BYTES, ParserLimits, RequestParser, parse_length, split_inline
+from cluster.resp.parser import MAX_LINE_BYTES, FastParser, ParserLimits, RequestParser, parse_length, split_inline
 from tests.support.costs import allocated_bytes, counted_calls
 
 PARSERS = [RequestParser, FastParser]

@@ -3,27 +3,16 @@
 from __future__ import annotations
 
 import itertools
+from itertools import pairwise
 
 from hypothesis import example, given
 from hypothesis import strategies as st
 
 from cluster.native.kernel import scan
 from cluster.resp.encode import bulk_array
-from cluster.resp.fast_parser import FastParser
-from cluster.resp.parser import ParserLimits, RequestParser, split_inline
+from cluster.resp.parser import FastParser, ParserLimits, RequestParser, split_inline
 
 LIMITS = ParserLimits()
-
-
-class ScanningParser(FastParser):
-    """The FastParser with the behaviour of the compiled build."""
-
-    __slots__ = ()
-
-    def feed(self, data: bytes) -> list[list[bytes]]:
-        if self.pending or not self.authenticated:
-            return self._feed_behind(data)
-        return self.feed_by_scanning(data)
 
 
 Outcome = tuple[list[list[bytes]], bytes | None]
@@ -85,11 +74,10 @@ def next_all(parser: RequestParser, chunks: list[bytes], authenticated: bool = T
 def test_neither_the_cut_nor_the_parser_makes_a_difference(chunks: list[bytes], authenticated: bool) -> None:
     expected = feed_all(RequestParser(LIMITS), [b"".join(chunks)], authenticated)
 
-    for make in (RequestParser, FastParser, ScanningParser):
+    for make in (RequestParser, FastParser):
         assert feed_all(make(LIMITS), chunks, authenticated) == expected
         assert next_all(make(LIMITS), chunks, authenticated) == expected
     assert feed_all(FastParser(LIMITS), [b"".join(chunks)], authenticated) == expected
-    assert feed_all(ScanningParser(LIMITS), [b"".join(chunks)], authenticated) == expected
 
 
 @given(streams)
@@ -98,10 +86,12 @@ def test_neither_the_cut_nor_the_parser_makes_a_difference(chunks: list[bytes], 
 @example(b"*01\r\n$1\r\na\r\n")
 def test_the_scanner_takes_what_the_exact_parser_takes(stream: bytes) -> None:
     requests: list[list[bytes]] = []
-    taken = scan(stream, requests)
+    ends: list[int] = []
+    taken = scan(stream, requests, ends)
     exact = RequestParser(LIMITS)
 
-    assert exact.feed(stream[:taken]) == requests
+    assert [exact.feed(stream[start:end]) for start, end in pairwise([0, *ends])] == [[each] for each in requests]
+    assert taken == max(ends, default=0)
     assert not exact.pending and exact.error is None
 
 
@@ -120,7 +110,7 @@ def test_byte_by_byte(stream: bytes, authenticated: bool) -> None:
     stream = stream[:3000]
     expected = feed_all(RequestParser(LIMITS), [stream], authenticated)
 
-    for make in (RequestParser, FastParser, ScanningParser):
+    for make in (RequestParser, FastParser):
         assert feed_all(make(LIMITS), [bytes([byte]) for byte in stream], authenticated) == expected
 
 
@@ -129,7 +119,7 @@ def test_a_pipeline_comes_out_as_it_went_in(data: st.DataObject) -> None:
     pipeline = data.draw(pipelines)
     chunks = data.draw(cut(st.just(b"".join(map(bulk_array, pipeline)))))
 
-    for make in (RequestParser, FastParser, ScanningParser):
+    for make in (RequestParser, FastParser):
         parser = make(LIMITS)
         assert feed_all(parser, chunks) == (pipeline, None)
         assert not parser.pending
@@ -143,13 +133,12 @@ def test_garbage_behind_a_pipeline_takes_nothing_back(pipeline: list[list[bytes]
 
     assert expected[0][: len(pipeline)] == pipeline
     assert feed_all(FastParser(LIMITS), [data]) == expected
-    assert feed_all(ScanningParser(LIMITS), [data]) == expected
 
 
 @given(cut(streams), st.data())
 def test_held_bytes_are_counted(chunks: list[bytes], data: st.DataObject) -> None:
     """No byte is lost: each is in a returned request, in an empty request, or in the buffer."""
-    parser = data.draw(st.sampled_from([RequestParser, FastParser, ScanningParser]))(LIMITS)
+    parser = data.draw(st.sampled_from([RequestParser, FastParser]))(LIMITS)
     for chunk in chunks:
         before, failed = parser.buffered_bytes, parser.error is not None
         parser.receive(chunk)
@@ -220,19 +209,17 @@ def test_words_are_what_a_byte_by_byte_reading_finds(line: bytes) -> None:
 @given(cut(streams) | cut(pipelines.map(lambda pipeline: b"".join(map(bulk_array, pipeline)))))
 @example([b"*1\r\n$4\r\nPING\r\n", b"PING\r\n", b"*01\r\n$1\r\na\r\n"])
 def test_an_exact_chunk_is_the_encoding_of_its_requests(chunks: list[bytes]) -> None:
-    for make in (FastParser, ScanningParser):
-        parser = make(LIMITS)
-        for chunk in chunks:
-            requests = parser.feed(chunk)
-            assert not parser.is_exact or b"".join(map(bulk_array, requests)) == chunk
+    parser = FastParser(LIMITS)
+    for chunk in chunks:
+        requests = parser.feed(chunk)
+        assert not parser.is_exact or b"".join(map(bulk_array, requests)) == chunk
 
 
 def test_usual_requests_are_exact() -> None:
     for request in ([b"PING"], [b"GET", b"key"], [b"SET", b"key", b""], [b"MSET", b"a", b"1", b"b", b"2"]):
-        for make in (FastParser, ScanningParser):
-            parser = make(LIMITS)
-            for count in (1, 16):
-                parser.feed(bulk_array(request) * count)
-                assert parser.is_exact
-            parser.feed(bulk_array(request) + b"*1")
-            assert not parser.is_exact
+        parser = FastParser(LIMITS)
+        for count in (1, 16):
+            parser.feed(bulk_array(request) * count)
+            assert parser.is_exact
+        parser.feed(bulk_array(request) + b"*1")
+        assert not parser.is_exact

@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.node.tls.socket import TlsSocket
 from cluster.node.tls.stream import TlsStream
-from cluster.resp.fast_parser import FastParser
-from cluster.resp.parser import ParserLimits
+from cluster.resp.parser import FastParser, ParserLimits
 from cluster.sessions.session import Session
 
 if TYPE_CHECKING:
