@@ -30,8 +30,12 @@ help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 six-node: | $(BIN)/python  ## start a cluster of six nodes on this machine and show what to try next
-	@if .ci/can-compile $(BIN)/python && $(MAKE) --no-print-directory compiled; then \
-		export PYTHONPATH="$(CURDIR)/$(COMPILED)"; \
+	@if .ci/can-compile $(BIN)/python; then \
+		if $(MAKE) --no-print-directory $(if $(filter-out 0,$(HASHSLOT_COMPILE)),,--question) compiled; then \
+			export PYTHONPATH="$(CURDIR)/$(COMPILED)"; \
+		else \
+			echo "Using the plain build. For the faster compiled build: make compiled six-node-stop six-node" >&2; \
+		fi; \
 	fi; \
 	$(MAKE) --silent --no-print-directory $(VENV)/.runtime && \
 	$(BIN)/python examples/six-node/six_node.py start
