@@ -462,6 +462,14 @@ class Database:
         if at_ms is not None:
             self.set_expiry(key, at_ms)
 
+    def load_all(self, keys: list[tuple[bytes, Value, int | None]], replaces: bool) -> bytes | None:
+        """Do the same for several keys. Unless ``replaces``, stop at a key that exists, and return that key."""
+        for key, value, at_ms in keys:
+            if not replaces and key in self.table:
+                return key
+            self.load(key, value, at_ms)
+        return None
+
     def delete(self, key: bytes, *, lazily: bool = False) -> bool:
         """Remove a key and signal the change; return False if there is none. Look expired keys up before the call."""
         if not (self.unlink(key) if lazily else self.remove(key)):

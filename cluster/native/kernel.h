@@ -30,7 +30,7 @@ extern Function encode_listpack;
 extern FastFunction list_bounds;
 extern Function list_node;
 /* rdb_strings.c, rdb_writing.c, rdb_reading.c */
-extern FastFunction encode_strings, encode_members, encode_entries, read_keys;
+extern FastFunction encode_strings, encode_members, encode_entries, read_keys, crc64;
 /* aof_commands.c */
 extern FastFunction encode_commands;
 /* packed.c */

@@ -22,8 +22,10 @@ import marshal
 import math
 import os
 from binascii import crc_hqx
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
+
+import crcmod
 
 if TYPE_CHECKING:
     from cluster.system import Epoll
@@ -35,6 +37,8 @@ _SIZES: Final = {b"$%d" % size: size for size in range(1024)}
 _LENGTH_MAX: Final = 32 * 1024 - 1
 """The length of the longest argument that ``scan`` accepts: one less than BIG_BULK_BYTES of parser.py."""
 _BULK_HEADS: Final = tuple(b"$%d\r\n" % n for n in range(1024))
+crc64: Final[Callable[[bytes | bytearray | memoryview, int], int]] = crcmod.mkCrcFun(0x1AD93D23594C935A9, initCrc=0)
+"""``crc64(data, crc_so_far)`` returns the checksum of RDB files; see persistence/crc64.py."""
 
 
 def scan(data: bytes, requests: list[list[bytes]], ends: list[int] | None = None) -> int:

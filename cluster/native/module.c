@@ -53,6 +53,7 @@ static PyMethodDef functions[] = {
     ONE(list_node),
     SEVERAL(read_entries),
     SEVERAL(read_keys),
+    SEVERAL(crc64),
     SEVERAL(pack_entries),
     ONE(unpack_entries),
     ONE(id_text),

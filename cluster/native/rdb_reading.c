@@ -6,8 +6,39 @@ PyObject *integer_text(int64_t number)
 {
     if (number >= 0 && number < SHARED_NUMBERS && shared_numbers[number] != NULL)
         return Py_NewRef(shared_numbers[number]);
-    char text[INT64_TEXT_MAX_BYTES + 2];
-    return new_text(text, snprintf(text, sizeof text, "%lld", (long long)number));
+    uint8_t text[INT64_TEXT_MAX_BYTES + 1] = "-";
+    size_t sign = number < 0, digits = put_digits(text + sign, sign ? 0 - (uint64_t)number : (uint64_t)number);
+    return new_text((char *)text, (Py_ssize_t)(sign + digits));
+}
+
+/* The checksum takes eight bytes a step. `steps[n][byte]` is the checksum of a byte with n zeros behind it. */
+PyObject *crc64(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
+{
+    static uint64_t steps[8][256];
+    if (!steps[0][1])
+        for (int byte = 0; byte < 256; byte++) {
+            uint64_t crc = (uint64_t)byte;
+            for (int bit = 0; bit < 64; bit++)
+                steps[bit / 8][byte] = crc = crc >> 1 ^ (crc & 1 ? 0x95AC9329AC4BC9B5 : 0); /* reflected polynomial */
+        }
+    if (count != 2)
+        return PyErr_Format(PyExc_TypeError, "crc64(data: bytes, crc: int)");
+    Py_buffer data;
+    uint64_t crc = PyLong_AsUnsignedLongLongMask(arguments[1]);
+    if (PyErr_Occurred() || PyObject_GetBuffer(arguments[0], &data, PyBUF_SIMPLE) < 0)
+        return NULL;
+    const uint8_t *at = data.buf, *last = at + data.len;
+    for (; last - at >= 8; at += 8) {
+        uint64_t next = 0;
+#pragma GCC unroll 8
+        for (int place = 0; place < 8; place++)
+            next ^= steps[7 - place][(uint8_t)(crc >> 8 * place) ^ at[place]];
+        crc = next;
+    }
+    while (at < last)
+        crc = crc >> 8 ^ steps[0][(uint8_t)crc ^ *at++];
+    PyBuffer_Release(&data);
+    return PyLong_FromUnsignedLongLong(crc);
 }
 
 int read_length(Input *in, uint64_t *length)
@@ -176,6 +207,7 @@ static PyObject *read_packed(Input *in, int content, const Limits *limits)
         (result = PyBytes_FromStringAndSize(NULL, (Py_ssize_t)(head_size + size)))) {
         memcpy(PyBytes_AS_STRING(result), head, head_size);
         memcpy(PyBytes_AS_STRING(result) + head_size, start, size);
+        Py_SETREF(result, packed_value((uint8_t *)PyBytes_AS_STRING(result), head_size + size));
     }
     Py_XDECREF(blob);
     return result;
@@ -206,7 +238,7 @@ static PyObject *read_set_listpack(Input *in, const Limits *limits)
     return result;
 }
 
-/* Read one key as (key, value, expiry or None, whether the value is packed). Return NULL if it needs another reader. */
+/* Read one key as (key, value, expiry or None). Return NULL if it needs another reader. */
 static PyObject *read_key(Input *in, const Limits *limits)
 {
     PyObject *key = NULL, *value = NULL, *entry = NULL;
@@ -223,8 +255,8 @@ static PyObject *read_key(Input *in, const Limits *limits)
         (value = !is_packed             ? read_string(in)
                  : code == SET_LISTPACK ? read_set_listpack(in, limits)
                                         : read_packed(in, content, limits)))
-        entry = expire_ms == UINT64_MAX ? Py_BuildValue("(OOOi)", key, value, Py_None, is_packed)
-                                        : Py_BuildValue("(OOLi)", key, value, (long long)expire_ms, is_packed);
+        entry = expire_ms == UINT64_MAX ? PyTuple_Pack(3, key, value, Py_None)
+                                        : Py_BuildValue("(OOL)", key, value, (long long)expire_ms);
     Py_XDECREF(key);
     Py_XDECREF(value);
     return entry;

@@ -170,6 +170,19 @@ enum { CODE_MASK = 0x1F, IS_LISTPACK = 0x20, HAS_LONG_TEXTS = 0x40, IS_COMPACT =
 
 #define INT64_TEXT_MAX_BYTES 20
 
+/* Write the digits of a number, which is faster than snprintf; return how many they are. */
+static inline size_t put_digits(uint8_t *to, uint64_t number)
+{
+    uint8_t digits[INT64_TEXT_MAX_BYTES];
+    size_t count = 0, size = 0;
+    do
+        digits[count++] = (uint8_t)('0' + number % 10);
+    while (number /= 10);
+    while (count)
+        to[size++] = digits[--count];
+    return size;
+}
+
 /* Read a text that is exactly how an integer of 64 bits is printed. Return 0 for all other texts, such as "007". */
 static inline int parse_integer(const uint8_t *text, size_t size, int64_t *number)
 {

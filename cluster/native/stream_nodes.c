@@ -75,18 +75,6 @@ static int compare(Id one, Id other)
     return one.sequence < other.sequence ? -1 : one.sequence > other.sequence;
 }
 
-static size_t put_digits(uint8_t *to, uint64_t number)
-{
-    uint8_t digits[DIGITS_MAX];
-    size_t count = 0, size = 0;
-    do
-        digits[count++] = (uint8_t)('0' + number % 10);
-    while (number /= 10);
-    while (count)
-        to[size++] = digits[--count];
-    return size;
-}
-
 static size_t put_id(uint8_t *to, Id id)
 {
     size_t size = put_digits(to, id.milliseconds);

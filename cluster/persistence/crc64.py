@@ -1,8 +1,8 @@
 """CRC64 (Jones), the checksum at the end of RDB files and of DUMP payloads.
 
 Role        Reflected, initial value 0, no final xor; ``b"123456789"`` gives 0xe9c6d914c4b8d9ca. Redis: crc64.c.
-Libraries   ``anycrc`` if it is installed, otherwise crcmod. Without a C compiler, crcmod is installed as slow Python
-            without a warning. The node logs this at its start, see ``EXTENSION_MISSING``.
+Libraries   ``anycrc`` if it is installed, otherwise the kernel, which is crcmod in the plain build. Without a C
+            compiler, crcmod is installed as slow Python. The node logs this at its start, see ``EXTENSION_MISSING``.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable
 from typing import Any, Final
 
-import crcmod
+from cluster.native import kernel
 
 try:
     import anycrc
@@ -23,20 +23,19 @@ Bytes = bytes | bytearray | memoryview
 CrcFunction = Callable[[Bytes, int], int]
 """A function ``function(data, crc_so_far) -> crc``. The first call gets 0."""
 
-POLYNOMIAL: Final = 0x1AD93D23594C935A9
 _SMALL_BYTES: Final = 65536
 
 # The package hides its submodule ``crcmod.crcmod``, so it must be looked up in sys.modules.
-EXTENSION_MISSING: Final = not getattr(sys.modules.get("crcmod.crcmod"), "_usingExtension", False)
-"""True if crcmod runs as pure Python, which is about 35 times slower."""
+EXTENSION_MISSING: Final = not getattr(sys.modules.get("crcmod.crcmod"), "_usingExtension", True)
+"""True if crcmod is in use and runs as pure Python, which is about 35 times slower."""
 
-short_crc64: CrcFunction = crcmod.mkCrcFun(POLYNOMIAL, initCrc=0, rev=True, xorOut=0)
+short_crc64: CrcFunction = kernel.crc64
 """The function with the least overhead, for a few hundred bytes."""
 
 
 @functools.cache
 def bulk_crc64() -> CrcFunction:
-    """Return the fastest function for whole files: anycrc if it is installed, else crcmod."""
+    """Return the fastest function for whole files: anycrc if it is installed, else the kernel's."""
     if anycrc is None:
         return short_crc64
     model: Any = anycrc.Model("CRC64-REDIS")

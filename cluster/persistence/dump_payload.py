@@ -104,12 +104,14 @@ def restore(
     called with the description of each repair.
     """
     verify(payload, check_crc=check_crc)
-    cursor = Cursor(payload[:-FOOTER_BYTES], 0, 0, accepts_damage)
+    cursor = Cursor(payload, 0, 0, accepts_damage)
     try:
         code = cursor.byte()
         if not is_value_type(code, version_of(payload)):
             raise RdbError(BAD_DATA_FORMAT)
         value = read_value(code, cursor, settings)
+        if cursor.position > len(payload) - FOOTER_BYTES:  # Cutting the footer off would copy the payload.
+            raise ShortRead(cursor.position - len(payload) + FOOTER_BYTES)
     except (RdbError, ShortRead, EmptyValue) as damage:
         raise RdbError(BAD_DATA_FORMAT) from damage
     if on_repair is not None and cursor.repairs is not None:

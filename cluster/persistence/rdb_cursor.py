@@ -135,10 +135,21 @@ class Cursor:
         self.position = position + 1
         encoding = first & 0x3F
         if encoding < _WIDEST_INTEGER:
-            return _text_of(int.from_bytes(self.take(1 << encoding), "little", signed=True))
+            return _text_of(self._integer(1 << encoding))
         if encoding == _LZF:
             return self._compressed_string()
         raise self.error(f"Unknown RDB string encoding type {encoding}")
+
+    def _integer(self, width: int) -> int:
+        """Return a signed integer of a few bytes, the lowest byte first."""
+        data, start = self.data, self.position
+        if start + width > len(data):
+            raise ShortRead(start + width - len(data))
+        self.position = start + width
+        number = (data[start + width - 1] ^ 0x80) - 0x80
+        for place in range(start + width - 2, start - 1, -1):
+            number = number * 256 + data[place]
+        return number
 
     def _compressed_string(self) -> bytes:
         packed_size = self.length()
@@ -192,11 +203,11 @@ class Cursor:
 
 
 def _text_of(number: int) -> bytes:
+    if not 0 <= number < _SHARED_INTEGERS:
+        return b"%d" % number
     text = _texts.get(number)
     if text is None:
-        text = b"%d" % number
-        if 0 <= number < _SHARED_INTEGERS:
-            _texts[number] = text
+        text = _texts[number] = b"%d" % number
     return text
 
 

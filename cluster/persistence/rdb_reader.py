@@ -24,7 +24,6 @@ import attrs
 
 from cluster.errors import RdbError, UnknownRdbFormat
 from cluster.keyspace.strings import atoll
-from cluster.native.table import PackedValue
 from cluster.persistence.crc64 import crc64
 from cluster.persistence.native import KERNEL
 from cluster.persistence.rdb_cursor import UNREADABLE, Cursor, ShortRead
@@ -84,6 +83,11 @@ class RdbSink:
         frequency: int | None,
     ) -> None:
         """Store a key."""
+
+    def keys(self, database: int, keys: list[tuple[bytes, Any, int | None]]) -> None:
+        """Store several keys, each with its value and expiry time."""
+        for key, value, expire_ms in keys:
+            self.key(database, key, value, expire_ms, None, None)
 
     def expired(self, database: int, key: bytes) -> None:
         """Handle a key that was dropped because it is expired."""
@@ -331,30 +335,33 @@ class RdbParser:
         self.counts.keys_loaded += count
         return count
 
-    def _keys(self, read_keys: Callable[..., tuple[list[tuple[bytes, Any, int | None, int]], int]], limit: int) -> int:
+    def _keys(self, read_keys: Callable[..., tuple[list[tuple[bytes, Any, int | None]], int]], limit: int) -> int:
         """Do the work of :meth:`_run_of_strings` with the kernel, and also for small collections and keys that expire.
 
         The kernel stops at all that is incomplete, damaged or rare, which :meth:`_entry` reads.
         """
         cursor = self._cursor
-        emit, database = self.sink.key, self._database
-        drop_before_ms = self.policy.drop_expired_before_ms
         count = 0
         while count != limit:
             most = _KEYS_AT_ONCE if limit < 0 else min(limit - count, _KEYS_AT_ONCE)
             keys, cursor.position = read_keys(cursor.data, cursor.position, most, self.sink.packing_limits)
-            for key, value, expire_ms, is_packed in keys:
-                if expire_ms is not None and drop_before_ms is not None and expire_ms < drop_before_ms:
-                    self.counts.keys_expired += 1
-                    self.counts.keys_loaded -= 1
-                    self.sink.expired(database, key)
-                else:
-                    emit(database, key, PackedValue(value) if is_packed else value, expire_ms, None, None)
+            self.sink.keys(self._database, self._without_expired(keys))
             count += len(keys)
             if len(keys) < most:
                 break
-        self.counts.keys_loaded += count
         return count
+
+    def _without_expired(self, keys: list[tuple[bytes, Any, int | None]]) -> list[tuple[bytes, Any, int | None]]:
+        """Count the keys, and drop the expired ones if the policy says so."""
+        limit_ms = self.policy.drop_expired_before_ms
+        kept = keys if limit_ms is None else [entry for entry in keys if entry[2] is None or entry[2] >= limit_ms]
+        if limit_ms is not None and len(kept) < len(keys):
+            for key, _value, expire_ms in keys:
+                if expire_ms is not None and expire_ms < limit_ms:
+                    self.sink.expired(self._database, key)
+        self.counts.keys_loaded += len(kept)
+        self.counts.keys_expired += len(keys) - len(kept)
+        return kept
 
     def _skip_empty(self, key: bytes) -> None:
         self.counts.empty_keys_skipped += 1

@@ -21,7 +21,7 @@ from __future__ import annotations
 import enum
 import math
 from array import array
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from itertools import chain, islice
 from typing import Any, Final, TypeVar
 
@@ -31,7 +31,7 @@ from cluster.keyspace.lists import ListValue
 from cluster.keyspace.members import table_of
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
-from cluster.native.members import MemberTable, RankedTable, ranked
+from cluster.native.members import MEMBER_TABLE, MemberTable, RankedTable, ranked
 from cluster.persistence import intset, listpack, stream_layout, ziplist, zipmap
 from cluster.persistence.rdb_cursor import UNREADABLE, Cursor, ShortRead, parse_double
 from cluster.persistence.rdb_format import RdbType, module_type_name
@@ -199,10 +199,12 @@ def _check_claim(count: int, cursor: Cursor) -> None:
         raise ShortRead(count - left)
 
 
-def _table(items: Iterable[tuple[bytes, Any]], count: int, cursor: Cursor, *, has_texts: bool) -> MemberTable[Any]:
-    """Read ``count`` items directly into a table, without another copy of them."""
+def _table(count: int, cursor: Cursor, *, has_texts: bool) -> MemberTable[Any]:
+    """Read ``count`` members or fields directly into a table, without another copy of them."""
     _check_claim(count, cursor)
-    table = table_of(items, has_texts=has_texts)
+    table = MEMBER_TABLE(has_texts)
+    for _ in range(count):
+        table.set(cursor.string(), cursor.string() if has_texts else None)
     if len(table) != count:
         raise cursor.error("Duplicate hash fields detected" if has_texts else "Duplicate set members detected")
     return table
@@ -212,7 +214,7 @@ def _read_set(cursor: Cursor) -> list[bytes] | MemberTable[None]:
     count = _count(cursor)
     if count <= MANY:
         return _distinct([cursor.string() for _ in range(count)], cursor)
-    return _table(((cursor.string(), None) for _ in range(count)), count, cursor, has_texts=False)
+    return _table(count, cursor, has_texts=False)
 
 
 def _read_set_intset(cursor: Cursor) -> array[int]:
@@ -245,8 +247,7 @@ def _read_set_listpack(cursor: Cursor) -> list[bytes] | MemberTable[None]:
 def _read_hash(cursor: Cursor) -> dict[bytes, bytes] | MemberTable[bytes]:
     count = _count(cursor)
     if count > max(MANY, cursor.compact_hash_limit):
-        pairs = ((cursor.string(), cursor.string()) for _ in range(count))
-        return _table(pairs, count, cursor, has_texts=True)
+        return _table(count, cursor, has_texts=True)
     fields: dict[bytes, bytes] = {}
     for _ in range(count):
         field = cursor.string()
@@ -319,32 +320,19 @@ def _read_hash_listpack(cursor: Cursor) -> dict[bytes, bytes] | MemberTable[byte
 # Sorted sets --------------------------------------------------------------------------------------------------
 
 
-def _scored(cursor: Cursor, read_score: Callable[[], float], count: int) -> Iterator[tuple[bytes, float]]:
-    for _ in range(count):
-        member = cursor.string()
-        score = read_score()
-        if math.isnan(score):
-            raise cursor.error("Zset with NAN score detected")
-        yield member, score
-
-
 def _read_scored(cursor: Cursor, read_score: Callable[[], float]) -> dict[bytes, float] | RankedTable:
-    scores: dict[bytes, float] = {}
     count = _count(cursor)
     if count > MANY:
         _check_claim(count, cursor)
-        table = ranked(_scored(cursor, read_score, count))
-        if len(table) != count:
-            raise cursor.error("Duplicate zset fields detected")
-        return table
-    for _ in range(count):
-        member = cursor.string()
-        score = read_score()
+    scores: dict[bytes, float] | RankedTable = ranked(()) if count > MANY else {}
+    put = scores.__setitem__ if isinstance(scores, dict) else scores.set
+    for number in range(count):
+        member, score = cursor.string(), read_score()
         if math.isnan(score):
             raise cursor.error("Zset with NAN score detected")
-        if member in scores:
+        put(member, score)
+        if len(scores) == number:
             raise cursor.error("Duplicate zset fields detected")
-        scores[member] = score
     return scores
 
 

@@ -305,13 +305,15 @@ class KeyspaceSink(RdbSink):
         idle_s: int | None,
         frequency: int | None,
     ) -> None:
-        target = self.databases[database]
-        if key in target.table and not self.allow_duplicates:
-            name = key.decode("utf-8", "backslashreplace")
-            raise RdbError(f"RDB has duplicated key '{name}' in DB {database}")
-        target.load(key, value, expire_ms)
+        self.keys(database, [(key, value, expire_ms)])
         if idle_s is not None or frequency is not None:
-            target.set_use(key, idle_s, frequency)
+            self.databases[database].set_use(key, idle_s, frequency)
+
+    def keys(self, database: int, keys: list[tuple[bytes, Any, int | None]]) -> None:
+        duplicate = self.databases[database].load_all(keys, self.allow_duplicates)
+        if duplicate is not None:
+            name = duplicate.decode("utf-8", "backslashreplace")
+            raise RdbError(f"RDB has duplicated key '{name}' in DB {database}")
 
     def expired(self, database: int, key: bytes) -> None:
         if self._on_expired is not None:

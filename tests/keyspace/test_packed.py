@@ -215,7 +215,7 @@ def test_the_kernel_packs_a_set_in_a_listpack_unless_a_member_is_repeated(member
     members = [b"no integer", *members]
     entry = bytes((RdbType.SET_LISTPACK, 1)) + b"k" + encode_string(listpack.encode(members), compress=True)
     entries, _position = compiled_kernel().read_keys(entry, 0, 10, packing_limits(SETTINGS))
-    found = [compiled_kernel().unpack_entries(PackedValue(entry[1])) for entry in entries]
+    found = [compiled_kernel().unpack_entries(entry[1]) for entry in entries]
     assert found == ([members] if len(set(members)) == len(members) else [])
 
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.persistence import crc64 as module
 from cluster.persistence.crc64 import bulk_crc64, crc64
+from tests.persistence.kernel import compiled_kernel
 
 JONES = 0xAD93D23594C935A9
 
@@ -33,6 +36,13 @@ def test_it_is_the_definition_in_any_pieces(data: bytes, cut: int) -> None:
     assert crc64(data) == expected
     assert crc64(memoryview(data)[cut:], crc64(data[:cut])) == expected
     assert bulk_crc64()(memoryview(data)[cut:], bulk_crc64()(data[:cut], 0)) == expected
+
+
+@pytest.mark.parametrize("size", [0, 1, 7, 8, 9, 23, 5000])
+def test_the_c_computes_the_same(size: int) -> None:
+    data = random.Random(size).randbytes(size)
+    for before in (0, 2**64 - 5):
+        assert compiled_kernel().crc64(memoryview(data), before) == crc64(data, before)
 
 
 def test_without_the_extension_the_bulk_implementation_is_asked(monkeypatch: pytest.MonkeyPatch) -> None:
