@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
-import attrs
-
 from cluster import errors
-from cluster.commands.bitmaps import BAD_OFFSET
-from cluster.commands.strings import string_or_none
+from cluster.commands.bitmaps import parse_offset
 from cluster.errors import CommandError
-from cluster.keyspace.bits import read_field, write_field
-from cluster.keyspace.strings import content_of, parse_int64, to_bytes
+from cluster.keyspace.bits import read_field, wrap64, write_field
+from cluster.keyspace.strings import content_of, parse_int64, string_length
 from cluster.resp.encode import array, integer
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import Flag, Positions, command
@@ -22,21 +19,18 @@ _ARGUMENTS: Final = {b"GET": 2, b"SET": 3, b"INCRBY": 3}
 """Number of arguments of each operation."""
 
 
-def _wrap64(number: int) -> int:
-    """Reduce a number to a signed 64-bit integer, as C does."""
-    return (number + (1 << 63)) % (1 << 64) - (1 << 63)
-
-
-@attrs.frozen
 class _Operation:
-    name: bytes
-    is_signed: bool
-    width: int
-    offset: int
-    amount: int
-    """The increment (INCRBY) or the new value (SET)."""
-    overflow: bytes
-    """WRAP, SAT or FAIL."""
+    """A GET, SET or INCRBY of one field."""
+
+    def __init__(self, name: bytes, is_signed: bool, width: int, offset: int, amount: int, overflow: bytes) -> None:
+        self.name = name
+        self.is_signed = is_signed
+        self.width = width
+        self.offset = offset
+        self.amount = amount
+        """The increment (INCRBY) or the new value (SET)."""
+        self.overflow = overflow
+        """WRAP, SAT or FAIL."""
 
     def read(self, content: bytes | bytearray) -> int:
         """Return the value of the field."""
@@ -71,7 +65,7 @@ class _Operation:
         """
         most = (1 << self.width - 1) - 1
         least = -most - 1
-        room_above, room_below = _wrap64(most - value), _wrap64(least - value)
+        room_above, room_below = wrap64(most - value), wrap64(least - value)
         is_narrow = self.width != 64
         if value > most or (increment > room_above and (is_narrow or (value >= 0 and increment > 0))):
             return most
@@ -82,20 +76,11 @@ class _Operation:
 
 def _parse_type(text: bytes) -> tuple[bool, int]:
     """Parse a type such as i16; return whether it is signed, and its width in bits. Raises CommandError."""
-    width = parse_int64(text[1:].split(b"\x00", 1)[0])
-    if text[:1] not in (b"i", b"u") or width is None or not 1 <= width <= (64 if text[:1] == b"i" else 63):
+    is_signed = text.startswith(b"i")
+    width = parse_int64(text[1 : text.index(0)] if 0 in text else text[1:])
+    if not (is_signed or text.startswith(b"u")) or width is None or not 1 <= width <= (64 if is_signed else 63):
         raise CommandError(_BAD_TYPE)
-    return text[:1] == b"i", width
-
-
-def _parse_offset(client: Session, text: bytes, width: int) -> int:
-    """Parse an offset in bits, or in fields of this width (``#n``). Raises CommandError."""
-    counts_fields = text[:1] == b"#"
-    number = parse_integer(text[1:] if counts_fields else text, BAD_OFFSET)
-    offset = _wrap64(number * width) if counts_fields else number
-    if offset < 0 or (offset >> 3 >= client.server.settings.proto_max_bulk_len and not client.is_master_link):
-        raise CommandError(BAD_OFFSET)
-    return offset
+    return is_signed, width
 
 
 def _parse_operations(client: Session, argv: list[bytes]) -> list[_Operation]:
@@ -115,7 +100,8 @@ def _parse_operations(client: Session, argv: list[bytes]) -> list[_Operation]:
         if needed is None or following < needed:
             raise CommandError(errors.SYNTAX)
         is_signed, width = _parse_type(argv[position + 1])
-        offset = _parse_offset(client, argv[position + 2], width)
+        place = argv[position + 2]
+        offset = parse_offset(client, place[1:], width) if place.startswith(b"#") else parse_offset(client, place)
         amount = parse_integer(argv[position + 3]) if needed == 3 else 0
         operations.append(_Operation(name, is_signed, width, offset, amount, overflow))
         position += 1 + needed
@@ -131,7 +117,7 @@ def bitfield_ro(client: Session, argv: list[bytes]) -> bytes:
 
 
 def _read_all(client: Session, key: bytes, operations: list[_Operation]) -> bytes:
-    value = string_or_none(client.db.lookup_for_read(key))
+    value = client.db.string_to_read(key)
     content = b"" if value is None else content_of(value)
     return array([integer(operation.read(content)) for operation in operations])
 
@@ -153,23 +139,16 @@ def _bitfield_keys(argv: list[bytes]) -> Positions:
 @command("bitfield", Flag.GROWS_MUCH, find_keys=_bitfield_keys)
 def bitfield(client: Session, argv: list[bytes]) -> bytes:
     operations = _parse_operations(client, argv)
-    ends = [operation.offset + operation.width for operation in operations if operation.name != b"GET"]
-    if not ends:
+    size = 0
+    for operation in operations:
+        if operation.name != b"GET":
+            size = max(size, operation.offset + operation.width + 7 >> 3)
+    if not size:
         return _read_all(client, argv[1], operations)
     db, key = client.db, argv[1]
-    value = string_or_none(db.lookup_for_write(key))
-    size = max(ends) + 7 >> 3
-    if value is None:
-        content, missing = bytearray(size), size
-        db.put(key, content)
-        db.keyspace.dirty -= 1  # The change is counted below, if an operation changes the value.
-    else:
-        content = value if isinstance(value, bytearray) else bytearray(to_bytes(value))
-        if content is not value:
-            db.table.replace(key, content)
-        missing = size - len(content)
-        if missing > 0:
-            content.extend(bytes(missing))
+    value = db.string_to_change(key)
+    grows = value is None or size > string_length(value)
+    content = db.buffer(key, value, size)
     replies = []
     changes = 0
     for operation in operations:
@@ -183,8 +162,9 @@ def bitfield(client: Session, argv: list[bytes]) -> bytes:
             continue
         write_field(content, operation.offset, operation.width, new)
         replies.append(integer(new if operation.name == b"INCRBY" else old))
-        changes += missing > 0 or old != new
-    if changes:
+        changes += grows or old != new
+    if changes or value is None:
         db.changed(key, changes)
+    if changes:
         db.notify("$", b"setbit", key)
     return array(replies)

@@ -5,54 +5,43 @@ Bit 0 is the highest bit of the first byte. BITFIELD is in bitfield.py.
 
 from __future__ import annotations
 
+from typing import Final
+
 from cluster import errors
-from cluster.commands.strings import string_or_none
 from cluster.errors import CommandError
 from cluster.keyspace import bits as bit_strings
-from cluster.keyspace.strings import content_of, to_bytes
+from cluster.keyspace.strings import content_of, string_length
 from cluster.resp.encode import MINUS_ONE, ONE, ZERO, integer
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
 
-BAD_OFFSET = b"ERR bit offset is not an integer or out of range"
-_BAD_BIT = b"ERR bit is not an integer or out of range"
+_BAD_OFFSET: Final = b"ERR bit offset is not an integer or out of range"
+_BAD_BIT: Final = b"ERR bit is not an integer or out of range"
 
 
-def _parse_offset(client: Session, text: bytes) -> int:
-    """Parse the offset of a bit. Raises CommandError if it exceeds the greatest string length."""
-    offset = parse_integer(text, BAD_OFFSET)
+def parse_offset(client: Session, text: bytes, unit: int = 1) -> int:
+    """Parse an offset in units of bits. Raises CommandError if it exceeds the greatest string length."""
+    offset = bit_strings.wrap64(parse_integer(text, _BAD_OFFSET) * unit)
     if offset < 0 or (offset >> 3 >= client.server.settings.proto_max_bulk_len and not client.is_master_link):
-        raise CommandError(BAD_OFFSET)
+        raise CommandError(_BAD_OFFSET)
     return offset
 
 
 @command("setbit", Flag.GROWS_MUCH)
 def setbit(client: Session, argv: list[bytes]) -> bytes:
     """Handle SETBIT key offset 0|1: return the old bit. An unchanged bit is not replicated."""
-    offset = _parse_offset(client, argv[2])
+    offset = parse_offset(client, argv[2])
     wanted = parse_integer(argv[3], _BAD_BIT)
     if wanted not in (0, 1):
         raise CommandError(_BAD_BIT)
     db, key = client.db, argv[1]
-    value = string_or_none(db.lookup_for_write(key))
+    value = db.string_to_change(key)
     index, mask = offset >> 3, 0x80 >> (offset & 7)
-    if value is None:
-        bits = bytearray(index + 1)
-        bits[index] = mask if wanted else 0
-        db.put(key, bits)
-        db.notify("$", b"setbit", key)
-        return ZERO
-    if isinstance(value, bytearray):
-        bits = value
-    else:
-        bits = bytearray(to_bytes(value))
-        db.table.replace(key, bits)
-    missing = index + 1 - len(bits)
-    if missing > 0:
-        bits.extend(bytes(missing))
-    before = bits[index] & mask
-    if missing > 0 or bool(before) != bool(wanted):
+    grows = value is None or index >= string_length(value)
+    bits = db.buffer(key, value, index + 1)
+    before = bits[index] & mask != 0
+    if grows or before != (wanted == 1):
         bits[index] = bits[index] | mask if wanted else bits[index] & ~mask
         db.changed(key)
         db.notify("$", b"setbit", key)
@@ -61,8 +50,8 @@ def setbit(client: Session, argv: list[bytes]) -> bytes:
 
 @command("getbit")
 def getbit(client: Session, argv: list[bytes]) -> bytes:
-    offset = _parse_offset(client, argv[2])
-    value = string_or_none(client.db.lookup_for_read(argv[1]))
+    offset = parse_offset(client, argv[2])
+    value = client.db.string_to_read(argv[1])
     bits = b"" if value is None else content_of(value)
     return ONE if offset >> 3 < len(bits) and bits[offset >> 3] & 0x80 >> (offset & 7) else ZERO
 
@@ -107,7 +96,7 @@ def bitcount(client: Session, argv: list[bytes]) -> bytes:
     if client.server.settings.dialect.checks_bit_range_first:
         _bitcount_range(client, argv)
         _unit(argv, 4)
-    value = string_or_none(client.db.lookup_for_read(argv[1]))
+    value = client.db.string_to_read(argv[1])
     if value is None:
         return ZERO
     content = content_of(value)
@@ -125,7 +114,7 @@ def bitpos(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(b"ERR The bit argument must be 1 or 0.")
     if client.server.settings.dialect.checks_bit_range_first:
         _bitpos_range(argv)
-    value = string_or_none(client.db.lookup_for_read(argv[1]))
+    value = client.db.string_to_read(argv[1])
     if value is None:
         return MINUS_ONE if wanted else ZERO
     content = content_of(value)
@@ -146,13 +135,13 @@ def bitop(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(errors.SYNTAX)
     if operation == b"NOT" and len(argv) != 4:
         raise CommandError(b"ERR BITOP NOT must be called with a single source key.")
-    found = [string_or_none(db.lookup_for_read(key)) for key in argv[3:]]
+    found = [db.string_to_read(key) for key in argv[3:]]
     sources = [b"" if value is None else content_of(value) for value in found]
     result = bit_strings.invert(sources[0]) if operation == b"NOT" else bit_strings.combine(operation, sources)
     if result:
         db.put(target, result)
         db.notify("$", b"set", target)
-    elif db.lookup_for_write(target) is not None:
+    elif db.claim(target) is not None:
         db.delete(target)
         db.notify("g", b"del", target)
     return integer(len(result))

@@ -1,10 +1,8 @@
-"""DEL, UNLINK, EXISTS and TOUCH. Scripts call them for many keys, so this module is compiled."""
+"""DEL, UNLINK, EXISTS and TOUCH."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
-from cluster.keyspace.database import Database, Value
+from cluster.keyspace.database import Database
 from cluster.resp.encode import integer
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
@@ -37,21 +35,20 @@ def _delete(client: Session, argv: list[bytes], *, lazily: bool) -> bytes:
 
 @command("exists")
 def exists(client: Session, argv: list[bytes]) -> bytes:
-    return _count(client.db, argv, client.db.lookup_without_touch)
+    return _count(client.db, argv, touches=False)
 
 
 @command("touch")
 def touch(client: Session, argv: list[bytes]) -> bytes:
-    return _count(client.db, argv, client.db.lookup_for_read)
+    return _count(client.db, argv, touches=True)
 
 
-def _count(db: Database, argv: list[bytes], look_up: Callable[[bytes], Value | None]) -> bytes:
+def _count(db: Database, argv: list[bytes], *, touches: bool) -> bytes:
     count = 0
     seen = 1
     for index in range(1, len(argv)):
         if index == seen:
             seen = db.look_ahead(argv, index)
-        key = argv[index]
-        if look_up(key) is not None:
+        if (db.read(argv[index]) if touches else db.lookup_without_touch(argv[index])) is not None:
             count += 1
     return integer(count)

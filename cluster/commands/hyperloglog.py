@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.commands.strings import string_or_none
 from cluster.errors import CommandError
 from cluster.keyspace import hyperloglog
-from cluster.keyspace.database import Value
+from cluster.keyspace.database import Database
 from cluster.keyspace.hyperloglog import CorruptedError
+from cluster.keyspace.strings import StringValue
 from cluster.resp.encode import OK, ONE, ZERO, array, bulk, integer, simple
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
@@ -19,41 +19,35 @@ _SELF_TEST_ELEMENTS: Final = 2000
 """Redis tests ten million elements in a few seconds. Here that would block the event loop for minutes."""
 
 
-def _checked(value: Value | None) -> bytes | bytearray | None:
+def _checked(value: StringValue | None) -> bytes | bytearray | None:
     """Return the content of a HyperLogLog, or None if the key is missing. Raises CommandError (WRONGTYPE)."""
-    content = string_or_none(value)
-    if content is None:
+    if value is None:
         return None
-    if isinstance(content, int) or not hyperloglog.is_valid(content):
+    if isinstance(value, int) or not hyperloglog.is_valid(value):
         raise CommandError(_NOT_ONE)
+    return value
+
+
+def _buffer(db: Database, key: bytes, found: bytes | bytearray | None) -> bytearray:
+    """Return the HyperLogLog to change in place. This creates a missing one, and signals no change."""
+    content = db.buffer(key, found)
+    if found is None:
+        content += hyperloglog.new()
     return content
-
-
-def _mutable(client: Session, key: bytes, content: bytes | bytearray) -> bytearray:
-    """Return the content as a bytearray; if it is none yet, replace the value by one (dbUnshareStringValue)."""
-    if isinstance(content, bytearray):
-        return content
-    unshared = bytearray(content)
-    client.db.table.replace(key, unshared)
-    return unshared
 
 
 @command("pfadd")
 def pfadd(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
-    found = _checked(db.lookup_for_write(key))
-    if found is None:
-        content = hyperloglog.new()
-        db.put(key, content)
-    else:
-        content = _mutable(client, key, found)
-    most_sparse_bytes, updates = client.server.settings.hll_sparse_max_bytes, 0
+    found = _checked(db.string_to_change(key))
+    content = _buffer(db, key, found)
+    most_sparse_bytes, updates = client.server.settings.hll_sparse_max_bytes, int(found is None)
     try:
         for index in range(2, len(argv)):
             updates += hyperloglog.add(content, argv[index], most_sparse_bytes)
     except CorruptedError:
         raise CommandError(_CORRUPTED) from None
-    if not updates and found is not None:
+    if not updates:
         return ZERO
     hyperloglog.mark_stale(content)
     db.changed(key, updates)
@@ -67,10 +61,10 @@ def pfcount(client: Session, argv: list[bytes]) -> bytes:
         values = _union(client, argv[1:])[0]
         return _cardinality_reply(hyperloglog.estimate(values))
     db, key = client.db, argv[1]
-    found = _checked(db.lookup_for_read(key))
+    found = _checked(db.string_to_read(key))
     if found is None:
         return ZERO
-    content = _mutable(client, key, found)
+    content = db.buffer(key, found)
     cardinality = hyperloglog.cached_cardinality(content)
     if cardinality is None:
         try:
@@ -97,7 +91,7 @@ def _union(client: Session, keys: list[bytes]) -> tuple[bytes, bool]:
     values = hyperloglog.NO_REGISTERS
     has_dense = False
     for key in keys:
-        content = _checked(client.db.lookup_for_read(key))
+        content = _checked(client.db.string_to_read(key))
         if content is None:
             continue
         has_dense = has_dense or content[4] == hyperloglog.DENSE
@@ -112,13 +106,8 @@ def _union(client: Session, keys: list[bytes]) -> tuple[bytes, bool]:
 def pfmerge(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
     values, has_dense = _union(client, argv[1:])
-    found = _checked(db.lookup_for_write(key))
-    if found is None:
-        content = hyperloglog.new()
-        db.put(key, content)
-        db.keyspace.dirty -= 1
-    else:
-        content = _mutable(client, key, found)
+    found = _checked(db.string_to_change(key))
+    content = _buffer(db, key, found)
     if has_dense:
         hyperloglog.make_dense(content)
     hyperloglog.store(content, values, client.server.settings.hll_sparse_max_bytes)
@@ -133,10 +122,10 @@ def pfmerge(client: Session, argv: list[bytes]) -> bytes:
 @command("pfdebug")
 def pfdebug(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[2]
-    found = _checked(db.lookup_for_write(key))
+    found = _checked(db.string_to_change(key))
     if found is None:
         raise CommandError(b"ERR The specified key does not exist")
-    content = _mutable(client, key, found)
+    content = db.buffer(key, found)
     word = argv[1].lower()
     if word not in (b"getreg", b"decode", b"encoding", b"todense"):
         raise CommandError(b"ERR Unknown PFDEBUG subcommand '%b'" % argv[1].partition(b"\0")[0])
@@ -152,7 +141,7 @@ def pfdebug(client: Session, argv: list[bytes]) -> bytes:
             hyperloglog.make_dense(content)
         except CorruptedError:
             raise CommandError(_CORRUPTED) from None
-        db.keyspace.dirty += 1
+        db.keyspace.count_changes(1)
     if word == b"todense":
         return ONE if was_sparse else ZERO
     return array([integer(rank) for rank in hyperloglog.registers(content)])

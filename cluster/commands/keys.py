@@ -12,13 +12,11 @@ from cluster.keyspace.database import Database, Value
 from cluster.keyspace.glob import compile_glob
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.resp.encode import (
-    EMPTY_ARRAY,
     MINUS_ONE,
     MINUS_TWO,
     OK,
     ONE,
     ZERO,
-    array,
     bulk,
     bulk_array,
     integer,
@@ -28,7 +26,7 @@ from cluster.sessions.arguments import expire_time_ms, parse_int32, parse_intege
 from cluster.sessions.blocking import may_block
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import Flag, command
-from cluster.sessions.scanning import parse_cursor, parse_scan_options
+from cluster.sessions.scanning import parse_cursor, parse_scan_options, scan_reply, visible_keys
 from cluster.sessions.session import Session
 
 # Types and random keys ------------------------------------------------------------------------------------------------
@@ -81,22 +79,22 @@ def _time_to_live(client: Session, key: bytes, *, in_seconds: bool, absolute: bo
 
 @command("expire")
 def expire(client: Session, argv: list[bytes]) -> bytes:
-    return _expire(client, argv, in_seconds=True, relative_to_ms=client.db.keyspace.now_ms)
+    return _expire(client, argv, b"expire", in_seconds=True, relative_to_ms=client.db.keyspace.now_ms)
 
 
 @command("pexpire")
 def pexpire(client: Session, argv: list[bytes]) -> bytes:
-    return _expire(client, argv, in_seconds=False, relative_to_ms=client.db.keyspace.now_ms)
+    return _expire(client, argv, b"pexpire", in_seconds=False, relative_to_ms=client.db.keyspace.now_ms)
 
 
 @command("expireat")
 def expireat(client: Session, argv: list[bytes]) -> bytes:
-    return _expire(client, argv, in_seconds=True, relative_to_ms=0)
+    return _expire(client, argv, b"expireat", in_seconds=True, relative_to_ms=0)
 
 
 @command("pexpireat")
 def pexpireat(client: Session, argv: list[bytes]) -> bytes:
-    return _expire(client, argv, in_seconds=False, relative_to_ms=0)
+    return _expire(client, argv, b"pexpireat", in_seconds=False, relative_to_ms=0)
 
 
 def parse_expire_conditions(words: list[bytes]) -> set[bytes]:
@@ -124,25 +122,19 @@ def expire_condition_holds(conditions: set[bytes], current_ms: int | None, at_ms
     )
 
 
-def _expire(client: Session, argv: list[bytes], *, in_seconds: bool, relative_to_ms: int) -> bytes:
-    conditions = parse_expire_conditions(argv[3:])
-    at_ms = expire_time_ms(
-        parse_integer(argv[2]),
-        in_seconds=in_seconds,
-        relative_to_ms=relative_to_ms,
-        command=client.server.commands.find(argv[0]).name,  # type: ignore[union-attr]
-    )
+def _expire(client: Session, argv: list[bytes], name: bytes, *, in_seconds: bool, relative_to_ms: int) -> bytes:
+    conditions = parse_expire_conditions(argv[3:]) if len(argv) > 3 else None
+    at_ms = expire_time_ms(parse_integer(argv[2]), in_seconds=in_seconds, relative_to_ms=relative_to_ms, command=name)
     db, key = client.db, argv[1]
-    if db.claim(key) is None or not expire_condition_holds(conditions, db.expire_at(key), at_ms):
+    if db.claim(key) is None or (conditions and not expire_condition_holds(conditions, db.expire_at(key), at_ms)):
         return ZERO
     if client.is_already_expired(at_ms):
         expire_by_command(client, key)
         return ONE
-    db.set_expiry(key, at_ms)
-    db.changed(key)
-    is_absolute_ms = not in_seconds and relative_to_ms == 0
-    client.propagated_commands = [[argv[0] if is_absolute_ms else b"PEXPIREAT", key, b"%d" % at_ms, *argv[3:]]]
-    db.notify("g", b"expire", key)
+    db.change_expiry(key, at_ms)
+    if db.keyspace.collects_effects:
+        word = argv[0] if name == b"pexpireat" else b"PEXPIREAT"
+        client.propagated_commands = [[word, key, b"%d" % at_ms, *argv[3:]]]
     return ONE
 
 
@@ -178,7 +170,7 @@ def _rename(client: Session, argv: list[bytes], *, only_if_absent: bool) -> bool
         return not only_if_absent
     if db.claim(target) is not None and only_if_absent:
         return False
-    at_ms, frequency = db.expire_at(source), db.table.frequency(source)
+    at_ms, frequency = db.expire_at(source), db.frequency(source)
     client.server.blocking.key_changed(db, target)  # As in Redis, the new key is served first.
     db.remove(source)
     db.touched(source)
@@ -227,7 +219,7 @@ def copy(client: Session, argv: list[bytes]) -> bytes:
     source, target = argv[1], argv[2]
     if db is target_db and source == target:
         raise CommandError(errors.SAME_OBJECT)
-    value = db.lookup_for_read(source)
+    value = db.read(source)
     if value is None or (target_db.claim(target) is not None and not replace):
         return ZERO
     _place(target_db, target, values.copy(value), db.expire_at(source))
@@ -248,7 +240,7 @@ def move(client: Session, argv: list[bytes]) -> bytes:
         return ZERO
     at_ms = db.expire_at(key)
     _place(target_db, key, value, at_ms)
-    target_db.set_use(key, None, db.table.frequency(key))
+    target_db.set_use(key, None, db.frequency(key))
     db.remove(key)
     db.touched(key)
     db.notify("g", b"move_from", key)
@@ -273,25 +265,13 @@ def scan(client: Session, argv: list[bytes]) -> bytes:
     options = parse_scan_options(client, b"SCAN", argv[2:])
     wanted_type = options.wanted_type
     db = client.db
-    cursor, found = db.table.scan(cursor, options.count)
-    if db.keyspace.hides_slots:
-        found = db.keyspace.hidden.visible(found)
+    cursor, found = db.scan(cursor, options.count)
     if options.matches is not None:
         found = list(filter(options.matches, found))
     if wanted_type is not None and client.server.settings.dialect.scan_peeks_at_type:
-        found = [key for key in found if values.type_name(db.table.peek(key)) == wanted_type]
+        found = [key for key in found if values.type_name(db.peek(key)) == wanted_type]
         wanted_type = None
-    visible = []
-    for key in found:
-        # As in Redis, checking the type counts as a read.
-        if wanted_type is None:
-            if db.exists(key):
-                visible.append(key)
-            continue
-        value = db.lookup_without_touch(key)
-        if value is not None and values.type_name(value) == wanted_type:
-            visible.append(key)
-    return array([bulk(b"%d" % cursor), bulk_array(visible) if visible else EMPTY_ARRAY])
+    return scan_reply(cursor, visible_keys(db, found, wanted_type))
 
 
 @command("dbsize")
@@ -334,7 +314,7 @@ def _empty(client: Session, databases: list[Database], *, lazily: bool) -> None:
         client.server.moves.engine.data_flushed()
     for db in databases:
         client.server.watches.database_emptied(db)
-        db.keyspace.dirty += db.clear(lazily=counts_as_lazy)
+        db.keyspace.count_changes(db.clear(lazily=counts_as_lazy))
         client.server.blocking.contents_replaced(db)
     if not lazily:
         RECLAIMER.write_off()
@@ -357,7 +337,7 @@ def swapdb(client: Session, argv: list[bytes]) -> bytes:
         databases[first].swap_contents(databases[second])
         client.server.blocking.contents_replaced(databases[first])
         client.server.blocking.contents_replaced(databases[second])
-    client.db.keyspace.dirty += 1
+    client.db.keyspace.count_changes(1)
     return OK
 
 
@@ -366,13 +346,13 @@ def swapdb(client: Session, argv: list[bytes]) -> bytes:
 
 @command("object|encoding")
 def object_encoding(client: Session, argv: list[bytes]) -> bytes:
-    value = _object(client, argv)
+    value = client.db.inspect(argv[2])
     return client.encoder.null if value is None else bulk(reported_encoding(client, argv[2], value))
 
 
 @command("object|refcount")
 def object_refcount(client: Session, argv: list[bytes]) -> bytes:
-    value = _object(client, argv)
+    value = client.db.inspect(argv[2])
     if value is None:
         return client.encoder.null
     settings = client.server.settings
@@ -382,38 +362,26 @@ def object_refcount(client: Session, argv: list[bytes]) -> bytes:
 
 @command("object|idletime")
 def object_idletime(client: Session, argv: list[bytes]) -> bytes:
-    if _object(client, argv) is None:
+    if client.db.inspect(argv[2]) is None:
         return client.encoder.null
-    if b"lfu" in client.server.settings.maxmemory_policy.encode():
+    if "lfu" in client.server.settings.maxmemory_policy:
         raise CommandError(
             b"ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between "
             b"policies at runtime LRU and LFU data will take some time to adjust."
         )
-    return integer((client.db.table.idle_ms(argv[2]) or 0) // 1000)
+    return integer(client.db.idle_ms(argv[2]) // 1000)
 
 
 @command("object|freq")
 def object_freq(client: Session, argv: list[bytes]) -> bytes:
-    if _object(client, argv) is None:
+    if client.db.inspect(argv[2]) is None:
         return client.encoder.null
-    if b"lfu" not in client.server.settings.maxmemory_policy.encode():
+    if "lfu" not in client.server.settings.maxmemory_policy:
         raise CommandError(
             b"ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when "
             b"switching between policies at runtime LRU and LFU data will take some time to adjust."
         )
-    return integer(client.db.table.frequency(argv[2]) or 0)
-
-
-def _object(client: Session, argv: list[bytes]) -> Value | None:
-    """Return the value that OBJECT describes.
-
-    This does not count as a use of the key. A missing key counts as a miss but raises no keymiss event.
-    """
-    db, key = client.db, argv[2]
-    if db.exists(key):
-        return db.lookup_without_touch(key)
-    db.keyspace.misses += 1
-    return None
+    return integer(client.db.frequency(argv[2]))
 
 
 @command("object|help")

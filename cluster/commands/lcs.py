@@ -70,7 +70,7 @@ def lcs(client: Session, argv: list[bytes]) -> bytes:
 
 def _string(client: Session, key: bytes) -> bytes | None:
     """Return the content of a string key, empty if the key is missing; None for another type."""
-    value = client.db.lookup_for_read(key)
+    value = client.db.read(key)
     if value is None:
         return b""
     return to_bytes(value) if is_string(value) else None

@@ -5,10 +5,7 @@ They replicate results instead of requests: absolute expiry times and the final 
 
 from __future__ import annotations
 
-import enum
 from typing import Final
-
-import attrs
 
 from cluster import errors
 from cluster.dialects.families import Family
@@ -41,11 +38,8 @@ _FAR_FROM_OVERFLOW: Final = 1 << 60
 _TOO_LONG: Final = b"ERR string exceeds maximum allowed size (proto-max-bulk-len)"
 
 
-def string_or_none(value: Value | None) -> StringValue | None:
-    """Return the value if it is a string or missing. Raises CommandError (WRONGTYPE)."""
-    if value is None or is_string(value):
-        return value
-    raise CommandError(errors.WRONGTYPE)
+def _reply(client: Session, value: StringValue | None) -> bytes:
+    return client.encoder.null if value is None else bulk(content_of(value))
 
 
 # Reading --------------------------------------------------------------------------------------------------------
@@ -53,7 +47,7 @@ def string_or_none(value: Value | None) -> StringValue | None:
 
 @command("get")
 def get(client: Session, argv: list[bytes]) -> bytes | None:
-    value = client.db.lookup_for_read(argv[1])
+    value = client.db.string_to_read(argv[1])
     if type(value) is bytes:
         size = len(value)
         if size >= _BIG_BYTES and client.may_use_fast_path:
@@ -61,31 +55,25 @@ def get(client: Session, argv: list[bytes]) -> bytes | None:
             client.must_queue_output = True
             return None
         return bulk(value)
-    if value is None:
-        return client.encoder.null
-    if not is_string(value):
-        raise CommandError(errors.WRONGTYPE)
-    return bulk(content_of(value))
+    return _reply(client, value)
 
 
 @command("mget")
 def mget(client: Session, argv: list[bytes]) -> bytes:
-    read = client.db.lookup_for_read
-    null = client.encoder.null
+    db = client.db
     parts = []
     seen = 1
     for index in range(1, len(argv)):
         if index == seen:
-            seen = client.db.look_ahead(argv, index)
-        key = argv[index]
-        value = read(key)
-        parts.append(bulk(content_of(value)) if is_string(value) else null)
+            seen = db.look_ahead(argv, index)
+        value = db.read(argv[index])
+        parts.append(_reply(client, value if is_string(value) else None))
     return array(parts)
 
 
 @command("strlen")
 def strlen(client: Session, argv: list[bytes]) -> bytes:
-    value = string_or_none(client.db.lookup_for_read(argv[1]))
+    value = client.db.string_to_read(argv[1])
     return ZERO if value is None else integer(string_length(value))
 
 
@@ -93,7 +81,7 @@ def strlen(client: Session, argv: list[bytes]) -> bytes:
 @command("substr")
 def getrange(client: Session, argv: list[bytes]) -> bytes:
     start, end = parse_integer(argv[2]), parse_integer(argv[3])
-    value = string_or_none(client.db.lookup_for_read(argv[1]))
+    value = client.db.string_to_read(argv[1])
     if value is None:
         return EMPTY_BULK
     content = content_of(value)
@@ -110,60 +98,57 @@ def getrange(client: Session, argv: list[bytes]) -> bytes:
 # Storing --------------------------------------------------------------------------------------------------------
 
 
-class _Condition(enum.Enum):
-    NX = b"NX"
-    XX = b"XX"
-    IFEQ = b"IFEQ"
-
-
-@attrs.define
 class _SetOptions:
-    condition: _Condition | None = None
-    expected: bytes = b""
-    """The argument of IFEQ."""
-    get: bool = False
-    keep_ttl: bool = False
-    persist: bool = False
-    expire_word: bytes = b""
-    """EX, PX, EXAT or PXAT."""
-    expire_text: bytes = b""
+    """The options of SET, MSETEX and GETEX."""
 
-    def has_expiry_choice(self) -> bool:
-        return self.keep_ttl or self.persist or bool(self.expire_word)
-
-
-_EXPIRE_WORDS: Final = frozenset({b"EX", b"PX", b"EXAT", b"PXAT"})
-
-
-def _parse_set_options(argv: list[bytes], first: int, *, for_getex: bool, has_ifeq: bool = False) -> _SetOptions:
-    """Parse the options of SET, MSETEX and GETEX from ``argv[first]`` on. Raises CommandError (syntax)."""
-    options = _SetOptions()
-    words = iter(argv[first:])
-    for word in words:
-        option = word.upper()
-        if option in _EXPIRE_WORDS and (not options.has_expiry_choice() or options.expire_word == option):
-            argument = next(words, None)
-            if argument is None:
+    def __init__(self, argv: list[bytes], first: int, allowed: frozenset[bytes]) -> None:
+        """Parse the words from ``argv[first]`` on. Raises CommandError (syntax)."""
+        self.condition = b""
+        """NX, XX or IFEQ."""
+        self.expected = b""
+        """The argument of IFEQ."""
+        self.get = False
+        self.expiry = b""
+        """KEEPTTL, PERSIST, EX, PX, EXAT or PXAT."""
+        self.time: bytes | None = None
+        """The argument of EX, PX, EXAT or PXAT."""
+        index = first
+        while index < len(argv):
+            option = argv[index] if argv[index] in allowed else argv[index].upper()
+            index += 1
+            if option not in allowed:
                 raise CommandError(errors.SYNTAX)
-            options.expire_word, options.expire_text = option, argument
-        elif for_getex:
-            if option != b"PERSIST" or options.keep_ttl or options.expire_word:
+            if option == b"GET":
+                self.get = True
+            elif option in (b"NX", b"XX") and self.condition in (b"", option):
+                self.condition = option
+            elif option == b"IFEQ" and not self.condition and index < len(argv):
+                self.condition, self.expected = option, argv[index]
+                index += 1
+            elif option in (b"KEEPTTL", b"PERSIST") and self.expiry in (b"", option):
+                self.expiry = option
+            elif option in (b"EX", b"PX", b"EXAT", b"PXAT") and self.expiry in (b"", option) and index < len(argv):
+                self.expiry, self.time = option, argv[index]
+                index += 1
+            else:
                 raise CommandError(errors.SYNTAX)
-            options.persist = True
-        elif option in (b"NX", b"XX") and options.condition in (None, _Condition(option)):
-            options.condition = _Condition(option)
-        elif option == b"IFEQ" and has_ifeq and options.condition is None:
-            argument = next(words, None)
-            if argument is None:
-                raise CommandError(errors.SYNTAX)
-            options.condition, options.expected = _Condition.IFEQ, argument
-        elif option == b"GET":
-            options.get = True
-        elif option == b"KEEPTTL" and not options.expire_word:
-            options.keep_ttl = True
-        else:
-            raise CommandError(errors.SYNTAX)
-    return options
+
+    def at_ms(self, client: Session, command_name: bytes) -> int | None:
+        """Return the expiry time in Unix ms, or None if the options give none. Raises CommandError."""
+        return None if self.time is None else _absolute_expiry(client, self.expiry, self.time, command_name)
+
+    def allow(self, found: Value | None) -> bool:
+        """Return whether the condition holds for a key's value. Raises CommandError (WRONGTYPE)."""
+        if self.condition == b"IFEQ":
+            return _equals(found, self.expected)
+        return not self.condition or (found is None) == (self.condition == b"NX")
+
+
+_TIMES: Final = frozenset({b"EX", b"PX", b"EXAT", b"PXAT"})
+_OF_GETEX: Final = _TIMES | {b"PERSIST"}
+_OF_MSETEX: Final = _TIMES | {b"NX", b"XX", b"KEEPTTL"}
+_OF_SET: Final = _OF_MSETEX | {b"GET"}
+_OF_SET_WITH_IFEQ: Final = _OF_SET | {b"IFEQ"}
 
 
 def _absolute_expiry(client: Session, word: bytes, text: bytes, command_name: bytes) -> int:
@@ -187,69 +172,52 @@ def _set_keys(argv: list[bytes]) -> Positions:
 
 @command("set", find_keys=_set_keys)
 def set_(client: Session, argv: list[bytes]) -> bytes:
-    db = client.db
-    key = argv[1]
-    if len(argv) == 3:
-        db.put(key, argv[2])
-        if db.keyspace.notifier is not None:
-            db.notify("$", b"set", key)
-        return OK
-    has_ifeq = client.is_master_link or client.server.settings.dialect.has_ifeq
-    options = _parse_set_options(argv, 3, for_getex=False, has_ifeq=has_ifeq)
-    if options.condition is _Condition.IFEQ:
-        client.server.replication.note_command_for(Family.VALKEY, client)
-    at_ms = None
-    if options.expire_word:
-        at_ms = _absolute_expiry(client, options.expire_word, options.expire_text, b"set")
-    return _set(client, argv, options, at_ms)
-
-
-def _old_value(client: Session, key: bytes) -> StringValue | None:
-    """Read the string that a command replaces. As in Redis, reading and writing are two uses of the key."""
-    value = string_or_none(client.db.lookup_for_read(key))
-    client.db.keyspace.clock.begin_command()
-    return value
-
-
-def _set(client: Session, argv: list[bytes], options: _SetOptions, at_ms: int | None) -> bytes:
     db, key, value = client.db, argv[1], argv[2]
-    reply = OK
-    if options.get:
-        old_value = _old_value(client, key)
-        reply = client.encoder.null if old_value is None else bulk(content_of(old_value))
-    found = db.lookup_for_write(key)
-    if options.condition is not None and not _meets_condition(found, options):
+    if len(argv) == 3:
+        db.set_string(key, value)
+        return OK
+    dialect = client.server.settings.dialect
+    options = _SetOptions(argv, 3, _OF_SET_WITH_IFEQ if dialect.has_ifeq or client.is_master_link else _OF_SET)
+    compares, keep_ttl = options.condition == b"IFEQ", options.expiry == b"KEEPTTL"
+    if compares:
+        client.server.replication.note_command_for(Family.VALKEY, client)
+    at_ms = options.at_ms(client, b"set")
+    reply = _old_value(client, key) if options.get else OK
+    found = db.claim(key)
+    if not options.allow(found):
         return reply if options.get else client.encoder.null
-    settings = client.server.settings
-    if at_ms is not None and client.is_already_expired(at_ms) and settings.dialect.set_skips_expired_value:
+    if at_ms is not None and dialect.set_skips_expired_value and client.is_already_expired(at_ms):
         if found is not None:
             expire_by_command(client, key)
         return reply
-    db.put(key, value, keep_ttl=options.keep_ttl)
-    db.notify("$", b"set", key)
+    db.set_string(key, value, at_ms, keep_ttl)
     if at_ms is not None:
-        db.set_expiry(key, at_ms)
-        is_absolute = options.expire_word == b"PXAT" and options.condition is not _Condition.IFEQ
-        if not (is_absolute and settings.dialect.propagates_pxat_unchanged):
-            client.propagated_commands = [[b"SET", key, value, b"PXAT", b"%d" % at_ms]]
-        db.notify("g", b"expire", key)
-    elif options.condition is _Condition.IFEQ:
-        client.propagated_commands = [[*argv[:3], b"KEEPTTL"] if options.keep_ttl else argv[:3]]
+        if compares or options.expiry != b"PXAT" or not dialect.propagates_pxat_unchanged:
+            _propagate_expiring(client, key, value, at_ms)
+    elif compares:
+        client.propagated_commands = [[*argv[:3], b"KEEPTTL"] if keep_ttl else argv[:3]]
     elif options.get:
         client.propagated_commands = [argv[:3] + [word for word in argv[3:] if word.upper() != b"GET"]]
     return reply
 
 
-def _meets_condition(found: Value | None, options: _SetOptions) -> bool:
-    if options.condition is _Condition.IFEQ:
-        return _equals(found, options.expected)
-    return (found is None) == (options.condition is _Condition.NX)
+def _propagate_expiring(client: Session, key: bytes, value: bytes, at_ms: int) -> None:
+    if client.db.keyspace.collects_effects:
+        client.propagated_commands = [[b"SET", key, value, b"PXAT", b"%d" % at_ms]]
+
+
+def _old_value(client: Session, key: bytes) -> bytes:
+    """Encode the string that a command replaces. As in Redis, reading and writing are two uses of the key."""
+    reply = _reply(client, client.db.string_to_read(key))
+    client.db.keyspace.clock.begin_command()
+    return reply
 
 
 def _equals(found: Value | None, expected: bytes) -> bool:
     """Return whether a key's value is this text. Raises CommandError (WRONGTYPE)."""
-    value = string_or_none(found)
-    return value is not None and to_bytes(value) == expected
+    if found is not None and not is_string(found):
+        raise CommandError(errors.WRONGTYPE)
+    return found is not None and to_bytes(found) == expected
 
 
 def expire_by_command(client: Session, key: bytes) -> None:
@@ -267,7 +235,7 @@ def expire_by_command(client: Session, key: bytes) -> None:
 @command("delifeq")
 def delifeq(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
-    if not _equals(db.lookup_for_write(key), argv[2]):
+    if not _equals(db.claim(key), argv[2]):
         return ZERO
     db.delete(key)
     db.notify("g", b"del", key)
@@ -279,8 +247,7 @@ def delifeq(client: Session, argv: list[bytes]) -> bytes:
 def setnx(client: Session, argv: list[bytes]) -> bytes:
     if client.db.claim(argv[1]) is not None:
         return ZERO
-    client.db.put(argv[1], argv[2])
-    client.db.notify("$", b"set", argv[1])
+    client.db.set_string(argv[1], argv[2])
     return ONE
 
 
@@ -295,30 +262,23 @@ def psetex(client: Session, argv: list[bytes]) -> bytes:
 
 
 def _set_expiring(client: Session, argv: list[bytes], at_ms: int) -> bytes:
-    db, key, value = client.db, argv[1], argv[3]
-    db.put(key, value)
-    db.set_expiry(key, at_ms)
-    if db.keyspace.collects_effects:
-        client.propagated_commands = [[b"SET", key, value, b"PXAT", b"%d" % at_ms]]
-    if db.keyspace.notifier is not None:
-        db.notify("$", b"set", key)
-        db.notify("g", b"expire", key)
+    client.db.set_string(argv[1], argv[3], at_ms)
+    _propagate_expiring(client, argv[1], argv[3], at_ms)
     return OK
 
 
 @command("getset")
 def getset(client: Session, argv: list[bytes]) -> bytes:
-    old_value = _old_value(client, argv[1])
-    client.db.put(argv[1], argv[2])
-    client.db.notify("$", b"set", argv[1])
+    reply = _old_value(client, argv[1])
+    client.db.set_string(argv[1], argv[2])
     client.propagated_commands = [[b"SET", argv[1], argv[2]]]
-    return client.encoder.null if old_value is None else bulk(content_of(old_value))
+    return reply
 
 
 @command("getdel")
 def getdel(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
-    value = string_or_none(db.lookup_for_read(key))
+    value = db.string_to_read(key)
     if value is None:
         return client.encoder.null
     reply = bulk(content_of(value))
@@ -332,28 +292,24 @@ def getdel(client: Session, argv: list[bytes]) -> bytes:
 
 @command("getex")
 def getex(client: Session, argv: list[bytes]) -> bytes:
-    options = _parse_set_options(argv, 2, for_getex=True)
-    if options.expire_word and client.server.settings.dialect.getex_checks_time_first:
-        _absolute_expiry(client, options.expire_word, options.expire_text, b"getex")
+    options = _SetOptions(argv, 2, _OF_GETEX)
+    if client.server.settings.dialect.getex_checks_time_first:
+        options.at_ms(client, b"getex")
     db, key = client.db, argv[1]
-    value = string_or_none(db.lookup_for_read(key))
+    value = db.string_to_read(key)
     if value is None:
         return client.encoder.null
-    at_ms = None
-    if options.expire_word:
-        at_ms = _absolute_expiry(client, options.expire_word, options.expire_text, b"getex")
+    at_ms = options.at_ms(client, b"getex")
     reply = bulk(content_of(value))
     client.propagated_commands = []
     if at_ms is not None:
-        absolute = options.expire_word in (b"EXAT", b"PXAT")
-        if absolute and client.is_already_expired(at_ms):
+        if options.expiry in (b"EXAT", b"PXAT") and client.is_already_expired(at_ms):
             expire_by_command(client, key)
         else:
-            db.set_expiry(key, at_ms)
-            db.changed(key)
-            client.propagated_commands = [[b"PEXPIREAT", key, b"%d" % at_ms]]
-            db.notify("g", b"expire", key)
-    elif options.persist and db.persist(key):
+            db.change_expiry(key, at_ms)
+            if db.keyspace.collects_effects:
+                client.propagated_commands = [[b"PEXPIREAT", key, b"%d" % at_ms]]
+    elif options.expiry == b"PERSIST" and db.persist(key):
         db.changed(key)
         client.propagated_commands = [[b"PERSIST", key]]
         db.notify("g", b"persist", key)
@@ -372,8 +328,9 @@ def mset(client: Session, argv: list[bytes]) -> bytes:
 def msetnx(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) % 2 == 0:
         raise errors.wrong_arity(b"msetnx")
-    if any(client.db.claim(key) is not None for key in argv[1::2]):
-        return ZERO
+    for index in range(1, len(argv), 2):
+        if client.db.claim(argv[index]) is not None:
+            return ZERO
     _set_pairs(client, argv)
     return ONE
 
@@ -382,43 +339,28 @@ def msetnx(client: Session, argv: list[bytes]) -> bytes:
 def msetex(client: Session, argv: list[bytes]) -> bytes:
     """Handle MSETEX numkeys key value … [NX|XX] [expiry]. Replicas get one SET for each key, in a transaction."""
     end = 2 + 2 * parse_bounded(argv[1], 1, INT32_MAX, b"ERR invalid numkeys value or out of range")
-    options = _parse_set_options(argv, end, for_getex=False)
-    if end > len(argv) or options.get:
+    options = _SetOptions(argv, end, _OF_MSETEX)
+    if end > len(argv):
         raise CommandError(errors.SYNTAX)
     client.server.replication.note_command_for(Family.VALKEY, client)
-    at_ms: int | None = None
-    expiry = [b"KEEPTTL"] if options.keep_ttl else []
-    if options.expire_word:
-        at_ms = _absolute_expiry(client, options.expire_word, options.expire_text, b"msetex")
-        expiry = [b"PXAT", b"%d" % at_ms]
-    db = client.db
+    at_ms, keep_ttl = options.at_ms(client, b"msetex"), options.expiry == b"KEEPTTL"
     for key in argv[2:end:2]:
-        found = db.lookup_for_write(key)
-        if options.condition is not None and not _meets_condition(found, options):
+        if not options.allow(client.db.claim(key)):
             return ZERO
+    expiry = [b"PXAT", b"%d" % at_ms] if at_ms is not None else [b"KEEPTTL"] if keep_ttl else []
     client.propagated_commands = [[b"SET", argv[index], argv[index + 1], *expiry] for index in range(2, end, 2)]
     for index in range(2, end, 2):
-        key = argv[index]
-        db.put(key, argv[index + 1], keep_ttl=options.keep_ttl)
-        db.notify("$", b"set", key)
-        if at_ms is not None:
-            db.set_expiry(key, at_ms)
-            db.notify("g", b"expire", key)
+        client.db.set_string(argv[index], argv[index + 1], at_ms, keep_ttl)
     return ONE
 
 
 def _set_pairs(client: Session, argv: list[bytes]) -> None:
     db = client.db
-    if db.keyspace.notifier is not None:
-        for index in range(1, len(argv), 2):
-            db.put(argv[index], argv[index + 1])
-            db.notify("$", b"set", argv[index])
-    else:
-        seen = 1
-        for index in range(1, len(argv), 2):
-            if index == seen:
-                seen = db.look_ahead(argv, index, 2)
-            db.put(argv[index], argv[index + 1])
+    seen = 1
+    for index in range(1, len(argv), 2):
+        if index == seen:
+            seen = db.look_ahead(argv, index, 2)
+        db.set_string(argv[index], argv[index + 1])
 
 
 # Changing -------------------------------------------------------------------------------------------------------
@@ -449,30 +391,22 @@ def decrby(client: Session, argv: list[bytes]) -> bytes:
 
 def _increment(client: Session, key: bytes, amount: int) -> bytes:
     db = client.db
-    value = db.lookup_for_write(key)
-    if type(value) is not int:
-        if value is None:
-            value = 0
-        elif not is_string(value):
-            raise CommandError(errors.WRONGTYPE)
-        else:
-            parsed = parse_int64(content_of(value))
-            if parsed is None:
-                raise CommandError(errors.NOT_AN_INTEGER)
-            value = parsed
-    total = value + amount
+    value = db.string_to_change(key)
+    number = 0 if value is None else value if isinstance(value, int) else parse_int64(value)
+    if number is None:
+        raise CommandError(errors.NOT_AN_INTEGER)
+    total = number + amount
     if not -_FAR_FROM_OVERFLOW < total < _FAR_FROM_OVERFLOW and not INT64_MIN <= total <= INT64_MAX:
         raise CommandError(errors.OVERFLOW)
     db.put(key, total, keep_ttl=True)
-    if db.keyspace.notifier is not None:
-        db.notify("$", b"incrby", key)
+    db.notify("$", b"incrby", key)
     return integer(total)
 
 
 @command("incrbyfloat")
 def incrbyfloat(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
-    value = string_or_none(db.lookup_for_write(key))
+    value = db.string_to_change(key)
     current = b"0" if value is None else to_bytes(value)
     text = long_double.add(current, argv[2])
     if text is None:
@@ -489,25 +423,16 @@ def _check_length(client: Session, size: int) -> None:
         raise CommandError(_TOO_LONG)
 
 
-def _mutable(client: Session, key: bytes, value: StringValue) -> bytearray:
-    """Return the value as a bytearray; if it is none yet, replace it in the keyspace by one."""
-    if isinstance(value, bytearray):
-        return value
-    grown = bytearray(to_bytes(value))
-    client.db.table.replace(key, grown)
-    return grown
-
-
 @command("append")
 def append(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
-    value = string_or_none(db.lookup_for_write(key))
+    value = db.string_to_change(key)
     if value is None:
         db.put(key, argv[2])
         size = len(argv[2])
     else:
         _check_length(client, string_length(value) + len(argv[2]))
-        grown = _mutable(client, key, value)
+        grown = db.buffer(key, value)
         grown += argv[2]
         db.changed(key)
         size = len(grown)
@@ -521,19 +446,13 @@ def setrange(client: Session, argv: list[bytes]) -> bytes:
     offset = parse_integer(argv[2])
     if offset < 0:
         raise CommandError(b"ERR offset is out of range")
-    value = string_or_none(db.lookup_for_write(key))
+    value = db.string_to_change(key)
     if not patch:
         return ZERO if value is None else integer(string_length(value))
-    _check_length(client, offset + len(patch))
-    if value is None:
-        content = bytearray(offset + len(patch))
-        memoryview(content)[offset:] = patch  # Without the view, Python would copy the patch first.
-        db.put(key, content)
-    else:
-        content = _mutable(client, key, value)
-        if len(content) < offset:
-            content.extend(bytes(offset - len(content)))
-        content[offset : offset + len(patch)] = patch
-        db.changed(key)
+    end = offset + len(patch)
+    _check_length(client, end)
+    content = db.buffer(key, value, end)
+    memoryview(content)[offset:end] = patch  # Without the view, Python would copy the patch first.
+    db.changed(key)
     db.notify("$", b"setrange", key)
     return integer(len(content))

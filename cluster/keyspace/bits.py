@@ -92,17 +92,24 @@ def combine(operation: bytes, contents: list[Bytes]) -> bytearray:
 # Fields ---------------------------------------------------------------------------------------------------------------
 
 
+def wrap64(number: int) -> int:
+    """Reduce a number to a signed 64-bit integer, as C does."""
+    return number if abs(number) < 1 << 61 else (number + (1 << 63)) % (1 << 64) - (1 << 63)
+
+
 def read_field(content: Bytes, offset: int, width: int) -> int:
     """Return the unsigned integer of ``width`` bits (at most 64) at a bit offset. Zeros follow the string's end."""
-    place = offset >> 3
-    window = int.from_bytes(content[place : place + 9].ljust(9, b"\x00"), "big")
-    return window >> 72 - (offset & 7) - width & (1 << width) - 1
+    end, window = offset + width + 7 >> 3, 0
+    for place in range(offset >> 3, end):
+        window = window << 8 | (content[place] if place < len(content) else 0)
+    return window >> end * 8 - offset - width & (1 << width) - 1
 
 
 def write_field(content: bytearray, offset: int, width: int, value: int) -> None:
     """Store the lowest ``width`` bits of ``value`` at a bit offset. The string must be long enough."""
-    place, end = offset >> 3, (offset + width - 1 >> 3) + 1
+    end = offset + width + 7 >> 3
     shift = end * 8 - offset - width
-    mask = (1 << width) - 1
-    window = int.from_bytes(content[place:end], "big") & ~(mask << shift) | (value & mask) << shift
-    content[place:end] = window.to_bytes(end - place, "big")
+    mask, bits = (1 << width) - 1 << shift, value << shift
+    for place in range(end - 1, (offset >> 3) - 1, -1):
+        content[place] = (content[place] & ~mask | bits & mask) & 0xFF
+        mask, bits = mask >> 8, bits >> 8

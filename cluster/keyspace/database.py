@@ -17,6 +17,7 @@ import random
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
+from cluster.errors import WRONGTYPE, CommandError
 from cluster.housekeeping import ReportException, reraise
 from cluster.keyspace.access.hashes import Hash
 from cluster.keyspace.access.lists import List
@@ -30,6 +31,7 @@ from cluster.keyspace.packed import class_of, pack, unpack
 from cluster.keyspace.reclaim import LAZY_EFFORT, RECLAIMER
 from cluster.keyspace.slot_sizes import measure
 from cluster.keyspace.streams import StreamValue, checked_stream
+from cluster.keyspace.strings import StringValue, is_string, to_bytes
 from cluster.keyspace.values import effort, memory_bytes, mix_value
 from cluster.keyspace.vector_sets import VectorSetValue, checked_vector_set
 from cluster.native.kernel import IS_COMPILED
@@ -62,6 +64,12 @@ Observer = Callable[["Database", bytes], None]
 
 Notifier = Callable[[str, bytes, bytes, int], None]
 """A function that is called as ``notifier(event_class, event, key, database_index)`` for keyspace notifications."""
+
+
+def _string_or_none(value: Value | None) -> StringValue | None:
+    if value is None or is_string(value):
+        return value
+    raise CommandError(WRONGTYPE)
 
 
 class Keyspace:
@@ -131,6 +139,14 @@ class Keyspace:
     @now_ms.setter
     def now_ms(self, now_ms: int) -> None:
         self.clock.now_ms = now_ms
+
+    def count_changes(self, count: int) -> None:
+        """Count changes that concern no single key."""
+        self.dirty += count
+
+    def reset_statistics(self) -> None:
+        """Set the counters of INFO to zero."""
+        self.hits = self.misses = self.expired_keys = self.expired_fields = self.evicted_keys = 0
 
     def share_with_child(self, is_shared: bool) -> None:
         """Record no uses of keys while a child saves, because each would copy a page (lookupKey in db.c)."""
@@ -306,6 +322,41 @@ class Database:
                 self.keyspace.hits += 1
         return value
 
+    # Strings ------------------------------------------------------------------------------------------------
+
+    def string_to_read(self, key: bytes) -> StringValue | None:
+        """Return the string, or None, and count a hit or a miss. Raises CommandError (WRONGTYPE)."""
+        return _string_or_none(self.read(key))
+
+    def string_to_change(self, key: bytes) -> StringValue | None:
+        """Return the string, or None. Raises CommandError (WRONGTYPE)."""
+        return _string_or_none(self.claim(key))
+
+    def set_string(self, key: bytes, text: bytes, at_ms: int | None = None, keep_ttl: bool = False) -> None:
+        """Store a string as SET does, with its expiry time and its keyspace events."""
+        self.put(key, text, keep_ttl=keep_ttl)
+        self.notify("$", b"set", key)
+        if at_ms is not None:
+            self.set_expiry(key, at_ms)
+            self.notify("g", b"expire", key)
+
+    def buffer(self, key: bytes, value: StringValue | None, size: int = 0) -> bytearray:
+        """Return the key's present string as a buffer to change in place, filled up with zeros to ``size`` bytes.
+
+        This creates a missing key, and signals no change.
+        """
+        if value is None:
+            content = bytearray(size)
+            self.store(key, content)
+        elif isinstance(value, bytearray):
+            content = value
+        else:
+            content = bytearray(to_bytes(value))
+            self.table.replace(key, content)
+        if len(content) < size:
+            content.extend(bytes(size - len(content)))
+        return content
+
     # Reading ------------------------------------------------------------------------------------------------
 
     def look_ahead(self, request: list[bytes], first: int, step: int = 1) -> int:
@@ -317,11 +368,8 @@ class Database:
             return len(request)
         return self.table.look_ahead_in(request, first, step)
 
-    def lookup_for_read(self, key: bytes) -> Value | None:
-        """Return the value for a command that reads it, or None. Counts a hit or a miss, and a use of the key.
-
-        A change of the value may be lost.
-        """
+    def read(self, key: bytes) -> Value | None:
+        """Return the value, which may be packed, or None. Counts a hit or a miss, and a use of the key."""
         value = self.table.read(key)
         if value is _EXPIRED:
             value = self._expired_value(key)
@@ -329,9 +377,23 @@ class Database:
             self._missed(key)
         else:
             self.keyspace.hits += 1
-            if type(value) is _PACKED:
-                value = unpack(value)
         return value
+
+    def lookup_for_read(self, key: bytes) -> Value | None:
+        """Do the same as :meth:`read`, but unpack the value. A change of the value may be lost."""
+        value = self.read(key)
+        return unpack(value) if type(value) is _PACKED else value
+
+    def inspect(self, key: bytes) -> Value | None:
+        """Do the same as :meth:`lookup_without_touch` without the keymiss event, for OBJECT."""
+        if self.exists(key):
+            return self.lookup_without_touch(key)
+        self.keyspace.misses += 1
+        return None
+
+    def peek(self, key: bytes) -> Value | None:
+        """Return the stored value, even if it has expired, and count nothing. It may be packed."""
+        return self.table.peek(key)
 
     def lookup_without_touch(self, key: bytes) -> Value | None:
         """Return the value without counting a use of the key: for TTL and TYPE, which do not change its idle time.
@@ -386,6 +448,14 @@ class Database:
         """Return the time at which the key expires (Unix ms), or None."""
         return self.table.expire_at(key)
 
+    def idle_ms(self, key: bytes) -> int:
+        """Return the time since the last use of a key."""
+        return self.table.idle_ms(key) or 0
+
+    def frequency(self, key: bytes) -> int:
+        """Return the LFU counter of a key."""
+        return self.table.frequency(key) or 0
+
     def _expired_value(self, key: bytes, *, for_write: bool = False) -> Value | None:
         """Return the value of an expired key if the present command sees it, otherwise None."""
         return None if self._hide_expired(key, for_write=for_write) else self.table.peek(key)
@@ -435,7 +505,7 @@ class Database:
         keyspace = self.keyspace
         if self.table.put(key, value, keep_ttl) and keyspace.expiry_policy is not _SHOW:
             self._say_expired(key)
-        if type(value) is not bytes and type(value) is not int and type(value) is not _PACKED:
+        if not isinstance(value, (bytes, int, bytearray)):  # A packed value is bytes too.
             if type(value) is ExpiringHash:
                 self.schedule_fields(key, value)
             elif IS_COMPILED:
@@ -520,6 +590,12 @@ class Database:
         if keyspace.expiry_policy is _DELETE_ON_WRITE:
             heapq.heappush(keyspace.own_expiries, (at_ms, self.index, key))
 
+    def change_expiry(self, key: bytes, at_ms: int) -> None:
+        """Do the same as :meth:`set_expiry`, and signal the change with its keyspace event."""
+        self.set_expiry(key, at_ms)
+        self.changed(key)
+        self.notify("g", b"expire", key)
+
     def schedule_fields(self, key: bytes, value: ExpiringHash) -> None:
         """Let the sweep delete the expired fields of the hash at ``key``."""
         if self.field_schedule is None:
@@ -571,6 +647,19 @@ class Database:
     def count_visible(self) -> int:
         """Return the number of keys outside the hidden slots."""
         return self.keyspace.hidden.count_visible(self.table) if self.keyspace.hides_slots else len(self.table)
+
+    def count_expiring(self) -> int:
+        """Return the number of keys with an expiry time."""
+        return self.table.expiring
+
+    def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
+        """Return the next cursor and about ``count`` keys outside the hidden slots, expired ones included."""
+        cursor, keys = self.table.scan(cursor, count)
+        return cursor, self.keyspace.hidden.visible(keys) if self.keyspace.hides_slots else keys
+
+    def slot_keys(self, slot: int) -> list[bytes]:
+        """Return all keys of a slot, hidden or not."""
+        return self.table.slot_keys(slot, -1)
 
     def visible_slot_size(self, slot: int) -> int:
         """Return the number of keys in a slot, or 0 if the slot is hidden."""

@@ -45,6 +45,7 @@ _CLASSES: Final[dict[int, type]] = {
     COMPACT_HASH: HashValue,
     SORTED_SET: SortedSetValue,
 }
+_ENCODINGS: Final = {LIST: b"quicklist", SET: b"hashtable", INTSET: b"intset", HASH: b"hashtable"}
 
 KERNEL: Any = kernel if kernel.IS_COMPILED else None
 
@@ -77,6 +78,23 @@ def pack(value: Any) -> PackedValue | None:
 def class_of(value: object) -> type:
     """Return the class of a value, or the class that a packed value has when it is unpacked."""
     return _CLASSES[value[0] & CODE_MASK] if isinstance(value, PackedValue) else type(value)
+
+
+def encoding_of(packed: PackedValue) -> bytes:
+    """Return the encoding that a packed value has in Redis 7.0."""
+    return _ENCODINGS.get(packed[0] & CODE_MASK, b"listpack")
+
+
+def is_listpack(value: object) -> bool:
+    """Return whether a value, packed or not, is a list or a set that the newer servers keep in a listpack."""
+    if isinstance(value, PackedValue):
+        return value[0] & CODE_MASK == LIST or value[0] & IS_LISTPACK != 0
+    return isinstance(value, (ListValue, SetValue)) and value.is_listpack
+
+
+def hashed_size(packed: PackedValue) -> int:
+    """Return the number of elements of a packed value that is not compact. The number has one or two bytes."""
+    return packed[1] if packed[1] < 0x40 else (packed[1] & 0x3F) << 8 | packed[2]
 
 
 def unpack(packed: PackedValue) -> Any:

@@ -31,7 +31,7 @@ StringValue = bytes | int | bytearray
 
 def is_string(value: Any) -> TypeGuard[StringValue]:
     """Return True for each of the forms of a string value."""
-    return isinstance(value, (bytes, int, bytearray)) and type(value) is not PackedValue
+    return type(value) is bytes or (isinstance(value, (bytes, int, bytearray)) and type(value) is not PackedValue)
 
 
 def to_bytes(value: StringValue) -> bytes:

@@ -13,12 +13,12 @@ from typing import Any, ClassVar, Final, Protocol
 
 from cluster.keyspace import strings
 from cluster.keyspace.digest import mix, xor
-from cluster.keyspace.packed import IS_COMPACT, unpack
+from cluster.keyspace.packed import IS_COMPACT, class_of, encoding_of, hashed_size, unpack
 from cluster.native.table import PackedValue
 
 _STRING_TYPE: Final = (0).to_bytes(4, "big")
-SHARED_INTEGERS = 10_000  # OBJ_SHARED_INTEGERS
-SHARED_REFERENCES = 2**31 - 1  # OBJ_SHARED_REFCOUNT
+SHARED_INTEGERS: Final = 10_000  # OBJ_SHARED_INTEGERS
+SHARED_REFERENCES: Final = 2**31 - 1  # OBJ_SHARED_REFCOUNT
 
 
 class CollectionValue(Protocol):
@@ -64,14 +64,15 @@ def type_name(value: Any) -> bytes:
     """Return the type name of a stored value (TYPE)."""
     if strings.is_string(value):
         return b"string"
-    return _collection(value).type_name
+    kind: type[CollectionValue] = class_of(value)
+    return kind.type_name
 
 
 def encoding(value: Any) -> bytes:
     """Return the encoding of a stored value (OBJECT ENCODING)."""
     if strings.is_string(value):
         return strings.encoding(value)
-    return _collection(value).encoding()
+    return encoding_of(value) if type(value) is PackedValue else _collection(value).encoding()
 
 
 def reference_count(value: Any, *, shares_integers: bool = True) -> int:
@@ -93,14 +94,14 @@ def memory_bytes(value: Any, samples: int) -> int:
 
 def effort(value: Any) -> int:
     """Return the number of allocations that Redis would have to free (lazyfreeGetFreeEffort)."""
-    if strings.is_string(value) or (type(value) is PackedValue and value[0] & IS_COMPACT):
-        return 1
-    return _collection(value).free_effort()
+    if type(value) is PackedValue:
+        return 1 if value[0] & IS_COMPACT else hashed_size(value)
+    return 1 if strings.is_string(value) else _collection(value).free_effort()
 
 
 def copy(value: Any) -> Any:
     """Return a copy for COPY; immutable values are shared."""
-    if strings.is_string(value):
+    if isinstance(value, (bytes, int, bytearray)):  # A packed value is bytes too.
         return bytearray(value) if isinstance(value, bytearray) else value
     return _collection(value).copy()
 

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from typing import Final
 
 from cluster import errors
 from cluster.errors import CommandError
 from cluster.keyspace.strings import INT64_MAX, INT64_MIN, parse_int64
 
-INT32_MIN, INT32_MAX = -(2**31), 2**31 - 1
+INT32_MIN: Final = -(2**31)
+INT32_MAX: Final = 2**31 - 1
+_SAFE_AMOUNT: Final = 1 << 50
+"""No smaller time overflows. The compiled build compares with this limit faster than with one of 64 bits."""
 
 
 def parse_integer(text: bytes, message: bytes = errors.NOT_AN_INTEGER) -> int:
@@ -105,10 +109,7 @@ def strtod(text: bytes) -> float | None:
 
 def expire_time_ms(amount: int, *, in_seconds: bool, relative_to_ms: int, command: bytes) -> int:
     """Convert a command's argument to an absolute Unix time in ms. Raises CommandError if it is out of range."""
-    is_valid = True
-    if in_seconds:
-        is_valid = -(-INT64_MIN // 1000) <= amount <= INT64_MAX // 1000
-        amount *= 1000
-    if not is_valid or amount > INT64_MAX - relative_to_ms:
+    at_ms = (amount * 1000 if in_seconds else amount) + relative_to_ms
+    if abs(amount) > _SAFE_AMOUNT and (at_ms > INT64_MAX or at_ms - relative_to_ms < INT64_MIN):
         raise CommandError(b"ERR invalid expire time in '%b' command" % command)
-    return amount + relative_to_ms
+    return at_ms

@@ -10,12 +10,12 @@ from collections.abc import Iterable
 from typing import Any, Final
 from zlib import crc32
 
-import attrs
-
 from cluster import errors
 from cluster.errors import CommandError
+from cluster.keyspace.database import Database
 from cluster.keyspace.glob import Matcher, compile_glob
 from cluster.keyspace.strings import INT64_MIN, parse_int64
+from cluster.keyspace.values import type_name
 from cluster.native.scan_order import POSITIONS, position_of
 from cluster.resp.encode import EMPTY_ARRAY, EMPTY_BULK, array, bulk, bulk_array
 from cluster.sessions.arguments import parse_integer
@@ -37,50 +37,50 @@ _NAMES_ONLY_IN_VALKEY: Final = {**_NAMES_ONLY, b"NOSCORES": b"ZSCAN"}
 _TYPES: Final = (b"string", b"list", b"set", b"zset", b"hash", b"stream")
 
 
-@attrs.frozen
 class ScanOptions:
     """The options COUNT, MATCH and, for SCAN only, TYPE. ``matches`` is None if all elements match."""
 
-    count: int
-    matches: Matcher | None
-    wanted_type: bytes | None = None
-    is_paged: bool = False
-    names_only: bool = False
+    def __init__(self) -> None:
+        self.count = 10
+        self.matches: Matcher | None = None
+        self.wanted_type: bytes | None = None
+        self.is_paged = False
+        self.names_only = False
 
 
 def parse_scan_options(client: Session, name: bytes, words: list[bytes]) -> ScanOptions:
     """Parse the options that follow the cursor of the command ``name``. Raises CommandError."""
-    count, pattern, wanted_type, is_paged, names_only = 10, b"*", None, False, False
-    settings = client.server.settings
-    rest = iter(words)
-    for word in rest:
-        option = word.upper()
-        owner = (
-            None
-            if settings.strict_compatibility and not settings.dialect.has_scan_novalues
-            else (_NAMES_ONLY_IN_VALKEY if settings.dialect.has_scan_noscores else _NAMES_ONLY).get(option)
-        )
-        if owner == name:
-            names_only = True
-            continue
-        if owner and settings.dialect.scan_explains_misplaced_option:
-            raise CommandError(b"ERR %b option can only be used in %b" % (option, owner))
-        argument = next(rest, None)
-        if argument is None:
+    options, settings = ScanOptions(), client.server.settings
+    dialect = settings.dialect
+    index, pattern = 0, b"*"
+    while index < len(words):
+        option = words[index].upper()
+        index += 1
+        owner = (_NAMES_ONLY_IN_VALKEY if dialect.has_scan_noscores else _NAMES_ONLY).get(option)
+        if owner is not None and (dialect.has_scan_novalues or not settings.strict_compatibility):
+            if owner == name:
+                options.names_only = True
+                continue
+            if dialect.scan_explains_misplaced_option:
+                raise CommandError(b"ERR %b option can only be used in %b" % (option, owner))
+        if index == len(words):
             raise CommandError(errors.SYNTAX)
+        argument = words[index]
+        index += 1
         if option == b"COUNT":
-            count, is_paged = parse_integer(argument), settings.dialect.scan_pages_small_collections
-            if count < 1:
+            options.count, options.is_paged = parse_integer(argument), dialect.scan_pages_small_collections
+            if options.count < 1:
                 raise CommandError(errors.SYNTAX)
         elif option == b"MATCH":
             pattern = argument
         elif option == b"TYPE" and name == b"SCAN":
-            wanted_type = argument.lower()
-            if wanted_type not in _TYPES and settings.dialect.scan_refuses_unknown_type:
+            options.wanted_type = argument.lower()
+            if options.wanted_type not in _TYPES and dialect.scan_refuses_unknown_type:
                 raise CommandError(b"ERR unknown type name '%b'" % errors.quoted(argument))
         else:
             raise CommandError(errors.SYNTAX)
-    return ScanOptions(count, None if pattern == b"*" else compile_glob(pattern), wanted_type, is_paged, names_only)
+    options.matches = None if pattern == b"*" else compile_glob(pattern)
+    return options
 
 
 def scan_step(value: Any, cursor: int, options: ScanOptions) -> tuple[int, list[tuple[bytes, Any]]]:
@@ -133,10 +133,17 @@ def matching(found: list[tuple[bytes, Any]], options: ScanOptions) -> list[tuple
     return found if matches is None else [item for item in found if matches(item[0])]
 
 
+def visible_keys(db: Database, keys: list[bytes], wanted_type: bytes | None) -> list[bytes]:
+    """Return the keys that have not expired and have the wanted type. As in Redis, checking the type is a read."""
+    if wanted_type is None:
+        return [key for key in keys if db.exists(key)] if db.count_expiring() else keys
+    found = [(key, db.lookup_without_touch(key)) for key in keys]
+    return [key for key, value in found if value is not None and type_name(value) == wanted_type]
+
+
 def scan_reply(cursor: int, texts: Iterable[bytes]) -> bytes:
     """Encode the next cursor and a flat array of texts, in both protocols."""
-    found = list(texts)
-    return array([bulk(b"%d" % cursor), bulk_array(found) if found else EMPTY_ARRAY])
+    return b"*2\r\n%b%b" % (bulk(b"%d" % cursor), bulk_array(texts))
 
 
 def parse_draw_count(text: bytes) -> int:
@@ -161,8 +168,11 @@ def check_repeated_draws(client: Session, count: int) -> None:
 
 def parse_cursor(client: Session, text: bytes) -> int:
     """Parse a SCAN cursor as ``strtoul`` does: a sign is allowed, and an empty text is 0. Raises CommandError."""
+    cursor = parse_int64(text)
+    if cursor is not None and cursor >= 0:
+        return cursor
     if client.server.settings.dialect.refuses_negative_cursor:
-        if not text.strip() or (parse_int64(text) or 0) < 0:
+        if not text.strip() or cursor is not None:
             raise CommandError(errors.INVALID_CURSOR)
         text = text.lstrip()
     digits = text[1:] if text[:1] in (b"+", b"-") else text

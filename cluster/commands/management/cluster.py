@@ -270,7 +270,7 @@ def cluster_flushslot(client: Session, argv: list[bytes]) -> bytes:
     lazily = modes == [b"async"] if modes else client.server.settings.lazyfree_lazy_user_flush
     keyspace = client.server.keyspace
     for database in keyspace.databases:
-        for key in database.table.slot_keys(slot, -1):
+        for key in database.slot_keys(slot):
             keyspace.propagate(database.index, [b"UNLINK", key])
             database.delete(key, lazily=lazily)
             database.notify("g", b"del", key)

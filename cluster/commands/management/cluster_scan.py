@@ -18,13 +18,13 @@ import attrs
 from cluster import errors
 from cluster.commands.management.cluster_shared import cluster_state, parse_slot
 from cluster.errors import CommandError
-from cluster.keyspace import values
 from cluster.keyspace.database import Database
 from cluster.keyspace.glob import compile_glob
 from cluster.native.scan_order import POSITIONS, position_of
 from cluster.resp.encode import array, bulk, bulk_array
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import Flag, command
+from cluster.sessions.scanning import visible_keys
 from cluster.sessions.session import Session
 from cluster.slots.hash_tags import pattern_slot, tag_of_slot
 from cluster.slots.hashing import SLOT_COUNT, key_slot
@@ -74,7 +74,7 @@ def clusterscan(client: Session, argv: list[bytes]) -> bytes:
                 break
     cursor = b"0" if slot > last else b"%b-{%b}-%d" % (process if position else b"0", tag_of_slot(slot), position)
     matches = compile_glob(options.pattern)
-    keys = [key for key in keys if matches(key) and _is_visible(client.db, key, options.wanted_type)]
+    keys = visible_keys(client.db, list(filter(matches, keys)), options.wanted_type)
     return array([bulk(cursor), bulk_array(keys)])
 
 
@@ -84,15 +84,8 @@ def _scan_slot(db: Database, slot: int, position: int, count: int) -> tuple[int,
     if size <= _WHOLE_SLOT_KEYS or size <= max(count, len(db) // _WHOLE_SLOT_SHARE):
         keys = db.visible_slot_keys(slot, -1)
         return 0, [key for key in keys if position_of(key) >= position] if position else keys
-    position, keys = db.table.scan(position, count * len(db) // size)
+    position, keys = db.scan(position, count * len(db) // size)
     return position, [key for key in keys if key_slot(key) == slot]
-
-
-def _is_visible(db: Database, key: bytes, wanted_type: bytes | None) -> bool:
-    if wanted_type is None:
-        return db.exists(key)
-    value = db.lookup_without_touch(key)
-    return value is not None and values.type_name(value) == wanted_type
 
 
 def _parse_cursor(text: bytes, process: bytes) -> tuple[int, int]:

@@ -265,14 +265,13 @@ def _populate(client: Session, arguments: list[bytes]) -> bytes:
     db = client.db
     # As documented, the keys are not replicated. They also do not count for save points.
     collected, db.keyspace.collects_effects = db.keyspace.collects_effects, False
-    dirty = db.keyspace.dirty
     for number in range(count):
         key = b"%b:%d" % (prefix, number)
         if db.claim(key) is None:
             value = b"value:%d" % number
-            db.put(key, value[:size].ljust(size, b"\0") if size else value)
+            db.store(key, value[:size].ljust(size, b"\0") if size else value)
+            db.changed(key, 0)
     db.keyspace.collects_effects = collected
-    db.keyspace.dirty = dirty
     client.propagated_commands = []
     return OK
 
@@ -304,16 +303,16 @@ def _loadaof(client: Session, arguments: list[bytes]) -> bytes:
 
 @subcommand(b"object", 1)
 def _object(client: Session, arguments: list[bytes]) -> bytes:
-    value = client.db.table.peek(arguments[0])
+    value = client.db.peek(arguments[0])
     if value is None:
         raise CommandError(errors.NO_SUCH_KEY)
     serialized = len(dump(value, client.server.settings)) - 11
-    idle_ms = client.db.table.idle_ms(arguments[0]) or 0
-    # A string is a new object at each look. The table keeps its address, as Redis's object does.
+    idle_ms = client.db.idle_ms(arguments[0])
+    # A string is a new object at each look. The database keeps its address, as Redis's object does.
     return simple(
         b"Value at:%#x refcount:%d encoding:%b serializedlength:%d lru:%d lru_seconds_idle:%d"
         % (
-            id(client.db.table),
+            id(client.db),
             values.reference_count(value),
             reported_encoding(client, arguments[0], value),
             serialized,

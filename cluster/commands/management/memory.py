@@ -45,8 +45,7 @@ def memory_usage(client: Session, argv: list[bytes]) -> bytes:
         if samples < 0:
             raise CommandError(errors.SYNTAX)
     key = argv[2]
-    table = client.db.table
-    value = table.peek(key)
+    value = client.db.peek(key)
     if value is None:
         return client.encoder.null
     return integer(len(key) + ENTRY_BYTES + memory_bytes(value, samples))

@@ -197,7 +197,7 @@ def _next_slice(
     size = 0
     while left:
         key = left.pop()
-        value = database.table.peek(key)
+        value = database.peek(key)
         if value is None:
             continue  # Another client has deleted it since the command began.
         ttl = b"0"

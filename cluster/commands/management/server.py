@@ -73,8 +73,7 @@ def reset_statistics(server: Server) -> None:
     server.slot_usage.reset()
     for row in server.commands.all_rows():
         row.reset_statistics()
-    keyspace = server.keyspace
-    keyspace.hits = keyspace.misses = keyspace.expired_keys = keyspace.expired_fields = keyspace.evicted_keys = 0
+    server.keyspace.reset_statistics()
     server.memory_limit.reset_statistics()
     RECLAIMER.freed_objects = 0
     server.aof.reset_statistics()

@@ -14,7 +14,7 @@ _NO_STATISTICS: Final = "No stats available for empty dictionaries\n"
 
 def describe_database(database: Database) -> str:
     """Return the statistics of the keys and of the expiry times as text."""
-    expires = database.table.expiring
+    expires = database.count_expiring()
     lines = f"[Dictionary HT]\n{describe_table(len(database))}[Expires HT]\n"
     return lines + (f" number of elements: {expires}\n" if expires else _NO_STATISTICS)
 
