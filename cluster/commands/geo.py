@@ -9,13 +9,13 @@ import attrs
 
 from cluster import errors
 from cluster.commands.sorted_set_ranges import store_result
-from cluster.commands.sorted_sets import checked_sorted_set, read_sorted_set, zadd
+from cluster.commands.sorted_sets import add_members
 from cluster.dialects.families import Family
 from cluster.errors import CommandError
 from cluster.keyspace import geohash
+from cluster.keyspace.access.sorted_sets import SortedSet
 from cluster.keyspace.geohash import LATITUDE_MAX, LONGITUDE_MAX, Shape
 from cluster.keyspace.partial_sort import first_of
-from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, integer
 from cluster.sessions.arguments import parse_double, parse_int32, parse_integer
 from cluster.sessions.registry import command
@@ -77,8 +77,8 @@ def _parse_polygon(words: list[bytes]) -> Shape:
     return geohash.polygon(tuple(_parse_place(words[index], words[index + 1]) for index in range(1, 2 * count, 2)))
 
 
-def _place_of_member(client: Session, value: SortedSetValue, member: bytes) -> tuple[float, float]:
-    score = value.scores.get(member)
+def _place_of_member(client: Session, value: SortedSet, member: bytes) -> tuple[float, float]:
+    score = value.score(member)
     if score is None:
         raise CommandError(client.server.settings.dialect.no_such_geo_member.replace(b"{}", errors.quoted(member)))
     return geohash.place_of(score)
@@ -121,19 +121,16 @@ def geoadd(client: Session, argv: list[bytes]) -> bytes | None:
     for place in range(start, len(argv), 3):
         longitude, latitude = _parse_place(argv[place], argv[place + 1])
         request += (b"%d" % geohash.score_of(longitude, latitude), argv[place + 2])
-    dirty_before = client.db.keyspace.dirty
-    reply = zadd(client, request)
-    if client.db.keyspace.dirty != dirty_before:
+    reply, has_changed = add_members(client, request)
+    if has_changed:
         client.propagated_commands = [request]
     return reply
 
 
 def _scores(client: Session, argv: list[bytes]) -> list[float | None]:
     """Return the scores of the members that follow the key."""
-    value = read_sorted_set(client, argv[1])
-    if value is None:
-        return [None] * (len(argv) - 2)
-    return [value.scores.get(member) for member in argv[2:]]
+    members = client.db.sorted_set_to_read(argv[1])
+    return [members.score(member) for member in argv[2:]]
 
 
 @command("geohash")
@@ -169,7 +166,7 @@ class Search:
     """The arguments of a search. They are filled in while the options are parsed."""
 
     client: Session
-    value: SortedSetValue | None
+    value: SortedSet
     is_geosearch: bool = False
     store_key: bytes | None = None
     may_store: bool = False
@@ -227,7 +224,7 @@ class Search:
         if self.polygon is not None:
             raise CommandError(errors.SYNTAX)
         if name == b"FROMMEMBER" and available >= 1 and not self.has_place:
-            if self.value is not None:
+            if self.value.exists():
                 self.place = _place_of_member(self.client, self.value, words[1])
             self.has_member = True
             return 2
@@ -275,7 +272,7 @@ class Search:
         radius, unit_m = self.circle
         return Shape(*self.place, unit_m, radius)
 
-    def find(self, value: SortedSetValue) -> list[Point]:
+    def find(self, value: SortedSet) -> list[Point]:
         """Return the matching members in the requested order."""
         found = _points(value, self.shape(), self.count if self.is_any else 0)
         descending = self.descending
@@ -297,14 +294,13 @@ _FLAGS: Final[dict[bytes, tuple[str, bool]]] = {
 }
 
 
-def _points(value: SortedSetValue, shape: Shape, limit: int) -> list[Point]:
+def _points(value: SortedSet, shape: Shape, limit: int) -> list[Point]:
     """Return the members inside the area, one geohash square after the other; at most ``limit`` unless it is 0."""
-    ranking = value.ranking
     found: list[Point] = []
     for square in geohash.squares_to_search(shape):
         low, high = map(float, geohash.score_bounds(square))
-        start, stop = ranking.below_score(low, False), ranking.below_score(high, False)
-        for member, score in zip(*ranking.window(start, stop), strict=True):
+        start, stop = value.below_score(low, False), value.below_score(high, False)
+        for member, score in zip(*value.window(start, stop), strict=True):
             longitude, latitude = geohash.place_of(score)
             distance_m = shape.distance_m(longitude, latitude)
             if distance_m is not None:
@@ -337,7 +333,7 @@ def _to_int64(score: float) -> int:
 
 def _run(client: Session, search: Search, name: bytes) -> bytes:
     search.check(name)
-    if search.value is None:
+    if not search.value.exists():
         if search.store_key is None:
             return EMPTY_ARRAY
         return _store(client, search, search.store_key, {}, 0)
@@ -364,7 +360,7 @@ def _store(client: Session, search: Search, key: bytes, scores: dict[bytes, floa
 
 
 def _radius(client: Session, argv: list[bytes], *, may_store: bool) -> bytes:
-    search = Search(client, read_sorted_set(client, argv[1]), may_store=may_store)
+    search = Search(client, client.db.sorted_set_to_read(argv[1]), may_store=may_store)
     search.place = _parse_place(argv[2], argv[3])
     search.circle = _parse_radius(argv[4], argv[5])
     search.parse_options(argv[6:])
@@ -372,9 +368,9 @@ def _radius(client: Session, argv: list[bytes], *, may_store: bool) -> bytes:
 
 
 def _radius_by_member(client: Session, argv: list[bytes], *, may_store: bool) -> bytes:
-    value = read_sorted_set(client, argv[1])
+    value = client.db.sorted_set_to_read(argv[1])
     search = Search(client, value, may_store=may_store)
-    if value is not None:
+    if value.exists():
         search.place = _place_of_member(client, value, argv[2])
         search.circle = _parse_radius(argv[3], argv[4])
     search.parse_options(argv[5:])
@@ -415,14 +411,14 @@ def georadiusbymember_ro(client: Session, argv: list[bytes]) -> bytes:
 
 @command("geosearch")
 def geosearch(client: Session, argv: list[bytes]) -> bytes:
-    search = Search(client, read_sorted_set(client, argv[1]), is_geosearch=True)
+    search = Search(client, client.db.sorted_set_to_read(argv[1]), is_geosearch=True)
     search.parse_options(argv[2:])
     return _run(client, search, argv[0])
 
 
 @command("geosearchstore")
 def geosearchstore(client: Session, argv: list[bytes]) -> bytes:
-    source = checked_sorted_set(client.db.lookup_for_read(argv[2]))
+    source = client.db.sorted_set_to_read(argv[2])
     search = Search(client, source, is_geosearch=True, store_key=argv[1])
     search.parse_options(argv[3:])
     return _run(client, search, argv[0])

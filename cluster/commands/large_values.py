@@ -58,7 +58,7 @@ def _add_to_hash(value: HashValue, words: list[bytes], settings: Settings) -> No
 def _add_to_sorted_set(value: SortedSetValue, words: list[bytes], settings: Settings) -> None:
     for score, member in zip(words[::2], words[1::2], strict=True):
         if member not in value:
-            value.insert(member, parse_double(score), settings)
+            value.put(member, parse_double(score), settings)
 
 
 class _Kind(NamedTuple):

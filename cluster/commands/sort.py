@@ -236,7 +236,7 @@ def _read(client: Session, key: bytes, options: _Options) -> list[bytes]:
         if db.lookup_for_read(key) is None or (ordered := db.unpacked_value(key)) is None:
             return []
         ordered.expand()  # Redis converts the key.
-        found: list[bytes] = ordered.ranking.window(*_window(len(ordered), options))[0]
+        found: list[bytes] = ordered.scores.window(*_window(len(ordered), options))[0]
     else:
         elements = db.list_to_read(key)
         found = elements.slice(*_window(elements.size(), options))

@@ -7,26 +7,15 @@ one outside. For compact sorted sets this module does exactly the same.
 
 from __future__ import annotations
 
-import enum
-from collections.abc import Sequence
-from itertools import islice
+import math
 from typing import Final
 
-import attrs
-
 from cluster import errors
-from cluster.commands.sorted_sets import (
-    after_removal,
-    checked_sorted_set,
-    found_sorted_set,
-    read_sorted_set,
-    scored_reply,
-)
+from cluster.commands.sorted_sets import scored_reply
 from cluster.errors import CommandError
+from cluster.keyspace.access.sorted_sets import SortedSet, Window
 from cluster.keyspace.sorted_sets import SortedSetValue
-from cluster.native.members import RankedTable
-from cluster.native.table import SORTED_SET, Table
-from cluster.resp.encode import EMPTY_ARRAY, ZERO, bulk_array, integer
+from cluster.resp.encode import bulk_array, integer
 from cluster.sessions.arguments import parse_integer, strtod
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
@@ -34,319 +23,223 @@ from cluster.sessions.session import Session
 Span = tuple[int, int]
 """A half-open range of ranks; empty if the second is not greater than the first."""
 
-_NOTHING: Final[Span] = (0, 0)
-_PLAIN_WORDS: Final = 4
-"""The length of ``ZRANGE key start end``, which needs no object for its options."""
+_OPEN: Final = 0
+_BY_RANK: Final = 1
+_BY_SCORE: Final = 2
+_BY_BYTES: Final = 3
+"""The kinds of bounds. With ``_OPEN``, the options of the command choose the kind."""
+_PARENTHESIS: Final = 40
 
 
-class Order(enum.Enum):
-    """The kind of bounds that a range has."""
+class Range:
+    """The two bounds of a range. Each constructor parses them, and raises CommandError."""
 
-    RANK = enum.auto()
-    SCORE = enum.auto()
-    BYTES = enum.auto()
+    def span(self, members: SortedSet, descending: bool, offset: int) -> Span:
+        """Return the ranks between the bounds, without the first ``offset`` members in the given direction."""
+        raise NotImplementedError
 
 
-@attrs.frozen
-class RankRange:
-    """A range between two inclusive indexes; negative ones count from the end."""
+class RankRange(Range):
+    """A range between two inclusive indexes in the given direction; negative ones count from the end."""
 
-    start: int
-    end: int
+    def __init__(self, start: bytes, end: bytes) -> None:
+        self._start = parse_integer(start)
+        self._end = parse_integer(end)
 
-    def span(self, value: SortedSetValue | PackedMembers, *, descending: bool, offset: int = 0) -> Span:
-        """Return the span of ranks, counted from the lowest score.
-
-        With ``descending`` the indexes count from the highest score. ``offset`` does not apply to ranges by rank.
-        """
-        size = len(value)
-        first, last = _ranks(size, self.start, self.end)
+    def span(self, members: SortedSet, descending: bool, offset: int) -> Span:
+        size, start, end = members.size(), self._start, self._end
+        first, last = max(start + size if start < 0 else start, 0), min(end + size if end < 0 else end, size - 1)
         if first > last:
-            return _NOTHING
+            return 0, 0
         return (size - 1 - last, size - first) if descending else (first, last + 1)
 
 
-def _ranks(size: int, start: int, end: int) -> tuple[int, int]:
-    """Return the first and the last rank between two indexes. The first is greater if there is none."""
-    return max(start + size if start < 0 else start, 0), min(end + size if end < 0 else end, size - 1)
-
-
-@attrs.frozen
-class ScoreRange:
+class ScoreRange(Range):
     """A range between two scores, each of which may be excluded."""
 
-    low: float
-    high: float
-    excludes_low: bool = False
-    excludes_high: bool = False
+    def __init__(self, low: bytes, high: bytes) -> None:
+        self._low, self._excludes_low = _parse_score_bound(low)
+        self._high, self._excludes_high = _parse_score_bound(high)
 
-    def span(self, value: SortedSetValue | PackedMembers, *, descending: bool, offset: int = 0) -> Span:
-        """Return the ranks of members with these scores, without the first ``offset`` members."""
-        below = value.ranking.below_score
-        start, stop = below(self.low, self.excludes_low), below(self.high, not self.excludes_high)
+    def span(self, members: SortedSet, descending: bool, offset: int) -> Span:
+        start = members.below_score(self._low, self._excludes_low)
+        is_endless = self._high == math.inf and not self._excludes_high
+        stop = members.size() if is_endless else members.below_score(self._high, not self._excludes_high)
         return (start, stop - offset) if descending else (start + offset, stop)
-
-
-@attrs.frozen
-class ByteBound:
-    """A bound of BYLEX: ``[text``, ``(text``, ``-`` or ``+``."""
-
-    text: bytes
-    is_exclusive: bool = True
-    infinite: int = 0
-    """-1 for ``-`` and 1 for ``+``, else 0."""
-
-    def is_below(self, member: bytes) -> bool:
-        """Return whether a member is inside a range that begins with this bound."""
-        if self.infinite:
-            return self.infinite < 0
-        return self.text < member if self.is_exclusive else self.text <= member
-
-    def is_above(self, member: bytes) -> bool:
-        """Return whether a member is inside a range that ends with this bound."""
-        if self.infinite:
-            return self.infinite > 0
-        return member < self.text if self.is_exclusive else member <= self.text
-
-
-@attrs.frozen
-class ByteRange:
-    """A range between two bounds of the members' bytes."""
-
-    low: ByteBound
-    high: ByteBound
-
-    def span(self, value: SortedSetValue | PackedMembers, *, descending: bool, offset: int = 0) -> Span:
-        """Return the ranks of members between the bounds, without the first ``offset`` members."""
-        assert isinstance(value, SortedSetValue)  # See _members.
-        low, high = self.low, self.high
-        ranking = value.ranking
-        if low.infinite > 0 or high.infinite < 0 or self._is_empty():
-            return _NOTHING
-        size = len(value)
-        (first,), (lowest,) = ranking.window(0, 1)
-        (last,), (highest,) = ranking.window(size - 1, size)
-        if not (low.is_below(last) and high.is_above(first)):
-            return _NOTHING
-        if value.is_compact and lowest != highest:
-            return self._walk(ranking, size, descending=descending, offset=offset)
-        start = 0 if low.infinite else ranking.below_member(low.text, low.is_exclusive)
-        stop = size if high.infinite else ranking.below_member(high.text, not high.is_exclusive)
-        return (start, stop - offset) if descending else (start + offset, stop)
-
-    def _is_empty(self) -> bool:
-        low, high = self.low, self.high
-        if low.infinite or high.infinite:
-            return False
-        return low.text > high.text or (low.text == high.text and (low.is_exclusive or high.is_exclusive))
-
-    def _walk(self, ranking: RankedTable, size: int, *, descending: bool, offset: int) -> Span:
-        """Return the span from the first member inside the range up to the next one outside.
-
-        The first ``offset`` members are skipped without being checked, as in Redis.
-        """
-        members = ranking.window(0, size)[0]
-        enters, leaves = self.low.is_below, self.high.is_above
-        if descending:
-            members.reverse()
-            enters, leaves = leaves, enters
-        start = next((place for place, member in enumerate(members) if enters(member)), size)
-        if start == size or not leaves(members[start]):
-            return _NOTHING
-        start = min(start + offset, size)
-        stop = next((place for place in range(start, size) if not leaves(members[place])), size)
-        return (size - stop, size - start) if descending else (start, stop)
-
-
-Range = RankRange | ScoreRange | ByteRange
-
-
-class PackedMembers:
-    """A small sorted set that stays packed in the table of keys. It has what ranges by rank and by score need."""
-
-    def __init__(self, table: Table, key: bytes, size: int) -> None:
-        self._table = table
-        self._key = key
-        self._size = size
-
-    def __len__(self) -> int:
-        return self._size
-
-    @property
-    def ranking(self) -> PackedMembers:
-        """This object has the methods of a :class:`Ranking` as well."""
-        return self
-
-    def below_score(self, score: float, or_equal: bool) -> int:
-        """Return how many members have a lower score, or an equal one if ``or_equal``."""
-        below: int = self._table.below(self._key, SORTED_SET, score, or_equal)
-        return below
-
-    def window(self, start: int, stop: int) -> tuple[list[bytes], list[float]]:
-        """Return members and scores of the ranks from ``start`` up to ``stop``, exclusive."""
-        found = self._table.entries(self._key, SORTED_SET, start, stop - 1) if start < stop else []
-        return found[::2], found[1::2]
-
-    def remove_span(self, start: int, stop: int) -> int:
-        """Remove the ranks from ``start`` up to ``stop``, exclusive; return the number of members."""
-        return len(self._table.pop(self._key, SORTED_SET, start, stop - 1)) // 2 if start < stop else 0
 
 
 def _parse_score_bound(text: bytes) -> tuple[float, bool]:
     """Parse a score bound; return the score and whether it is excluded. Raises CommandError."""
-    text = text.split(b"\0", 1)[0]  # Redis reads the text as a C string.
-    is_exclusive = text.startswith(b"(")
+    is_exclusive = len(text) > 0 and text[0] == _PARENTHESIS
     if is_exclusive:
         text = text[1:]
-    score = strtod(text) if text else 0.0
+    score = strtod(text)
+    if score is None:
+        text = text.partition(b"\0")[0]  # Redis reads the text as a C string.
+        score = strtod(text) if text else 0.0
     if score is None:
         raise CommandError(b"ERR min or max is not a float")
     return score, is_exclusive
 
 
-def _parse_byte_bound(text: bytes) -> ByteBound:
-    kind = text[:1]
-    if kind in (b"(", b"["):
-        return ByteBound(text[1:], is_exclusive=kind == b"(")
-    if kind in (b"+", b"-") and text[1:2] in (b"", b"\0"):
-        return ByteBound(b"", infinite=1 if kind == b"+" else -1)
-    raise CommandError(b"ERR min or max not valid string range item")
+class ByteBound:
+    """A bound of BYLEX: ``[text``, ``(text``, ``-`` or ``+``."""
+
+    def __init__(self, word: bytes) -> None:
+        kind = word[:1]
+        self.text = word[1:]
+        self.is_exclusive = kind == b"("
+        self.infinite = 1 if kind == b"+" else -1 if kind == b"-" else 0
+        if not (self.text[:1] in (b"", b"\0") if self.infinite else kind in (b"(", b"[")):
+            raise CommandError(b"ERR min or max not valid string range item")
+
+    def admits(self, member: bytes, is_low: bool) -> bool:
+        """Return whether a member is inside a range that begins (``is_low``) or ends with this bound."""
+        if self.infinite:
+            return is_low == (self.infinite < 0)
+        return not self.is_exclusive if member == self.text else is_low == (self.text < member)
 
 
-def _members(client: Session, key: bytes, order: Order | None) -> SortedSetValue | PackedMembers | None:
-    """Return the sorted set at ``key`` for a command that reads a range of it. Raises CommandError (WRONGTYPE)."""
-    if order is Order.BYTES:
-        return read_sorted_set(client, key)
-    found = client.db.table.size(key, SORTED_SET)
-    if type(found) is not int:
-        return found_sorted_set(client, key, found)
-    client.db.keyspace.hits += 1
-    return PackedMembers(client.db.table, key, found)
+class ByteRange(Range):
+    """A range between two bounds of the members' bytes."""
 
+    def __init__(self, low: bytes, high: bytes) -> None:
+        self._low = ByteBound(low)
+        self._high = ByteBound(high)
 
-def parse_range(order: Order, low: bytes, high: bytes) -> Range:
-    """Parse the two bounds of a range. Raises CommandError."""
-    if order is Order.RANK:
-        return RankRange(parse_integer(low), parse_integer(high))
-    if order is Order.SCORE:
-        low_score, excludes_low = _parse_score_bound(low)
-        high_score, excludes_high = _parse_score_bound(high)
-        return ScoreRange(low_score, high_score, excludes_low, excludes_high)
-    return ByteRange(_parse_byte_bound(low), _parse_byte_bound(high))
+    def span(self, members: SortedSet, descending: bool, offset: int) -> Span:
+        low, high, size = self._low, self._high, members.size()
+        if not size or self._is_empty():
+            return 0, 0
+        first, lowest = members.window(0, 1)
+        last, highest = members.window(size - 1, size)
+        if not (low.admits(last[0], True) and high.admits(first[0], False)):
+            return 0, 0
+        if members.is_compact() and lowest[0] != highest[0]:
+            return self._walk(members.window(0, size)[0], descending, offset)
+        start = 0 if low.infinite else members.below_member(low.text, low.is_exclusive)
+        stop = size if high.infinite else members.below_member(high.text, not high.is_exclusive)
+        return (start, stop - offset) if descending else (start + offset, stop)
+
+    def _is_empty(self) -> bool:
+        low, high = self._low, self._high
+        return not (low.infinite or high.infinite or (low.admits(high.text, True) and high.admits(low.text, False)))
+
+    def _walk(self, members: list[bytes], descending: bool, offset: int) -> Span:
+        """Return the span from the first member inside the range up to the next one outside.
+
+        The first ``offset`` members are skipped without being checked, as in Redis.
+        """
+        near, far, size = self._low, self._high, len(members)
+        if descending:
+            members.reverse()
+            near, far = far, near
+        start = 0
+        while start < size and not near.admits(members[start], not descending):
+            start += 1
+        if start == size or not far.admits(members[start], descending):
+            return 0, 0
+        start = stop = min(start + offset, size)
+        while stop < size and far.admits(members[stop], descending):
+            stop += 1
+        return (size - stop, size - start) if descending else (start, stop)
 
 
 # Selecting ------------------------------------------------------------------------------------------------------
 
 
-@attrs.define
 class Selection:
     """The arguments of ZRANGE and similar commands."""
 
-    order: Order | None = None
-    descending: bool | None = None
-    with_scores: bool = False
-    offset: int = 0
-    limit: int = -1
-    range: Range = RankRange(0, -1)
-
-    def parse(self, words: list[bytes], *, storing: bool = False) -> None:
-        """Parse the range and the options. Raises CommandError.
+    def __init__(self, argv: list[bytes], first: int, kind: int, descending: bool, storing: bool) -> None:
+        """Parse the words from ``first`` on. Raises CommandError.
 
         The words are ``low high [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES]``. BYSCORE, BYLEX and REV are
-        errors if the command already determines them.
+        errors unless ``kind`` is ``_OPEN``.
         """
-        options = iter(words[2:])
-        for word in options:
-            option = word.upper()
+        self.with_scores = False
+        self._offset = 0
+        self._limit = -1
+        may_reverse = kind == _OPEN
+        index = first + 2
+        while index < len(argv):
+            option = argv[index].upper()
+            index += 1
             if option == b"WITHSCORES" and not storing:
                 self.with_scores = True
-            elif option == b"LIMIT" and len(pair := list(islice(options, 2))) == 2:
-                self.offset, self.limit = parse_integer(pair[0]), parse_integer(pair[1])
-            elif option == b"REV" and self.descending is None:
-                self.descending = True
-            elif option == b"BYLEX" and self.order is None:
-                self.order = Order.BYTES
-            elif option == b"BYSCORE" and self.order is None:
-                self.order = Order.SCORE
+            elif option == b"LIMIT" and index + 2 <= len(argv):
+                self._offset, self._limit = parse_integer(argv[index]), parse_integer(argv[index + 1])
+                index += 2
+            elif option == b"REV" and may_reverse and not descending:
+                descending = True
+            elif option in (b"BYSCORE", b"BYLEX") and kind == _OPEN:
+                kind = _BY_SCORE if option == b"BYSCORE" else _BY_BYTES
             else:
                 raise CommandError(errors.SYNTAX)
-        self.order = self.order or Order.RANK
-        if self.limit != -1 and self.order is Order.RANK:
-            raise CommandError(b"ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX")
-        if self.with_scores and self.order is Order.BYTES:
-            raise CommandError(b"ERR syntax error, WITHSCORES not supported in combination with BYLEX")
-        low, high = words[:2]
-        if self.descending and self.order is not Order.RANK:
-            low, high = high, low
-        self.range = parse_range(self.order, low, high)
+        self._descending = descending
+        self._range = self._parse_range(kind, argv[first], argv[first + 1])
 
-    def select(self, value: SortedSetValue | PackedMembers) -> tuple[list[bytes], Sequence[float]]:
+    def _parse_range(self, kind: int, low: bytes, high: bytes) -> Range:
+        if kind in (_OPEN, _BY_RANK):
+            if self._limit != -1:
+                raise CommandError(
+                    b"ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX"
+                )
+            self._offset = 0  # Redis ignores it.
+            return RankRange(low, high)
+        if self.with_scores and kind == _BY_BYTES:
+            raise CommandError(b"ERR syntax error, WITHSCORES not supported in combination with BYLEX")
+        if self._descending:
+            low, high = high, low
+        return ScoreRange(low, high) if kind == _BY_SCORE else ByteRange(low, high)
+
+    def select(self, source: SortedSet) -> Window:
         """Return the selected members and their scores, in the requested order."""
-        descending = bool(self.descending)
-        if self.offset < 0 and self.order is not Order.RANK:
-            return [], ()  # With a negative offset Redis skips all members.
-        start, stop = self.range.span(value, descending=descending, offset=self.offset)
-        if self.limit >= 0 and descending:
-            start = max(start, stop - self.limit)
-        elif self.limit >= 0:
-            stop = min(stop, start + self.limit)
-        members, scores = value.ranking.window(start, stop)
-        if descending:
-            members.reverse()
-            scores.reverse()
+        if self._offset < 0:
+            return [], []  # With a negative offset Redis skips all members.
+        start, stop = self._range.span(source, self._descending, self._offset)
+        if not self._descending:
+            return source.window(start, stop if self._limit < 0 else min(stop, start + self._limit))
+        members, scores = source.window(start if self._limit < 0 else max(start, stop - self._limit), stop)
+        members.reverse()
+        scores.reverse()
         return members, scores
 
 
-def _range(client: Session, argv: list[bytes], selection: Selection) -> bytes:
-    selection.parse(argv[2:])
-    value = _members(client, argv[1], selection.order)
-    if value is None:
-        return EMPTY_ARRAY
-    members, scores = selection.select(value)
-    if not members:
-        return EMPTY_ARRAY
+def _range(client: Session, argv: list[bytes], kind: int, *, descending: bool) -> bytes:
+    selection = Selection(argv, 2, kind, descending, storing=False)
+    members, scores = selection.select(client.db.sorted_set_to_read(argv[1]))
     return scored_reply(client, members, scores) if selection.with_scores else bulk_array(members)
 
 
 @command("zrange")
 def zrange(client: Session, argv: list[bytes]) -> bytes:
-    if len(argv) > _PLAIN_WORDS:
-        return _range(client, argv, Selection())
-    start, end = parse_integer(argv[2]), parse_integer(argv[3])
-    found = client.db.table.entries(argv[1], SORTED_SET, start, end)
-    if type(found) is list:
-        client.db.keyspace.hits += 1
-        return bulk_array(found[::2]) if found else EMPTY_ARRAY
-    value = found_sorted_set(client, argv[1], found)
-    if value is None:
-        return EMPTY_ARRAY
-    first, last = _ranks(len(value), start, end)
-    return bulk_array(value.ranking.window(first, last + 1)[0]) if first <= last else EMPTY_ARRAY
+    return _range(client, argv, _OPEN, descending=False)
 
 
 @command("zrevrange")
 def zrevrange(client: Session, argv: list[bytes]) -> bytes:
-    return _range(client, argv, Selection(Order.RANK, descending=True))
+    return _range(client, argv, _BY_RANK, descending=True)
 
 
 @command("zrangebyscore")
 def zrangebyscore(client: Session, argv: list[bytes]) -> bytes:
-    return _range(client, argv, Selection(Order.SCORE, descending=False))
+    return _range(client, argv, _BY_SCORE, descending=False)
 
 
 @command("zrevrangebyscore")
 def zrevrangebyscore(client: Session, argv: list[bytes]) -> bytes:
-    return _range(client, argv, Selection(Order.SCORE, descending=True))
+    return _range(client, argv, _BY_SCORE, descending=True)
 
 
 @command("zrangebylex")
 def zrangebylex(client: Session, argv: list[bytes]) -> bytes:
-    return _range(client, argv, Selection(Order.BYTES, descending=False))
+    return _range(client, argv, _BY_BYTES, descending=False)
 
 
 @command("zrevrangebylex")
 def zrevrangebylex(client: Session, argv: list[bytes]) -> bytes:
-    return _range(client, argv, Selection(Order.BYTES, descending=True))
+    return _range(client, argv, _BY_BYTES, descending=True)
 
 
 def store_result(client: Session, key: bytes, scores: dict[bytes, float], event: bytes, changes: int = 1) -> bytes:
@@ -356,8 +249,8 @@ def store_result(client: Session, key: bytes, scores: dict[bytes, float], event:
     """
     db = client.db
     if scores:
-        db.put(key, SortedSetValue.of(scores, client.server.settings))
-        db.keyspace.dirty += changes - 1
+        db.store(key, SortedSetValue.of(scores, client.server.settings))
+        db.changed(key, changes)
         db.notify("z", event, key)
     elif db.delete(key):  # An expired key counts too: no lookup has deleted it yet.
         db.notify("g", b"del", key)
@@ -366,64 +259,45 @@ def store_result(client: Session, key: bytes, scores: dict[bytes, float], event:
 
 @command("zrangestore")
 def zrangestore(client: Session, argv: list[bytes]) -> bytes:
-    selection = Selection()
-    selection.parse(argv[3:], storing=True)
-    value = checked_sorted_set(client.db.lookup_for_read(argv[2]))
-    found = {} if value is None else dict(zip(*selection.select(value), strict=True))
-    return store_result(client, argv[1], found, b"zrangestore")
+    selection = Selection(argv, 3, _OPEN, descending=False, storing=True)
+    members, scores = selection.select(client.db.sorted_set_to_read(argv[2]))
+    return store_result(client, argv[1], dict(zip(members, scores, strict=True)), b"zrangestore")
 
 
 # Counting and removing ------------------------------------------------------------------------------------------
 
 
-def _count(client: Session, argv: list[bytes], order: Order) -> bytes:
-    wanted = parse_range(order, argv[2], argv[3])
-    value = _members(client, argv[1], order)
-    if value is None:
-        return ZERO
-    start, stop = wanted.span(value, descending=False)
+def _count(client: Session, key: bytes, wanted: Range) -> bytes:
+    start, stop = wanted.span(client.db.sorted_set_to_read(key), False, 0)
     return integer(max(stop - start, 0))
 
 
 @command("zcount")
 def zcount(client: Session, argv: list[bytes]) -> bytes:
-    return _count(client, argv, Order.SCORE)
+    return _count(client, argv[1], ScoreRange(argv[2], argv[3]))
 
 
 @command("zlexcount")
 def zlexcount(client: Session, argv: list[bytes]) -> bytes:
-    return _count(client, argv, Order.BYTES)
+    return _count(client, argv[1], ByteRange(argv[2], argv[3]))
 
 
-def _remove(client: Session, argv: list[bytes], order: Order, event: bytes) -> bytes:
-    db, key = client.db, argv[1]
-    wanted = parse_range(order, argv[2], argv[3])
-    size = NotImplemented if order is Order.BYTES else db.table.size(key, SORTED_SET)
-    if type(size) is int:
-        members = PackedMembers(db.table, key, size)
-        removed = members.remove_span(*wanted.span(members, descending=False))
-        if removed:
-            db.members_removed(key, removed, "z", event)
-        return integer(removed)
-    value = size if type(size) is SortedSetValue else checked_sorted_set(db.lookup_for_write(key))
-    if value is None:
-        return ZERO
-    removed = value.remove_span(*wanted.span(value, descending=False))
-    if removed:
-        after_removal(db, key, value, removed, event)
-    return integer(removed)
+def _remove(client: Session, key: bytes, wanted: Range, event: bytes) -> bytes:
+    members = client.db.sorted_set_to_change(key)
+    start, stop = wanted.span(members, False, 0)
+    return integer(members.remove_span(start, stop, event))
 
 
 @command("zremrangebyrank")
 def zremrangebyrank(client: Session, argv: list[bytes]) -> bytes:
-    return _remove(client, argv, Order.RANK, b"zremrangebyrank")
+    return _remove(client, argv[1], RankRange(argv[2], argv[3]), b"zremrangebyrank")
 
 
 @command("zremrangebyscore")
 def zremrangebyscore(client: Session, argv: list[bytes]) -> bytes:
-    return _remove(client, argv, Order.SCORE, b"zremrangebyscore")
+    return _remove(client, argv[1], ScoreRange(argv[2], argv[3]), b"zremrangebyscore")
 
 
 @command("zremrangebylex")
 def zremrangebylex(client: Session, argv: list[bytes]) -> bytes:
-    return _remove(client, argv, Order.BYTES, b"zremrangebylex")
+    return _remove(client, argv[1], ByteRange(argv[2], argv[3]), b"zremrangebylex")

@@ -22,6 +22,7 @@ from cluster.housekeeping import ReportException, reraise
 from cluster.keyspace.access.hashes import Hash
 from cluster.keyspace.access.lists import List
 from cluster.keyspace.access.sets import Set
+from cluster.keyspace.access.sorted_sets import SortedSet
 from cluster.keyspace.digest import EMPTY_DIGEST, mix, xor
 from cluster.keyspace.effects import FileOnly, Housekeeping
 from cluster.keyspace.expiring_hashes import ExpiringHash
@@ -291,6 +292,12 @@ class Database:
 
     def set_to_change(self, key: bytes) -> Set:
         return Set(self, key, True)
+
+    def sorted_set_to_read(self, key: bytes) -> SortedSet:
+        return SortedSet(self, key, False)
+
+    def sorted_set_to_change(self, key: bytes) -> SortedSet:
+        return SortedSet(self, key, True)
 
     def stream_to_read(self, key: bytes) -> StreamValue | None:
         return checked_stream(self.lookup_for_read(key))

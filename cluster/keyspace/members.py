@@ -1,4 +1,4 @@
-"""What hashes, sets and sorted sets share: few members are in a dict, and more of them in a native table."""
+"""What hashes and sets share: few members are in a dict, and more of them in a native table."""
 
 from __future__ import annotations
 

@@ -14,11 +14,10 @@ from typing import Any, Final
 
 from cluster.keyspace.hashes import HashValue
 from cluster.keyspace.lists import ListValue, listpack_limits
-from cluster.keyspace.members import SMALL_MEMBERS
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.native import kernel
-from cluster.native.members import in_order, ranked
+from cluster.native.members import ranked
 from cluster.native.table import PackedValue
 from cluster.settings import Settings
 
@@ -61,7 +60,8 @@ def pack(value: Any) -> PackedValue | None:
         entries = [text for item in value.fields.items() for text in item]
     elif kind is SortedSetValue and len(value) <= MOST_ELEMENTS and value.is_compact:
         code = SORTED_SET
-        entries = [word for pair in in_order(value.ranking) for word in pair]
+        entries = [None] * (2 * len(value))
+        entries[::2], entries[1::2] = value.scores.window(0, len(value))
     elif kind is SetValue and len(value) <= MOST_ELEMENTS:
         code = SET if value.integers is None or value.has_outgrown else INTSET
         entries = list(value) if code == SET else value.integers
@@ -107,10 +107,7 @@ def unpack(packed: PackedValue) -> Any:
         value.is_compact = code == COMPACT_HASH
         return value
     if code == SORTED_SET:
-        ordered = SortedSetValue()
-        scores = dict(zip(entries[::2], entries[1::2], strict=True))
-        ordered.scores = ranked(scores.items()) if len(scores) > SMALL_MEMBERS else scores
-        return ordered
+        return SortedSetValue(ranked(zip(entries[::2], entries[1::2], strict=True)))
     if code == INTSET:
         width = packed[2 if packed[1] < 0x40 else 3]  # It stands behind the length, which has one or two bytes.
         return SetValue.of_integers(array({2: "h", 4: "i", 8: "q"}[width], map(int, entries)), len(entries))

@@ -2,8 +2,7 @@
 
 Role        One class for both of Redis's encodings, "listpack" and "skiplist". The change is one-way and follows
             zset-max-listpack-*.
-Invariants  The scores are in a dict while there are few, and then in a native table, which also has the order. For a
-            dict, :attr:`SortedSetValue.ranking` sorts the members with each use.
+Invariants  Both encodings have the scores in a ranked table.
             No score is NaN. As in Redis, a score of -0 becomes 0 when a compact set gets it, and stays -0 if it came in
             a listpack: old Redis versions wrote such scores.
 Spec        t_zset.c (zsetAdd, zsetConvert, zzlInsertAt), debug.c (xorObjectDigest).
@@ -13,13 +12,12 @@ Units       Limits in bytes.
 from __future__ import annotations
 
 import math
-import random
 from collections.abc import Iterator, Mapping
 from typing import ClassVar, Final, final
 
 from cluster.keyspace.digest import EMPTY_DIGEST, mix, xor
-from cluster.keyspace.members import SMALL_MEMBERS, distinct_members, members_bytes, random_members, scan
-from cluster.native.members import RANKED_TABLE, RankedTable, in_order, ranked
+from cluster.keyspace.members import SMALL_MEMBERS, members_bytes
+from cluster.native.members import RANKED_TABLE, RankedTable, in_order
 from cluster.settings import Settings
 
 _ZSET_TYPE: Final = (3).to_bytes(4, "big")
@@ -34,10 +32,10 @@ class SortedSetValue:
 
     type_name: ClassVar[bytes] = b"zset"
 
-    def __init__(self) -> None:
-        self.scores: dict[bytes, float] | RankedTable = {}
-        """The score of each member. Change it with the methods only."""
-        self.is_compact = True
+    def __init__(self, scores: RankedTable | None = None, is_compact: bool = True) -> None:
+        self.scores = RANKED_TABLE() if scores is None else scores
+        """The members with their scores, in order. Only :meth:`put` may add to it."""
+        self.is_compact = is_compact
 
     @classmethod
     def of(
@@ -47,83 +45,35 @@ class SortedSetValue:
 
         ``is_listpack``: the scores were read from a listpack, so that a compact set takes them as they are.
         """
-        value = cls()
-        longest = settings.zset_max_listpack_value
-        value.is_compact = (
-            len(scores) <= settings.zset_max_listpack_entries and max(map(len, scores), default=0) <= longest
+        is_compact = (
+            len(scores) <= settings.zset_max_listpack_entries
+            and max(map(len, scores), default=0) <= settings.zset_max_listpack_value
         )
-        if value.is_compact and not is_listpack:
-            scores = {member: score + 0.0 for member, score in scores.items()}
-        if isinstance(scores, RANKED_TABLE):
-            value.scores = scores
-        else:
-            value.scores = ranked(scores.items()) if len(scores) > SMALL_MEMBERS else dict(scores.items())
-        return value
+        keeps_scores = is_listpack or not is_compact
+        if keeps_scores and isinstance(scores, RANKED_TABLE):
+            return cls(scores, is_compact)
+        table = RANKED_TABLE()
+        for member, score in scores.items():
+            table.set(member, score if keeps_scores else score + 0.0)
+        return cls(table, is_compact)
 
-    # Members ------------------------------------------------------------------------------------------------
-
-    def score(self, member: bytes) -> float | None:
-        """Return the score of a member, or None if it does not exist."""
-        return self.scores.get(member)
-
-    def insert(self, member: bytes, score: float, settings: Settings) -> None:
-        """Add a member that does not exist yet."""
-        if self.is_compact:
-            too_long = len(member) > settings.zset_max_listpack_value
-            if too_long or len(self.scores) >= settings.zset_max_listpack_entries:
-                self.expand()
-        self.update(member, score)
-
-    def update(self, member: bytes, score: float) -> None:
-        """Store the score of a member."""
-        if self.is_compact:
-            score += 0.0  # Replaces -0 by 0.
+    def put(self, member: bytes, score: float, settings: Settings) -> None:
+        """Add a member or change its score."""
         scores = self.scores
-        if not isinstance(scores, dict):
-            scores.set(member, score)
-            return
-        scores[member] = score
-        if len(scores) > SMALL_MEMBERS:
-            self.scores = ranked(scores.items())
+        if self.is_compact and member not in scores:
+            self.is_compact = (
+                len(member) <= settings.zset_max_listpack_value and len(scores) < settings.zset_max_listpack_entries
+            )
+        scores.set(member, score + 0.0 if self.is_compact else score)  # The sum replaces -0 by 0.
 
     def expand(self) -> None:
         """Convert a compact set to the other encoding."""
         self.is_compact = False
 
-    def remove(self, member: bytes) -> bool:
-        """Remove a member; return False if it does not exist."""
-        scores = self.scores
-        if not isinstance(scores, dict):
-            return scores.discard(member)
-        return scores.pop(member, None) is not None
-
-    def remove_span(self, start: int, stop: int) -> int:
-        """Remove the ranks from ``start`` up to ``stop``, exclusive; return the number of members."""
-        scores = self.scores
-        if not isinstance(scores, dict):
-            scores.remove_span(start, stop)
-        else:
-            for member in self.ranking.window(start, stop)[0]:
-                del scores[member]
-        return max(stop - start, 0)
-
-    def pop(self, count: int, *, greatest: bool) -> list[tuple[bytes, float]]:
-        """Remove and return ``count`` members, from the greatest score down or from the lowest up. All must exist."""
-        size = len(self.scores)
-        start, stop = (size - count, size) if greatest else (0, count)
-        taken = list(zip(*self.ranking.window(start, stop), strict=True))
-        self.remove_span(start, stop)
-        return taken[::-1] if greatest else taken
-
     @property
     def ranking(self) -> RankedTable:
-        """The members in their order. Only read it, and only until the next change of the set."""
-        scores = self.scores
-        return ranked(scores.items()) if isinstance(scores, dict) else scores
-
-    def rank(self, member: bytes) -> int | None:
-        """Return the rank of a member, or None if it does not exist."""
-        return self.ranking.rank(member)
+        """The members in their order."""
+        return self.scores
 
     def __len__(self) -> int:
         return len(self.scores)
@@ -133,27 +83,13 @@ class SortedSetValue:
 
     def __iter__(self) -> Iterator[bytes]:
         """Iterate over the members in ascending order of scores."""
-        return (member for member, _score in in_order(self.ranking))
-
-    # Walking and drawing ------------------------------------------------------------------------------------
+        return (member for member, _score in in_order(self.scores))
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[tuple[bytes, float]]]:
-        """Return the next cursor and some members with their scores (ZSCAN)."""
-        if self.is_compact:
-            return 0, list(in_order(self.ranking))
-        return scan(self.scores, cursor, count)
-
-    def random_member(self, rng: random.Random) -> bytes:
-        """Return a random member."""
-        return random_members(self.scores, 1, rng)[0]
-
-    def random_members(self, count: int, rng: random.Random) -> list[bytes]:
-        """Return ``count`` random members; a member may occur more than once."""
-        return random_members(self.scores, count, rng)
-
-    def distinct_members(self, count: int, rng: random.Random) -> list[bytes]:
-        """Return ``count`` different random members, or all members if there are fewer."""
-        return distinct_members(self.scores, count, rng)
+        """Return the next cursor and some members with their scores (ZSCAN). A small set is returned at once."""
+        if self.is_compact or len(self.scores) <= SMALL_MEMBERS:
+            return 0, list(in_order(self.scores))
+        return self.scores.scan(cursor, count)
 
     # As any value: see CollectionValue ----------------------------------------------------------------------
 
@@ -164,10 +100,7 @@ class SortedSetValue:
         return 1 if self.is_compact else len(self)
 
     def copy(self) -> SortedSetValue:
-        other = SortedSetValue()
-        other.scores = self.scores.copy()
-        other.is_compact = self.is_compact
-        return other
+        return SortedSetValue(self.scores.copy(), self.is_compact)
 
     def mix_into_digest(self, digest: bytes) -> bytes:
         """Add the sorted set to a digest of the data set."""

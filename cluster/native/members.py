@@ -2,8 +2,7 @@
 
 Role        :class:`MemberTable` finds, scans and draws members in constant time. :class:`RankedTable` also has them in
             the order of their scores, and of their bytes where scores are equal.
-            This module is the reference: the C returns the same for the same calls. It is short rather than fast:
-            here, changes of a large ranked table take longer the more members it has.
+            This module is the reference: the C returns the same for the same calls.
 Order       Scans follow the hashes of the members; see scan_order.py.
 Freeing     Freeing a million members takes too long for one request. A large table that is no longer used leaves its
             contents in ``ABANDONED``, and keyspace/reclaim.py frees them in steps.
@@ -11,10 +10,12 @@ Freeing     Freeing a million members takes too long for one request. A large ta
 
 from __future__ import annotations
 
+import math
 import sys
-from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, Generic, Self, TypeVar
+
+from sortedcontainers import SortedList
 
 from cluster.native import kernel
 from cluster.native.scan_order import NAME_BYTES, ScanOrder
@@ -154,8 +155,8 @@ class RankedTable(MemberTable[float]):
 
     def __init__(self, has_texts: bool = False) -> None:
         super().__init__()
-        self._order: list[tuple[float, bytes]] | None = None
-        """The members in order. None until a method needs it."""
+        self._order: SortedList | None = None
+        """The pairs of score and member, in order. None until a method needs it."""
 
     def set(self, member: bytes, value: float) -> bool:
         """Store a member with its score; return whether it is new."""
@@ -164,34 +165,39 @@ class RankedTable(MemberTable[float]):
             return False
         if self._order is not None:
             if before is not None:
-                del self._order[bisect_left(self._order, (before, member))]
-            insort(self._order, (value, member))
+                self._order.remove((before, member))
+            self._order.add((value, member))
         return super().set(member, value)
 
     def discard(self, member: bytes) -> bool:
         """Remove a member. Return False if there is none."""
         if self._order is not None and member in self._values:
-            del self._order[bisect_left(self._order, (self._values[member], member))]
+            self._order.remove((self._values[member], member))
         return super().discard(member)
 
-    def _in_order(self) -> list[tuple[float, bytes]]:
+    def _in_order(self) -> SortedList:
         if self._order is None:
-            self._order = sorted((score, member) for member, score in self._values.items())
+            self._order = SortedList(zip(self._values.values(), self._values, strict=True))
         return self._order
+
+    def _below(self, score: float, member: bytes) -> int:
+        count: int = self._in_order().bisect_left((score, member))
+        return count
 
     def rank(self, member: bytes) -> int | None:
         """Return the rank of a member, or None if there is none."""
         score = self._values.get(member)
-        return None if score is None else bisect_left(self._in_order(), (score, member))
+        return None if score is None else self._below(score, member)
 
     def below_score(self, score: float, or_equal: bool) -> int:
         """Return how many members have a lower score, or an equal one if ``or_equal``."""
-        order = self._in_order()
-        return bisect_left(order, (score, or_equal), key=lambda place: (place[0], False))
+        if or_equal and score == math.inf:
+            return len(self)
+        return self._below(math.nextafter(score, math.inf) if or_equal else score, b"")
 
     def below_member(self, member: bytes, or_equal: bool) -> int:
         """Return how many members are smaller, or equal if ``or_equal``. All scores must be the same."""
-        return bisect_left(self._in_order(), (member, or_equal), key=lambda place: (place[1], False))
+        return self._below(self._in_order()[0][0], member + b"\0" if or_equal else member) if self._values else 0
 
     def window(self, start: int, stop: int) -> tuple[list[bytes], list[float]]:
         """Return members and scores of the ranks from ``start`` up to ``stop``, exclusive. All must exist."""

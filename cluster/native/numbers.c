@@ -47,3 +47,23 @@ PyObject *add_decimals(PyObject *module, PyObject *const *args, Py_ssize_t nargs
     int is_minus_zero = size == 2 && text[0] == '-' && text[1] == '0';
     return PyBytes_FromStringAndSize(text + is_minus_zero, size - is_minus_zero);
 }
+
+PyObject *plain_double(PyObject *module, PyObject *word)
+{
+    char *text;
+    Py_ssize_t length;
+    if (PyBytes_AsStringAndSize(word, &text, &length) < 0)
+        return NULL;
+    const char *number = text + (*text == '+' || *text == '-'), *at = number; /* A zero byte follows the text. */
+    while (Py_ISDIGIT(*at))
+        at++;
+    if (at > number && *at == '.')
+        while (Py_ISDIGIT(*++at))
+            ;
+    else if (!strcmp(number, "inf"))
+        at += 3;
+    if (at == number || at != text + length || length > DECIMAL_MAX_BYTES)
+        Py_RETURN_NONE;
+    double value = PyOS_string_to_double(text, NULL, NULL);
+    return value == -1 && PyErr_Occurred() ? NULL : PyFloat_FromDouble(value);
+}

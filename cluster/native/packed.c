@@ -300,6 +300,27 @@ Py_ssize_t packed_below(const Pack *pack, double score, int or_equal)
     return below;
 }
 
+/* Compare the text of an entry with a word, as memcmp does. */
+static int compare(const Entry *entry, const Word *word)
+{
+    char room[INT64_TEXT_MAX_BYTES + 2];
+    size_t length;
+    const uint8_t *text = text_of(entry, room, &length);
+    int order = memcmp(text, word->text, length < word->size ? length : word->size);
+    return order ? order : (length > word->size) - (length < word->size);
+}
+
+Py_ssize_t packed_below_member(const Pack *pack, PyObject *member, int or_equal)
+{
+    const Word word = word_of(member);
+    Py_ssize_t below = 0;
+    size_t position = pack->first;
+    Entry entry;
+    while (next(pack, &position, &entry) && compare(&entry, &word) < or_equal && next(pack, &position, &entry))
+        below++;
+    return below;
+}
+
 /* Changing ----------------------------------------------------------------------------------------------------------- */
 
 int begin_change(Output *out, Pack *pack)
@@ -480,13 +501,7 @@ int is_small_list(const Pack *pack, long long setting)
 /* Return 1 if the pair of an entry and its score comes after the other pair. */
 static int is_after(const Entry *name, double score, const Word *other, double other_score)
 {
-    char room[INT64_TEXT_MAX_BYTES + 2];
-    size_t length;
-    if (score != other_score)
-        return score > other_score;
-    const uint8_t *text = text_of(name, room, &length);
-    int order = memcmp(text, other->text, length < other->size ? length : other->size);
-    return order ? order > 0 : length > other->size;
+    return score != other_score ? score > other_score : compare(name, other) > 0;
 }
 
 int set_score(Output *out, Pack *pack, PyObject *name, double score, double *before, PyObject *settings)

@@ -248,6 +248,8 @@ PyObject *packed_rank(const Pack *pack, PyObject *member);
 PyObject *packed_matches(const Pack *pack, PyObject *element);
 /* Return the number of members with a lower score. */
 Py_ssize_t packed_below(const Pack *pack, double score, int or_equal);
+/* Return the number of smaller members. All scores must be the same. */
+Py_ssize_t packed_below_member(const Pack *pack, PyObject *member, int or_equal);
 
 /* Copy the entries, to change them. Call end() afterwards, even if there was no memory. */
 int begin_change(Output *out, Pack *pack);

@@ -703,7 +703,8 @@ static PyObject *below(Table *table, PyObject *const *args, Py_ssize_t nargs)
     PyObject *other;
     if (!open_arguments(table, args, nargs, 2, &pack, &other))
         return other;
-    Py_ssize_t count = packed_below(&pack, PyFloat_AsDouble(args[2]), args[3] == Py_True);
+    Py_ssize_t count = PyBytes_Check(args[2]) ? packed_below_member(&pack, args[2], args[3] == Py_True)
+                                              : packed_below(&pack, PyFloat_AsDouble(args[2]), args[3] == Py_True);
     return PyErr_Occurred() ? NULL : PyLong_FromSsize_t(count);
 }
 

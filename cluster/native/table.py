@@ -311,8 +311,8 @@ class Table:
         """Return the rank of a member, or None."""
         return self._collection(key)
 
-    def below(self, key: bytes, kind: int, score: float, or_equal: bool) -> Any:
-        """Return how many members have a lower score, or an equal one if ``or_equal``."""
+    def below(self, key: bytes, kind: int, bound: float | bytes, or_equal: bool) -> Any:
+        """Return how many members are below a score or a member, as the methods of RankedTable do."""
         return self._collection(key)
 
     def set_fields(self, key: bytes, words: list[bytes], settings: object) -> Any:

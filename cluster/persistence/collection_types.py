@@ -54,7 +54,7 @@ def _encode_set(value: SetValue, compress_up_to: int, settings: Settings) -> tup
 def _encode_sorted_set(value: SortedSetValue, compress_up_to: int, settings: Settings) -> tuple[int, Iterable[bytes]]:
     if value.is_compact:
         return compact_zset_layout(dict(value.scores.items()), compress_up_to)
-    return zset_layout(in_order(value.ranking, descending=True), len(value), compress_up_to)
+    return zset_layout(in_order(value.scores, descending=True), len(value), compress_up_to)
 
 
 def _encode_list(value: ListValue, compress_up_to: int, settings: Settings) -> tuple[int, Iterable[bytes]]:

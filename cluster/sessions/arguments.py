@@ -9,11 +9,13 @@ from typing import Final
 from cluster import errors
 from cluster.errors import CommandError
 from cluster.keyspace.strings import INT64_MAX, INT64_MIN, parse_int64
+from cluster.native import kernel
 
 INT32_MIN: Final = -(2**31)
 INT32_MAX: Final = 2**31 - 1
 _SAFE_AMOUNT: Final = 1 << 50
 """No smaller time overflows. The compiled build compares with this limit faster than with one of 64 bits."""
+_plain_double: Final = kernel.plain_double
 
 
 def parse_integer(text: bytes, message: bytes = errors.NOT_AN_INTEGER) -> int:
@@ -74,8 +76,8 @@ def parse_double(text: bytes, message: bytes = errors.NOT_A_FLOAT) -> float:
 
 def read_double(text: bytes) -> float | None:
     """Parse a double as ``strtod`` does; None for NaN, spaces, trailing bytes and numbers out of range."""
-    if text.isdigit() and len(text) < 300:
-        return float(text)
+    if (value := _plain_double(text)) is not None:
+        return value
     if not text or text[:1].isspace() or text[-1:].isspace():
         return None
     value = strtod(text)
@@ -96,6 +98,8 @@ def strtod(text: bytes) -> float | None:
 
     Returns None for NaN and where strtod would stop before the end.
     """
+    if (plain := _plain_double(text)) is not None:
+        return plain
     if b"_" in text or text[-1:].isspace():
         return None
     try:

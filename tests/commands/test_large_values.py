@@ -23,7 +23,7 @@ LIST = ListValue.of(NAMES)
 def sorted_set() -> SortedSetValue:
     value = SortedSetValue()
     for number, name in enumerate(NAMES):
-        value.insert(name, number / 3, Settings())
+        value.put(name, number / 3, Settings())
     return value
 
 

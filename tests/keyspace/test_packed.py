@@ -62,7 +62,7 @@ def set_with(members: list[bytes]) -> SetValue:
 def sorted_set_with(members: dict[bytes, float]) -> SortedSetValue:
     value = SortedSetValue()
     for member, score in members.items():
-        value.insert(member, score, SETTINGS)
+        value.put(member, score, SETTINGS)
     return value
 
 

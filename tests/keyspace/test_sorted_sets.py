@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import random
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -19,7 +18,7 @@ SETTINGS = Settings(zset_max_listpack_entries=20, zset_max_listpack_value=16)
 names = st.one_of(st.integers(0, 300).map(lambda n: b"%d" % n), st.binary(max_size=17))
 scores = st.one_of(st.integers(-3, 3).map(float), st.floats(allow_nan=False))
 steps = st.lists(
-    st.tuples(st.sampled_from(("put", "put", "put", "put", "put", "remove", "pop", "span", "look")), names, scores),
+    st.tuples(st.sampled_from(("put", "put", "put", "put", "put", "remove", "span", "look")), names, scores),
     max_size=400,
 )
 
@@ -37,31 +36,26 @@ def test_behaves_like_a_dict_and_changes_its_encoding_once(steps: list[tuple[str
                 current = value.scores.get(member)
                 assert current == model.get(member)
                 if current is None:
-                    value.insert(member, score, SETTINGS)
+                    value.put(member, score, SETTINGS)
                     compact = compact and len(model) < 20 and len(member) <= 16
                 elif current != score:
-                    value.update(member, score)
+                    value.put(member, score, SETTINGS)
                 model[member] = score
             case "remove":
-                assert value.remove(member) == (model.pop(member, None) is not None)
-            case "pop" if model:
-                greatest = score > 0
-                [popped] = value.pop(1, greatest=greatest)
-                assert popped == sorted_items(model)[-1 if greatest else 0]
-                del model[popped[0]]
+                assert value.scores.discard(member) == (model.pop(member, None) is not None)
             case "span":
                 start, stop = len(model) // 3, 2 * len(model) // 3
                 gone = sorted_items(model)[start:stop]
-                assert value.remove_span(start, stop) == len(gone)
+                value.scores.remove_span(start, stop)
                 for name, _score in gone:
                     del model[name]
             case "look":
                 place = next((place for place, item in enumerate(sorted_items(model)) if item[0] == member), None)
-                assert value.rank(member) == place
+                assert value.scores.rank(member) == place
         assert value.encoding() == (b"listpack" if compact else b"skiplist")
         assert len(value) == len(model) and (member in value) == (member in model)
     assert dict(value.scores.items()) == model
-    assert list(in_order(value.copy().ranking)) == list(in_order(value.ranking)) == sorted_items(model)
+    assert list(in_order(value.copy().scores)) == list(in_order(value.scores)) == sorted_items(model)
     assert list(value) == [member for member, _score in sorted_items(model)]
     if compact:
         assert all(math.copysign(1, score) == 1 for score in value.scores.values() if score == 0)
@@ -69,26 +63,21 @@ def test_behaves_like_a_dict_and_changes_its_encoding_once(steps: list[tuple[str
     copied = value.copy()
     if model:
         restored = restore(dump(value), SETTINGS)
-        assert isinstance(restored, SortedSetValue) and list(in_order(restored.ranking)) == sorted_items(model)
+        assert isinstance(restored, SortedSetValue) and list(in_order(restored.scores)) == sorted_items(model)
         assert restored.is_compact == (len(model) <= 20 and max(map(len, model)) <= 16)
-        rng = random.Random(1)
-        assert value.random_member(rng) in model and set(value.random_members(9, rng)) <= set(model)
-        drawn = value.distinct_members(len(model) - 1, rng)
-        assert len(set(drawn)) == len(drawn) == len(model) - 1 and set(drawn) < set(model)
-        count = (len(model) + 1) // 2
-        assert value.pop(count, greatest=True) == sorted_items(model)[::-1][:count]
-        value.pop(len(value), greatest=False)
+        value.scores.remove_span(0, len(value))
     assert len(value) == 0 and dict(copied.scores.items()) == model
 
 
 def test_a_big_sorted_set_is_walked_in_steps() -> None:
     value = SortedSetValue()
     for number in range(5000):
-        value.insert(b"%d" % number, float(number % 7), SETTINGS)
+        value.put(b"%d" % number, float(number % 7), SETTINGS)
     assert isinstance(value.scores, RANKED_TABLE) and value.encoding() == b"skiplist"
     cursor, found = value.scan(0, 10)
     assert cursor and 10 <= len(found) < 200
-    assert value.remove_span(10, 4990) == 4980 and len(value) == len(list(value)) == 20
+    value.scores.remove_span(10, 4990)
+    assert len(value) == len(list(value)) == 20
     assert isinstance(value.scores, RANKED_TABLE)
 
 
@@ -96,13 +85,13 @@ def test_table_and_ranking_hold_the_same_scores() -> None:
     """This holds for loaded and for added members."""
     loaded = SortedSetValue.of({b"%d" % n: n + 0.5 for n in range(1000)}, SETTINGS)
     for number in range(500):
-        loaded.insert(b"x%d" % number, number + 0.25, SETTINGS)
-    assert dict(in_order(loaded.ranking)) == dict(loaded.scores.items())
+        loaded.put(b"x%d" % number, number + 0.25, SETTINGS)
+    assert dict(in_order(loaded.scores)) == dict(loaded.scores.items())
 
 
 def test_minus_zero_becomes_zero_in_a_compact_set() -> None:
     compact = SortedSetValue.of({b"%d" % n: -0.0 for n in range(300)}, Settings(zset_max_listpack_entries=300))
-    assert {str(score) for _member, score in in_order(compact.ranking)} == {"0.0"}
+    assert {str(score) for _member, score in in_order(compact.scores)} == {"0.0"}
 
 
 def test_loading_decides_as_adding_does() -> None:
@@ -117,9 +106,9 @@ def test_a_compact_one_may_be_large() -> None:
     settings = Settings(zset_max_listpack_entries=2000)
     value = SortedSetValue()
     for number in range(2000):
-        value.insert(b"%d" % number, 1.0, settings)
+        value.put(b"%d" % number, 1.0, settings)
     assert value.encoding() == b"listpack" and value.scan(0, 10)[0] == 0
-    value.insert(b"one more", 1.0, settings)
+    value.put(b"one more", 1.0, settings)
     assert value.encoding() == b"skiplist" and isinstance(value.scores, RANKED_TABLE) and value.scan(0, 10)[0] != 0
 
 
@@ -127,9 +116,9 @@ def test_the_digest_ignores_how_it_came_about() -> None:
     one = SortedSetValue.of({b"a": 1.0, b"b": math.inf}, SETTINGS)
     other = SortedSetValue()
     for member, score in ((b"b", math.inf), (b"c", 2.0), (b"a", 1.0)):
-        other.insert(member, score, SETTINGS)
+        other.put(member, score, SETTINGS)
     assert one.mix_into_digest(EMPTY_DIGEST) != other.mix_into_digest(EMPTY_DIGEST)
-    other.remove(b"c")
+    other.scores.discard(b"c")
     assert one.mix_into_digest(EMPTY_DIGEST) == other.mix_into_digest(EMPTY_DIGEST)
 
 
@@ -147,4 +136,4 @@ def test_a_loaded_table_with_a_member_twice_is_shorter() -> None:
 def test_a_loaded_table_becomes_compact_where_the_settings_allow_it() -> None:
     pairs = [(b"m%d" % number, float(number)) for number in range(300)]
     value = SortedSetValue.of(ranked(iter(pairs)), Settings(zset_max_listpack_entries=300))
-    assert value.encoding() == b"listpack" and list(in_order(value.ranking)) == pairs
+    assert value.encoding() == b"listpack" and list(in_order(value.scores)) == pairs

@@ -208,3 +208,14 @@ def test_small_numbers_are_shared(compiled: ModuleType) -> None:
         assert requests == [[b"a", text], [text]]
         is_shared = len(text) == 1 or text in (b"10", b"999", b"9999")
         assert (requests[0][1] is requests[1][0]) == is_shared
+
+
+@given(st.text("0123456789.+-infe_ \0", max_size=6).map(str.encode) | st.floats().map(lambda number: b"%f" % number))
+@example(b"-inf")
+@example(b"inf\0")
+@example(b"-0")
+@example(b"1.")
+@example(b"9" * 64)
+@example(b"9" * 65)
+def test_plain_double(compiled: ModuleType, text: bytes) -> None:
+    assert repr(compiled.plain_double(text)) == repr(kernel.plain_double(text))

@@ -137,34 +137,33 @@ def test_sorted_sets(compiled: ModuleType, steps: list[Any], bound: float) -> No
     for name, arguments in steps:
         if name == "add":
             member, score = arguments
-            before = model.score(member)
+            before = model.scores.get(member)
             found = table.set_score(b"k", member, score, SETTINGS)
             if before is None and (len(model) == 8 or len(member) > 30):
                 assert found is NotImplemented
                 continue
             assert found == before
-            if before is None:
-                model.insert(member, score, SETTINGS)
-            elif before != score:
-                model.update(member, score)
+            model.put(member, score, SETTINGS)
         elif model and name == "remove":
-            assert table.remove_members(b"k", arguments, SORTED_SET) == sum(map(model.remove, arguments))
+            assert table.remove_members(b"k", arguments, SORTED_SET) == sum(map(model.scores.discard, arguments))
         elif model:
-            popped = list(in_order(model.ranking))[span(len(model), *arguments)]
+            popped = list(in_order(model.scores))[span(len(model), *arguments)]
             assert table.pop(b"k", SORTED_SET, *arguments) == [word for pair in popped for word in pair]
             for member, _score in popped:
-                model.remove(member)
+                model.scores.discard(member)
         if not model:
             assert b"k" not in table
             model = SortedSetValue()
             continue
-        pairs = list(in_order(model.ranking))
+        pairs = list(in_order(model.scores))
         assert repr(table.entries(b"k", SORTED_SET, 0, -1)) == repr([word for pair in pairs for word in pair])
         for word in [*WORDS, *model.scores]:
-            assert table.item(b"k", SORTED_SET, word) == model.score(word)
-            assert table.rank(b"k", SORTED_SET, word) == model.rank(word)
+            assert table.item(b"k", SORTED_SET, word) == model.scores.get(word)
+            assert table.rank(b"k", SORTED_SET, word) == model.scores.rank(word)
         for or_equal in (True, False):
-            assert table.below(b"k", SORTED_SET, bound, or_equal) == model.ranking.below_score(bound, or_equal)
+            assert table.below(b"k", SORTED_SET, bound, or_equal) == model.scores.below_score(bound, or_equal)
+            for word in WORDS if len(set(model.scores.values())) == 1 else ():
+                assert table.below(b"k", SORTED_SET, word, or_equal) == model.scores.below_member(word, or_equal)
 
 
 @given(

@@ -370,7 +370,7 @@ def _listpack(client: Session, arguments: list[bytes]) -> bytes:
     if isinstance(value, HashValue):
         entries = chain.from_iterable(value.scan(0, len(value))[1])
     elif isinstance(value, SortedSetValue):
-        entries = chain.from_iterable(in_order(value.ranking))
+        entries = chain.from_iterable(in_order(value.scores))
     with contextlib.suppress(OSError):
         print(*(repr(entry).removeprefix("b") for entry in entries), sep="\n", flush=True)
     return simple(b"Listpack structure printed on stdout")

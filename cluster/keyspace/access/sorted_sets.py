@@ -1,0 +1,165 @@
+"""The sorted set at one key, for one command. Ranks begin with 0 for the lowest score, and spans exclude ``stop``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, Final, final
+
+from cluster import errors
+from cluster.errors import CommandError
+from cluster.keyspace.access.collection import Collection
+from cluster.keyspace.sorted_sets import SortedSetValue
+from cluster.native.table import SORTED_SET
+
+if TYPE_CHECKING:
+    from cluster.keyspace.database import Database
+
+_KIND: Final[int] = SORTED_SET
+
+Window = tuple[list[bytes], list[float]]
+"""Some members, and their scores in the same order."""
+
+
+@final
+class SortedSet(Collection):
+    """A sorted set; see collection.py."""
+
+    def __init__(self, db: Database, key: bytes, may_change: bool) -> None:
+        """Look the key up. Raises CommandError (WRONGTYPE)."""
+        found = db.open(key, _KIND, may_change)
+        super().__init__(db, key, "z", found is True, may_change)
+        self._value = found if isinstance(found, SortedSetValue) else None
+        if self._value is None and found is not None and found is not True:
+            raise CommandError(errors.WRONGTYPE)
+
+    # Reading ------------------------------------------------------------------------------------------------
+
+    def exists(self) -> bool:
+        return self._is_packed or self._value is not None
+
+    def is_compact(self) -> bool:
+        """Return whether the encoding is "listpack"."""
+        return self._value is None or self._value.is_compact
+
+    def size(self) -> int:
+        if self._is_packed:
+            count: int = self.db.table.size(self.key, _KIND)
+            return count
+        return 0 if self._value is None else len(self._value.scores)
+
+    def score(self, member: bytes) -> float | None:
+        """Return the score of a member, or None."""
+        if self._is_packed:
+            score: float | None = self.db.table.item(self.key, _KIND, member)
+            return score
+        return None if self._value is None else self._value.scores.get(member)
+
+    def rank(self, member: bytes) -> int | None:
+        """Return the rank of a member, or None."""
+        if self._is_packed:
+            rank: int | None = self.db.table.rank(self.key, _KIND, member)
+            return rank
+        return None if self._value is None else self._value.scores.rank(member)
+
+    def below_score(self, score: float, or_equal: bool) -> int:
+        """Return how many members have a lower score, or an equal one if ``or_equal``."""
+        if self._is_packed:
+            count: int = self.db.table.below(self.key, _KIND, score, or_equal)
+            return count
+        return 0 if self._value is None else self._value.scores.below_score(score, or_equal)
+
+    def below_member(self, member: bytes, or_equal: bool) -> int:
+        """Return how many members are smaller, or equal if ``or_equal``. All scores must be the same."""
+        if self._is_packed:
+            count: int = self.db.table.below(self.key, _KIND, member, or_equal)
+            return count
+        return 0 if self._value is None else self._value.scores.below_member(member, or_equal)
+
+    def window(self, start: int, stop: int) -> Window:
+        """Return a span of ranks, which must exist."""
+        if self._is_packed and start < stop:
+            entries: list[Any] = self.db.table.entries(self.key, _KIND, start, stop - 1)
+            return entries[::2], entries[1::2]
+        return ([], []) if self._value is None or start >= stop else self._value.scores.window(start, stop)
+
+    def items(self) -> Iterable[tuple[bytes, float]]:
+        """Return all members with their scores, in no particular order."""
+        if self._value is not None:
+            return self._value.scores.items()
+        members, scores = self.window(0, self.size())
+        return zip(members, scores, strict=True)
+
+    def scan(self, cursor: int, count: int) -> tuple[int, list[tuple[bytes, float]]]:
+        """Return the next cursor and some members with their scores."""
+        return (0, list(self.items())) if self._value is None else self._value.scan(cursor, count)
+
+    def at_places(self, places: list[int]) -> Window:
+        """Return the members that random numbers choose. Each member has one place below :meth:`size`."""
+        if self._value is not None:
+            table = self._value.scores
+            members = [table.member_at(place) for place in places]
+            return members, [table[member] for member in members]
+        first = min(places)
+        members, scores = self.window(first, max(places) + 1)
+        return [members[place - first] for place in places], [scores[place - first] for place in places]
+
+    # Changing -----------------------------------------------------------------------------------------------
+
+    def put(self, member: bytes, score: float) -> None:
+        """Add a member or change its score. Call :meth:`changed` afterwards."""
+        db, value = self.db, self._value
+        settings = db.keyspace.settings
+        if value is None:
+            may_pack = self._is_packed or not db.has_write_hooks
+            if may_pack and db.table.set_score(self.key, member, score, settings) is not NotImplemented:
+                self._is_packed = True
+                return
+            if self._is_packed:
+                value = self._unpack()
+            else:
+                value = SortedSetValue()
+                db.store(self.key, value)
+            self._value = value
+        value.put(member, score, settings)
+
+    def remove(self, members: list[bytes]) -> int:
+        """Remove members and signal the change; return how many there were."""
+        count = 0
+        if self._is_packed:
+            count = self.db.table.remove_members(self.key, members, _KIND)
+        elif self._value is not None:
+            for member in members:
+                count += self._value.scores.discard(member)
+        return self._removed(b"zrem", count)
+
+    def remove_span(self, start: int, stop: int, event: bytes) -> int:
+        """Remove a span of ranks, which must exist, and signal the change. Return the number of members."""
+        if start >= stop:
+            return 0
+        if self._value is None:
+            self.db.table.pop(self.key, _KIND, start, stop - 1)
+        else:
+            self._value.scores.remove_span(start, stop)
+        return self._removed(event, stop - start)
+
+    def pop(self, count: int, greatest: bool) -> Window:
+        """Remove and return up to ``count`` members, from the greatest score down or from the lowest up."""
+        size = self.size()
+        count = min(count, size)
+        start = size - count if greatest else 0
+        members, scores = self.window(start, start + count)
+        self.remove_span(start, start + count, b"zpopmax" if greatest else b"zpopmin")
+        if greatest:
+            members.reverse()
+            scores.reverse()
+        return members, scores
+
+    def _removed(self, event: bytes, count: int) -> int:
+        if count:
+            if self._is_packed:
+                self._is_packed = self.key in self.db.table
+            elif not self.size():
+                self._value = None
+                self.db.remove(self.key)
+            self._shrunk(event, count)
+        return count
