@@ -46,7 +46,7 @@ static inline int fit(Array *array, size_t needed, size_t width)
 {
     if (needed <= array->room && (needed >= array->room / 2 || array->room <= 64))
         return 1;
-    size_t room = needed + needed / 8 + 8;
+    size_t room = needed + needed / 8 + (needed < 16 ? needed / 2 : 8);
     void *items = PyMem_RawRealloc(array->items, room * width);
     if (!items)
         return needed <= array->room;
