@@ -252,11 +252,8 @@ class Search:
         if self.is_geosearch and not (self.has_member or self.has_place or self.polygon):
             raise CommandError(b"ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for %b" % name)
         if self.is_geosearch and not (self.circle or self.box or self.polygon):
-            shapes = (
-                b"BYRADIUS, BYBOX and BYPOLYGON"
-                if self.client.server.settings.dialect.has_polygons
-                else b"BYRADIUS and BYBOX"
-            )
+            has_polygons = self.client.server.settings.dialect.has_polygons
+            shapes = b"BYRADIUS, BYBOX and BYPOLYGON" if has_polygons else b"BYRADIUS and BYBOX"
             raise CommandError(b"ERR exactly one of %b can be specified for %b" % (shapes, name))
         if self.is_any and not self.count:
             raise CommandError(b"ERR the ANY argument requires COUNT argument")

@@ -17,6 +17,8 @@ from cluster.sessions.session import Session
 NO_SCRIPT: Final = b"NOSCRIPT No matching script. Please use EVAL."
 SHA_DIGITS: Final = 40
 
+_SHOW_HELP = [b"SHOW <sha1>", b"    Show a script from the scripts cache."]
+
 
 def key_count_of(argv: list[bytes], message: bytes | None = None) -> int:
     """Return the number of key arguments. Raises CommandError; ``message`` is the text for an invalid number."""
@@ -153,10 +155,6 @@ def script_help(client: Session, argv: list[bytes]) -> bytes:
             b"    Kill the currently executing Lua script.",
             b"LOAD <script>",
             b"    Load a script into the scripts cache without executing it.",
-            *(
-                [b"SHOW <sha1>", b"    Show a script from the scripts cache."]
-                if client.server.settings.dialect.has_script_show
-                else []
-            ),
+            *(_SHOW_HELP if client.server.settings.dialect.has_script_show else []),
         ],
     )

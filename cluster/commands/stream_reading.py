@@ -71,11 +71,8 @@ def _parse(client: Session, argv: list[bytes], *, is_group_read: bool) -> ReadRe
             request.count = max(parse_integer(argv[place]), 0)
         elif word == b"STREAMS" and place < last:
             if (last - place) % 2:
-                words = (
-                    client.server.settings.dialect.xreadgroup_words
-                    if is_group_read
-                    else client.server.settings.dialect.xread_words
-                )
+                dialect = client.server.settings.dialect
+                words = dialect.xreadgroup_words if is_group_read else dialect.xread_words
                 raise CommandError(
                     b"ERR Unbalanced %b list of streams: for each stream key %b must be specified." % words
                 )
@@ -155,9 +152,7 @@ def _last_known_id(client: Session, key: bytes, text: bytes) -> StreamId:
     stream = client.db.stream_to_read(key)
     if text == b"$":
         return 0 if stream is None else stream.last_id
-    if text == b"+" and (
-        client.server.settings.dialect.xread_takes_plus or not client.server.settings.strict_compatibility
-    ):
+    if text == b"+" and not client.server.settings.refuses(client.server.settings.dialect.xread_takes_plus):
         if stream is None or not stream.length:
             return 0
         return (

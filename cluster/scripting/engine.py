@@ -135,13 +135,11 @@ class LuaEngine:
     IDLE_BYTES: Final = 32 * 1024
     """Approximate memory use of Redis's interpreter before its first script."""
 
-    def __init__(
-        self, host: ScriptAdapter, registrar: FunctionRegistrar | None = None, settings: Settings | None = None
-    ) -> None:
+    def __init__(self, host: ScriptAdapter, registrar: FunctionRegistrar | None = None, *, settings: Settings) -> None:
         if lua51 is None:
             raise LuaMissing
         self._host = host
-        self._settings = settings or Settings()
+        self._settings = settings
         self._has_short_doubles = self._settings.dialect.has_short_doubles
         self._lua_error: type[Exception] = lua51.LuaError
         self._syntax_error: type[Exception] = lua51.LuaSyntaxError

@@ -11,6 +11,7 @@ import pytest
 from cluster.scripting import engine as engine_module
 from cluster.scripting.conversion import ScriptFailure
 from cluster.scripting.engine import CompileError, Failed, FailedOddly, LuaEngine, Outcome, Reply
+from cluster.settings import Settings
 from tests.support import c_modules
 
 
@@ -84,7 +85,7 @@ def host(kernel: ModuleType | None, monkeypatch: pytest.MonkeyPatch) -> FakeHost
 
 @pytest.fixture
 def lua(host: FakeHost) -> Iterator[LuaEngine]:
-    yield LuaEngine(host)
+    yield LuaEngine(host, settings=Settings())
 
 
 def run(lua: LuaEngine, body: str, *arguments: bytes) -> Outcome:
@@ -252,7 +253,7 @@ def test_a_reply_without_end_can_be_ended(lua: LuaEngine, host: FakeHost) -> Non
 def small(monkeypatch: pytest.MonkeyPatch, host: FakeHost) -> LuaEngine:
     """Return an interpreter with a limit of 16 MB."""
     monkeypatch.setattr(engine_module, "MEMORY_MAX_BYTES", 16 << 20)
-    return LuaEngine(host)
+    return LuaEngine(host, settings=Settings())
 
 
 FILL = "local t = {} pcall(function() while true do t[#t + 1] = {1, 2, 3, 4, 5, 6, 7, 8} end end) "
@@ -395,7 +396,7 @@ def test_calls_in_c_do_the_same_as_in_python(
     for kernel in (None, compiled):
         monkeypatch.setattr(engine_module, "KERNEL", kernel)
         host = FakeHost()
-        lua = LuaEngine(host)
+        lua = LuaEngine(host, settings=Settings())
         outcomes = [run(lua, f"return {{redis.{function}({arguments})}}") for arguments in ARGUMENTS]
         for reply in REPLIES:
             host.reply = reply
@@ -408,7 +409,7 @@ def test_calls_in_c_do_the_same_as_in_python(
 def test_simple_calls_run_in_c(compiled: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(engine_module, "KERNEL", compiled)
     host = FakeHost()
-    lua = LuaEngine(host)
+    lua = LuaEngine(host, settings=Settings())
     monkeypatch.setattr(LuaEngine, "_perform", None)
 
     assert value(lua, "return redis.call('SET', 'key', 5).ok") == b"OK"
