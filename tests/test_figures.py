@@ -9,6 +9,7 @@ from benchmarks import headlines, report
 from benchmarks.command_cases import COMMAND_CASES
 from benchmarks.everyday_cases import CASES
 from benchmarks.figures import FOLDER, ratio, saved, saved_row
+from cluster.dialects.table import REDIS_7_0
 from cluster.sessions.registry import load_command_table
 
 ADVICE = "python -m benchmarks --pages writes the saved figures"
@@ -43,7 +44,7 @@ def test_the_claims_beside_the_table_hold() -> None:
 
 def test_every_command_with_keys_has_a_case() -> None:
     """The exceptions need a payload, another node or a debugging mode, or are vector sets."""
-    table = load_command_table()
+    table = load_command_table(REDIS_7_0)
     requests = [shlex.split(part) for case in COMMAND_CASES.values() for part in case.requests.split(";")]
     measured = {table.resolve([word.encode() for word in words]) for words in requests}
 
