@@ -9,6 +9,7 @@ from __future__ import annotations
 import enum
 import math
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
 from typing import Final
 
 import attrs
@@ -78,12 +79,12 @@ class Source:
         return lambda member: 1.0 if member in value else None
 
 
-@attrs.define
+@dataclass
 class Request:
     """The arguments of one command: numkeys, keys and options."""
 
     operation: Operation
-    sources: list[Source] = attrs.field(factory=list)
+    sources: list[Source] = field(default_factory=list)
     aggregate: Aggregate = _sum
     with_scores: bool = False
     limit: int = 0
