@@ -233,10 +233,9 @@ def _read(client: Session, key: bytes, options: _Options) -> list[bytes]:
         members = db.set_to_read(key)
         return members.members() if options.is_sorted else members.slice(*_limits(options, members.size()))
     if kind is SortedSetValue:
-        if db.lookup_for_read(key) is None or (ordered := db.unpacked_value(key)) is None:
-            return []
+        ordered = db.sorted_set_to_read(key)
         ordered.expand()  # Redis converts the key.
-        found: list[bytes] = ordered.scores.window(*_window(len(ordered), options))[0]
+        found = ordered.window(*_window(ordered.size(), options))[0]
     else:
         elements = db.list_to_read(key)
         found = elements.slice(*_window(elements.size(), options))

@@ -350,8 +350,8 @@ def _block(client: Session, pop: Pop, deadline_ms: int | None) -> None:
     client.server.blocking.wait(waiter, deadline_ms)
 
 
-def _check_end(client: Session, timeout_ms: float) -> None:
-    if timeout_ms > INT64_MAX - client.db.keyspace.now_ms and client.server.settings.dialect.refuses_endless_timeout:
+def _check_end(client: Session, timeout_ms: int) -> None:
+    if client.server.settings.dialect.refuses_endless_timeout and timeout_ms + client.db.keyspace.now_ms > INT64_MAX:
         raise CommandError(b"ERR timeout is out of range")
 
 

@@ -10,8 +10,6 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, Protocol
 
-import attrs
-
 from cluster.keyspace.database import Database
 from cluster.resp.encode import Encoder, encoders_of
 
@@ -68,7 +66,10 @@ CLIENT_UNBLOCK_KINDS: Final = frozenset({"wait", "list", "zset", "stream"})
 """The kinds of :class:`BlockedState` that CLIENT UNBLOCK may end, because their commands have a timeout reply."""
 
 
-@attrs.define(eq=False)
+def _do_nothing() -> None:
+    pass
+
+
 class BlockedState:
     """The reason why a client is blocked, and the ways to unblock it.
 
@@ -77,24 +78,32 @@ class BlockedState:
     remove the client from all queues.
     """
 
-    kind: str
-    """The reason for the wait, one of these.
+    def __init__(
+        self,
+        kind: str,
+        deadline_ms: int | None,
+        on_timeout: Callable[[], bytes | None],
+        on_cancel: Callable[[], None] = _do_nothing,
+        keys: tuple[bytes, ...] = (),
+    ) -> None:
+        self.kind = kind
+        """The reason for the wait, one of these.
 
-    ``wait``, ``list``, ``zset``, ``stream`` (CLIENT_UNBLOCK_KINDS); ``shutdown``; ``migrate`` (until the target has
-    loaded large values); ``postponed`` (until CLIENT PAUSE or a MIGRATE ends); ``resuming`` (unblocked, but its queued
-    requests still have to run before the loop sleeps); ``late reply`` (DEBUG FAULT); ``import`` (the connection
-    is the link of a whole move).
-    """
-    deadline_ms: int | None
-    on_timeout: Callable[[], bytes | None]
-    on_cancel: Callable[[], None] = lambda: None
-    keys: tuple[bytes, ...] = ()
-    timer: Timer | None = attrs.field(default=None, init=False)
-    """The timer for ``deadline_ms``; set by ``Sessions.block``."""
-    uncounted: tuple[Command, int] | None = attrs.field(default=None, init=False)
-    """The command and its nanoseconds, in the dialects whose statistics count a call when its wait ends."""
-    on_reply: Callable[[bytes | None], None] | None = attrs.field(default=None, init=False)
-    """The function that counts such a call and its reply for CLUSTER SLOT-STATS."""
+        ``wait``, ``list``, ``zset``, ``stream`` (CLIENT_UNBLOCK_KINDS); ``shutdown``; ``migrate`` (until the target has
+        loaded large values); ``postponed`` (until CLIENT PAUSE or a MIGRATE ends); ``resuming`` (unblocked, but its
+        queued requests still have to run before the loop sleeps); ``late reply`` (DEBUG FAULT); ``import`` (the
+        connection is the link of a whole move).
+        """
+        self.deadline_ms = deadline_ms
+        self.on_timeout = on_timeout
+        self.on_cancel = on_cancel
+        self.keys = keys
+        self.timer: Timer | None = None
+        """The timer for ``deadline_ms``; set by ``Sessions.block``."""
+        self.uncounted: tuple[Command, int] | None = None
+        """The command and its nanoseconds, in the dialects whose statistics count a call when its wait ends."""
+        self.on_reply: Callable[[bytes | None], None] | None = None
+        """The function that counts such a call and its reply for CLUSTER SLOT-STATS."""
 
     def cancel(self) -> None:
         """End the wait for a reason other than its timeout."""

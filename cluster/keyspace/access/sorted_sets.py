@@ -105,6 +105,14 @@ class SortedSet(Collection):
 
     # Changing -----------------------------------------------------------------------------------------------
 
+    def expand(self) -> None:
+        """Give the stored set the encoding "skiplist", even if it was opened to read. This counts as no change."""
+        if self.exists() and self.is_compact():
+            value = self.db.unpacked_value(self.key)
+            assert value is not None
+            value.expand()
+            self._value, self._is_packed = value, False
+
     def put(self, member: bytes, score: float) -> None:
         """Add a member or change its score. Call :meth:`changed` afterwards."""
         db, value = self.db, self._value
