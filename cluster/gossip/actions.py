@@ -67,6 +67,8 @@ def perform_local(actions: NodeActions, effects: Iterable[LocalEffect]) -> None:
     """Perform local effects in the order given."""
     for effect in effects:
         match effect:
+            case PublishLocal():  # The most frequent effect comes first.
+                actions.publish_local(effect.channel, effect.payload, is_sharded=effect.is_sharded)
             case Log(level, text):
                 actions.log(level, text)
             case StartReplication(host, port):
@@ -83,8 +85,6 @@ def perform_local(actions: NodeActions, effects: Iterable[LocalEffect]) -> None:
                 actions.drop_shard_channels(slots)
             case EmptyDatabase():
                 actions.empty_database()
-            case PublishLocal(channel, payload, is_sharded):
-                actions.publish_local(channel, payload, is_sharded=is_sharded)
             case FinishPass():
                 actions.finish_pass()
             case RefuseReplicas(everyone, addresses):

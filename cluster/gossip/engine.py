@@ -112,6 +112,8 @@ class GossipEngine:
         """The time at which suspicions are reported to the next group of masters; 0: all of them have the reports."""
         self._report_group = 0
         self._unix_offset_ms = ctx.state.unix_offset_ms
+        self._publication_header: Header | None = None
+        """The header of the last message if that was a publication. A run of publications shares this object."""
         self.announced_ip = ""
         ctx.handlers.update(
             {
@@ -157,8 +159,9 @@ class GossipEngine:
             sender.data_received_ms = ctx.now_ms
             if sender.refused_since_ms:
                 crashes.note_sign_of_life(ctx, sender)
-            if not sender.in_handshake and not sender.is_myself:
+            if header is not self._publication_header and not sender.in_handshake and not sender.is_myself:
                 self._note_header(sender, header)
+        self._publication_header = header if isinstance(message.body, Publish) else None
         handler = ctx.handlers.get(header.type)
         if handler is not None:
             handler(link, sender, message)
