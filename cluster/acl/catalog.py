@@ -9,7 +9,6 @@ The table is read on first use. A server without restricted users never reads it
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cached_property
 from typing import Any, Final
 
 import attrs
@@ -63,28 +62,36 @@ class Catalog:
         self.dialect = dialect
         self.warn: Callable[[str], None] = lambda text: None
         """Function that logs a warning about a rule that is allowed but deprecated."""
+        self._commands: tuple[CatalogCommand, ...] = ()
+        self._categories: dict[bytes, Category] = {}
+        self._by_name: dict[bytes, CatalogCommand] = {}
 
-    @cached_property
+    @property
     def commands(self) -> tuple[CatalogCommand, ...]:
         """The top-level commands."""
-        return self._tables[0]
+        self._build()
+        return self._commands
 
-    @cached_property
+    @property
     def categories(self) -> dict[bytes, Category]:
         """Categories by lower-case name, in the order of CATEGORIES."""
-        return self._tables[1]
+        self._build()
+        return self._categories
 
-    @cached_property
+    @property
     def by_name(self) -> dict[bytes, CatalogCommand]:
         """Commands and subcommands by full lower-case name."""
-        return {row.name: row for command in self.commands for row in (command, *command.subcommands)}
+        self._build()
+        return self._by_name
 
     def find(self, name: bytes) -> CatalogCommand | None:
         """Return the command or ``container|subcommand`` of this name, in any case, or None."""
         return self.by_name.get(name.lower())
 
-    @cached_property
-    def _tables(self) -> tuple[tuple[CatalogCommand, ...], dict[bytes, Category]]:
+    def _build(self) -> None:
+        """Fill the tables at their first use. Most nodes never need them."""
+        if self._commands:
+            return
         commands: list[CatalogCommand] = []
         found: dict[str, list[CatalogCommand]] = {name: [] for name in CATEGORIES}
         next_bit = 1
@@ -108,7 +115,7 @@ class Catalog:
         for record in self._read_records(self.dialect.name):
             subcommands = tuple(build(each, (), True) for each in record[9])
             commands.append(build(record, subcommands, False))
-        categories = {
+        self._categories = {
             name.encode(): Category(
                 name=name.encode(),
                 members=sum(row.bit for row in rows),
@@ -117,7 +124,8 @@ class Catalog:
             )
             for name, rows in found.items()
         }
-        return tuple(commands), categories
+        self._by_name = {row.name: row for command in commands for row in (command, *command.subcommands)}
+        self._commands = tuple(commands)
 
 
 def _union(masks: Any) -> int:
