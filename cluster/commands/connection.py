@@ -171,7 +171,6 @@ def _hello(client: Session, argv: list[bytes]) -> bytes:
     if new_name is not None:
         client.name = new_name
     client.encoder = proto
-    client.refresh_fast_path()  # Subscriptions do not restrict a client that uses RESP3.
     server = client.server
     name, server_version = name_and_version(server.settings)
     parts = [bulk(b"server"), bulk(name), bulk(b"version"), bulk(server_version)]
@@ -296,7 +295,6 @@ def client_reply(client: Session, argv: list[bytes]) -> bytes | None:
         raise CommandError(errors.SYNTAX)
     if mode != b"skip" or client.reply_mode != b"off":
         client.reply_mode = mode
-        client.refresh_fast_path()
     return OK if mode == b"on" else None
 
 
@@ -317,7 +315,6 @@ def client_no_touch(client: Session, argv: list[bytes]) -> bytes:
     if mode not in (b"on", b"off"):
         raise CommandError(errors.SYNTAX)
     client.no_touch = mode == b"on"
-    client.refresh_fast_path()
     return OK
 
 
@@ -326,7 +323,6 @@ def client_capa(client: Session, argv: list[bytes]) -> bytes:
     """Note what the client can handle. Unknown capabilities are ignored."""
     if b"redirect" in map(bytes.lower, argv[2:]):
         client.follows_redirects = True
-        client.refresh_fast_path()
     return OK
 
 
@@ -338,7 +334,6 @@ def client_import_source(client: Session, argv: list[bytes]) -> bytes:
     if mode not in (b"on", b"off"):
         raise CommandError(errors.SYNTAX)
     client.is_import_source = mode == b"on"
-    client.refresh_fast_path()
     return OK
 
 

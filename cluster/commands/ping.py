@@ -16,12 +16,10 @@ def ping(client: Session, argv: list[bytes]) -> bytes:
         raise errors.wrong_arity(b"ping")
     if len(argv) == 2 and client.is_master_link and argv[1].startswith(NOTE):
         follow_note(client, argv[1])
-    # A client on the fast path has no subscriptions that matter to PING, so it needs no further check.
-    if not client.may_use_fast_path:
-        if client.is_subscriber():
-            return array([bulk(b"pong"), EMPTY_BULK if len(argv) == 1 else bulk(argv[1])])
-        if client.is_master_link and not client.is_script and argv[-1].startswith(ENTRY_PREFIX):
-            client.server.ledger_records.follow(argv[-1].removeprefix(ENTRY_PREFIX))
+    if client.is_subscriber():
+        return array([bulk(b"pong"), EMPTY_BULK if len(argv) == 1 else bulk(argv[1])])
+    if client.is_master_link and not client.is_script and argv[-1].startswith(ENTRY_PREFIX):
+        client.server.ledger_records.follow(argv[-1].removeprefix(ENTRY_PREFIX))
     return PONG if len(argv) == 1 else bulk(argv[1])
 
 

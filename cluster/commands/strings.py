@@ -50,7 +50,7 @@ def get(client: Session, argv: list[bytes]) -> bytes | None:
     value = client.db.string_to_read(argv[1])
     if type(value) is bytes:
         size = len(value)
-        if size >= _BIG_BYTES and client.may_use_fast_path:
+        if size >= _BIG_BYTES and client.takes_reply_in_pieces():
             client.out += (b"$%d\r\n" % size, value, b"\r\n")
             client.must_queue_output = True
             return None

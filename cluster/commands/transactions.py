@@ -19,7 +19,6 @@ def multi(client: Session, argv: list[bytes]) -> bytes:
     if client.transaction is not None:
         raise CommandError(b"ERR MULTI calls can not be nested")
     client.transaction = Transaction()
-    client.refresh_fast_path()
     return OK
 
 
@@ -75,11 +74,10 @@ def exec_(client: Session, argv: list[bytes]) -> bytes:
                 server.statistics.count_error(denial.exec_text())
                 replies.append(error(denial.exec_text()))
                 continue
-            reply = server.dispatcher.run(client, row, queued)
+            reply = server.dispatcher.run(client, row, queued, in_series=True)
             replies.append(b"" if reply is None else reply)
     finally:
         client.in_exec = False
         client.executing = None
-        client.refresh_fast_path()
     client.propagated_commands = []  # The effects of the queued commands were collected already.
     return array(replies)

@@ -1,7 +1,7 @@
-"""The conditions under which requests may skip the checks, and other flags that are computed when state changes.
+"""The conditions of a server that the checks read, computed when state changes and not for each request.
 
-Invariant: ``is_open`` is False whenever a request could need a check that the fast path lacks. Code that changes state
-which the checks read calls :meth:`FastPath.refresh`.
+Invariant: ``is_open`` is False whenever the state of the server could refuse or delay a request, except as
+``is_read_only`` and ``min_replicas`` say. Code that changes such state calls :meth:`FastPath.refresh`.
 """
 
 from __future__ import annotations
@@ -15,25 +15,32 @@ from cluster.node.execution.checks import disk_error
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
-_NEVER_US: Final = 1 << 62
+_NEVER_US: Final = 1 << 50
+_SHARED_TIME_US: Final = 2000
+"""From this threshold of the slow log on, quick commands may be timed together."""
 
 
 class FastPath:
-    """The flags of one server. Each client has a flag of its own too (``Session.may_use_fast_path``)."""
+    """The conditions of one server."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
         self._obeys_master = False
         self.is_open = False
-        """True when the server's state allows the fast path."""
+        """True without a pause, a disk error, loading, stale data, a busy script, faults and slot statistics."""
         self.has_faults = False
         """True while DEBUG FAULT must see each request."""
-        self.accepts_writes = False
-        """True when the fast path may run commands that write."""
+        self.is_read_only = False
+        """True for a replica with replica-read-only."""
+        self.min_replicas = 0
+        """The number of good replicas that a write needs."""
+        self.has_monitors = False
+        self.times_each_call = False
+        """True while MONITOR or a low threshold of the slow log needs each command by itself."""
         self.refuses_data = False
         """True while a durable shard cannot serve: commands that use data must pass the checks (node/durable/)."""
         self.limits_memory = False
-        """True while maxmemory is set: writes need ``MemoryLimit.credit_bytes`` or ``MemoryLimit.make_room``."""
+        """True while maxmemory is set."""
         self.slow_us = 0
         """The shortest duration of a command, in microseconds, that LATENCY or the slow log records."""
         self.large_bytes = -1
@@ -50,27 +57,23 @@ class FastPath:
         server = self._server
         settings = server.settings
         replication = server.replication
-        # A pause of writes closes the fast path for reads too: PUBLISH is no write, but it reaches replicas.
-        is_blocked = server.pauses.holds_writes() or disk_error(server) is not None  # PING reports a disk error.
+        pauses = server.pauses
         self.has_faults = server.faults.is_active
         self.counts_slot_usage = settings.cluster_slot_stats_enabled and settings.cluster_enabled
         self.is_open = (
-            not is_blocked
+            not (pauses.holds_writes() or pauses.holds_slots or pauses.paused_slots or pauses.closed_slots)
+            and disk_error(server) is None
             and not server.saving.is_loading
+            and server.saving.progress is None
             and not server.scripting.is_busy
-            and not server.monitors
             and not self.has_faults
             and not self.counts_slot_usage
-            and not 0 <= settings.slowlog_log_slower_than < 2000
-            and not server.client_limit.limit_bytes
             and (replication.state.serves_fresh_data or settings.replica_serve_stale_data)
         )
-        self.accepts_writes = (
-            not is_blocked
-            and not (replication.state.is_replica and settings.replica_read_only)
-            and not (settings.min_replicas_to_write and settings.min_replicas_max_lag)
-            and not server.pauses.holds_slots
-        )
+        self.is_read_only = replication.state.is_replica and settings.replica_read_only
+        self.min_replicas = settings.min_replicas_to_write if settings.min_replicas_max_lag else 0
+        self.has_monitors = bool(server.monitors)
+        self.times_each_call = self.has_monitors or 0 <= settings.slowlog_log_slower_than < _SHARED_TIME_US
         self.limits_memory = server.settings.maxmemory > 0
         slow_log_us, spike_ms = settings.slowlog_log_slower_than, settings.latency_monitor_threshold
         self.slow_us = min(slow_log_us if slow_log_us >= 0 else _NEVER_US, spike_ms * 1000 if spike_ms else _NEVER_US)

@@ -43,6 +43,7 @@ class Passes:
         server = self._server
         server.statistics.passes += 1
         self._keyspace.now_ms = clock.unix_ms()
+        server.handlers.spent_ns = 0
         now_ms = clock.monotonic_ms()
         if now_ms != self.now_ms:
             self.now_ms = now_ms

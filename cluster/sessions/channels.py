@@ -114,7 +114,6 @@ class ChannelTable:
         """Subscribe a client; does nothing if it is already subscribed."""
         if client.subscriptions is None:
             client.subscriptions = Subscriptions()
-            client.refresh_fast_path()
         if name in client.subscriptions.names[kind]:
             return
         client.subscriptions.names[kind][name] = None
@@ -165,7 +164,6 @@ class ChannelTable:
     def _note_end(client: Session) -> None:
         if not client.subscriptions:
             client.subscriptions = None
-            client.refresh_fast_path()
 
     def close_slots(self, slots: Iterable[int]) -> None:
         """Unsubscribe all clients from the shard channels of slots that this shard no longer serves.

@@ -53,6 +53,9 @@ def keys_of(row: Command, argv: list[bytes]) -> list[bytes]:
     """
     if row.single_key:
         return [argv[1]]
+    if row.has_key_range:
+        end = row.last_key + 1 if row.last_key >= 0 else len(argv) + row.last_key + 1
+        return argv[row.first_key : end] if row.key_step == 1 else argv[row.first_key : end : row.key_step]
     routed = _for_routing(row, argv)
     if routed is not None:
         return [argv[index] for index in routed]

@@ -183,6 +183,7 @@ class Command:
         "acl_names",
         "arity",
         "calls",
+        "concerns_node",
         "declaration",
         "ends_transaction",
         "failed_calls",
@@ -190,12 +191,15 @@ class Command:
         "flags",
         "grows_much",
         "handler",
-        "has_fast_path",
+        "has_key_range",
         "has_keys",
         "implies_asking",
         "is_allowed_when_subscribed",
+        "is_exec",
         "is_may_replicate",
         "is_never_queued",
+        "is_plain",
+        "is_quick",
         "is_shard_pubsub",
         "is_write",
         "key_step",
@@ -239,7 +243,7 @@ class Command:
         self.is_allowed_when_subscribed: bool = Flag.ALLOWED_WHEN_SUBSCRIBED in declared
         self.touches_arbitrary_keys: bool = Flag.TOUCHES_ARBITRARY_KEYS in declared
         self.reports_memory: bool = Flag.REPORTS_MEMORY in declared
-        self.grows_much: bool = Flag.GROWS_MUCH in declared
+        self.is_exec: bool = self.name == b"exec"
         self.uses_data: bool = _USES_DATA.get(
             self.name, self.is_write or "readonly" in flags or (self.has_keys and not self.is_shard_pubsub)
         )
@@ -248,13 +252,20 @@ class Command:
         self.subcommands: dict[bytes, Command] | None = None
         movable = "movablekeys" in flags
         self.single_key: bool = first == 1 and last == 1 and len(specs) == 1 and not movable
-        # The fast path runs a command only if its row alone tells which checks it needs.
-        self.has_fast_path: bool = (
-            ("fast" in flags or self.name in _ALSO_FAST)
-            and not movable
-            and not self.flags & _NOT_FAST
-            and handler is not None
+        self.has_key_range: bool = first > 0 and not movable
+        """True if ``first_key``, ``last_key`` and ``key_step`` tell all keys."""
+        is_admin = "admin" in flags or self.name == b"migrate"
+        self.is_plain: bool = self.has_keys and not (is_admin or self.runs_script or self.is_shard_pubsub)
+        """True if the command uses nothing but its keys. Earlier writes need not be propagated before it runs."""
+        self.concerns_node: bool = is_admin or not (
+            self.has_keys or self.is_exec or self.flags & (Flag.FAST | Flag.READONLY)
         )
+        """True if the command may leave work for the cluster bus or for replication."""
+        is_fast = "fast" in flags or self.name == b"set"
+        self.is_quick: bool = is_fast and not self.flags & (Flag.BLOCKING | Flag.NOSCRIPT | Flag.ADMIN)
+        """True if consecutive calls may be timed together: the command is short, never waits and has no secret."""
+        self.grows_much: bool = self.is_write and not is_fast
+        """True if a short request may add much data. Therefore maxmemory is checked after it."""
         self.calls = 0
         self.nanoseconds = 0
         self.rejected_calls = 0
@@ -288,13 +299,6 @@ class Command:
         """Reset calls and times (CONFIG RESETSTAT)."""
         self.calls = self.nanoseconds = self.rejected_calls = self.failed_calls = 0
         self.latencies = []
-
-
-_NOT_FAST: Final = Flag.BLOCKING | Flag.NO_MULTI | Flag.ADMIN | Flag.PROTECTED | Flag.NOSCRIPT
-_ALSO_FAST: Final = frozenset(
-    b"bitfield setbit restore-asking del hgetall lset lmove rpoplpush lindex lrange smembers zrange xrange xrevrange "
-    b"getrange set setex psetex mset setrange".split()
-)
 
 
 def _union(names: list[str], declared: tuple[int, ...]) -> int:
@@ -357,7 +361,7 @@ class CommandTable:
 
     def __init__(self, rows: Iterable[Command]) -> None:
         self.by_name: dict[bytes, Command] = {row.name: row for row in rows}
-        # The fast path looks names up as clients write them: GET and get are found here, Get only by ``find``.
+        # Names are looked up as clients write them: GET and get are found here, Get only by ``find``.
         self.by_spelling: dict[bytes, Command] = dict(self.by_name)
         self.by_spelling.update((name.upper(), row) for name, row in self.by_name.items())
         self.of_other_dialects: dict[bytes, Command] = {}

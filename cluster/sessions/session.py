@@ -144,7 +144,6 @@ class Session:
         "lib_name",
         "lib_version",
         "local_address",
-        "may_use_fast_path",
         "must_queue_output",
         "name",
         "no_evict",
@@ -188,8 +187,6 @@ class Session:
 
         ``out`` holds large values of the keyspace, which are sent without a copy, or the client uses TLS.
         """
-        self.may_use_fast_path = False
-        """True if requests of this client may take the fast path; see :meth:`refresh_fast_path`."""
         self.name = b""
         self.lib_name = b""
         self.lib_version = b""
@@ -215,7 +212,7 @@ class Session:
         self.has_failed = False
         """True if the handler of the last command refused it or raised an unexpected exception."""
         self.request: list[bytes] | None = None
-        """The request that runs or is blocked. None between requests, and always None on the fast path."""
+        """The request that runs or is blocked. None between requests."""
         self.redacted: list[bytes] | None = None
         """The running command for MONITOR and SLOWLOG if it contains a secret, with the secret replaced."""
         self.reply_mode = b"on"
@@ -351,26 +348,9 @@ class Session:
             return "replica"
         return "normal" if self.subscriptions is None else "pubsub"
 
-    def refresh_fast_path(self) -> None:
-        """Recompute ``may_use_fast_path``. Call this after changing any attribute used here."""
-        self.may_use_fast_path = (
-            self.authenticated
-            and self.user.is_unrestricted
-            and self.transaction is None
-            and not self.asking
-            and not self.readonly
-            and not self.no_touch
-            and not self.is_import_source
-            and not (self.follows_redirects and self.server.replication.state.is_replica)
-            and self.reply_mode == b"on"
-            and self.replica is None
-            and not self.is_master_link
-            and not self.is_monitor
-            and self.tracking is None
-            and (self.subscriptions is None or self.encoder.version > 2)
-            and self.blocked is None
-            and not self.close_after_reply
-        )
+    def takes_reply_in_pieces(self) -> bool:
+        """Return whether a handler may add its reply to ``out`` itself: no other code needs the reply."""
+        return not self.in_exec and self.reply_mode == b"on" and self.replica is None and self.server.fast_path.is_open
 
 
 class ExchangeListener(Protocol):

@@ -1,4 +1,4 @@
-"""The counters of INFO stats. The fast path adds to them once per batch of requests and never reads them."""
+"""The counters of INFO stats."""
 
 from __future__ import annotations
 

@@ -105,7 +105,6 @@ class TrackingTable:
             self.prefixes.setdefault(prefix, _Broadcast()).clients[client] = None
         self.clients[client] = None
         self._keyspace.observe(self.key_changed)
-        client.refresh_fast_path()
 
     def disable(self, client: Session) -> None:
         """Turn tracking off for a client (CLIENT TRACKING OFF)."""
@@ -119,7 +118,6 @@ class TrackingTable:
                 del self.prefixes[prefix]
         del self.clients[client]
         self._stop_if_idle()
-        client.refresh_fast_path()
 
     def _stop_if_idle(self) -> None:
         if not self.clients and not self.keys:

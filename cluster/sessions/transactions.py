@@ -85,7 +85,6 @@ def discard_transaction(client: Session) -> None:
     """End a client's transaction: forget its queued commands and its watched keys."""
     client.transaction = None
     unwatch_all(client)
-    client.refresh_fast_path()
 
 
 def unwatch_all(client: Session) -> None:

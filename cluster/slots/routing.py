@@ -229,6 +229,11 @@ def build_fast_map(table: SlotTable[NodeT], excluded: int = 0) -> bytes:
     return _stable_slots_of(table.myself, table, excluded)
 
 
+def build_replica_map(table: SlotTable[NodeT], excluded: int = 0) -> bytes:
+    """Return the same map for this node's master: the slots that clients may read here after READONLY."""
+    return _stable_slots_of(table.myself.master, table, excluded)
+
+
 def _stable_slots_of(node: Endpoint | None, table: SlotTable[NodeT], excluded: int) -> bytes:
     if node is None or table.health:
         return bytes(SLOT_COUNT)

@@ -49,18 +49,13 @@ def entries(admin: BenchClient, *words: Argument) -> list[dict[str, str]]:
 # What a user costs -----------------------------------------------------------------------------------------------
 
 
-def test_only_clients_of_restricted_users_leave_the_fast_path(bench: ServerHarness, admin: BenchClient) -> None:
-    assert admin.session.may_use_fast_path
+def test_a_change_of_a_user_applies_to_its_next_request(bench: ServerHarness, admin: BenchClient) -> None:
     client = logged_in(bench, admin, "allkeys allchannels +@all")
-    assert client.session.may_use_fast_path
-
-    admin.ask("ACL", "SETUSER", "alice", "-debug")
-    assert not client.session.may_use_fast_path and admin.session.may_use_fast_path
+    admin.ask("ACL", "SETUSER", "alice", "-get")
+    assert client.ask("GET", "k").startswith(b"-NOPERM") and admin.ask("GET", "k") == b"$-1\r\n"
     admin.ask("ACL", "SETUSER", "alice", "+@all")
-    assert client.session.may_use_fast_path
-
     admin.ask("ACL", "SETUSER", "default", "resetkeys")
-    assert client.session.may_use_fast_path and not admin.session.may_use_fast_path
+    assert client.ask("GET", "k") == b"$-1\r\n" and admin.ask("GET", "k").startswith(b"-NOPERM")
 
 
 # Users -----------------------------------------------------------------------------------------------------------

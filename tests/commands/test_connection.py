@@ -272,7 +272,6 @@ def test_reset_makes_a_new_connection_of_an_old_one(bench: ServerHarness, client
     assert not (session.readonly or session.asking or session.is_monitor or session.watching)
     assert not session.no_evict
     assert client.ask("EXEC") == b"-ERR EXEC without MULTI\r\n"
-    assert session.may_use_fast_path
 
 
 def test_reset_logs_out(locked: ServerHarness) -> None:
@@ -286,7 +285,7 @@ def test_reset_logs_out(locked: ServerHarness) -> None:
 def test_reset_is_for_normal_clients(bench: ServerHarness, client: BenchClient) -> None:
     client.session.is_master_link = True
     client.session.encoder = RESP3
-    bench.server.dispatcher.process(client.session, [b"RESET"])
+    bench.server.dispatcher.run_requests(client.session, [[b"RESET"]])
 
     assert client.session.out == [b"-ERR can only reset normal client connections\r\n"]
     assert client.session.encoder is RESP3

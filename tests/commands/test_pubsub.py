@@ -80,7 +80,6 @@ def test_a_subscriber_may_do_little_in_resp2_and_everything_in_resp3(bench: Serv
 
     client.ask("HELLO", "3")
     client.ask("SUBSCRIBE", "c")
-    assert client.session.may_use_fast_path
     assert client.ask("GET", "k") == b"_\r\n"
 
 

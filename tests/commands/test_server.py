@@ -13,7 +13,7 @@ import pytest
 from cluster.commands.management.latency import _age, _draw
 from cluster.commands.management.lolwut import _draw_mesh
 from cluster.node.clients.monitor import quoted
-from cluster.node.execution import dispatch
+from cluster.node.execution import handlers
 from cluster.node.monitoring.slow_log import SlowLog, shortened
 from cluster.sessions.session import Session
 from tests.support.ports import lease_port
@@ -274,9 +274,9 @@ def test_a_command_in_a_pipeline_is_as_slow_as_it_is_itself(
     monkeypatch: pytest.MonkeyPatch, threshold_us: int, entries: set[int]
 ) -> None:
     now_ns = 0
-    monkeypatch.setattr(dispatch, "time", SimpleNamespace(perf_counter_ns=lambda: now_ns))
+    monkeypatch.setattr(handlers, "time", SimpleNamespace(perf_counter_ns=lambda: now_ns))
     with ServerHarness(slowlog_log_slower_than=threshold_us) as bench:
-        assert bench.server.fast_path.is_open  # Fast commands are not timed individually.
+        assert not bench.server.fast_path.times_each_call
         row = bench.server.commands.find(b"set")
         assert row is not None and row.handler is not None
         handler = row.handler
@@ -289,6 +289,23 @@ def test_a_command_in_a_pipeline_is_as_slow_as_it_is_itself(
         monkeypatch.setattr(row, "handler", take_ten_milliseconds)
         assert bench.connect().pipeline(*[("SET", "k", "v")] * 100) == b"+OK\r\n" * 100
         assert {entry.amount for entry in bench.server.slow_log.entries} == entries
+
+
+@pytest.mark.parametrize("slow", [("LRANGE", "slow", 0, -1), ("MGET", "slow", *["k"] * 20), ("STRLEN", "slow")])
+def test_one_slow_command_in_a_pipeline_is_logged(monkeypatch: pytest.MonkeyPatch, slow: tuple[object, ...]) -> None:
+    now_ns = 0
+    monkeypatch.setattr(handlers, "time", SimpleNamespace(perf_counter_ns=lambda: now_ns))
+
+    def take_time(session: Session, argv: list[bytes]) -> bytes:
+        nonlocal now_ns
+        now_ns += 20_000_000 if argv[1] == b"slow" else 0
+        return b"+OK\r\n"
+
+    with ServerHarness(slowlog_log_slower_than=10_000) as bench:
+        monkeypatch.setattr(bench.server.commands.find(str(slow[0]).encode()), "handler", take_time)
+        others = [("LRANGE", "k", 0, -1)] * 5 + [("MGET", "k")] * 5
+        bench.connect().pipeline(*others, slow, *reversed(others), *others)
+        assert [entry.amount for entry in bench.server.slow_log.entries] == [20_000]
 
 
 # Pictures ------------------------------------------------------------------------------------------------------------

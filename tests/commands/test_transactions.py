@@ -55,7 +55,7 @@ def test_exec_with_arguments_aborts_and_says_why(client: BenchClient) -> None:
 
 def test_exec_refused_by_a_check_aborts_with_the_words_of_the_check(bench: ServerHarness, client: BenchClient) -> None:
     client.pipeline(("MULTI",), ("SET", "k", "v"))
-    bench.server.settings.min_replicas_to_write = 1
+    bench.connect().ask("CONFIG", "SET", "min-replicas-to-write", "1")
     assert client.ask("EXEC") == (
         b"-EXECABORT Transaction discarded because of: NOREPLICAS Not enough good replicas to write.\r\n"
     )

@@ -48,12 +48,12 @@ def test_arity(table: CommandTable) -> None:
     assert [mget.accepts(words) for words in (1, 2, 300)] == [False, True, True]
 
 
-def test_the_fast_path_takes_nothing_that_needs_a_check(table: CommandTable) -> None:
-    excluded = Flag.BLOCKING | Flag.NO_MULTI | Flag.ADMIN | Flag.PROTECTED | Flag.NOSCRIPT | Flag.MOVABLEKEYS
-    quick = [row for row in table.all_rows() if row.has_fast_path]
+def test_commands_that_are_timed_together_neither_wait_nor_have_secrets(table: CommandTable) -> None:
+    excluded = Flag.BLOCKING | Flag.NO_MULTI | Flag.ADMIN | Flag.PROTECTED | Flag.NOSCRIPT
+    quick = [row for row in table.all_rows() if row.is_quick]
     assert quick
     assert [row.name for row in quick if row.flags & excluded] == []
-    assert {b"get", b"set", b"incr", b"mset", b"ping"} <= {row.name for row in quick}
+    assert {b"get", b"set", b"incr", b"mget", b"ping"} <= {row.name for row in quick}
 
 
 def test_flags_that_command_info_does_not_show(table: CommandTable) -> None:

@@ -59,7 +59,7 @@ def test_it_runs_on_every_path(bench: ServerHarness, client: BenchClient) -> Non
     request = ("HFIELDTIME", "h", "FIELDS", "2", "a", "b")
     expected = b"*2\r\n:-1\r\n:-2\r\n"
     row = bench.server.commands.by_name[b"hfieldtime"]
-    assert row.has_fast_path and row.single_key
+    assert row.is_quick and row.single_key
     assert client.ask(*request) == client.ask(*(word.lower() for word in request)) == expected
     assert client.pipeline(("MULTI",), request, ("EXEC",)).endswith(b"*1\r\n" + expected)
     script = "return redis.call('hfieldtime', KEYS[1], 'FIELDS', 2, 'a', 'b')"

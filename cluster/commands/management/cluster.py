@@ -54,7 +54,6 @@ def readonly(client: Session, argv: list[bytes]) -> bytes:
     if not client.server.settings.dialect.has_readonly_without_cluster:
         cluster_state(client)
     client.readonly = True
-    client.refresh_fast_path()
     return OK
 
 
@@ -64,7 +63,6 @@ def readwrite(client: Session, argv: list[bytes]) -> bytes:
     if not client.server.settings.dialect.has_readonly_without_cluster:
         cluster_state(client)
     client.readonly = False
-    client.refresh_fast_path()
     return OK
 
 
@@ -73,7 +71,6 @@ def asking(client: Session, argv: list[bytes]) -> bytes:
     """Allow the next command to use a slot that is being imported."""
     cluster_state(client)
     client.asking = True
-    client.refresh_fast_path()
     return OK
 
 

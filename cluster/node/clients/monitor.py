@@ -20,7 +20,7 @@ def quoted(text: bytes) -> bytes:
 
 
 class MonitorFeed:
-    """The clients in MONITOR mode. The object is False while there are none; the fast path is closed otherwise."""
+    """The clients in MONITOR mode. The object is False while there are none."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
@@ -32,7 +32,6 @@ class MonitorFeed:
     def add(self, client: Session) -> None:
         """Put a client into MONITOR mode."""
         client.is_monitor = True
-        client.refresh_fast_path()
         self._clients[client.id] = client
         self._server.fast_path.refresh()
 
@@ -40,7 +39,6 @@ class MonitorFeed:
         """End a client's MONITOR mode, if it is on: the client left, or sent RESET."""
         if self._clients.pop(client.id, None) is not None:
             client.is_monitor = False
-            client.refresh_fast_path()
             self._server.fast_path.refresh()
 
     def feed(self, client: Session, argv: list[bytes]) -> None:

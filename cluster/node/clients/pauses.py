@@ -133,6 +133,8 @@ class ClientPauses:
         self.paused_slots, self.closed_slots = paused, closed
         if is_relaxed:
             self.retry_postponed()
+        elif paused or closed:
+            self._server.fast_path.refresh()
 
     def holds_keyless(self, row: Command) -> bool:
         """Return whether a command is a write without keys that can change the paused slots or the functions.

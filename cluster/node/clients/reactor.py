@@ -373,7 +373,6 @@ class Reactor:
         would take the connection for a usable one.
         """
         client.close_after_reply = True
-        client.refresh_fast_path()
         system.cork(client.sock)
         self.schedule_write(client)
 

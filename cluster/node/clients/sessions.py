@@ -89,7 +89,6 @@ class Sessions:
         client = cast(Client, session)
         client.authenticated = authenticated
         client.parser.authenticated = authenticated or self._server.acl.default.needs_no_password
-        client.refresh_fast_path()
 
     def describe(self, session: Session) -> str:
         """Return the session's line of CLIENT LIST."""
@@ -111,7 +110,6 @@ class Sessions:
     def block(self, session: Session, blocked: BlockedState) -> None:
         """Block a client: its further requests are queued until :meth:`unblock`."""
         session.blocked = blocked
-        session.refresh_fast_path()
         if blocked.deadline_ms is not None:
             blocked.timer = self._server.timers.call_at(blocked.deadline_ms, lambda: self._time_out(session, blocked))
 
@@ -170,7 +168,6 @@ class Sessions:
             for session in resuming:
                 if session.blocked is _RESUMING:
                     session.blocked = None
-                    session.refresh_fast_path()
                     self._server.dispatcher.resume(session)  # type: ignore[arg-type]
 
     def unblock_all(self) -> None:
@@ -179,7 +176,6 @@ class Sessions:
         In a cluster, clients that wait for a key were redirected before. One that waits for a shutdown goes on.
         """
         for client in list(self.by_id.values()):
-            client.refresh_fast_path()
             blocked = client.blocked
             if blocked is not None and blocked.keys and self._server.cluster is None:
                 if client.readonly and client.last_command == b"xread":

@@ -1,8 +1,8 @@
 """The checks that a request must pass before it runs, in the order of processCommand in server.c.
 
 The order decides which error a client gets when several apply. Each check asks the part concerned (the ACL, routing,
-the disk, replication, the pauses) and words the refusal. Requests on the fast path skip the checks: see
-cluster.node.fast_path.
+the disk, replication, the pauses) and words the refusal. A check that does not apply costs one test of a field: of the
+row, of the client, or of the server's conditions (cluster.node.fast_path).
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from cluster.dialects.wording import reworded
 from cluster.errors import CommandError
 from cluster.node.clients.expulsion import drop_http_client
 from cluster.node.execution.open_slots import route_in_databases
+from cluster.node.execution.slot_maps import SlotMaps
 from cluster.node.monitoring.log import panic
 from cluster.replication.state import FailoverState
 from cluster.sessions.key_positions import keys_of
@@ -30,7 +31,9 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
     from cluster.settings import Settings
 
-_NO_FLAGS: Final = 0
+_MAY_REPLICATE: Final = Flag.WRITE | Flag.MAY_REPLICATE
+_OF_ANY_QUEUED: Final = _MAY_REPLICATE | Flag.READONLY | Flag.DENYOOM | Flag.NO_ASYNC_LOADING
+"""The flags that EXEC has if one of its commands has them."""
 _UNKNOWN_ARGUMENTS_BYTES: Final = 128
 DISK_ERROR_LOG_INTERVAL_MS: Final = 10_000
 
@@ -78,61 +81,86 @@ def _protected_text(row: Command) -> bytes:
 class CommandChecks:
     """The checks of one server."""
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: Server, slots: SlotMaps) -> None:
         self._server = server
+        self._slots = slots
+        self._rows = server.commands.by_spelling
+        self._feed = server.replication.feed
         self._disk_error_logged_ms = -DISK_ERROR_LOG_INTERVAL_MS
 
-    def admit(self, client: Client, argv: list[bytes]) -> Command | None:
-        """Return the row that a request may run now; None if the request must wait or the client was disconnected.
+    def look_up(self, client: Client, argv: list[bytes]) -> Command | None:
+        """Return the row of a request's command, None if the client was disconnected. Raises CommandError."""
+        row = self._rows.get(argv[0])
+        if row is None or row.subcommands is not None:
+            row = self._find(client, argv)
+            if row is None:
+                return None
+        client.last_command = row.name
+        if not row.accepts(len(argv)) or row.handler is None:
+            row.rejected_calls += 1
+            raise errors.wrong_arity(row.record[0].encode())
+        if row.flags & Flag.PROTECTED and not _allows_protected(self._server.settings, client, row):
+            raise self._rejected(row, _protected_text(row))
+        return row
 
-        Raises CommandError for a refused request.
-        """
+    def admit(self, client: Client, row: Command, argv: list[bytes]) -> bool:
+        """Return True if a request may run now, False if it must wait. Raises CommandError for a refused request."""
         server = self._server
-        client.shows_data = client.shows_data and (len(client.out) > 0 or client.reply_mode != b"on")
-        row = self._look_up(client, argv)
-        if row is None:
-            return None
-        flags = row.flags
+        conditions = server.fast_path
         transaction = client.transaction
-        queued_flags = _NO_FLAGS
-        is_exec = row.name == b"exec"
-        queue_flags_all: list[int] = []
-        is_write, may_replicate = row.is_write, row.is_may_replicate
-        if row.runs_script:
-            script = server.scripting.script_flags(row, argv)
-            flags, is_write, may_replicate = script.flags, script.is_write, script.may_replicate
-        elif is_exec and transaction is not None:
-            queue_flags_all = [self._flags_of(queued_row, queued_argv) for queued_row, queued_argv in transaction.queue]
-            for each in queue_flags_all:
-                queued_flags |= each
-            is_write = bool(queued_flags & Flag.WRITE)
-            may_replicate = bool(queued_flags & (Flag.WRITE | Flag.MAY_REPLICATE))
-        obeys = client.is_master_link
+        flags = self._flags_of(row, argv) if row.runs_script else row.flags
+        if row.is_exec and transaction is not None:
+            for queued_row, queued_argv in transaction.queue:
+                flags |= self._flags_of(queued_row, queued_argv) & _OF_ANY_QUEUED
+        is_write = bool(flags & Flag.WRITE)
 
         if not client.authenticated and not flags & Flag.NO_AUTH and not server.acl.default.needs_no_password:
             raise self._rejected(row, errors.NOAUTH)
         if transaction is not None and flags & Flag.NO_MULTI:
             raise self._rejected(row, server.settings.dialect.not_in_transaction.replace(b"{name}", row.name))
-        self._check_permission(client, row, argv)
-        if (server.pauses.paused_slots or server.pauses.closed_slots) and client.replica is None and not obeys:
-            if self._waits_for_move(client, row, argv):
-                self._postpone(client, argv)
-                return None
-        self._redirect(client, row, argv, is_exec=is_exec, is_write=is_write)
-        if client.follows_redirects and (is_write or ((flags | queued_flags) & Flag.READONLY and not client.readonly)):
-            if not self._check_role(client, row, argv):
-                return None
-        self._check_memory(client, row, queued_flags if is_exec else flags)
+        if not client.user.is_unrestricted:
+            self._check_permission(client, row, argv)
+        if not conditions.is_open and self._waits_for_move(client, row, argv):
+            return self._postpone(client, argv)
+        if server.cluster is not None and not client.is_master_link:
+            if not self._slots.serves(client, row, argv, is_write):
+                self._redirect(client, row, argv, is_write=is_write)
+        if client.follows_redirects and (is_write or (flags & Flag.READONLY and not client.readonly)):
+            if not self._check_role(client, row):
+                return self._postpone(client, argv)
+        if server.client_limit.limit_bytes:
+            server.client_limit.check(client)
+        if conditions.limits_memory:
+            server.memory_limit.check(client, row, flags)
         if server.tracking.clients:
             server.tracking.send_pending()  # For evicted keys: before a reply with their new values.
             server.tracking.limit()
+        if not conditions.is_open or client.is_subscriber() or client.replica is not None:
+            self._check_state(client, row, flags)
+            if self._is_paused(client, row, argv, flags):
+                return self._postpone(client, argv)
+            if conditions.has_faults and client.replica is None and not client.is_master_link:
+                if server.faults.must_wait(client, row, argv, is_write=is_write):
+                    return False
+        elif is_write and (conditions.is_read_only or conditions.min_replicas > self._feed.good_replicas):
+            self._check_replication(client, row)
+        if row.uses_data and not self._may_use_data(client, row):
+            return self._postpone(client, argv)
+        if server.durable is not None and (row.is_exec or (transaction is None and flags & Flag.ADMIN)):
+            try:
+                return server.durable.admit_order(client, row, argv) or self._postpone(client, argv)
+            except CommandError as refusal:
+                raise self._rejected(row, refusal.message) from None
+        return True
+
+    def _check_state(self, client: Client, row: Command, flags: int) -> None:
+        """Refuse a request that the state of the server or the kind of the client does not allow."""
+        server = self._server
+        is_write = bool(flags & Flag.WRITE)
         if is_write or row.name == b"ping":
             self._check_disk(client, row)
-        if is_write and not obeys:
-            if not server.replication.feed.enough_good_replicas():
-                raise self._rejected(row, errors.NOREPLICAS)
-            if server.replication.state.is_replica and server.settings.replica_read_only:
-                raise self._rejected(row, errors.READONLY)
+        if is_write:
+            self._check_replication(client, row)
         if client.is_subscriber() and not row.is_allowed_when_subscribed:
             raise self._rejected(
                 row,
@@ -140,42 +168,46 @@ class CommandChecks:
                 b"this context" % row.name,
             )
         if not server.replication.state.serves_fresh_data and not server.settings.replica_serve_stale_data:
-            if not flags & Flag.STALE or any(not each & Flag.STALE for each in queue_flags_all):
+            if not self._all_have(client, row, flags, Flag.STALE):
                 raise self._rejected(row, errors.MASTERDOWN)
         if server.saving.is_loading:
-            if not flags & Flag.LOADING or any(not each & Flag.LOADING for each in queue_flags_all):
+            if not self._all_have(client, row, flags, Flag.LOADING):
                 raise self._rejected(row, errors.LOADING)
         elif server.saving.progress is not None:  # A full sync loads a second data set while the first is served.
-            if flags & Flag.NO_ASYNC_LOADING or any(each & Flag.NO_ASYNC_LOADING for each in queue_flags_all):
+            if flags & Flag.NO_ASYNC_LOADING:
                 raise self._rejected(row, errors.LOADING)
         if server.scripting.is_busy and not flags & Flag.ALLOW_BUSY:
             raise self._rejected(row, server.scripting.busy_text())
-        if client.replica is not None and flags & (Flag.WRITE | Flag.MAY_REPLICATE | Flag.READONLY):
+        if client.replica is not None and not row.is_exec and flags & (_MAY_REPLICATE | Flag.READONLY):
             raise self._rejected(row, b"ERR Replica can't interact with the keyspace")
-        if client.replica is None and not obeys:
-            if server.pauses.holds(may_replicate=may_replicate):
-                self._postpone(client, argv)
-                return None
-            if may_replicate and server.pauses.holds_slots and self._waits_for_migrate(client, row, argv):
-                self._postpone(client, argv)
-                return None
-            if row.name == b"cluster|setslot" and server.pauses.holds_stream():  # Its note would lengthen the stream.
-                self._postpone(client, argv)
-                return None
-            if server.fast_path.has_faults and server.faults.must_wait(client, row, argv, is_write=is_write):
-                return None
-        if row.uses_data and not self._may_use_data(client, row):
-            self._postpone(client, argv)
-            return None
-        if server.durable is not None and (is_exec or (transaction is None and flags & Flag.ADMIN)):
-            try:
-                may_run = server.durable.admit_order(client, row, argv)
-            except CommandError as refusal:
-                raise self._rejected(row, refusal.message) from None
-            if not may_run:
-                self._postpone(client, argv)
-                return None
-        return row
+
+    def _check_replication(self, client: Client, row: Command) -> None:
+        """Refuse a client's write if this master has too few replicas, or if this replica is read-only."""
+        if client.is_master_link:
+            return
+        if not self._feed.enough_good_replicas():
+            raise self._rejected(row, errors.NOREPLICAS)
+        if self._server.replication.state.is_replica and self._server.settings.replica_read_only:
+            raise self._rejected(row, errors.READONLY)
+
+    def _all_have(self, client: Client, row: Command, flags: int, wanted: int) -> bool:
+        """Return whether a request has a flag. For EXEC, each queued command must have it too."""
+        if row.is_exec and client.transaction is not None:
+            for queued_row, queued_argv in client.transaction.queue:
+                flags &= self._flags_of(queued_row, queued_argv)
+        return bool(flags & wanted)
+
+    def _is_paused(self, client: Client, row: Command, argv: list[bytes], flags: int) -> bool:
+        """Return whether a request must wait for the end of a pause or of a MIGRATE."""
+        pauses = self._server.pauses
+        may_replicate = bool(flags & _MAY_REPLICATE)
+        if client.replica is not None or client.is_master_link:
+            return False
+        return (
+            pauses.holds(may_replicate=may_replicate)
+            or (may_replicate and pauses.holds_slots and self._waits_for_migrate(client, row, argv))
+            or (row.name == b"cluster|setslot" and pauses.holds_stream())  # Its note would lengthen the stream.
+        )
 
     def _waits_for_move(self, client: Client, row: Command, argv: list[bytes]) -> bool:
         """Return whether a request must wait for the switch of a whole move.
@@ -183,7 +215,9 @@ class CommandChecks:
         Only the declared keys of a script count. cluster.node.execution.script_calls refuses its other late writes.
         """
         pauses = self._server.pauses
-        transaction = client.transaction if row.name == b"exec" else None
+        if not (pauses.paused_slots or pauses.closed_slots) or client.replica is not None or client.is_master_link:
+            return False
+        transaction = client.transaction if row.is_exec else None
         held = pauses.closed_slots
         for one, words in transaction.queue if transaction is not None else [(row, argv)]:
             if pauses.holds_keyless(one):
@@ -198,7 +232,7 @@ class CommandChecks:
         Without cluster mode, a script can use any key. With it, script_calls.py refuses the undeclared ones.
         """
         server = self._server
-        transaction = client.transaction if row.name == b"exec" else None
+        transaction = client.transaction if row.is_exec else None
         for one, words in transaction.queue if transaction is not None else [(row, argv)]:
             is_script = one.runs_script and server.scripting.script_flags(one, words).may_replicate
             if one.is_write or is_script:
@@ -210,7 +244,7 @@ class CommandChecks:
     def _may_use_data(self, client: Client, row: Command) -> bool:
         """Return False if a request must wait for the master of a durable shard. Raises CommandError."""
         mode = self._server.durable
-        if self._server.fast_path.refuses_data and mode is not None:
+        if mode is not None and self._server.fast_path.refuses_data and not client.is_master_link:
             if not row.has_keys and mode.is_outside_of_shards():
                 return True
             try:
@@ -225,8 +259,8 @@ class CommandChecks:
         """Return the flags of a command, or those of the script that it runs."""
         return self._server.scripting.script_flags(row, argv).flags if row.runs_script else row.flags
 
-    def _look_up(self, client: Client, argv: list[bytes]) -> Command | None:
-        """Return the row of a request's command, None if the client was disconnected. Raises CommandError."""
+    def _find(self, client: Client, argv: list[bytes]) -> Command | None:
+        """Continue :meth:`look_up` for a subcommand, an unusual spelling or an unknown command."""
         server = self._server
         name = argv[0]
         client.last_command = b"NULL"
@@ -236,18 +270,11 @@ class CommandChecks:
                 drop_http_client(server, client)
                 return None
             raise self._unknown(argv)
-        row: Command | None = container
-        if container.subcommands is not None and len(argv) > 1:
-            row = container.subcommands.get(argv[1].lower())
-            if row is None:
-                raise errors.unknown_subcommand(container.name, argv[1])
-        assert row is not None
-        client.last_command = row.name
-        if not row.accepts(len(argv)) or row.handler is None:
-            row.rejected_calls += 1
-            raise errors.wrong_arity(row.record[0].encode())
-        if row.flags & Flag.PROTECTED and not _allows_protected(server.settings, client, row):
-            raise self._rejected(row, _protected_text(row))
+        if container.subcommands is None or len(argv) == 1:
+            return container
+        row = container.subcommands.get(argv[1]) or container.subcommands.get(argv[1].lower())
+        if row is None:
+            raise errors.unknown_subcommand(container.name, argv[1])
         return row
 
     @staticmethod
@@ -272,18 +299,16 @@ class CommandChecks:
             self._server.access.note_denial(client, denial.reason, denial.subject(argv))
             raise self._rejected(row, denial.reply_text())
 
-    def _redirect(self, client: Client, row: Command, argv: list[bytes], *, is_exec: bool, is_write: bool) -> None:
-        """Refuse requests for keys that another node serves, in cluster mode. The master's stream is never refused.
+    def _redirect(self, client: Client, row: Command, argv: list[bytes], *, is_write: bool) -> None:
+        """Refuse requests for keys that another node serves.
 
         ``is_write`` is True if anything that the request runs may write: the command, its script, or the transaction.
         """
         server = self._server
         cluster = server.cluster
-        if cluster is None or client.is_master_link or (not row.has_keys and not is_exec):
-            return
+        assert cluster is not None
+        is_exec = row.is_exec
         keys = self._keys_of(client, row, argv)
-        if not keys:
-            return
         database = client.db
         request = Request(
             keys=keys,
@@ -312,27 +337,17 @@ class CommandChecks:
         row.rejected_calls += 1
         raise Redirected(redirection_text(client, outcome))
 
-    def _check_role(self, client: Client, row: Command, argv: list[bytes]) -> bool:
+    def _check_role(self, client: Client, row: Command) -> bool:
         """Redirect a client with CLIENT CAPA redirect to the master. Return False if the request must wait."""
         redirection = self._server.sessions.redirection(client)
         if redirection is None:
-            client.refresh_fast_path()  # The node may have become a master.
             return True
         if self._server.replication.state.failover is FailoverState.IN_PROGRESS:
-            self._postpone(client, argv)  # The successor is still a replica, and would send the client back.
-            return False
-        if row.name == b"exec":
+            return False  # The successor is still a replica, and would send the client back.
+        if row.is_exec:
             discard_transaction(client)
         row.rejected_calls += 1
         raise Redirected(redirection)
-
-    def _check_memory(self, client: Client, row: Command, queued_flags: int) -> None:
-        """Apply maxmemory-clients and maxmemory: evict, or refuse the command."""
-        server = self._server
-        if server.client_limit.limit_bytes:
-            server.client_limit.check(client)
-        if server.settings.maxmemory and not server.scripting.is_busy:
-            server.memory_limit.check(client, row, queued_flags)
 
     def _check_disk(self, client: Client, row: Command) -> None:
         """Refuse writes and PING while the node cannot write to disk."""
@@ -352,7 +367,7 @@ class CommandChecks:
     @staticmethod
     def _keys_of(client: Client, row: Command, argv: list[bytes]) -> list[bytes]:
         """Return the keys of a request. Those of EXEC are the keys of its queue."""
-        transaction = client.transaction if row.name == b"exec" else None
+        transaction = client.transaction if row.is_exec else None
         queue = transaction.queue if transaction is not None else [(row, argv)]
         return [key for queued_row, queued_argv in queue for key in keys_of(queued_row, queued_argv)]
 
@@ -360,7 +375,8 @@ class CommandChecks:
         transaction = client.transaction
         return transaction is not None and any(row.is_shard_pubsub for row, _argv in transaction.queue)
 
-    def _postpone(self, client: Client, argv: list[bytes]) -> None:
-        """Block a client until the pause ends, with this request at the front of its queue."""
+    def _postpone(self, client: Client, argv: list[bytes]) -> bool:
+        """Block a client until the pause ends, with this request at the front of its queue. Return False."""
         client.queued.appendleft(argv)
         self._server.sessions.block(client, BlockedState("postponed", None, lambda: None))
+        return False

@@ -1,7 +1,8 @@
 """Runs the handler of one command, and records the call: its duration and failure, the slow log, MONITOR.
 
-Role        Commands of clients, transactions, scripts, the master and the AOF run in :meth:`Handlers.call`. The fast
-            path (dispatch.py) calls handlers itself, because its requests share a look at the clock.
+Role        Commands of clients, transactions, scripts, the master and the AOF run in :meth:`Handlers.call`.
+Timing      Reading the clock takes a tenth of a quick command's time. Therefore consecutive calls of the same quick
+            command form a series, which is timed as a whole. Each call counts with the average.
 Invariants  An exception other than CommandError is a bug in this program: the log shows its traceback, and the
             caller gets INTERNAL_ERROR.
 """
@@ -29,6 +30,8 @@ INTERNAL_ERROR: Final = error(b"ERR internal error, see the server's log")
 _WAITING: Final = RECLAIMER.queue
 _ABANDONED: Final = ABANDONED
 """Each write looks at both, which is faster than asking RECLAIMER."""
+_SERIES_WORDS_MAX: Final = 16
+"""A request with more words is timed by itself, because it may be slow."""
 _FRAMING_BYTES_MAX: Final = 16
 """The most that RESP adds to one argument."""
 
@@ -39,18 +42,32 @@ class Handlers:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._clock_ns = time.perf_counter_ns
+        self._now_ns = 0
+        """The last reading of the clock. A series began at that time."""
+        self.spent_ns = 0
+        """The duration of the commands that ran since the time of the keyspace was set."""
+        self._series_row: Command | None = None
+        self._series_session: Session | None = None
+        self._series_request: list[bytes] | None = None
+        self._series_calls = 0
 
-    def call(self, session: Session, row: Command, argv: list[bytes], *, is_counted: bool = True) -> bytes | None:
+    def call(
+        self, session: Session, row: Command, argv: list[bytes], *, is_counted: bool = True, in_series: bool = False
+    ) -> bytes | None:
         """Run a command's handler and record the call: duration, failure, slow log, MONITOR.
 
         Errors are returned encoded, with ``session.has_failed`` set. ``is_counted`` is False for commands of the AOF,
-        which the statistics leave out.
+        which the statistics leave out. A caller that passes ``in_series`` calls :meth:`end_series` before other work.
         """
-        session.begin_command()
         server = self._server
+        conditions = server.fast_path
+        in_series = in_series and row.is_quick and len(argv) <= _SERIES_WORDS_MAX and not conditions.times_each_call
+        if is_counted and not (in_series and row is self._series_row):
+            self._read_clock()
+        began_ns = self._now_ns
+        earlier_pieces = len(session.out)
+        session.begin_command()
         has_failed = True
-        clock_ns = self._clock_ns
-        began_ns = clock_ns()
         try:
             reply = row.handler(session, argv)  # type: ignore[misc]
             has_failed = False
@@ -62,10 +79,44 @@ class Handlers:
             server.keyspace.pack()
         if row.is_write and (_WAITING or _ABANDONED):
             RECLAIMER.keep_pace(server.keyspace.table_bytes())
+        if row.concerns_node:
+            server.passes.has_changes = True
         session.has_failed = has_failed  # Set after the handler: EXEC runs other commands, which set it too.
         if not is_counted:
             return reply
-        elapsed_ns = clock_ns() - began_ns
+        if conditions.large_bytes >= 0:
+            size = sum(map(len, session.out[earlier_pieces:])) if reply is None else len(reply)
+            self._note_sizes(session, row, argv, size)
+        if in_series:
+            self._series_row, self._series_session, self._series_request = row, session, argv
+            self._series_calls += 1
+            session.commands_run += 1
+        else:
+            self._read_clock()
+            self._record(session, row, argv, self._now_ns - began_ns)
+        return reply
+
+    def end_series(self) -> None:
+        """Record the calls that are timed together, if there are any."""
+        if self._series_row is not None:
+            self._read_clock()
+
+    def _read_clock(self) -> None:
+        """Read the clock. This ends a series."""
+        began_ns = self._now_ns
+        self._now_ns = self._clock_ns()
+        row, session, argv, calls = self._series_row, self._series_session, self._series_request, self._series_calls
+        if row is not None and session is not None and argv is not None:
+            self._series_row = self._series_session = self._series_request = None
+            self._series_calls = 0
+            elapsed_ns = self._now_ns - began_ns
+            self.count(row, elapsed_ns, calls)
+            if elapsed_ns // calls // 1000 >= self._server.fast_path.slow_us:
+                self._note_slow(session, row, argv, elapsed_ns // calls // 1000)
+
+    def _record(self, session: Session, row: Command, argv: list[bytes], elapsed_ns: int) -> None:
+        """Record a call that was timed by itself."""
+        server = self._server
         blocked = session.blocked
         if blocked is None:
             session.commands_run += 1
@@ -73,23 +124,19 @@ class Handlers:
             blocked.uncounted = row, elapsed_ns
         else:
             self.count(row, elapsed_ns)
-        if server.fast_path.large_bytes >= 0:
-            self.note_sizes(session, row, argv, 0 if reply is None else len(reply))
-        if server.fast_path.is_open and elapsed_ns < 1_000_000 and session.redacted is None:
-            return reply  # No client is in MONITOR mode, and no threshold is below a millisecond: see dispatch.py.
         # The handler may have replaced secret arguments.
         shown, session.redacted = session.redacted or argv, None
-        if elapsed_ns >= server.fast_path.slow_us * 1000:
-            self.note_slow(session, row, shown, elapsed_ns // 1000)
-        if server.monitors and not row.flags & (Flag.SKIP_MONITOR | Flag.ADMIN):
+        if elapsed_ns // 1000 >= server.fast_path.slow_us:
+            self._note_slow(session, row, shown, elapsed_ns // 1000)
+        if server.fast_path.has_monitors and not row.flags & (Flag.SKIP_MONITOR | Flag.ADMIN):
             server.monitors.feed(session, shown)  # After the handler: MONITOR shows EXEC after its commands.
-        return reply
 
-    def count(self, row: Command, elapsed_ns: int) -> None:
-        """Count a call and its duration for INFO."""
-        row.calls += 1
-        row.note_durations(elapsed_ns, 1, self._server.fast_path.tracks_latency)
-        self._server.statistics.commands += 1
+    def count(self, row: Command, elapsed_ns: int, calls: int = 1) -> None:
+        """Count calls and their total duration for INFO."""
+        self.spent_ns += elapsed_ns
+        row.calls += calls
+        row.note_durations(elapsed_ns, calls, self._server.fast_path.tracks_latency)
+        self._server.statistics.commands += calls
 
     def refuse(self, row: Command, refusal: CommandError) -> bytes:
         """Count a refused call, and return the encoded error."""
@@ -112,7 +159,7 @@ class Handlers:
             self._server.log.warning(line)
         return INTERNAL_ERROR
 
-    def note_sizes(self, session: Session, row: Command, argv: list[bytes], reply_bytes: int) -> None:
+    def _note_sizes(self, session: Session, row: Command, argv: list[bytes], reply_bytes: int) -> None:
         """Record a command in COMMANDLOG if its request or its reply is large."""
         server = self._server
         most_bytes = _FRAMING_BYTES_MAX
@@ -129,12 +176,12 @@ class Handlers:
         if reply_bytes >= server.settings.commandlog_reply_larger_than >= 0:
             server.large_replies.add(session, shown, reply_bytes)
 
-    def note_slow(self, session: Session, row: Command, shown: list[bytes], elapsed_us: int) -> None:
+    def _note_slow(self, session: Session, row: Command, shown: list[bytes], elapsed_us: int) -> None:
         """Record a command that took long enough for LATENCY, the slow log, or both."""
         server = self._server
         server.latency.note(b"fast-command" if row.flags & Flag.FAST else b"command", elapsed_us)
         if session.blocked is not None and server.settings.dialect.counts_after_wait:
             return
         threshold_us = server.settings.slowlog_log_slower_than
-        if elapsed_us >= threshold_us >= 0 and not row.flags & Flag.SKIP_SLOWLOG and row.name != b"exec":
+        if elapsed_us >= threshold_us >= 0 and not row.flags & Flag.SKIP_SLOWLOG and not row.is_exec:
             server.slow_log.add(session, shown, elapsed_us)

@@ -5,7 +5,7 @@ Role        The checks call :meth:`MemoryLimit.check` before each command. A tim
             of the running command.
 Measuring   The tables know the memory of the data at any time. Clients and buffers are added up from time to time
             (meter.py), which takes at most a fiftieth of the total.
-Fast path   Far below the limit, writes skip the check on credit: a number of input bytes whose data fits into the free
+Credit      Far below the limit, writes skip the check on credit: a number of input bytes whose data fits into the free
             memory. A command that can add much more than its input, such as SETRANGE or COPY, ends the credit. Without
             credit, each write is checked. The next input renews the credit if enough memory is free.
 Overshoot   Evictions have a time limit, and a command can add more than is evicted in that time. That limit ends
@@ -61,7 +61,7 @@ class MemoryLimit:
         self.is_near = False
         """The limit was near at the last tick, so writes get no credit."""
         self.credit_bytes = -1
-        """The input that may still run without a check. Negative: each write needs :meth:`make_room`."""
+        """The input that may still run without a check. Negative: each write needs a check."""
         self.exceeded_since_us = 0
         """When the limit was first exceeded, on the monotonic clock. 0: it is not exceeded."""
         self.exceeded_us = 0
@@ -158,18 +158,30 @@ class MemoryLimit:
 
     # Checks before commands ---------------------------------------------------------------------------------
 
-    def check(self, client: Client, row: Command, queued_flags: int) -> None:
-        """Evict keys if needed. Raises CommandError (OOM) if the command may add data and the limit is exceeded."""
+    def check(self, client: Client, row: Command, flags: int) -> None:
+        """Evict keys if needed. Raises CommandError (OOM) if the request may add data and the limit is exceeded.
+
+        ``flags`` are those of the command, of its script or of its transaction.
+        """
+        if (row.is_plain or row.is_quick) and client.transaction is None:
+            fits = not row.is_write or self.credit_bytes >= 0 or client.is_master_link or self._make_room()
+            if row.grows_much:
+                self.end_credit()
+            if fits:
+                return
+        if self._server.scripting.is_busy:
+            return
         if row.reports_memory:
             self._is_current = False
         if row.is_write or row.runs_script or row.ends_transaction:
             self.end_credit()
         self.is_out_of_memory = not self._evict()
         if RECLAIMER:
+            self._server.handlers.end_series()
             RECLAIMER.shrink_to(self._limit_bytes - self._used(), _RECLAIM_US)
         if not self.is_out_of_memory:
             return
-        refused = bool((row.flags | queued_flags) & Flag.DENYOOM)
+        refused = bool((row.flags | flags) & Flag.DENYOOM)
         if client.transaction is not None and not row.ends_transaction:
             refused = True  # Queued commands may need any amount of memory.
         if refused:
@@ -195,13 +207,11 @@ class MemoryLimit:
         """Let each write be checked until more input arrives."""
         self.credit_bytes = -1
 
-    def has_room(self) -> bool:
-        """Return whether the limit is kept, and was kept before."""
-        return not self.exceeded_since_us and self._used() <= self._limit_bytes
-
-    def make_room(self) -> bool:
-        """Evict what exceeds the limit. Return False if that is not enough, so that the next write needs the checks."""
-        return self.has_room() or (self._evict() and not self.exceeded_since_us)
+    def _make_room(self) -> bool:
+        """Evict what exceeds the limit. Return False if that is not enough."""
+        if not self.exceeded_since_us and self._used() <= self._limit_bytes:
+            return True
+        return not self._server.scripting.is_busy and self._evict() and not self.exceeded_since_us
 
     # Evicting -----------------------------------------------------------------------------------------------
 
@@ -227,6 +237,7 @@ class MemoryLimit:
         ):
             self._note_exceeded(True)
             return False
+        server.handlers.end_series()  # The time of evictions belongs to no command.
         began_us = clock.monotonic_us()
         deadline_us = began_us + max(time_limit_us(server.settings.maxmemory_eviction_tenacity), least_us)
         has_room = self._evict_until(deadline_us)

@@ -187,7 +187,7 @@ class MoveAdapter:
         server = self._server
         server.keyspace.hide(restriction.hidden)
         server.pauses.pause_slots(restriction.paused, restriction.closed)
-        server.dispatcher.restrict_slots(restriction.hidden | restriction.paused | restriction.closed)
+        server.dispatcher.slots.restrict(restriction.hidden | restriction.paused | restriction.closed)
         self.trimming.doom(restriction.doomed)
         server.blocking.redirect(at_once=True)
         former, self._unread_slots = self._unread_slots, restriction.hidden & ~restriction.paused

@@ -100,7 +100,7 @@ class ImportStream:
     # Simple writes ------------------------------------------------------------------------------------------
 
     def _run_batch(self) -> bool:
-        """Run the next commands on the fast path, as far as they qualify; return whether there was one."""
+        """Run the next simple writes together; return whether there was one."""
         parser, session = self._parser, self._session
         parser.read_ahead()
         ahead, first = parser.ahead, parser.next_ahead
@@ -113,7 +113,7 @@ class ImportStream:
             if argv[0] is not name:  # Repeated names are the same object: see kernel.py.
                 name = argv[0]
                 row = rows.get(name)
-            if row is None or not (row.is_write and row.has_fast_path and row.single_key) or row.grows_much:
+            if row is None or not (row.is_write and row.is_quick and row.single_key):
                 break
             if not row.accepts(len(argv)) or not slots[key_slot(argv[1])]:
                 break
@@ -127,8 +127,7 @@ class ImportStream:
         if self._has_room(len(encoded), words):
             keys = len(session.db.table)
             is_exact = encoded.startswith(b"*%d\r\n" % len(batch[0]))  # Empty requests may stand before the first.
-            done = self._server.dispatcher.run_fast(session, batch, 0, encoded if is_exact else None)
-            assert done == len(batch)
+            self._server.dispatcher.run_requests(session, batch, encoded if is_exact else None)
             self._count(len(session.db.table) - keys, len(encoded))
             for index, reply in enumerate(session.out):  # Each write has one reply.
                 if reply[0] == _MINUS:

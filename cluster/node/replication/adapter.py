@@ -101,7 +101,6 @@ class ReplicationAdapter:
             case AttachReplica(replica):
                 client: Any = replica.session
                 client.replica = replica
-                client.refresh_fast_path()
             case CloseReplica(replica, when_sent):
                 server.statistics.output_limit_disconnections += replica.is_too_slow
                 server.sessions.close(replica.session, after_reply=when_sent)  # type: ignore[arg-type]

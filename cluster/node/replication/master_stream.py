@@ -14,6 +14,7 @@ from cluster import clock
 from cluster.durability.failed_commands import changes_data
 from cluster.node.monitoring.log import panic
 from cluster.replication.stream import StreamError, StreamParser
+from cluster.sessions.registry import Flag
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
@@ -65,7 +66,7 @@ class MasterStream:
         count = 0
         more = True
         # The flags depend on settings and on the state of the server, which simple writes do not change.
-        runs_batches = server.fast_path.is_open and not paused and not server.monitors
+        runs_batches = server.fast_path.is_open and not paused
         server.fast_path.obey_master(True)
         try:
             while True:
@@ -103,22 +104,35 @@ class MasterStream:
         return more
 
     def _run_batch(self, deadline_ns: int) -> bool:
-        """Run the next commands on the fast path, as far as they qualify; return whether the time is over."""
+        """Run the next writes of keys together; return whether the time is over."""
         parser, session = self._parser, self._session
         parser.read_ahead()
         while session.transaction is None and parser.next_ahead < len(parser.ahead):
-            batch = parser.ahead[parser.next_ahead : parser.next_ahead + _BATCH_MAX]
-            done = self._server.dispatcher.run_fast(session, batch, 0)
-            parser.take_up_to(parser.next_ahead + done)
+            batch = self._next_writes()
+            if not batch:
+                break
+            parser.take_up_to(parser.next_ahead + len(batch))
+            self._server.dispatcher.run_requests(session, batch)
             for argv, reply in zip(batch, session.out, strict=False):  # Each write has one reply.
                 if reply[:1] == b"-":
                     self._report(argv, reply)
             session.out.clear()
             if session.closed or time.perf_counter_ns() > deadline_ns:
                 return True
-            if done < len(batch):
-                break
         return False
+
+    def _next_writes(self) -> list[list[bytes]]:
+        """Return the next commands as far as they only write keys, and cannot block."""
+        ahead, first = self._parser.ahead, self._parser.next_ahead
+        end, name = first, None
+        while end < min(first + _BATCH_MAX, len(ahead)):
+            if ahead[end][0] is not name:  # Repeated names are the same object: see kernel.py.
+                name = ahead[end][0]
+                row = self._server.commands.by_spelling.get(name)
+                if row is None or not (row.is_plain and row.is_write) or row.flags & Flag.BLOCKING:
+                    break
+            end += 1
+        return ahead[first:end]
 
     def _must_wait(self, argv: list[bytes]) -> bool:
         """Return whether a pause holds back this command: CLIENT PAUSE applies to the master's stream too."""
@@ -143,7 +157,7 @@ class MasterStream:
                     return
         statistics = server.statistics
         failures = statistics.error_replies + statistics.internal_errors
-        server.dispatcher.process(session, argv)
+        server.dispatcher.run_requests(session, [argv])
         for reply in session.out:
             if reply[:1] == b"-":
                 self._report(argv, reply)

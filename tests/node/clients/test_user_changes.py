@@ -46,7 +46,7 @@ def test_a_default_user_of_the_configuration_knows_no_requirepass() -> None:
         assert bench.server.acl.default is before
         client = bench.connect()
         assert client.ask("PING") == b"+PONG\r\n"
-        assert not client.session.may_use_fast_path
+        assert client.ask("GET", "k").startswith(b"-NOPERM")
 
 
 def test_channels_of_configured_users_are_as_the_setting_has_them() -> None:

@@ -1,4 +1,4 @@
-"""Tests of the way from bytes to replies. The fast path and the checks must agree, and requests stay in order."""
+"""Tests of the way from bytes to replies. Series and batches change no result, and requests stay in order."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _REQUESTS = st.lists(
 
 @pytest.fixture(scope="module")
 def two_benches() -> Iterator[tuple[ServerHarness, ServerHarness]]:
-    """Provide two servers: one uses the fast path where possible, the other never does."""
+    """Provide two servers: only one of them makes every check and runs each request by itself."""
     with ServerHarness() as quick, ServerHarness() as careful:
         careful.server.fast_path.refresh = lambda: None  # type: ignore[method-assign]
         careful.server.fast_path.is_open = False
@@ -35,10 +35,10 @@ def two_benches() -> Iterator[tuple[ServerHarness, ServerHarness]]:
 
 
 @given(requests=_REQUESTS, cuts=st.lists(st.integers(0, 400), max_size=4))
-def test_the_fast_path_answers_and_counts_as_the_checks_do(
+def test_skipped_checks_and_series_change_no_reply_and_no_count(
     two_benches: tuple[ServerHarness, ServerHarness], requests: list[list[bytes]], cuts: list[int]
 ) -> None:
-    """Both clients send the same bytes in any pieces. One may use the fast path, the other needs all checks."""
+    """Both clients send the same bytes in any pieces."""
     stream = b"".join(encode(*request) for request in requests)
     outcomes = []
     for bench in two_benches:
@@ -95,7 +95,6 @@ def _stream(bench: ServerHarness, requests: list[list[bytes]]) -> None:
     session = peer.session
     session.is_master_link = True
     session.user = bench.server.acl.superuser
-    session.refresh_fast_path()
     stream = MasterStream(bench.server, session)
     stream.receive(b"".join(encode(*request) for request in requests))
     while stream.apply_slice():

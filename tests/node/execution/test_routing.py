@@ -45,7 +45,6 @@ def test_a_script_may_delete_and_use_its_keys_in_a_moving_slot(
         state.assign_slot(SLOT, state.nodes[OTHER])
         state.set_importing(SLOT, state.nodes[OTHER])
         client.session.asking = True
-        client.session.refresh_fast_path()
 
     assert client.ask(call, body if call == "EVAL" else "renew", 2, "{b}1", "{b}2") == b"+OK\r\n"
 

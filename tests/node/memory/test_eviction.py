@@ -254,7 +254,7 @@ def test_far_below_the_limit_writes_are_not_checked(
         limit_to(bench, "allkeys-lru", spare_bytes)
         client.pipeline(("SETBIT", "bits", 7, 1), ("COPY", "bits", "other"))
         calls: list[None] = []
-        monkeypatch.setattr(bench.server.memory_limit, "has_room", lambda: calls.append(None) or True)
+        monkeypatch.setattr(bench.server.memory_limit, "_make_room", lambda: calls.append(None) or True)
         client.pipeline(*[("SET", "k", "v")] * 20)
         assert len(calls) == checks
 
@@ -283,11 +283,6 @@ def test_the_limit_holds_within_one_pipeline(name: str, policy: str, still_time:
         assert (bench.server.keyspace.evicted_keys > 0) is (policy != "noeviction")
         client.pipeline(*(request for n in range(4, 8) for request in GROWING[name](n)))
         assert used(bench) < bench.server.settings.maxmemory + LARGE_BYTES + MEGABYTE
-
-
-def test_commands_that_grow_much_keep_the_fast_path(bench: ServerHarness) -> None:
-    names = {row.name for row in bench.server.commands.by_spelling.values() if row.grows_much and row.has_fast_path}
-    assert names == {b"setrange", b"setbit", b"bitfield", b"restore-asking"}
 
 
 def test_the_limit_holds_for_large_requests_between_two_ticks(still_time: StillTime) -> None:
