@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from cluster.clock import unix_ms
 from cluster.node.clients.connection import Client
 from cluster.node.memory.eviction import time_limit_us
 from cluster.replication.replica import Announcement, Replica, ReplicaState
@@ -149,7 +148,7 @@ def test_packed_collections_count_once() -> None:
         assert used(bench) <= bench.server.settings.maxmemory
 
 
-def test_what_is_read_stays_under_lru() -> None:
+def test_what_is_read_stays_under_lru(still_time: StillTime) -> None:
     with ServerHarness() as bench:
         client = bench.connect()
         client.ask("SET", "first", "v")  # Create the database's slots now, so that the room is for keys.
@@ -157,7 +156,7 @@ def test_what_is_read_stays_under_lru() -> None:
         keyspace = bench.server.keyspace
         fill(client, 100, prefix="hot")
         for number in range(2000):
-            keyspace.now_ms = unix_ms() + number * 100
+            still_time.pass_ms(100)
             client.ask("SET", f"cold:{number}", b"x" * 1000)
             client.ask("GET", f"hot:{number % 100}")
         hot = sum(client.ask("EXISTS", f"hot:{number}") == b":1\r\n" for number in range(100))
