@@ -22,6 +22,4 @@ def reported_encoding(client: Session, key: bytes, value: Any) -> bytes:
     if encoding in (b"embstr", b"raw") and isinstance(value, bytes) and settings.dialect.embeds_with_key:
         headers_bytes = (15 if len(key) < 32 else 17) + (0 if client.db.expire_at(key) is None else 8)
         return b"embstr" if headers_bytes + len(key) + len(value) <= _EMBEDDED_MAX_BYTES else b"raw"
-    if settings.dialect.has_more_listpacks and encoding != b"intset" and is_listpack(value):
-        return b"listpack"
-    return encoding
+    return b"listpack" if settings.dialect.has_more_listpacks and is_listpack(value) else encoding

@@ -89,7 +89,7 @@ def is_listpack(value: object) -> bool:
     """Return whether a value, packed or not, is a list or a set that the newer servers keep in a listpack."""
     if isinstance(value, PackedValue):
         return value[0] & CODE_MASK == LIST or value[0] & IS_LISTPACK != 0
-    return isinstance(value, (ListValue, SetValue)) and value.is_listpack
+    return isinstance(value, (ListValue, SetValue)) and value.is_listpack and value.encoding() != b"intset"
 
 
 def hashed_size(packed: PackedValue) -> int:

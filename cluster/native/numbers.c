@@ -16,10 +16,11 @@ PyObject *parse_int64(PyObject *module, PyObject *text)
     return parse_integer((const uint8_t *)bytes, size, &number) ? PyLong_FromLongLong(number) : Py_NewRef(Py_None);
 }
 
-/* Read a short decimal number below 1e30. Return 0 for any other text. A zero byte follows the text. */
-static int read_decimal(const char *text, size_t size, long double *number)
+/* Read a short decimal number below 1e30. Return 0 for any other text. */
+static int read_decimal(PyObject *bytes, long double *number)
 {
-    char *end;
+    char *text = PyBytes_AS_STRING(bytes), *end;
+    size_t size = PyBytes_GET_SIZE(bytes);
     if (size == 0 || size > DECIMAL_MAX_BYTES || strspn(text, "0123456789.+-eE") != size)
         return 0;
     errno = 0;
@@ -29,14 +30,11 @@ static int read_decimal(const char *text, size_t size, long double *number)
 
 PyObject *add_decimals(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
-    char text[DECIMAL_MAX_BYTES], *texts[2];
-    Py_ssize_t sizes[2];
+    char text[DECIMAL_MAX_BYTES];
     long double left, right;
-    if (nargs != 2)
+    if (nargs != 2 || !PyBytes_Check(args[0]) || !PyBytes_Check(args[1]))
         return PyErr_Format(PyExc_TypeError, "add_decimals() takes two texts");
-    if (PyBytes_AsStringAndSize(args[0], texts, sizes) < 0 || PyBytes_AsStringAndSize(args[1], texts + 1, sizes + 1) < 0)
-        return NULL;
-    if (LDBL_MANT_DIG != 64 || !read_decimal(texts[0], sizes[0], &left) || !read_decimal(texts[1], sizes[1], &right))
+    if (LDBL_MANT_DIG != 64 || !read_decimal(args[0], &left) || !read_decimal(args[1], &right))
         Py_RETURN_NONE;
     int size = snprintf(text, sizeof text, "%.17Lf", left + right);
     if (text[size - 18] != '.') /* The locale has another decimal point. */

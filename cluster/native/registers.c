@@ -4,6 +4,7 @@
 
 #define REGISTERS 16384
 #define HEADER_BYTES 16
+#define ARE_REGISTERS(object) (PyBytes_Check(object) && PyBytes_GET_SIZE(object) == REGISTERS)
 #define MULTIPLIER 0xC6A4A7935BD1E995ULL
 
 PyObject *register_of(PyObject *module, PyObject *element)
@@ -39,11 +40,9 @@ PyObject *find_run(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
     const char *content;
     size_t size;
-    if (nargs != 2)
+    long index, first = 0, before = -1;
+    if (nargs != 2 || read_buffer(args[0], &content, &size) < 0 || (index = PyLong_AsLong(args[1])) < 0)
         return PyErr_Format(PyExc_TypeError, "find_run() takes a string and an index");
-    long index = PyLong_AsLong(args[1]), first = 0, before = -1;
-    if (PyErr_Occurred() || read_buffer(args[0], &content, &size) < 0)
-        return NULL;
     for (size_t next = HEADER_BYTES; next < size;) {
         long place = next, length = next_run(content, &next);
         if (first + length > index)
@@ -58,10 +57,8 @@ PyObject *merge_registers(PyObject *module, PyObject *const *args, Py_ssize_t na
 {
     const char *content;
     size_t size;
-    if (nargs != 2 || !PyBytes_Check(args[0]) || PyBytes_GET_SIZE(args[0]) != REGISTERS)
+    if (nargs != 2 || !ARE_REGISTERS(args[0]) || read_buffer(args[1], &content, &size) < 0)
         return PyErr_Format(PyExc_TypeError, "merge_registers() takes registers and a string");
-    if (read_buffer(args[1], &content, &size) < 0)
-        return NULL;
     uint8_t ranks[REGISTERS];
     memcpy(ranks, PyBytes_AS_STRING(args[0]), REGISTERS);
     int is_dense = size == HEADER_BYTES + REGISTERS * 6 / 8 && content[4] == 0;
@@ -81,7 +78,7 @@ PyObject *merge_registers(PyObject *module, PyObject *const *args, Py_ssize_t na
 
 PyObject *count_ranks(PyObject *module, PyObject *registers)
 {
-    if (!PyBytes_Check(registers) || PyBytes_GET_SIZE(registers) != REGISTERS)
+    if (!ARE_REGISTERS(registers))
         return PyErr_Format(PyExc_TypeError, "count_ranks() takes registers");
     uint16_t counts[64] = {REGISTERS};
     for (const char *at = PyBytes_AS_STRING(registers), *end = at + REGISTERS; at < end; at += 8)

@@ -82,6 +82,7 @@ collections = st.one_of(
 @example(value=set_with([b"x" * 8180]))
 @example(value=set_with([b"x" * 8192]))
 @example(value=set_with([b"%d" % number for number in range(30)]))
+@example(value=set_with([b"m%d" % number for number in range(100)]))
 @example(value=hash_with({b"n": b"x" * 8100}))
 @example(value=hash_with({b"%d" % number: b"x" for number in range(MOST_ELEMENTS + 1)}))
 @example(value=sorted_set_with({b"m": 5.0, b"n": -0.0}))
@@ -100,6 +101,7 @@ def test_a_packed_value_is_the_value(value: Any) -> None:
         assert values.type_name(small) == value.type_name
         assert values.encoding(small) == found.encoding() == value.encoding()
         assert values.effort(small) == value.free_effort()
+        assert packed.is_listpack(small) == packed.is_listpack(found)
         assert values.mix_value(EMPTY_DIGEST, small, expires=False) == value.mix_into_digest(EMPTY_DIGEST)
 
 
@@ -249,3 +251,20 @@ def test_a_small_collection_is_packed_after_each_command(
         for request in (create, change, (count, "k"), ("EXPIRE", "k", "100"), ("RENAME", "k", "j"), ("COPY", "j", "k")):
             assert not client.ask(*request).startswith(b"-")
             assert {type(table.peek(key)) for key in (b"k", b"j", b"other") if key in table} == {PackedValue}
+
+
+def test_commands_for_keys_of_any_type_unpack_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    with with_kernel(), ServerHarness() as bench:
+        client = bench.connect()
+        client.ask("SADD", "k", "a", "b")
+        monkeypatch.delattr(packed.KERNEL, "unpack_entries")
+
+        assert client.ask("TYPE", "k") == b"+set\r\n"
+        assert client.ask("OBJECT", "ENCODING", "k") == b"$9\r\nhashtable\r\n"
+        assert client.ask("SCAN", "0", "TYPE", "set").endswith(b"*1\r\n$1\r\nk\r\n")
+        assert client.ask("MEMORY", "USAGE", "k").startswith(b":")
+        assert client.ask("MGET", "k") == b"*1\r\n$-1\r\n"
+        assert client.ask("SET", "k", "v", "NX") == b"$-1\r\n"
+        assert client.ask("GET", "k").startswith(b"-WRONGTYPE")
+        for request in (("TOUCH", "k"), ("COPY", "k", "j"), ("UNLINK", "k")):
+            assert client.ask(*request) == b":1\r\n"
