@@ -407,7 +407,7 @@ def _increment(client: Session, key: bytes, amount: int) -> bytes:
 def incrbyfloat(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
     value = db.string_to_change(key)
-    current = b"0" if value is None else to_bytes(value)
+    current = b"0" if value is None else bytes(content_of(value)[: long_double.TOO_LONG_BYTES])
     text = long_double.add(current, argv[2])
     if text is None:
         are_numbers = long_double.is_number(current) and long_double.is_number(argv[2])

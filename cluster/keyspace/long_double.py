@@ -22,7 +22,8 @@ _MANTISSA_BITS: Final = 64
 _MAX_EXPONENT: Final = 16384
 _LEAST_EXPONENT: Final = -16446
 """Numbers up to this power of two, half of the smallest denormal, are rounded to zero."""
-_LARGEST_TEXT_BYTES: Final = 5 * 1024 - 1  # MAX_LONG_DOUBLE_CHARS
+TOO_LONG_BYTES: Final = 5 * 1024
+"""No text of this length is a number (MAX_LONG_DOUBLE_CHARS)."""
 _DIGITS_AT_ONCE: Final = 4000
 _LARGE: Final[int] = pow(10, _DIGITS_AT_ONCE)
 _PRINTED_UNITS: Final = 10**17
@@ -98,7 +99,7 @@ def _nearest(dividend: int, divisor: int, exponent: int) -> Number | None:
 
 def _parse(text: bytes) -> Number | None:
     """Return the finite long double that a text spells, or None."""
-    if len(text) > _LARGEST_TEXT_BYTES:
+    if len(text) >= TOO_LONG_BYTES:
         return None
     decimal = _DECIMAL.match(text)
     match = decimal or _HEXADECIMAL.match(text)
