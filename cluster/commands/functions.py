@@ -74,7 +74,7 @@ def function_load(client: Session, argv: list[bytes]) -> bytes:
         name: bytes = server.scripting.functions.load(argv[-1], replace=replace, until_ms=until_ms)
     except LibraryError as problem:
         raise CommandError(b"ERR " + problem.message) from None
-    server.keyspace.dirty += 1
+    server.keyspace.count_changes(1)
     return bulk(name)
 
 
@@ -86,7 +86,7 @@ def function_delete(client: Session, argv: list[bytes]) -> bytes:
     if library is None:
         raise CommandError(b"ERR Library not found")
     collection.unlink(library)
-    client.server.keyspace.dirty += 1
+    client.server.keyspace.count_changes(1)
     return OK
 
 
@@ -99,7 +99,7 @@ def function_flush(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(b"ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
     client.server.scripting.functions.replace_all(Collection())
     client.server.scripting.functions.sweep()
-    client.server.keyspace.dirty += 1
+    client.server.keyspace.count_changes(1)
     return OK
 
 
@@ -228,7 +228,7 @@ def function_restore(client: Session, argv: list[bytes]) -> bytes:
     if (family := only_reader(argv[2])) is not None:
         client.server.replication.note_command_for(family, client)
         client.propagated_commands = [[*argv[:2], dump_libraries(restore_libraries(argv[2])), *argv[3:]]]
-    client.server.keyspace.dirty += 1
+    client.server.keyspace.count_changes(1)
     return OK
 
 
