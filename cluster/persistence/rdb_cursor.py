@@ -11,7 +11,7 @@ import struct
 from typing import Final
 
 from cluster.errors import RdbError
-from cluster.persistence import lzf
+from cluster.native import lzf
 from cluster.persistence.rdb_format import LENGTH_32BIT, LENGTH_64BIT, ModuleOpcode, StringEncoding, rdb_error
 
 _UINT32_BE: Final = struct.Struct(">I")

@@ -16,7 +16,7 @@ from typing import Final
 
 from cluster.dialects.families import Family
 from cluster.errors import RdbError
-from cluster.persistence import lzf
+from cluster.native import lzf
 from cluster.persistence.native import KERNEL
 
 MAGIC: Final = b"REDIS"

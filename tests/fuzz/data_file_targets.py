@@ -12,7 +12,8 @@ import attrs
 
 from cluster.errors import RdbError
 from cluster.keyspace import packed
-from cluster.persistence import aof_reader, intset, listpack, lzf, rdb_values
+from cluster.native import lzf
+from cluster.persistence import aof_reader, intset, listpack, rdb_values
 from cluster.persistence.aof_manifest import ManifestError, parse_manifest
 from cluster.persistence.collection_types import encode_value
 from cluster.persistence.dump_payload import restore

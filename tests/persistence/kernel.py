@@ -12,10 +12,10 @@ import hypothesis
 import pytest
 
 from cluster.keyspace import database, packed, streams
+from cluster.native import lzf
 from cluster.persistence import (
     aof_base_writer,
     listpack,
-    lzf,
     rdb_format,
     rdb_layouts,
     rdb_reader,

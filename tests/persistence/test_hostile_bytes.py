@@ -23,7 +23,8 @@ from hypothesis import strategies as st
 
 from cluster.errors import RdbError
 from cluster.keyspace.database import Keyspace
-from cluster.persistence import damaged_values, intset, listpack, lzf, ziplist, zipmap
+from cluster.native import lzf
+from cluster.persistence import damaged_values, intset, listpack, ziplist, zipmap
 from cluster.persistence.dump_payload import restore
 from cluster.persistence.rdb_format import RdbType, encode_length, encode_string
 from cluster.persistence.rdb_reader import LoadPolicy, Progress, RdbParser

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import strategies as st
 
 from cluster.errors import RdbError
-from cluster.persistence import lzf
-from cluster.persistence.lzf import MAX_EXPANSION
+from cluster.native import lzf
+from cluster.native.lzf import MAX_EXPANSION
 from tests.persistence.kernel import given
 from tests.persistence.rdb_samples import compressible, mutations
 
