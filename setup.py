@@ -64,9 +64,9 @@ COMPILED = {
         "cluster/node/moves/import_stream.py",
         "cluster/persistence/aof.py",
         # Saves and loads spend most of their time in these and in the kernel.
+        "cluster/native/rdb_strings.py",
         "cluster/node/persistence/aof_commands.py",
         "cluster/persistence/rdb_cursor.py",
-        "cluster/persistence/rdb_format.py",
         "cluster/persistence/rdb_writer.py",
     ],
 }

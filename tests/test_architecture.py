@@ -1,12 +1,13 @@
 """Tests of rules that import-linter cannot check: engines get time and randomness as arguments, and order nothing.
 
-Calls and files that only Linux has stand in cluster/system.py.
+Calls and files that only Linux has stand in cluster/system.py. Only cluster/native knows which build runs.
 The allowed directions of imports are contracts in pyproject.toml. `make check` checks them.
 """
 
 from __future__ import annotations
 
 import ast
+import runpy
 from pathlib import Path
 
 import pytest
@@ -113,3 +114,24 @@ def test_what_only_linux_has_stands_in_one_module() -> None:
     in_system = found.pop("cluster/system.py", set())
     assert found == EXCEPTIONS
     assert {"prctl", "fdatasync", "TCP_KEEPIDLE", "/proc/", "/sys/"} <= in_system
+
+
+def test_only_the_native_folder_knows_which_build_runs() -> None:
+    """Other modules use only what the plain kernel has too, so they need not ask for a function in C."""
+    in_both_builds = set(runpy.run_path(str(PACKAGE / "native" / "kernel.py"))) - {"IS_COMPILED", "__file__"}
+    offences = []
+    for path in sorted(set(PACKAGE.rglob("*.py")) - set(PACKAGE.glob("native/*.py"))):
+        text = path.read_text()
+        if "cluster.native" not in text:
+            continue
+        nodes = list(ast.walk(ast.parse(text)))
+        read = {node.value for node in nodes if isinstance(node, ast.Attribute) and node.attr in in_both_builds}
+        for node in nodes:
+            match node:
+                case ast.Name(id="kernel") if node not in read:
+                    offences.append(f"{path.relative_to(PACKAGE)}:{node.lineno}")
+                case ast.ImportFrom(module=module, names=names):
+                    imported = {name.name for name in names}
+                    if "chosen" in imported or (module == "cluster.native.kernel" and imported - in_both_builds):
+                        offences.append(f"{path.relative_to(PACKAGE)}:{node.lineno}")
+    assert offences == []

@@ -14,9 +14,10 @@ from cluster.acl.file import parse_users
 from cluster.gossip import nodes_conf
 from cluster.gossip.wire import FrameDecoder
 from cluster.keyspace.glob import matches
+from cluster.native.rdb_strings import encode_length
 from cluster.node.config.rewrite import ConfText
 from cluster.persistence.dump_payload import restore
-from cluster.persistence.rdb_format import RdbType, encode_length
+from cluster.persistence.rdb_format import RdbType
 from cluster.resp.parser import FastParser, ParserLimits
 from cluster.sessions.key_positions import key_positions_or_none
 from cluster.sessions.registry import read_records

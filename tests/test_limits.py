@@ -21,13 +21,14 @@ from cluster.gossip import nodes_conf
 from cluster.gossip.effects import CloseLink
 from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
 from cluster.gossip.wire import MAX_PACKET_BYTES, MAX_SHORT_PACKET_BYTES, Discarded, FrameDecoder, encode
+from cluster.native.rdb_strings import encode_length
 from cluster.node.clients.accepting import refusal_for_too_many
 from cluster.node.config import file as config_file
 from cluster.node.sentinel.connections import REPLY_BYTES_MAX as SENTINEL_REPLY_BYTES_MAX
 from cluster.persistence.aof_manifest import ManifestError, parse_manifest
 from cluster.persistence.aof_reader import AofReader, BadFormat, EndOfFile
 from cluster.persistence.dump_payload import restore
-from cluster.persistence.rdb_format import RdbType, encode_length
+from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import RdbParser, RdbSink
 from cluster.resp.replies import NESTING_MAX, InvalidReply, ReplyReader
 from cluster.scripting import engine

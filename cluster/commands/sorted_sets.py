@@ -10,8 +10,9 @@ from typing import Final
 
 from cluster import errors
 from cluster.errors import CommandError
-from cluster.keyspace.sorted_sets import SortedSetValue, compact_score_text
+from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.strings import INT64_MAX
+from cluster.native.listpack_entries import compact_score_text
 from cluster.resp.doubles import short_double
 from cluster.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, format_double, integer
 from cluster.sessions.arguments import parse_double, parse_integer, parse_pop

@@ -35,7 +35,6 @@ from cluster.keyspace.streams import StreamValue, checked_stream
 from cluster.keyspace.strings import StringValue, is_string, to_bytes
 from cluster.keyspace.values import effort, memory_bytes, mix_value
 from cluster.keyspace.vector_sets import VectorSetValue, checked_vector_set
-from cluster.native.kernel import IS_COMPILED
 from cluster.native.members import RankedTable, ranked
 from cluster.native.table import EXPIRED, KEY_CLOCK, TABLE, KeyClock, PackedValue, Table
 from cluster.settings import Settings
@@ -515,7 +514,7 @@ class Database:
         if not isinstance(value, (bytes, int, bytearray)):  # A packed value is bytes too.
             if type(value) is ExpiringHash:
                 self.schedule_fields(key, value)
-            elif IS_COMPILED:
+            else:
                 keyspace.unpacked.append((self, key))
 
     def _before_put(self, key: bytes) -> None:

@@ -16,8 +16,8 @@ from cluster.keyspace.hashes import HashValue
 from cluster.keyspace.lists import ListValue, listpack_limits
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
-from cluster.native import kernel
 from cluster.native.members import ranked
+from cluster.native.snapshots import pack_entries, unpack_entries
 from cluster.native.table import PackedValue
 from cluster.settings import Settings
 
@@ -46,15 +46,11 @@ _CLASSES: Final[dict[int, type]] = {
 }
 _ENCODINGS: Final = {LIST: b"quicklist", SET: b"hashtable", INTSET: b"intset", HASH: b"hashtable"}
 
-KERNEL: Any = kernel if kernel.IS_COMPILED else None
-
 
 def pack(value: Any) -> PackedValue | None:
     """Return a collection in its packed form, or None if it has to stay as it is."""
     kind = type(value)
     entries: list[Any] | array[int]
-    if KERNEL is None:
-        return None
     if kind is HashValue and len(value) <= MOST_ELEMENTS:
         code = COMPACT_HASH if value.is_compact else HASH
         entries = [text for item in value.fields.items() for text in item]
@@ -71,8 +67,7 @@ def pack(value: Any) -> PackedValue | None:
     else:
         return None
     flag = IS_COMPACT if code not in (SET, HASH) else IS_LISTPACK if code == SET and value.is_listpack else 0
-    packed: PackedValue | None = KERNEL.pack_entries(code | flag, entries)
-    return packed
+    return pack_entries(code | flag, entries)
 
 
 def class_of(value: object) -> type:
@@ -100,7 +95,7 @@ def hashed_size(packed: PackedValue) -> int:
 def unpack(packed: PackedValue) -> Any:
     """Return the value itself; each call creates a new object."""
     code = packed[0] & CODE_MASK
-    entries = KERNEL.unpack_entries(packed)
+    entries = unpack_entries(packed)
     if code in (HASH, COMPACT_HASH):
         value = HashValue()
         value.fields = dict(zip(entries[::2], entries[1::2], strict=True))

@@ -11,7 +11,6 @@ Units       Limits in bytes.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator, Mapping
 from typing import ClassVar, Final, final
 
@@ -21,7 +20,6 @@ from cluster.native.members import RANKED_TABLE, RankedTable, in_order
 from cluster.settings import Settings
 
 _ZSET_TYPE: Final = (3).to_bytes(4, "big")
-_INTEGER_LIMIT: Final = float((1 << 63) // 2)
 
 
 @final
@@ -111,12 +109,3 @@ class SortedSetValue:
 
     def memory_bytes(self, samples: int) -> int:
         return members_bytes(self.scores)
-
-
-def compact_score_text(score: float) -> bytes:
-    """Format a score as Redis stores it in a listpack: an integer if possible, else 17 significant digits."""
-    if math.isinf(score):
-        return b"inf" if score > 0 else b"-inf"
-    if abs(score) <= _INTEGER_LIMIT and score.is_integer() and (score or math.copysign(1, score) > 0):
-        return b"%d" % int(score)
-    return b"%.17g" % score

@@ -1,5 +1,9 @@
-"""All C of the package: one extension, ``kernel``, which the compiled build has in place of kernel.py.
+"""All C of the package, and its reference in Python. Only this folder knows which build runs.
+
+Each module exports the same names in both builds. The C is one extension, ``kernel``, which the compiled build has in
+place of kernel.py.
 
 To add a function, write it in a C file, declare it in kernel.h and list it in module.c. Write the same function in
-kernel.py: it is the reference, and the plain build runs it.
+kernel.py: it is the reference, and the plain build runs it. A reference that belongs to another module here is replaced
+by ``choice.chosen``.
 """

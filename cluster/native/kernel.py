@@ -4,9 +4,8 @@ Role        ``scan`` reads the complete requests at the start of a chunk that ar
             them. ``bulk``, ``bulk_array``, ``bulk_strings``, ``integer`` and ``format_double`` encode most replies.
             ``key_slot`` computes the hash slot of a key.
             ``receive``, ``send_reply`` and ``ready_sockets`` serve the client sockets; only the last one lets other
-            threads run in the compiled build (sockets.c). The compiled build has further functions. Those for snapshots
-            are described by the functions in ``cluster/persistence`` that call them, those for scripts in
-            script_calls.c, and the tables of keys and members in table.py and members.py.
+            threads run in the compiled build (sockets.c). The other functions and the types in C have their
+            references in the other modules of this folder.
 Invariants  This module is the reference: the C returns the same for the same arguments, and has the same constants.
             The scanner never disagrees with the exact parser: that parser returns the same arguments for the same
             bytes. The scanner stops before the first request that is incomplete, large or unusual (a sign, a leading
@@ -32,7 +31,7 @@ if TYPE_CHECKING:
     from cluster.system import Epoll
 
 IS_COMPILED: Final = not __file__.endswith(".py")
-"""True in the compiled build, where the extension takes this module's place."""
+"""True in the compiled build, where the extension takes this module's place. Only for reports and for this folder."""
 _COUNTS: Final = {b"*%d" % count: count for count in range(1, 1025)}
 _SIZES: Final = {b"$%d" % size: size for size in range(1024)}
 _LENGTH_MAX: Final = 32 * 1024 - 1
@@ -88,6 +87,10 @@ def share_names(names: list[bytes]) -> None:
 
     Only the compiled build does it, and not for all names.
     """
+
+
+def use_classes(*classes: type) -> None:
+    """Give the C the classes that it creates. The references import them."""
 
 
 def bulk(value: bytes | bytearray) -> bytes:

@@ -1,10 +1,10 @@
-/* The nodes of long lists in files, written without an object for each element. See stored_list_layout() in
+/* The nodes of long lists in files, written without an object for each element. See list_layout() in
  * persistence/rdb_layouts.py. Both functions take what ListValue.pieces() returns.
  */
 
 #include "snapshots.h"
 
-#define ENTRY_OVERHEAD 8 /* as in rdb_layouts.py */
+#define ENTRY_OVERHEAD 8 /* as in snapshots.py */
 #define TAG_BYTES 5      /* marshal writes a tag and four bytes of length before a list and before each text */
 
 /* Return 0 with an exception set to end the walk. */

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import Final
 
 from cluster.errors import RdbError
-from cluster.persistence.native import KERNEL
+from cluster.native.choice import chosen
 
 MAX_LITERAL_RUN: Final = 32
 MAX_DISTANCE: Final = 8192
@@ -152,7 +152,7 @@ def _match_length(data: bytes, earlier: int, later: int, limit: int) -> int:
     return count
 
 
-compress: Final[Callable[[bytes, int], bytes | None]] = KERNEL.compress if KERNEL else compress_in_python
+compress: Final[Callable[[bytes, int], bytes | None]] = chosen("compress", compress_in_python)
 """``compress(data, max_size)`` returns ``data`` in at most ``max_size`` bytes, or None if it does not fit."""
-decompress: Final[Callable[[bytes, int], bytes]] = KERNEL.decompress if KERNEL else decompress_in_python
+decompress: Final[Callable[[bytes, int], bytes]] = chosen("decompress", decompress_in_python)
 """``decompress(data, length)`` returns the ``length`` bytes that ``data`` represents, or raises RdbError."""

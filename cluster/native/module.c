@@ -13,7 +13,7 @@ static PyObject *use_classes(PyObject *module, PyObject *arguments)
 {
     PyObject **places[] = {&RdbError, &DeepDamage, &PackedValue};
     if (PyTuple_GET_SIZE(arguments) != sizeof places / sizeof *places) {
-        PyErr_SetString(PyExc_TypeError, "use_classes() takes the classes that cluster/persistence/native.py names");
+        PyErr_SetString(PyExc_TypeError, "use_classes() takes the classes that choice.py names");
         return NULL;
     }
     for (size_t index = 0; index < sizeof places / sizeof *places; index++)

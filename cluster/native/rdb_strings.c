@@ -1,4 +1,4 @@
-/* Strings as they stand in RDB files. See rdb_format.py. */
+/* Strings as they stand in RDB files. See rdb_strings.py. */
 
 #include "snapshots.h"
 

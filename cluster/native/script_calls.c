@@ -220,7 +220,7 @@ static int call(lua_State *L)
 }
 
 /* Return `call`. The arguments: the address of the Python function that runs commands, the limit of memory, the
- * upvalues from RUN_ANY on, and 1 for short doubles. engine.py calls this function through Lua's package.loadlib. */
+ * upvalues from RUN_ANY on, and 1 for short doubles. script_calls.py loads this function through Lua's package.loadlib. */
 __attribute__((visibility("default"))) int quicken(lua_State *L)
 {
     struct context *context = lua.newuserdata(L, sizeof *context);

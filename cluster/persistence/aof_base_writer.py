@@ -27,10 +27,10 @@ from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.streams import StreamValue
 from cluster.keyspace.strings import to_bytes
 from cluster.keyspace.vector_sets import VectorSetValue
+from cluster.native import snapshots
 from cluster.native.kernel import id_text
 from cluster.native.table import PackedValue
 from cluster.persistence.dump_payload import dump
-from cluster.persistence.native import KERNEL
 from cluster.persistence.snapshot import Log, SnapshotOptions, SyncingFile, delay_save, write_snapshot
 from cluster.slots.ledger import entry_command
 
@@ -185,19 +185,13 @@ def write_table(
 
     Do not change the dict meanwhile.
     """
-    if KERNEL is None or one_by_one:
-        for key, value in values.items():
-            _write_key(key, value, expires.get(key), write)
-            yield 1
-        return
-    position = 0
-    while position >= 0:
-        chunk, count, position, other_key, other_value = KERNEL.encode_commands(values, position, expires, CHUNK_BYTES)
-        write(chunk)
+    runs = snapshots.one_by_one if one_by_one else snapshots.command_runs
+    for chunk, count, other_key, other_value in runs(values, expires, CHUNK_BYTES):
+        if chunk:
+            write(chunk)
         if other_key is not None:
             _write_key(other_key, other_value, expires.get(other_key), write)
-            count += 1
-        yield count
+        yield count + (other_key is not None)
 
 
 def _write_key(key: bytes, value: Any, expire_ms: int | None, write: Callable[[bytes], object]) -> None:

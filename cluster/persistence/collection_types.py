@@ -25,8 +25,8 @@ from cluster.persistence.rdb_layouts import (
     compact_zset_layout,
     hash_layout,
     intset_array_layout,
+    list_layout,
     set_layout,
-    stored_list_layout,
     zset_layout,
 )
 from cluster.persistence.rdb_values import DEFAULTS
@@ -60,8 +60,8 @@ def _encode_sorted_set(value: SortedSetValue, compress_up_to: int, settings: Set
 def _encode_list(value: ListValue, compress_up_to: int, settings: Settings) -> tuple[int, Iterable[bytes]]:
     limit = settings.list_max_listpack_size
     if limit >= 0:
-        return stored_list_layout(value, compress_up_to, LIST_NODE_BYTES, max(limit, 1))
-    return stored_list_layout(value, compress_up_to, _LIST_NODE_BYTES[min(-limit, len(_LIST_NODE_BYTES)) - 1])
+        return list_layout(value.all_pieces(), compress_up_to, LIST_NODE_BYTES, max(limit, 1))
+    return list_layout(value.all_pieces(), compress_up_to, _LIST_NODE_BYTES[min(-limit, len(_LIST_NODE_BYTES)) - 1])
 
 
 ENCODERS: Final[dict[type, Encoder]] = {

@@ -13,17 +13,11 @@ from typing import Any, Final
 from cluster.dialects.families import Family
 from cluster.errors import RdbError
 from cluster.keyspace.expiring_hashes import has_times
+from cluster.native.rdb_strings import COMPRESS_MIN_BYTES, encode_string
 from cluster.persistence.collection_types import encode_value
 from cluster.persistence.crc64 import crc64, short_crc64
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
-from cluster.persistence.rdb_format import (
-    COMPRESS_MIN_BYTES,
-    RDB_VERSION,
-    REDIS_8_VERSION,
-    VALKEY_9_VERSION,
-    VERSION_WITH_EXPIRING_FIELDS,
-    encode_string,
-)
+from cluster.persistence.rdb_format import RDB_VERSION, REDIS_8_VERSION, VALKEY_9_VERSION, VERSION_WITH_EXPIRING_FIELDS
 from cluster.persistence.rdb_values import DEFAULTS, EmptyValue
 from cluster.persistence.value_reader import is_value_type, read_value
 from cluster.settings import Settings

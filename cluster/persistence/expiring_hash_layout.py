@@ -21,9 +21,11 @@ from cluster.errors import RdbError
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.hashes import HashValue
 from cluster.keyspace.strings import parse_int64
+from cluster.native.listpack_entries import encode_listpack
+from cluster.native.rdb_strings import encode_length
 from cluster.persistence import listpack
 from cluster.persistence.rdb_cursor import Cursor
-from cluster.persistence.rdb_format import RdbType, encode_length
+from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_layouts import Layout, hash_layout
 from cluster.persistence.rdb_values import EmptyValue
 from cluster.persistence.rdb_writer import string_pieces
@@ -113,7 +115,7 @@ def expiring_hash_layout(value: ExpiringHash, compress_up_to: int, family: Famil
 
 def _redis_listpack(value: ExpiringHash, compress_up_to: int) -> Iterable[bytes]:
     rows = [(field, text, b"%d" % (value.expire_at(field) or 0)) for field, text in value.in_order()]
-    return _TIME.pack(value.earliest_ms()), *string_pieces(listpack.encode(chain.from_iterable(rows)), compress_up_to)
+    return _TIME.pack(value.earliest_ms()), *string_pieces(encode_listpack(chain.from_iterable(rows)), compress_up_to)
 
 
 def _redis_table(value: ExpiringHash, compress_up_to: int) -> Iterator[bytes]:

@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from cluster.errors import RdbError
+from cluster.native.rdb_strings import COMPRESS_MIN_BYTES, encode_string
 from cluster.persistence.dump_payload import FOOTER_BYTES, checksum
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
-from cluster.persistence.rdb_format import COMPRESS_MIN_BYTES, RDB_VERSION, Opcode, encode_string
+from cluster.persistence.rdb_format import RDB_VERSION, Opcode
 
 
 def dump_libraries(sources: Iterable[bytes]) -> bytes:

@@ -12,7 +12,8 @@ from typing import Final
 
 from cluster.errors import RdbError
 from cluster.native import lzf
-from cluster.persistence.rdb_format import LENGTH_32BIT, LENGTH_64BIT, ModuleOpcode, StringEncoding, rdb_error
+from cluster.native.rdb_strings import LENGTH_32BIT, LENGTH_64BIT, StringEncoding
+from cluster.persistence.rdb_format import ModuleOpcode, rdb_error
 
 _UINT32_BE: Final = struct.Struct(">I")
 _UINT64_BE: Final = struct.Struct(">Q")

@@ -15,12 +15,13 @@ from collections.abc import Collection, Iterable, Iterator
 from itertools import chain, islice, pairwise
 from typing import Final
 
-from cluster.keyspace.lists import ListValue
 from cluster.keyspace.members import AnyMembers
+from cluster.native.listpack_entries import encode_listpack
 from cluster.native.members import MemberTable
-from cluster.persistence import intset, listpack
-from cluster.persistence.native import KERNEL
-from cluster.persistence.rdb_format import RdbType, encode_length, encode_members, encode_string, encode_strings
+from cluster.native.rdb_strings import encode_length, encode_members, encode_string, encode_strings
+from cluster.native.snapshots import Piece, list_bounds, list_node
+from cluster.persistence import intset
+from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_values import PACKED_NODE, PLAIN_NODE
 from cluster.persistence.rdb_writer import string_pieces
 
@@ -31,7 +32,6 @@ LIST_NODE_BYTES: Final = 8192
 LIST_PLAIN_BYTES: Final = 1 << 30
 """Longer elements form a node of their own, without a listpack."""
 
-_ENTRY_OVERHEAD_BYTES: Final = 8
 _BATCH_STRINGS: Final = 256
 _LONG_BYTES: Final = 4096
 """Longer strings form a piece of their own."""
@@ -42,29 +42,15 @@ _DOUBLE = struct.Struct("<d")
 
 
 def list_layout(
-    elements: Iterable[bytes],
-    compress_up_to: int,
-    *,
-    node_bytes: int = LIST_NODE_BYTES,
-    node_entries: int | None = None,
+    pieces: list[Piece], compress_up_to: int, node_bytes: int = LIST_NODE_BYTES, node_entries: int = 0
 ) -> Layout:
-    """Lay out a list in nodes of up to ``node_bytes`` and ``node_entries``. Iterates over it twice."""
-    bounds = _node_bounds(elements, node_bytes, node_entries)
-    return RdbType.LIST_QUICKLIST_2, _list_pieces(elements, bounds, compress_up_to)
+    """Lay out the pieces of a list in nodes of up to ``node_bytes`` and ``node_entries`` (0: any number)."""
+    return RdbType.LIST_QUICKLIST_2, _list_pieces(pieces, list_bounds(pieces, node_bytes, node_entries), compress_up_to)
 
 
-def stored_list_layout(value: ListValue, compress_up_to: int, node_bytes: int, node_entries: int = 0) -> Layout:
-    """Return the same as :func:`list_layout`. The compiled build reads the list's nodes without unpacking them."""
-    if KERNEL is None:
-        return list_layout(value, compress_up_to, node_bytes=node_bytes, node_entries=node_entries or None)
-    bounds = KERNEL.list_bounds(value.all_pieces(), node_bytes, node_entries)
-    return RdbType.LIST_QUICKLIST_2, _stored_pieces(value, bounds, compress_up_to)
-
-
-def _stored_pieces(value: ListValue, bounds: list[int], compress_up_to: int) -> Iterator[bytes]:
-    assert KERNEL is not None
+def _list_pieces(pieces: list[Piece], bounds: list[int], compress_up_to: int) -> Iterator[bytes]:
     yield encode_length(len(bounds))
-    waiting = value.all_pieces()[::-1]
+    waiting = pieces[::-1]
     for start, end in pairwise([0, *bounds]):
         taken, missing = [], end - start
         while missing:
@@ -74,46 +60,12 @@ def _stored_pieces(value: ListValue, bounds: list[int], compress_up_to: int) -> 
                 stop = first + missing
             taken.append((node, first, stop))
             missing -= stop - first
-        if end - start == 1 and isinstance(node, list):  # The element may be too long for a listpack.
-            yield from _node_pieces(node[first:stop], compress_up_to)
+        if end - start == 1 and isinstance(node, list) and len(node[first]) >= LIST_PLAIN_BYTES:
+            yield encode_length(PLAIN_NODE)
+            yield from string_pieces(node[first], compress_up_to)
         else:
             yield encode_length(PACKED_NODE)
-            yield from string_pieces(KERNEL.list_node(taken), compress_up_to)
-
-
-def _node_bounds(elements: Iterable[bytes], node_bytes: int, node_entries: int | None) -> list[int]:
-    """Return the end of each node. The number of nodes must be written first, so the ends are computed before."""
-    bounds: list[int] = []
-    start = size = position = 0
-    alone = False
-    for position, element in enumerate(elements, 1):
-        added = len(element) + _ENTRY_OVERHEAD_BYTES
-        count = position - 1 - start
-        after_alone, alone = alone, len(element) >= LIST_PLAIN_BYTES
-        full = size + added > node_bytes or count == node_entries
-        if count and (full or alone or after_alone):
-            start = position - 1
-            bounds.append(start)
-            size = 0
-        size += added
-    if position:
-        bounds.append(position)
-    return bounds
-
-
-def _list_pieces(elements: Iterable[bytes], bounds: list[int], compress_up_to: int) -> Iterator[bytes]:
-    yield encode_length(len(bounds))
-    remaining = iter(elements)  # Iterate instead of indexing, because the value class may not use an array.
-    start = 0
-    for end in bounds:
-        yield from _node_pieces(list(islice(remaining, end - start)), compress_up_to)
-        start = end
-
-
-def _node_pieces(node: list[bytes], compress_up_to: int) -> Iterator[bytes]:
-    is_plain = len(node) == 1 and len(node[0]) >= LIST_PLAIN_BYTES
-    yield encode_length(PLAIN_NODE if is_plain else PACKED_NODE)
-    yield from string_pieces(node[0] if is_plain else listpack.encode(node), compress_up_to)
+            yield from string_pieces(list_node(taken), compress_up_to)
 
 
 # Sets and hashes ----------------------------------------------------------------------------------------------
@@ -154,7 +106,7 @@ def hash_layout(fields: AnyMembers[bytes], compact: bool, compress_up_to: int) -
     """Lay out a hash."""
     items = chain.from_iterable(fields.items())
     if compact:
-        return RdbType.HASH_LISTPACK, string_pieces(listpack.encode(items), compress_up_to)
+        return RdbType.HASH_LISTPACK, string_pieces(encode_listpack(items), compress_up_to)
     return RdbType.HASH, _counted(len(fields), _strings(items, compress_up_to))
 
 
@@ -164,7 +116,7 @@ def hash_layout(fields: AnyMembers[bytes], compact: bool, compress_up_to: int) -
 def compact_zset_layout(scores: dict[bytes, float], compress_up_to: int) -> Layout:
     """Lay out a small sorted set."""
     in_order = sorted(zip(scores.values(), scores, strict=True))
-    entries = listpack.encode([entry for score, member in in_order for entry in (member, score)])
+    entries = encode_listpack([entry for score, member in in_order for entry in (member, score)])
     return RdbType.ZSET_LISTPACK, string_pieces(entries, compress_up_to)
 
 

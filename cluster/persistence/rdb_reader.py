@@ -24,8 +24,8 @@ import attrs
 
 from cluster.errors import RdbError, UnknownRdbFormat
 from cluster.keyspace.strings import atoll
+from cluster.native.snapshots import read_keys
 from cluster.persistence.crc64 import crc64
-from cluster.persistence.native import KERNEL
 from cluster.persistence.rdb_cursor import UNREADABLE, Cursor, ShortRead
 from cluster.persistence.rdb_format import (
     FIRST_VERSION_WITH_CHECKSUM,
@@ -35,7 +35,6 @@ from cluster.persistence.rdb_format import (
     VALKEY_MAGIC,
     ModuleOpcode,
     Opcode,
-    RdbType,
     module_type_name,
     rdb_error,
 )
@@ -49,7 +48,6 @@ HEADER_BYTES: Final = 9
 SHORT_READ: Final = "Short read or OOM loading DB. Unrecoverable error, aborting now."
 CHECKSUM_BYTES: Final = 8
 READ_CHUNK_BYTES: Final = 1 << 20
-RDB_TYPE_STRING: Final = int(RdbType.STRING)
 _VERSIONS: Final = {MAGIC: range(1, REDIS_8_VERSION + 1), VALKEY_MAGIC: (VALKEY_9_VERSION,)}
 _EMPTY_KEYS_LOGGED: Final = 10
 _KEYS_AT_ONCE: Final = 256
@@ -246,7 +244,7 @@ class RdbParser:
                     self._header()
                     continue
                 remaining -= self._entry()
-                remaining -= self._run_of_strings(remaining)
+                remaining -= self._run_of_keys(remaining)
             except ShortRead as short:
                 if not self._fell_short(start, short):
                     self._starved = True
@@ -298,48 +296,13 @@ class RdbParser:
                 self._repairs.setdefault(what, []).append(key)
         self._expire_ms = self._idle_s = self._frequency = None
 
-    def _run_of_strings(self, limit: int) -> int:
-        """Pass on the next string keys in the simplest layout, at most ``limit`` (negative: all); return their number.
+    def _run_of_keys(self, limit: int) -> int:
+        """Pass on the next keys in the usual layouts, at most ``limit`` (negative: all); return their number.
 
-        The result is the same as with :meth:`_entry`. Most files consist of such keys.
+        The result is the same as with :meth:`_entry`, which reads all that is incomplete, damaged or rare.
         """
         if self.done or not (self._expire_ms is self._idle_s is self._frequency is None):
             return 0
-        if KERNEL is not None:
-            return self._keys(KERNEL.read_keys, limit)
-        cursor = self._cursor
-        data = cursor.data
-        size = len(data)
-        position = cursor.position
-        emit = self.sink.key
-        database = self._database
-        count = 0
-        while count != limit and position + 2 < size and data[position] == RDB_TYPE_STRING:
-            key_end = position + 2 + data[position + 1]
-            if key_end >= size or data[position + 1] >= 64:
-                break
-            start = key_end + 1
-            value_size = data[key_end]
-            if value_size >= 64:
-                if value_size >= 128 or start >= size:
-                    break
-                value_size = (value_size & 0x3F) << 8 | data[start]
-                start += 1
-            end = start + value_size
-            if end > size:
-                break
-            emit(database, data[position + 2 : key_end], data[start:end], None, None, None)
-            position = end
-            count += 1
-        cursor.position = position
-        self.counts.keys_loaded += count
-        return count
-
-    def _keys(self, read_keys: Callable[..., tuple[list[tuple[bytes, Any, int | None]], int]], limit: int) -> int:
-        """Do the work of :meth:`_run_of_strings` with the kernel, and also for small collections and keys that expire.
-
-        The kernel stops at all that is incomplete, damaged or rare, which :meth:`_entry` reads.
-        """
         cursor = self._cursor
         count = 0
         while count != limit:

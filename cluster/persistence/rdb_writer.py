@@ -15,22 +15,11 @@ import struct
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
+from cluster.native.rdb_strings import COMPRESS_MIN_BYTES, encode_integer, encode_length, encode_string, encode_strings
+from cluster.native.snapshots import rdb_runs
 from cluster.native.table import PlainText
 from cluster.persistence.crc64 import bulk_crc64
-from cluster.persistence.native import KERNEL
-from cluster.persistence.rdb_format import (
-    COMPRESS_MIN_BYTES,
-    MAGIC,
-    RDB_VERSION,
-    VALKEY_9_VERSION,
-    VALKEY_MAGIC,
-    Opcode,
-    RdbType,
-    encode_integer,
-    encode_length,
-    encode_string,
-    encode_strings,
-)
+from cluster.persistence.rdb_format import MAGIC, RDB_VERSION, VALKEY_9_VERSION, VALKEY_MAGIC, Opcode, RdbType
 from cluster.settings import Settings
 
 CHUNK_BYTES: Final = 1 << 16
@@ -190,21 +179,13 @@ class RdbWriter:
 
         Do not change the dict meanwhile.
         """
-        if KERNEL is None:
-            for key, value in values.items():
-                self.entry(key, value, expires.get(key))
-                yield 1
-            return
-        position = 0
-        while position >= 0:
-            chunk, count, position, other_key, other_value = KERNEL.encode_entries(
-                values, position, expires, CHUNK_BYTES, self.compress_up_to, self.encoders, self.settings
-            )
-            self._put(chunk)
+        runs = rdb_runs(values, expires, CHUNK_BYTES, self.compress_up_to, self.encoders, self.settings)
+        for chunk, count, other_key, other_value in runs:
+            if chunk:
+                self._put(chunk)
             if other_key is not None:
                 self.entry(other_key, other_value, expires.get(other_key))
-                count += 1
-            yield count
+            yield count + (other_key is not None)
 
     def finish(self) -> None:
         """Write the end mark and the checksum (zero if it is off)."""

@@ -21,10 +21,12 @@ from cluster.errors import DeepDamage, RdbError
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Group, Pending, PendingList
 from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId, as_int64, make_id
 from cluster.keyspace.streams import StreamValue
+from cluster.native.listpack_entries import encode_listpack
+from cluster.native.rdb_strings import encode_length, encode_string
 from cluster.native.stream_nodes import STREAM_NODE, StreamNode
 from cluster.persistence import listpack
 from cluster.persistence.rdb_cursor import Cursor
-from cluster.persistence.rdb_format import RdbType, encode_length, encode_string
+from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_writer import string_pieces
 
 _DELETED: Final = 1
@@ -291,7 +293,7 @@ def _lengths_of(entry_id: StreamId) -> bytes:
 
 def node_listpack(node: StreamNode) -> bytes:
     """Return a node's entries as a listpack."""
-    return listpack.encode(_items(node)) if type(node) is StreamNode else node.pack()
+    return encode_listpack(_items(node)) if type(node) is StreamNode else node.pack()
 
 
 def _items(node: StreamNode) -> Iterator[bytes]:

@@ -22,8 +22,9 @@ from cluster.keyspace.vector_sets import (
     Shape,
     VectorSetValue,
 )
+from cluster.native.rdb_strings import encode_length, encode_string
 from cluster.persistence.rdb_cursor import Cursor
-from cluster.persistence.rdb_format import ModuleOpcode, RdbType, encode_length, encode_string, module_type_name
+from cluster.persistence.rdb_format import ModuleOpcode, RdbType, module_type_name
 
 _REDIS_ID: Final = 0xBDE72DA2BB1EB400  # "vectorset", version 0
 _OWN_ID: Final = 0x85AB21B25A2D5400  # "hashslotV", version 0

@@ -16,17 +16,14 @@ Source      script_lua.c, function_lua.c.
 
 from __future__ import annotations
 
-import ctypes
-import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import attrs
 
 from cluster.dialects.wording import reworded
-from cluster.native import kernel
+from cluster.native.script_calls import load_calls
 from cluster.resp.doubles import short_double
 from cluster.scripting.adapter import FunctionRegistrar, ScriptAdapter
 from cluster.scripting.api import ScriptApi
@@ -57,10 +54,6 @@ _QUICK_SWEEP_BYTES: Final = 2 << 20
 _REFERENCES: Final = (7900, 1000)
 """Number of values that a function called from Lua can receive. lupa's table for them is grown in advance."""
 _ARGUMENTS_ON_STACK_MAX: Final = 200
-
-
-KERNEL: ModuleType | None = kernel if kernel.IS_COMPILED else None
-"""``redis.call`` in C, or None in the plain build. It leaves rare cases to the functions below; see script_calls.c."""
 
 
 class _Failure(Exception):
@@ -216,17 +209,10 @@ class LuaEngine:
 
     def _quick_calls(self, lua_library: str) -> dict[bytes, Any]:
         """Return what api.lua needs to let script_calls.c run commands; nothing if that is impossible."""
-        if KERNEL is None:
+        loaded = load_calls(lua_library, self._runtime.eval(b"package.loadlib"))
+        if loaded is None:
             return {}
-        try:
-            lua = ctypes.CDLL(lua_library)
-            KERNEL.connect_lua(lambda name: ctypes.cast(getattr(lua, name), ctypes.c_void_p).value)
-        except (OSError, AttributeError):  # This lupa does not export Lua's functions.
-            return {}
-        assert KERNEL.__file__ is not None
-        quicken = self._runtime.eval(b"package.loadlib")(os.fsencode(KERNEL.__file__), b"quicken")
-        if type(quicken) is tuple:  # None and the reason.
-            return {}
+        quicken, self._take_outcome = loaded
         run = self._host.call
         return {
             b"quicken": quicken,
@@ -486,8 +472,7 @@ class LuaEngine:
 
     def _finish_call(self) -> Any:
         """End a call of redis.call that script_calls.c has begun: convert the reply or raise the failure."""
-        assert KERNEL is not None
-        return self._converted(KERNEL.take_outcome())
+        return self._converted(self._take_outcome())
 
     def _finish_try_call(self) -> Any:
         """End a call of redis.pcall that script_calls.c has begun."""

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from cluster.persistence import listpack
+from cluster.native.listpack_entries import encode_listpack
 from cluster.persistence.dump_payload import checksum
 from tests.persistence.compact_samples import stored, stream
 from tests.support.servers import OurNode
@@ -28,10 +28,10 @@ def text(data: bytes) -> bytes:
     return bytes((len(data),)) + data
 
 
-TWICE = payload(HASH_LISTPACK, text(listpack.encode([b"a", b"1", b"a", b"2"])))
-SOUND_LIST = listpack.encode([b"aa", b"bb"])
+TWICE = payload(HASH_LISTPACK, text(encode_listpack([b"a", b"1", b"a", b"2"])))
+SOUND_LIST = encode_listpack([b"aa", b"bb"])
 WRONG_LENGTH = payload(QUICKLIST_2, b"\x01\x02" + text(SOUND_LIST.replace(b"\x82bb", b"\x85bb")))
-UNREADABLE_STREAM = payload(15, stream([stored(bytes(16)) + stored(listpack.encode([b"1", b"0", b"x"]))], 1, 5, 3))
+UNREADABLE_STREAM = payload(15, stream([stored(bytes(16)) + stored(encode_listpack([b"1", b"0", b"x"]))], 1, 5, 3))
 WRONG_FRAME = payload(QUICKLIST_2, b"\x01\x02" + text(b"\x7f" + SOUND_LIST[1:]))
 
 

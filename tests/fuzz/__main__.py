@@ -16,7 +16,7 @@ from mmap import mmap
 import attrs
 
 import cluster
-from cluster.persistence.native import KERNEL
+from cluster.native.kernel import IS_COMPILED
 from tests.fuzz.campaign import TRIED_BYTES, Outcome, failure_of, limits
 from tests.fuzz.processes import run_apart
 from tests.fuzz.target import Target
@@ -38,7 +38,7 @@ def main() -> int:
     parser.add_argument("--input", type=bytes.fromhex, help="check this input alone, in hexadecimal; needs --only")
     options = parser.parse_args()
     targets = {name: TARGETS[name]() for name in options.only or TARGETS}
-    print(f"the {'plain' if KERNEL is None else 'compiled'} build in {os.path.dirname(cluster.__file__)}")
+    print(f"the {'compiled' if IS_COMPILED else 'plain'} build in {os.path.dirname(cluster.__file__)}")
     if options.input is not None:
         if not options.only:
             parser.error("--input needs --only")

@@ -13,11 +13,13 @@ import attrs
 from cluster.errors import RdbError
 from cluster.keyspace import packed
 from cluster.native import lzf
-from cluster.persistence import aof_reader, intset, listpack, rdb_values
+from cluster.native.listpack_entries import encode_listpack
+from cluster.native.rdb_strings import encode_length
+from cluster.persistence import aof_reader, intset, rdb_values
 from cluster.persistence.aof_manifest import ManifestError, parse_manifest
 from cluster.persistence.collection_types import encode_value
 from cluster.persistence.dump_payload import restore
-from cluster.persistence.rdb_format import RdbType, encode_length
+from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy, Progress, RdbParser, RdbSink
 from tests.fuzz.target import MANY, Target, halves
 from tests.persistence.compact_samples import stored, stream, stream_node, ziplist, zipmap
@@ -31,11 +33,11 @@ _VALUES: Final[dict[int, bytes]] = {
     RdbType.STRING: stored(_TEXT),
     RdbType.LIST: b"\2" + stored(b"a") + b"\xc0\x07",
     RdbType.SET: b"\2" + stored(b"a") + stored(_TEXT),
-    RdbType.SET_LISTPACK: stored(listpack.encode([b"a", b"7", b"-9000000000", _TEXT])),
+    RdbType.SET_LISTPACK: stored(encode_listpack([b"a", b"7", b"-9000000000", _TEXT])),
     RdbType.ZSET: b"\2" + stored(b"a") + b"\3" + b"1.5" + stored(b"b") + b"\xfe",
     RdbType.HASH: b"\1" + stored(b"a") + stored(_TEXT),
     RdbType.ZSET_2: b"\1" + stored(b"a") + bytes(6) + b"\xf0\x3f",
-    RdbType.LIST_QUICKLIST_2: b"\2\1\1a\2" + stored(listpack.encode([b"b"])),
+    RdbType.LIST_QUICKLIST_2: b"\2\1\1a\2" + stored(encode_listpack([b"b"])),
     RdbType.STREAM_LISTPACKS_2: stream([_NODE], 1, 6, 0, 5, 1, 0, 0, 2, groups=[_GROUP]),
 }
 """Values in layouts without an inner length."""
@@ -158,11 +160,11 @@ def _blobs() -> list[tuple[int, bytes]]:
         (RdbType.ZSET_ZIPLIST, ziplist(scores)),
         (RdbType.HASH_ZIPLIST, ziplist(pairs)),
         (RdbType.LIST_QUICKLIST, ziplist([_TEXT, 5])),
-        (RdbType.HASH_LISTPACK, listpack.encode(pairs)),
-        (RdbType.ZSET_LISTPACK, listpack.encode(scores)),
-        (RdbType.SET_LISTPACK, listpack.encode([b"a", b"5", _TEXT])),
-        (RdbType.LIST_QUICKLIST_2, listpack.encode([_TEXT, b"5", b"x" * 70])),
-        (_INNER_NODE, listpack.encode(node)),
+        (RdbType.HASH_LISTPACK, encode_listpack(pairs)),
+        (RdbType.ZSET_LISTPACK, encode_listpack(scores)),
+        (RdbType.SET_LISTPACK, encode_listpack([b"a", b"5", _TEXT])),
+        (RdbType.LIST_QUICKLIST_2, encode_listpack([_TEXT, b"5", b"x" * 70])),
+        (_INNER_NODE, encode_listpack(node)),
     ]
 
 
@@ -170,7 +172,7 @@ def _long_values() -> list[tuple[int, bytes]]:
     """Return samples with so many elements that the reader puts them directly into a table."""
     names = [stored(b"%d" % number) for number in range(rdb_values.MANY + 1)]
     count = encode_length(len(names))
-    numbers = listpack.encode([b"%d" % number for number in range(2 * len(names))])
+    numbers = encode_listpack([b"%d" % number for number in range(2 * len(names))])
     return [
         (RdbType.SET, count + b"".join(names)),
         (RdbType.HASH, count + b"".join(name + b"\0" for name in names)),

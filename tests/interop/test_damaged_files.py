@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import redis
 
-from cluster.persistence import listpack
+from cluster.native.listpack_entries import encode_listpack
 from cluster.persistence.rdb_format import RdbType
 from tests.persistence.compact_samples import stored, stream, stream_node
 from tests.persistence.rdb_samples import rdb
@@ -17,7 +17,7 @@ from tests.support.servers import OurNode, RealRedis, Server
 
 pytestmark = pytest.mark.real_redis
 
-TWICE = stored(listpack.encode([b"a", b"1", b"b", b"2", b"a", b"3"]))
+TWICE = stored(encode_listpack([b"a", b"1", b"b", b"2", b"a", b"3"]))
 VALUES = {
     b"length": (RdbType.STREAM_LISTPACKS, stream([NODE], 5, 5, 3)),
     b"order": (
@@ -26,7 +26,7 @@ VALUES = {
     ),
     b"hash": (RdbType.HASH_LISTPACK, TWICE),
     b"zset": (RdbType.ZSET_LISTPACK, TWICE),
-    b"list": (RdbType.LIST_QUICKLIST_2, b"\x01\x02" + stored(with_count(listpack.encode([b"x", b"y"]), 9))),
+    b"list": (RdbType.LIST_QUICKLIST_2, b"\x01\x02" + stored(with_count(encode_listpack([b"x", b"y"]), 9))),
     b"intset": (RdbType.SET_INTSET, stored(raw_intset(5, -1, 3))),
     b"sound": (RdbType.STRING, stored(b"v")),
 }

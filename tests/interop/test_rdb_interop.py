@@ -18,7 +18,8 @@ from cluster.errors import RdbError
 from cluster.keyspace.database import Keyspace
 from cluster.keyspace.stream_ids import make_id
 from cluster.keyspace.streams import StreamValue
-from cluster.persistence import intset, listpack, rdb_layouts
+from cluster.native.listpack_entries import encode_listpack
+from cluster.persistence import intset, rdb_layouts
 from cluster.persistence.crc64 import crc64
 from cluster.persistence.dump_payload import dump, restore
 from cluster.persistence.rdb_format import RdbType
@@ -328,8 +329,8 @@ def test_our_layouts_of_collections_load_in_a_real_server_with_its_encodings(rea
     held.delete([make_id(7, 5), make_id(8, 5)])
     held.groups[b"g"] = group_of((9, 5), {b"c": [((3, 5), 77, 2)], b"a": []}, entries_read=9, seen_ms=88)
     samples: list[tuple[rdb_layouts.Layout, Any, bytes]] = [
-        (rdb_layouts.list_layout(long_list, 0), long_list, b"quicklist"),
-        (rdb_layouts.list_layout([b"1", b"two"], 0), [b"1", b"two"], b"quicklist"),
+        (rdb_layouts.list_layout([(long_list, 0, len(long_list))], 0), long_list, b"quicklist"),
+        (rdb_layouts.list_layout([([b"1", b"two"], 0, 2)], 0), [b"1", b"two"], b"quicklist"),
         (rdb_layouts.intset_array_layout(array("i", [-70000, 1, 5]), 0), {b"5", b"-70000", b"1"}, b"intset"),
         (rdb_layouts.set_layout([*numbers, b"text"], 0), {*numbers, b"text"}, b"hashtable"),
         (rdb_layouts.hash_layout({b"f": b"1", b"g": b"text"}, True, 0), {b"f": b"1", b"g": b"text"}, b"listpack"),
@@ -368,8 +369,8 @@ BODIES = {
     "quicklist": bytes((RdbType.LIST_QUICKLIST, 2)) + stored(ziplist([b"a", 300])) + stored(ziplist([b"z"])),
     "zipmap": bytes((RdbType.HASH_ZIPMAP,)) + stored(zipmap([(b"a", b"1"), (b"b", b"v" * 254)], 2)),
     "intset": bytes((RdbType.SET_INTSET,)) + stored(intset.encode([-40000, 1, 5, 1 << 20])),
-    "hash listpack": bytes((RdbType.HASH_LISTPACK,)) + stored(listpack.encode([b"a", b"1", b"b", b"v" * 130])),
-    "quicklist 2": bytes((RdbType.LIST_QUICKLIST_2, 2, 2)) + stored(listpack.encode([b"a", b"-5"])) + b"\x01\x02zz",
+    "hash listpack": bytes((RdbType.HASH_LISTPACK,)) + stored(encode_listpack([b"a", b"1", b"b", b"v" * 130])),
+    "quicklist 2": bytes((RdbType.LIST_QUICKLIST_2, 2, 2)) + stored(encode_listpack([b"a", b"-5"])) + b"\x01\x02zz",
     "stream 1": bytes((RdbType.STREAM_LISTPACKS,)) + stream([NODE], 2, 6, 0),
     "stream 2": bytes((RdbType.STREAM_LISTPACKS_2,)) + stream([NODE], 2, 6, 0, 5, 1, 5, 2, 3),
 }

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from cluster.keyspace import lists
 from cluster.keyspace.digest import EMPTY_DIGEST
 from cluster.keyspace.lists import NODE_BYTES, NODE_ELEMENTS, ListValue
-from cluster.persistence import listpack
+from cluster.native.listpack_entries import encode_listpack
 from cluster.settings import Settings
 from tests.support.costs import counted_calls
 from tests.support.examples import examples
@@ -146,7 +146,7 @@ def test_inserting_at_one_place_over_and_over_splits_nodes() -> None:
     ids=lambda element: f"{element[:21].decode()}-{len(element)}",
 )
 def test_a_list_is_a_listpack_until_that_would_exceed_its_limit(element: bytes) -> None:
-    fitting = (8192 - 7) // (len(listpack.encode([element])) - 7)
+    fitting = (8192 - 7) // (len(encode_listpack([element])) - 7)
     for count in (fitting, fitting + 1):
         value = ListValue.of([element] * count)
         value.check_growth(Settings())

@@ -19,10 +19,12 @@ from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.streams import StreamValue
 from cluster.keyspace.strings import is_string
+from cluster.native.listpack_entries import encode_listpack
+from cluster.native.rdb_strings import encode_length, encode_string
 from cluster.native.table import PackedValue
-from cluster.persistence import intset, listpack
+from cluster.persistence import intset
 from cluster.persistence.dump_payload import dump
-from cluster.persistence.rdb_format import RdbType, encode_length, encode_string
+from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser
 from cluster.persistence.snapshot import KeyspaceSink
 from cluster.settings import Settings
@@ -110,7 +112,7 @@ def test_other_values_stay_as_they_are() -> None:
         for value in (b"text", 5, None, StreamValue()):
             assert pack(value) is None
         with pytest.raises(TypeError):
-            packed.KERNEL.unpack_entries(b"text")
+            vars(packed)["unpack_entries"](b"text")
 
 
 @st.composite
@@ -139,14 +141,14 @@ def bodies(draw: st.DrawFn) -> tuple[int, bytes]:
                 (RdbType.LIST, count(several) + strings(several)),
                 (RdbType.LIST_ZIPLIST, one(compact_samples.ziplist(several))),
                 (RdbType.LIST_QUICKLIST, b"\x01" + one(compact_samples.ziplist(several))),
-                (RdbType.LIST_QUICKLIST_2, b"\x01\x02" + one(listpack.encode(several))),
-                (RdbType.LIST_QUICKLIST_2, b"\x02\x02" + one(listpack.encode(several)) + b"\x01" + one(b"plain")),
+                (RdbType.LIST_QUICKLIST_2, b"\x01\x02" + one(encode_listpack(several))),
+                (RdbType.LIST_QUICKLIST_2, b"\x02\x02" + one(encode_listpack(several)) + b"\x01" + one(b"plain")),
                 (RdbType.SET, count(distinct) + strings(distinct)),
                 (RdbType.SET_INTSET, one(intset.encode(numbers))),
-                (RdbType.SET_LISTPACK, one(listpack.encode(distinct))),
+                (RdbType.SET_LISTPACK, one(encode_listpack(distinct))),
                 (RdbType.HASH, count(distinct) + strings(pairs)),
                 (RdbType.HASH_ZIPLIST, one(compact_samples.ziplist(pairs))),
-                (RdbType.HASH_LISTPACK, one(listpack.encode(pairs))),
+                (RdbType.HASH_LISTPACK, one(encode_listpack(pairs))),
                 (
                     RdbType.ZSET_2,
                     count(distinct)
@@ -154,7 +156,7 @@ def bodies(draw: st.DrawFn) -> tuple[int, bytes]:
                         one(member) + struct.pack("<d", score) for member, score in zip(distinct, points, strict=True)
                     ),
                 ),
-                (RdbType.ZSET_LISTPACK, one(listpack.encode(scored))),
+                (RdbType.ZSET_LISTPACK, one(encode_listpack(scored))),
             ]
         )
     )
@@ -182,7 +184,7 @@ def loaded(code: int, body: bytes, settings: Settings) -> Any:
 
 @given(sample=bodies(), settings=limits, compress_up_to=st.sampled_from([0, 1 << 40]))
 @example(
-    sample=(RdbType.ZSET_LISTPACK, compact_samples.stored(listpack.encode([b"m", b"-0"]))),
+    sample=(RdbType.ZSET_LISTPACK, compact_samples.stored(encode_listpack([b"m", b"-0"]))),
     settings=SETTINGS,
     compress_up_to=0,
 )
@@ -215,7 +217,7 @@ def test_files_are_loaded_and_written_alike(sample: tuple[int, bytes], settings:
 @example(members=[b"7", b"7"])
 def test_the_kernel_packs_a_set_in_a_listpack_unless_a_member_is_repeated(members: list[bytes]) -> None:
     members = [b"no integer", *members]
-    entry = bytes((RdbType.SET_LISTPACK, 1)) + b"k" + encode_string(listpack.encode(members), compress=True)
+    entry = bytes((RdbType.SET_LISTPACK, 1)) + b"k" + encode_string(encode_listpack(members), compress=True)
     entries, _position = compiled_kernel().read_keys(entry, 0, 10, packing_limits(SETTINGS))
     found = [compiled_kernel().unpack_entries(entry[1]) for entry in entries]
     assert found == ([members] if len(set(members)) == len(members) else [])

@@ -1,4 +1,4 @@
-"""Tests of list_nodes.c: it writes a stored list as the reference in rdb_layouts.py does."""
+"""Tests of list_nodes.c: it writes a stored list as the reference in snapshots.py does."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from cluster.keyspace.lists import ListValue
-from cluster.persistence.rdb_layouts import list_layout, stored_list_layout
+from cluster.persistence.rdb_layouts import list_layout
 from tests.persistence.kernel import compiled_kernel, with_kernel
 
 
@@ -20,9 +20,9 @@ def test_the_nodes_are_those_of_the_reference(node_bytes: int, node_entries: int
     for count in (1, 3, 300, 700, 2, 400, 300):
         texts = [b"", b"7", b"-70000", b"007", b"text", bytes(rng.choice((30, 30, 900, 9000)))]
         rng.choice((value.push_left, value.push_right))(rng.choices(texts, k=count))
-        expected = b"".join(list_layout(value, 0, node_bytes=node_bytes, node_entries=node_entries or None)[1])
+        expected = b"".join(list_layout(value.all_pieces(), 0, node_bytes, node_entries)[1])
         with with_kernel():
-            assert b"".join(stored_list_layout(value, 0, node_bytes, node_entries)[1]) == expected
+            assert b"".join(list_layout(value.all_pieces(), 0, node_bytes, node_entries)[1]) == expected
 
 
 @pytest.mark.parametrize(

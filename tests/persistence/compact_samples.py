@@ -5,8 +5,8 @@ from __future__ import annotations
 import struct
 from collections.abc import Sequence
 
-from cluster.persistence import listpack
-from cluster.persistence.rdb_format import encode_length, encode_string
+from cluster.native.listpack_entries import encode_listpack
+from cluster.native.rdb_strings import encode_length, encode_string
 
 
 def ziplist(entries: Sequence[bytes | int]) -> bytes:
@@ -78,7 +78,7 @@ def stream_node(master: tuple[int, int], fields: list[bytes], entries: Sequence[
             one += [b"%d" % len(pairs), *(item for pair in pairs for item in pair)]
         items += [*one, b"%d" % len(one)]
     raw_id = struct.pack(">QQ", *master)
-    return stored(raw_id) + stored(listpack.encode(items))
+    return stored(raw_id) + stored(encode_listpack(items))
 
 
 def stream(nodes: Sequence[bytes], length: int, *numbers: int, groups: Sequence[bytes] = ()) -> bytes:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import sys
 from collections.abc import Callable, Iterator
 from types import ModuleType
 from typing import Any
@@ -11,18 +12,13 @@ from typing import Any
 import hypothesis
 import pytest
 
-from cluster.keyspace import database, packed, streams
-from cluster.native import lzf
+from cluster.errors import DeepDamage, RdbError
+from cluster.keyspace import database, streams
+from cluster.native import listpack_entries, lzf, rdb_strings, snapshots
+from cluster.native.table import PackedValue
 from cluster.persistence import (
-    aof_base_writer,
-    listpack,
-    rdb_format,
-    rdb_layouts,
-    rdb_reader,
-    rdb_writer,
     stream_layout,
 )
-from cluster.persistence.native import prepared
 from tests.support import c_modules
 from tests.support.examples import examples
 
@@ -30,7 +26,34 @@ from tests.support.examples import examples
 @functools.cache
 def compiled_kernel() -> ModuleType:
     """Compile the kernel, and load it."""
-    return prepared(c_modules.compiled_kernel())
+    kernel = c_modules.compiled_kernel()
+    kernel.use_classes(RdbError, DeepDamage, PackedValue)
+    return kernel
+
+
+CHOSEN = {
+    lzf: ("compress", "decompress"),
+    listpack_entries: ("encode_listpack", "read_entries"),
+    rdb_strings: ("encode_strings", "encode_members"),
+    snapshots: ("read_keys", "list_bounds", "list_node", "pack_entries", "unpack_entries"),
+}
+"""The functions that are chosen at import, by their module."""
+
+
+def _replacements() -> list[tuple[ModuleType, str, object]]:
+    """Return each module of the package or the tests that has a chosen function, with its name and the one in C."""
+    kernel = compiled_kernel()
+    functions = [(home, name, getattr(kernel, name)) for home, names in CHOSEN.items() for name in names]
+    functions.append((snapshots, "rdb_runs", snapshots.runs_of(kernel.encode_entries)))
+    functions.append((snapshots, "command_runs", snapshots.runs_of(kernel.encode_commands)))
+    folders = ("cluster.native.", "cluster.persistence.", "cluster.keyspace.packed", "tests.persistence.")
+    modules = [module for name, module in sys.modules.items() if name.startswith(folders)]
+    return [
+        (module, name, function)
+        for home, name, function in functions
+        for module in modules
+        if vars(module).get(name) is getattr(home, name)
+    ]
 
 
 @contextlib.contextmanager
@@ -38,13 +61,9 @@ def with_kernel() -> Iterator[None]:
     """Use the kernel in this block, as the compiled build does."""
     kernel = compiled_kernel()
     with pytest.MonkeyPatch.context() as patch:
-        for name in ("compress", "decompress"):
-            patch.setattr(lzf, name, getattr(kernel, name))
-        patch.setattr(listpack, "encode", kernel.encode_listpack)
-        patch.setattr(listpack, "read_entries", kernel.read_entries)
-        for module in (aof_base_writer, packed, rdb_format, rdb_layouts, rdb_reader, rdb_writer):
-            patch.setattr(module, "KERNEL", kernel)
-        table = {"TABLE": kernel.Table, "KEY_CLOCK": kernel.KeyClock, "_EXPIRED": kernel.EXPIRED, "IS_COMPILED": True}
+        for module, name, function in _replacements():
+            patch.setattr(module, name, function)
+        table = {"TABLE": kernel.Table, "KEY_CLOCK": kernel.KeyClock, "_EXPIRED": kernel.EXPIRED}
         for name, part in table.items():
             patch.setattr(database, name, part)
         for module in (streams, stream_layout):

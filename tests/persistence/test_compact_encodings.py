@@ -9,6 +9,7 @@ import pytest
 from hypothesis import strategies as st
 
 from cluster.errors import RdbError
+from cluster.native.listpack_entries import encode_listpack
 from cluster.persistence import intset, listpack, ziplist, zipmap
 from tests.persistence import compact_samples
 from tests.persistence.kernel import given
@@ -40,7 +41,7 @@ Decoder = Callable[[bytes], object]
 
 @given(st.lists(entry_texts, max_size=30))
 def test_listpack_round_trip(entries: list[bytes]) -> None:
-    assert listpack.decode(listpack.encode(entries)) == entries
+    assert listpack.decode(encode_listpack(entries)) == entries
 
 
 @pytest.mark.parametrize(
@@ -56,7 +57,7 @@ def test_listpack_round_trip(entries: list[bytes]) -> None:
     ],
 )
 def test_listpack_bytes(entries: list[bytes], encoded: str) -> None:
-    assert listpack.encode(entries).hex() == encoded
+    assert encode_listpack(entries).hex() == encoded
 
 
 @pytest.mark.parametrize(
@@ -67,14 +68,14 @@ def test_listpack_back_lengths_at_the_limits(entry_bytes: int, back_bytes: int) 
     """Redis uses one more byte slightly earlier than seven bits per byte would need, and requires it."""
     header_bytes = 2 if entry_bytes < 4096 else 5
     entries = [b"x" * (entry_bytes - header_bytes), b"y"]
-    blob = listpack.encode(entries)
+    blob = encode_listpack(entries)
     assert len(blob) == 6 + entry_bytes + back_bytes + 3 + 1
     assert listpack.decode(blob) == entries
 
 
 def test_a_listpack_of_more_entries_than_its_header_can_count() -> None:
     entries = [b"1"] * 70_000
-    blob = listpack.encode(entries)
+    blob = encode_listpack(entries)
     assert blob[4:6] == b"\xff\xff"
     assert listpack.decode(blob) == entries
 
@@ -188,7 +189,7 @@ def test_damaged_zipmaps(damaged: str) -> None:
 # All ----------------------------------------------------------------------------------------------------------
 
 SAMPLES = {
-    "listpack": (listpack.decode, listpack.encode([b"a", b"1", b"-5000", b"x" * 100, b"2147483648", b"y" * 5000])),
+    "listpack": (listpack.decode, encode_listpack([b"a", b"1", b"-5000", b"x" * 100, b"2147483648", b"y" * 5000])),
     "ziplist": (ziplist.decode, compact_samples.ziplist([b"a", 1, 13, -5000, b"x" * 300, 1 << 40, b"y" * 17000])),
     "intset": (intset.decode, intset.encode(range(-5, 300, 7))),
     "zipmap": (zipmap.decode, compact_samples.zipmap([(b"a", b"b"), (b"c" * 260, b"d" * 254)], 2)),

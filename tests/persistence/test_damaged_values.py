@@ -14,9 +14,11 @@ from cluster.keyspace.consumer_groups import Group
 from cluster.keyspace.database import Keyspace
 from cluster.keyspace.stream_ids import make_id
 from cluster.keyspace.streams import StreamValue
-from cluster.persistence import damaged_values, intset, listpack, stream_layout
+from cluster.native.listpack_entries import encode_listpack
+from cluster.native.rdb_strings import encode_length
+from cluster.persistence import damaged_values, intset, stream_layout
 from cluster.persistence.dump_payload import dump, restore
-from cluster.persistence.rdb_format import RdbType, encode_length
+from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser
 from cluster.persistence.snapshot import KeyspaceSink
 from cluster.settings import Settings
@@ -69,12 +71,12 @@ def with_count(pack: bytes, count: int) -> bytes:
 ENTRIES = [((5, number), [(b"f", b"%d" % number)], False) for number in range(1, 4)]
 NODE = stream_node((5, 1), [b"f"], ENTRIES)
 WHOLE = [(5, 1, [b"f", b"1"]), (5, 2, [b"f", b"2"]), (5, 3, [b"f", b"3"])]
-LIST = listpack.encode([b"aa", b"bb", b"cc"])
+LIST = encode_listpack([b"aa", b"bb", b"cc"])
 NODE_ITEMS = [b"3", b"0", b"1", b"f", b"0", *(text for n in (b"0", b"1", b"2") for text in (b"2", b"0", n, b"v", b"4"))]
 
 
 def node_of(items: list[bytes]) -> bytes:
-    return stored(struct.pack(">QQ", 5, 1)) + stored(listpack.encode(items))
+    return stored(struct.pack(">QQ", 5, 1)) + stored(encode_listpack(items))
 
 
 DAMAGED = {
@@ -112,13 +114,13 @@ DAMAGED = {
     ),
     "hash twice": (
         RdbType.HASH_LISTPACK,
-        stored(listpack.encode([b"a", b"1", b"b", b"2", b"a", b"3"])),
+        stored(encode_listpack([b"a", b"1", b"b", b"2", b"a", b"3"])),
         damaged_values.DUPLICATES,
         {b"a": b"1", b"b": b"2"},
     ),
     "hash odd": (
         RdbType.HASH_LISTPACK,
-        stored(listpack.encode([b"a", b"1", b"b"])),
+        stored(encode_listpack([b"a", b"1", b"b"])),
         damaged_values.ODD,
         {b"a": b"1"},
     ),
@@ -130,13 +132,13 @@ DAMAGED = {
     ),
     "zset twice": (
         RdbType.ZSET_LISTPACK,
-        stored(listpack.encode([b"a", b"1", b"b", b"2", b"a", b"3"])),
+        stored(encode_listpack([b"a", b"1", b"b", b"2", b"a", b"3"])),
         damaged_values.DUPLICATES,
         {b"a": 1.0, b"b": 2.0},
     ),
     "zset score": (
         RdbType.ZSET_LISTPACK,
-        stored(listpack.encode([b"a", b"nan", b"b", b"2x"])),
+        stored(encode_listpack([b"a", b"nan", b"b", b"2x"])),
         damaged_values.NO_NUMBER,
         {b"a": 0.0, b"b": 2.0},
     ),
@@ -148,7 +150,7 @@ DAMAGED = {
     ),
     "set twice": (
         RdbType.SET_LISTPACK,
-        stored(listpack.encode([b"b", b"a", b"b"])),
+        stored(encode_listpack([b"b", b"a", b"b"])),
         damaged_values.DUPLICATES,
         [b"b", b"a"],
     ),
@@ -206,7 +208,7 @@ def test_a_value_of_which_nothing_can_be_read_is_named_twice() -> None:
 
 
 def test_one_line_tells_of_many_keys() -> None:
-    twice = stored(listpack.encode([b"a", b"1", b"a", b"2"]))
+    twice = stored(encode_listpack([b"a", b"1", b"a", b"2"]))
     _keyspace, warnings = load(*(entry(RdbType.HASH_LISTPACK, twice, b"h%d" % number) for number in range(9)))
     assert warnings == [
         f"RDB: repaired {damaged_values.DUPLICATES}. Keys: 9 ('h0', 'h1', 'h2', 'h3', 'h4', ...)",

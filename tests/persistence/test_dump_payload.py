@@ -8,7 +8,7 @@ import pytest
 from hypothesis import strategies as st
 
 from cluster.errors import RdbError
-from cluster.persistence import listpack
+from cluster.native.listpack_entries import encode_listpack
 from cluster.persistence.crc64 import crc64
 from cluster.persistence.dump_payload import COMPRESS_MAX_BYTES, dump, restore
 from cluster.persistence.rdb_format import RdbType
@@ -44,7 +44,7 @@ def test_a_score_of_minus_zero_stays_what_it_is(code: RdbType) -> None:
     """Redis 6 wrote it into small sorted sets. Redis 7 replaces it by 0 when a command adds it, not when it loads."""
     text = b"-0"
     entries = {
-        RdbType.ZSET_LISTPACK: listpack.encode([b"a", text]),
+        RdbType.ZSET_LISTPACK: encode_listpack([b"a", text]),
         RdbType.ZSET_ZIPLIST: bytes.fromhex("12000000 0d000000 0200 00 01 61 03 02 2d30 ff"),
     }[code]
     value = restore(sealed(bytes((code, len(entries))) + entries))

@@ -9,15 +9,15 @@ import pytest
 from cluster.dialects.families import Family
 from cluster.errors import RdbError
 from cluster.keyspace.expiring_hashes import LATEST_MS
-from cluster.persistence import listpack
+from cluster.native.listpack_entries import encode_listpack
+from cluster.native.rdb_strings import encode_string
 from cluster.persistence.dump_payload import dump, restore
-from cluster.persistence.rdb_format import encode_string
 
 time = struct.Struct("<q").pack
 
 
 def compact(*entries: bytes) -> bytes:
-    return b"\x19" + time(5) + encode_string(listpack.encode(entries), compress=False)
+    return b"\x19" + time(5) + encode_string(encode_listpack(entries), compress=False)
 
 
 def payload(body: bytes, version: int) -> bytes:

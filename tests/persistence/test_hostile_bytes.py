@@ -24,9 +24,11 @@ from hypothesis import strategies as st
 from cluster.errors import RdbError
 from cluster.keyspace.database import Keyspace
 from cluster.native import lzf
+from cluster.native.listpack_entries import encode_listpack
+from cluster.native.rdb_strings import encode_length, encode_string
 from cluster.persistence import damaged_values, intset, listpack, ziplist, zipmap
 from cluster.persistence.dump_payload import restore
-from cluster.persistence.rdb_format import RdbType, encode_length, encode_string
+from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy, Progress, RdbParser
 from cluster.persistence.snapshot import KeyspaceSink
 from cluster.settings import Settings
@@ -57,15 +59,15 @@ BODIES = {
     RdbType.STRING: stored(TEXT),
     RdbType.LIST: b"\x03" + stored(b"a") + stored(TEXT) + stored(b"b"),
     RdbType.LIST_QUICKLIST: b"\x02" + stored(compact_samples.ziplist([TEXT, 5])) * 2,
-    RdbType.LIST_QUICKLIST_2: b"\x02\x02" + stored(listpack.encode([TEXT, b"5"])) + b"\x01" + stored(TEXT),
+    RdbType.LIST_QUICKLIST_2: b"\x02\x02" + stored(encode_listpack([TEXT, b"5"])) + b"\x01" + stored(TEXT),
     RdbType.SET: b"\x02" + stored(b"a") + stored(TEXT),
     RdbType.SET_INTSET: stored(intset.encode(range(-70_000, 70_000, 999))),
-    RdbType.SET_LISTPACK: stored(listpack.encode([TEXT, b"5"])),
+    RdbType.SET_LISTPACK: stored(encode_listpack([TEXT, b"5"])),
     RdbType.HASH: b"\x01" + stored(b"a") + stored(TEXT),
     RdbType.HASH_ZIPMAP: stored(compact_samples.zipmap([(b"a", TEXT), (b"b", b"c")], 2)),
-    RdbType.HASH_LISTPACK: stored(listpack.encode([b"a", TEXT, b"b", b"5"])),
+    RdbType.HASH_LISTPACK: stored(encode_listpack([b"a", TEXT, b"b", b"5"])),
     RdbType.ZSET_2: b"\x01" + stored(TEXT) + bytes(8),
-    RdbType.ZSET_LISTPACK: stored(listpack.encode([TEXT, b"1.5", b"b", b"7"])),
+    RdbType.ZSET_LISTPACK: stored(encode_listpack([TEXT, b"1.5", b"b", b"7"])),
     RdbType.STREAM_LISTPACKS_2: stream([NODE], 2, 6, 0, 5, 1, 0, 0, 2),
 }
 WHOLE_FILE = rdb(
@@ -167,7 +169,7 @@ BIG = {
     "list": (RdbType.LIST, encode_length(20_000) + b"".join(NUMBERS)),
     "list ziplist": (RdbType.LIST_ZIPLIST, stored(compact_samples.ziplist([int(text) for text in SMALL]))),
     **{
-        f"list listpack {name}": (RdbType.LIST_QUICKLIST_2, b"\x01\x02" + stored(listpack.encode(texts)))
+        f"list listpack {name}": (RdbType.LIST_QUICKLIST_2, b"\x01\x02" + stored(encode_listpack(texts)))
         for name, texts in (
             ("digits", [b"%d" % (number % 100) for number in range(20_000)]),
             ("13 bits", SMALL),
@@ -190,10 +192,10 @@ def test_a_big_list_of_tiny_elements_is_packed_as_it_comes(name: str) -> None:
 BIG_TABLES = {
     "set": (RdbType.SET, encode_length(20_000) + b"".join(NUMBERS)),
     "set words": (RdbType.SET, encode_length(len(WORDS)) + b"".join(map(stored, WORDS))),
-    "set listpack": (RdbType.SET_LISTPACK, stored(listpack.encode(WORDS))),
+    "set listpack": (RdbType.SET_LISTPACK, stored(encode_listpack(WORDS))),
     "hash": (RdbType.HASH, encode_length(10_000) + b"".join(NUMBERS)),
     "hash of nothing": (RdbType.HASH, encode_length(20_000) + b"".join(number + b"\0" for number in NUMBERS)),
-    "hash listpack": (RdbType.HASH_LISTPACK, stored(listpack.encode(COUPLES))),
+    "hash listpack": (RdbType.HASH_LISTPACK, stored(encode_listpack(COUPLES))),
     "hash ziplist": (RdbType.HASH_ZIPLIST, stored(compact_samples.ziplist(COUPLES))),
     "hash zipmap": (RdbType.HASH_ZIPMAP, stored(compact_samples.zipmap([(word, b"1") for word in WORDS]))),
     "zset": (
@@ -202,7 +204,7 @@ BIG_TABLES = {
     ),
     "zset one score": (RdbType.ZSET_2, encode_length(len(WORDS)) + b"".join(stored(word) + bytes(8) for word in WORDS)),
     "zset texts": (RdbType.ZSET, encode_length(len(WORDS)) + b"".join(stored(word) + b"\x011" for word in WORDS)),
-    "zset listpack": (RdbType.ZSET_LISTPACK, stored(listpack.encode(COUPLES))),
+    "zset listpack": (RdbType.ZSET_LISTPACK, stored(encode_listpack(COUPLES))),
 }
 
 
@@ -220,7 +222,7 @@ def _small(code: int, body: Callable[[int], bytes], count: int = 5000) -> bytes:
 
 
 def _packed(*texts: bytes) -> bytes:
-    return stored(listpack.encode(texts))
+    return stored(encode_listpack(texts))
 
 
 SMALL_COLLECTIONS = {

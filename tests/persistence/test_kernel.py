@@ -10,7 +10,9 @@ from hiredis import Reader
 
 from cluster.keyspace import values
 from cluster.keyspace.database import Keyspace
-from cluster.persistence import aof_base_writer, listpack, rdb_reader, rdb_writer
+from cluster.native import snapshots
+from cluster.native.listpack_entries import encode_listpack
+from cluster.persistence import aof_base_writer, rdb_reader, rdb_writer
 from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy, Progress, RdbParser
 from cluster.persistence.snapshot import KeyspaceSink, SnapshotOptions, write_snapshot
@@ -52,7 +54,7 @@ def test_it_writes_the_same_bytes(keyspace: Keyspace, size: int) -> None:
     options = SnapshotOptions(settings=Settings(list_max_listpack_size=size), compress=False)
     expected = snapshot(keyspace, options)
     with with_kernel():
-        assert rdb_writer.KERNEL is compiled_kernel()
+        assert vars(rdb_writer)["rdb_runs"] is not snapshots.one_by_one
         assert snapshot(keyspace, options) == expected
 
 
@@ -63,7 +65,7 @@ def test_it_loads_the_same_values(keyspace: Keyspace, compress: bool) -> None:
     plain = SnapshotOptions(compress=False)
     written = snapshot(expected, plain)
     with with_kernel():
-        assert rdb_reader.KERNEL is compiled_kernel()
+        assert vars(rdb_reader)["read_keys"] is compiled_kernel().read_keys
         found = loaded(data)
         for database, other in zip(expected.databases, found.databases, strict=True):
             others = dict(other.items())
@@ -99,7 +101,7 @@ def test_scores_that_only_c_understands_are_written_as_numbers() -> None:
     """Old servers and other programs wrote such texts into listpacks."""
     texts = {b"a": b"-0", b"b": b"1e3", b"c": b"+5", b"d": b"0x10"}
     for number in (3, 4):
-        entries = listpack.encode(list(chain.from_iterable(list(texts.items())[:number])))
+        entries = encode_listpack(list(chain.from_iterable(list(texts.items())[:number])))
         file = rdb(bytes((RdbType.ZSET_LISTPACK,)) + stored(b"k") + stored(entries))
         expected = contents(loaded(file))
         assert expected[1][2:] == [b"-0", b"a", b"1000", b"b", b"16", b"d", b"5", b"c"][: 2 * number] or number == 3
@@ -115,5 +117,5 @@ def test_it_writes_the_same_commands(keyspace: Keyspace, origin: str) -> None:
         keyspace = loaded(file)
     expected = contents(keyspace)
     with with_kernel():
-        assert aof_base_writer.KERNEL is compiled_kernel()
+        assert snapshots.command_runs is not snapshots.one_by_one
         assert contents(keyspace if origin == "commands" else loaded(file)) == expected

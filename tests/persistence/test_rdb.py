@@ -8,10 +8,11 @@ import pytest
 from hypothesis import strategies as st
 
 from cluster.errors import RdbError
+from cluster.native.rdb_strings import encode_length, encode_string
 from cluster.persistence import rdb_reader
 from cluster.persistence.collection_types import ENCODERS
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
-from cluster.persistence.rdb_format import encode_length, encode_string, module_type_name
+from cluster.persistence.rdb_format import module_type_name
 from cluster.persistence.rdb_reader import LoadPolicy, Progress, RdbParser, describe_aux
 from cluster.persistence.rdb_writer import CHUNK_BYTES, RdbWriter
 from cluster.persistence.value_reader import read_value

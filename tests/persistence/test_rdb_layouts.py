@@ -9,12 +9,13 @@ import pytest
 from hypothesis import strategies as st
 
 from cluster.keyspace.members import table_of
-from cluster.keyspace.sorted_sets import compact_score_text
 from cluster.keyspace.stream_ids import make_id
 from cluster.keyspace.streams import StreamValue, Trim
+from cluster.native.listpack_entries import compact_score_text
+from cluster.native.rdb_strings import encode_length
 from cluster.persistence import intset, rdb_layouts
 from cluster.persistence.rdb_cursor import Cursor
-from cluster.persistence.rdb_format import RdbType, encode_length
+from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_layouts import Layout, hash_layout
 from cluster.persistence.rdb_values import read_plain
 from cluster.persistence.rdb_writer import NO_LIMIT, string_pieces
@@ -46,16 +47,16 @@ def read(layout: Layout) -> tuple[int, Any]:
     return code, shown(plain)
 
 
-@given(st.lists(elements, min_size=1, max_size=40), limits, st.sampled_from([64, 8192]), st.none() | st.integers(1, 3))
-def test_lists(texts: list[bytes], limit: int, node_bytes: int, node_entries: int | None) -> None:
-    layout = rdb_layouts.list_layout(texts, limit, node_bytes=node_bytes, node_entries=node_entries)
+@given(st.lists(elements, min_size=1, max_size=40), limits, st.sampled_from([64, 8192]), st.integers(0, 3))
+def test_lists(texts: list[bytes], limit: int, node_bytes: int, node_entries: int) -> None:
+    layout = rdb_layouts.list_layout([(texts, 0, len(texts))], limit, node_bytes=node_bytes, node_entries=node_entries)
     assert read(layout) == (RdbType.LIST_QUICKLIST_2, texts)
 
 
 def test_list_nodes_keep_to_their_limits() -> None:
     texts = [b"x" * 100] * 1000
-    by_size = b"".join(rdb_layouts.list_layout(texts, 0)[1])
-    by_count = b"".join(rdb_layouts.list_layout(texts, 0, node_entries=10)[1])
+    by_size = b"".join(rdb_layouts.list_layout([(texts, 0, len(texts))], 0)[1])
+    by_count = b"".join(rdb_layouts.list_layout([(texts, 0, len(texts))], 0, node_entries=10)[1])
     assert by_size[0] == math.ceil(1000 / (8192 // 108))
     assert Cursor(by_count).length() == 100
 
@@ -63,9 +64,9 @@ def test_list_nodes_keep_to_their_limits() -> None:
 def test_a_gigantic_element_is_a_plain_node(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rdb_layouts, "LIST_PLAIN_BYTES", 100)
     texts = [b"a", b"x" * 100, b"y" * 99, b"z" * 101, b"b"]
-    code, pieces = rdb_layouts.list_layout(texts, 0)
+    code, pieces = rdb_layouts.list_layout([(texts, 0, len(texts))], 0, node_bytes=64)
     assert b"\x01\x40\x64" + b"x" * 100 in b"".join(pieces)
-    assert read(rdb_layouts.list_layout(texts, 0)) == (code, texts)
+    assert read(rdb_layouts.list_layout([(texts, 0, len(texts))], 0, node_bytes=64)) == (code, texts)
 
 
 @given(st.lists(elements, min_size=1, max_size=40, unique=True), limits)

@@ -15,9 +15,11 @@ from cluster.errors import RdbError
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN
 from cluster.keyspace.stream_ids import MAX_ID
 from cluster.keyspace.streams import StreamValue
-from cluster.persistence import intset, listpack
+from cluster.native.listpack_entries import encode_listpack
+from cluster.native.rdb_strings import encode_length, encode_string
+from cluster.persistence import intset
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
-from cluster.persistence.rdb_format import RdbType, encode_length, encode_string
+from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy
 from cluster.persistence.rdb_values import EmptyValue, ValueKind, read_plain
 from tests.persistence.compact_samples import stored, stream, stream_node, ziplist, zipmap
@@ -127,21 +129,21 @@ SAMPLES: list[tuple[RdbType, bytes, ValueKind, Any]] = [
     (
         RdbType.LIST_QUICKLIST_2,
         b"\x03\x02"
-        + stored(listpack.encode([b"a", b"1"]))
+        + stored(encode_listpack([b"a", b"1"]))
         + b"\x01"
         + strings(b"big")
         + b"\x02"
-        + stored(listpack.encode([])),
+        + stored(encode_listpack([])),
         ValueKind.LIST,
         [b"a", b"1", b"big"],
     ),
     (RdbType.SET, b"\x02" + strings(b"a", b"7"), ValueKind.SET, [b"a", b"7"]),
     (RdbType.SET_INTSET, stored(intset.encode([-3, 40000])), ValueKind.SET, [b"-3", b"40000"]),
-    (RdbType.SET_LISTPACK, stored(listpack.encode([b"a", b"7"])), ValueKind.SET, [b"a", b"7"]),
+    (RdbType.SET_LISTPACK, stored(encode_listpack([b"a", b"7"])), ValueKind.SET, [b"a", b"7"]),
     (RdbType.HASH, b"\x02" + strings(b"f", b"1", b"g", b"f"), ValueKind.HASH, {b"f": b"1", b"g": b"f"}),
     (RdbType.HASH_ZIPMAP, stored(zipmap([(b"f", b"1")], 3)), ValueKind.HASH, {b"f": b"1"}),
     (RdbType.HASH_ZIPLIST, stored(ziplist([b"f", 1])), ValueKind.HASH, {b"f": b"1"}),
-    (RdbType.HASH_LISTPACK, stored(listpack.encode([b"f", b"1"])), ValueKind.HASH, {b"f": b"1"}),
+    (RdbType.HASH_LISTPACK, stored(encode_listpack([b"f", b"1"])), ValueKind.HASH, {b"f": b"1"}),
     (
         RdbType.ZSET,
         b"\x04"
@@ -165,7 +167,7 @@ SAMPLES: list[tuple[RdbType, bytes, ValueKind, Any]] = [
     (RdbType.ZSET_ZIPLIST, stored(ziplist([b"a", 1, b"b", b"2.5"])), ValueKind.ZSET, {b"a": 1.0, b"b": 2.5}),
     (
         RdbType.ZSET_LISTPACK,
-        stored(listpack.encode([b"a", b"1", b"b", b"inf"])),
+        stored(encode_listpack([b"a", b"1", b"b", b"inf"])),
         ValueKind.ZSET,
         {b"a": 1.0, b"b": math.inf},
     ),
@@ -232,15 +234,15 @@ def one(code: int, data: bytes) -> bytes:
     ("code", "data", "words"),
     [
         (RdbType.SET, b"\x02" + strings(b"a", b"a"), "Duplicate set members detected"),
-        (RdbType.SET_LISTPACK, stored(listpack.encode([b"a", b"a"])), "Duplicate set members detected"),
+        (RdbType.SET_LISTPACK, stored(encode_listpack([b"a", b"a"])), "Duplicate set members detected"),
         (RdbType.HASH, b"\x02" + strings(b"a", b"1", b"a", b"2"), "Hash with dup elements"),
         (RdbType.HASH, encode_length(513) + strings(b"a", b"1") * 513, "Duplicate hash fields detected"),
         (
             RdbType.HASH_LISTPACK,
-            stored(listpack.encode([b"a", b"1", b"a", b"2"])),
+            stored(encode_listpack([b"a", b"1", b"a", b"2"])),
             "Hash listpack integrity check failed.",
         ),
-        (RdbType.HASH_LISTPACK, stored(listpack.encode([b"a"])), "Hash listpack integrity check failed."),
+        (RdbType.HASH_LISTPACK, stored(encode_listpack([b"a"])), "Hash listpack integrity check failed."),
         (RdbType.HASH_ZIPLIST, stored(b"junk"), "Hash ziplist integrity check failed."),
         (RdbType.HASH_ZIPMAP, stored(b"junk"), "Zipmap integrity check failed."),
         (RdbType.SET_INTSET, stored(b"junk"), "Intset integrity check failed."),
@@ -259,7 +261,7 @@ def one(code: int, data: bytes) -> bytes:
         (RdbType.STREAM_LISTPACKS, stream([], 1, 9, 0), "Stream length inconsistent with rax entries"),
         (
             RdbType.STREAM_LISTPACKS,
-            stream([stored(bytes(16)) + stored(listpack.encode([]))], 0, 9, 0),
+            stream([stored(bytes(16)) + stored(encode_listpack([]))], 0, 9, 0),
             "Empty listpack inside stream",
         ),
         (
@@ -277,9 +279,9 @@ def test_damage_in_redis_words(code: int, data: bytes, words: str) -> None:
     "data",
     [
         bytes((RdbType.LIST,)) + b"\x01k\x00",
-        bytes((RdbType.SET_LISTPACK,)) + b"\x01k" + stored(listpack.encode([])),
+        bytes((RdbType.SET_LISTPACK,)) + b"\x01k" + stored(encode_listpack([])),
         bytes((RdbType.HASH_ZIPLIST,)) + b"\x01k" + stored(ziplist([])),
-        bytes((RdbType.LIST_QUICKLIST_2,)) + b"\x01k\x01\x02" + stored(listpack.encode([])),
+        bytes((RdbType.LIST_QUICKLIST_2,)) + b"\x01k\x01\x02" + stored(encode_listpack([])),
     ],
 )
 def test_empty_collections_are_skipped_while_loading(data: bytes) -> None:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 from typing import Any
 
 import pytest
 
+from cluster.native import script_calls
 from cluster.scripting import engine as engine_module
 from cluster.scripting.conversion import ScriptFailure
 from cluster.scripting.engine import CompileError, Failed, FailedOddly, LuaEngine, Outcome, Reply
 from cluster.settings import Settings
 from tests.support import c_modules
+
+PLAIN = SimpleNamespace(IS_COMPILED=False)
 
 
 class FakeHost:
@@ -72,14 +75,14 @@ def compiled() -> ModuleType:
 
 
 @pytest.fixture(params=["in Python", "in C"])
-def kernel(request: pytest.FixtureRequest) -> ModuleType | None:
-    """The module that runs redis.call: none in the plain build, script_calls.c in the compiled one."""
-    return request.getfixturevalue("compiled") if request.param == "in C" else None
+def kernel(request: pytest.FixtureRequest) -> object:
+    """The kernel: only that of the compiled build runs redis.call."""
+    return request.getfixturevalue("compiled") if request.param == "in C" else PLAIN
 
 
 @pytest.fixture
-def host(kernel: ModuleType | None, monkeypatch: pytest.MonkeyPatch) -> FakeHost:
-    monkeypatch.setattr(engine_module, "KERNEL", kernel)
+def host(kernel: object, monkeypatch: pytest.MonkeyPatch) -> FakeHost:
+    monkeypatch.setattr(script_calls, "kernel", kernel)
     return FakeHost()
 
 
@@ -393,8 +396,8 @@ def test_calls_in_c_do_the_same_as_in_python(
     compiled: ModuleType, monkeypatch: pytest.MonkeyPatch, function: str
 ) -> None:
     seen = []
-    for kernel in (None, compiled):
-        monkeypatch.setattr(engine_module, "KERNEL", kernel)
+    for kernel in (PLAIN, compiled):
+        monkeypatch.setattr(script_calls, "kernel", kernel)
         host = FakeHost()
         lua = LuaEngine(host, settings=Settings())
         outcomes = [run(lua, f"return {{redis.{function}({arguments})}}") for arguments in ARGUMENTS]
@@ -407,7 +410,7 @@ def test_calls_in_c_do_the_same_as_in_python(
 
 
 def test_simple_calls_run_in_c(compiled: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(engine_module, "KERNEL", compiled)
+    monkeypatch.setattr(script_calls, "kernel", compiled)
     host = FakeHost()
     lua = LuaEngine(host, settings=Settings())
     monkeypatch.setattr(LuaEngine, "_perform", None)

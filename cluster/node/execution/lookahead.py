@@ -11,7 +11,6 @@ from typing import Final
 from cluster.keyspace.hashes import HashValue
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
-from cluster.native.kernel import IS_COMPILED
 from cluster.native.members import MEMBER_TABLE
 from cluster.native.table import Table
 
@@ -22,7 +21,7 @@ FEW: Final = 4
 def look_ahead(requests: list[list[bytes]], first: int, table: Table) -> int:
     """Load the memory for the next requests. Return the index of the request before which to call it again."""
     following: int = table.look_ahead(requests, first)
-    if IS_COMPILED and following - first >= FEW:
+    if following - first >= FEW:
         words, last = requests[first], requests[following - 1]
         if len(words) > 2 and len(last) > 2 and words[1] is last[1]:  # All of them change or read one collection.
             value = table.peek(words[1])

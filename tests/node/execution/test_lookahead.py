@@ -22,7 +22,6 @@ def test_the_place_of_the_members(
     fill: list[str], request_: list[bytes], place: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked: list[tuple[int, int]] = []
-    monkeypatch.setattr(lookahead, "IS_COMPILED", True)
     monkeypatch.setattr(MemberTable, "look_ahead", lambda self, requests, first, place: asked.append((first, place)))
     with ServerHarness() as bench:
         words = [str(number) for number in range(4000)]
