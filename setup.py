@@ -163,6 +163,8 @@ def compiled_modules() -> list[Extension]:
             raise
         install_plain(f"mypyc refused the source: {failure}")
         return []
+    for extension in extensions:  # A fused multiplication and addition would round geo results differently.
+        extension.extra_compile_args = [*extension.extra_compile_args, "-ffp-contract=off"]
     return [*extensions, KERNEL]
 
 

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Final, NamedTuple
-
-import attrs
+from typing import Final
 
 from cluster import errors
 from cluster.commands.sorted_set_ranges import store_result
@@ -24,16 +21,16 @@ from cluster.sessions.session import Session
 _UNITS_M: Final = {b"m": 1.0, b"km": 1000.0, b"ft": 0.3048, b"mi": 1609.34}
 _ADD_OPTIONS: Final = frozenset({b"NX", b"XX", b"CH"})
 _INT64_MIN: Final = -(1 << 63)
+_TWO_TO_63: Final = 2.0**63
 
 
-class Point(NamedTuple):
+class Point:
     """A member that a search found."""
 
-    distance_m: float
-    member: bytes
-    score: float
-    longitude: float
-    latitude: float
+    def __init__(self, member: bytes, score: float, distance_m: float) -> None:
+        self.member = member
+        self.score = score
+        self.distance_m = distance_m
 
 
 # Arguments and replies ------------------------------------------------------------------------------------------
@@ -74,7 +71,7 @@ def _parse_polygon(words: list[bytes]) -> Shape:
     count = parse_int32(words[0], b"ERR invalid number of vertices")
     if count < 3 or 2 * count >= len(words):
         raise CommandError(b"ERR GEOSEARCH BYPOLYGON must have at least 3 vertices")
-    return geohash.polygon(tuple(_parse_place(words[index], words[index + 1]) for index in range(1, 2 * count, 2)))
+    return geohash.polygon([_parse_place(words[index], words[index + 1]) for index in range(1, 2 * count, 2)])
 
 
 def _place_of_member(client: Session, value: SortedSet, member: bytes) -> tuple[float, float]:
@@ -90,13 +87,13 @@ def _distance_text(distance: float) -> bytes:
     A number that does not fit into 64 bits becomes the smallest integer, as with llrint in C.
     """
     scaled = distance * 10_000
-    digits = round(scaled) if abs(scaled) < 1 << 63 else _INT64_MIN
-    whole, fraction = divmod(abs(digits), 10_000)
-    return b"%b%d.%04d" % (b"-" if digits < 0 else b"", whole, fraction)
+    digits = round(scaled) if abs(scaled) < _TWO_TO_63 else _INT64_MIN
+    return b"%b%d.%04d" % (b"-" if digits < 0 else b"", abs(digits) // 10_000, abs(digits) % 10_000)
 
 
-def _place_reply(client: Session, longitude: float, latitude: float) -> bytes:
-    """Encode longitude and latitude without trailing zeros."""
+def _place_reply(client: Session, score: float) -> bytes:
+    """Encode the longitude and latitude of a score without trailing zeros."""
+    longitude, latitude = geohash.place_of(score)
     if client.server.settings.dialect.has_short_coordinates:
         return array([client.encoder.double(longitude), client.encoder.double(latitude)])
     texts = [(b"%.17f" % number).rstrip(b"0").rstrip(b".") for number in (longitude, latitude)]
@@ -111,11 +108,12 @@ def _place_reply(client: Session, longitude: float, latitude: float) -> bytes:
 
 @command("geoadd")
 def geoadd(client: Session, argv: list[bytes]) -> bytes | None:
+    options: list[bytes] = []
     start = 2
-    while start < len(argv) and argv[start].upper() in _ADD_OPTIONS:
+    while start < len(argv) and (option := argv[start].upper()) in _ADD_OPTIONS:
+        options.append(option)
         start += 1
-    options = {word.upper() for word in argv[2:start]}
-    if (len(argv) - start) % 3 or {b"NX", b"XX"} <= options:
+    if (len(argv) - start) % 3 or (b"NX" in options and b"XX" in options):
         raise CommandError(errors.SYNTAX)
     request = [b"zadd", *argv[1:start]]
     for place in range(start, len(argv), 3):
@@ -143,7 +141,7 @@ def geohash_command(client: Session, argv: list[bytes]) -> bytes:
 def geopos(client: Session, argv: list[bytes]) -> bytes:
     null = client.encoder.null_array
     scores = _scores(client, argv)
-    return array([null if score is None else _place_reply(client, *geohash.place_of(score)) for score in scores])
+    return array([null if score is None else _place_reply(client, score) for score in scores])
 
 
 @command("geodist")
@@ -154,90 +152,102 @@ def geodist(client: Session, argv: list[bytes]) -> bytes:
     first, second = _scores(client, argv[:4])
     if first is None or second is None:
         return client.encoder.null
-    distance_m = geohash.distance_m(*geohash.place_of(first), *geohash.place_of(second))
+    one, other = geohash.place_of(first), geohash.place_of(second)
+    distance_m = geohash.distance_m(one[0], one[1], other[0], other[1])
     return bulk(_distance_text(distance_m / unit_m))
 
 
 # Searching ------------------------------------------------------------------------------------------------------
 
 
-@attrs.define
 class Search:
     """The arguments of a search. They are filled in while the options are parsed."""
 
-    client: Session
-    value: SortedSet
-    is_geosearch: bool = False
-    store_key: bytes | None = None
-    may_store: bool = False
-    """True if the command accepts STORE and STOREDIST."""
-    stores_distance: bool = False
-    with_distance: bool = False
-    with_hash: bool = False
-    with_place: bool = False
-    descending: bool | None = None
-    count: int = 0
-    is_any: bool = False
-    place: tuple[float, float] = (0.0, 0.0)
-    has_member: bool = False
-    has_place: bool = False
-    circle: tuple[float, float] | None = None
-    box: tuple[float, float, float] | None = None
-    polygon: Shape | None = None
+    def __init__(self, client: Session, key: bytes, *, is_geosearch: bool = False, may_store: bool = False) -> None:
+        """Look the key up. ``may_store``: the command accepts STORE and STOREDIST, each with a key."""
+        self.client = client
+        self.source = client.db.sorted_set_to_read(key)
+        self.is_geosearch = is_geosearch
+        self.may_store = may_store
+        self.store_key: bytes | None = None
+        self.stores_distance = False
+        self.with_distance = False
+        self.with_hash = False
+        self.with_place = False
+        self.descending: bool | None = None
+        self.count = 0
+        self.is_any = False
+        self.place = (0.0, 0.0)
+        self.has_member = False
+        self.has_place = False
+        self.circle: tuple[float, float] | None = None
+        self.box: tuple[float, float, float] | None = None
+        self.polygon: Shape | None = None
 
-    def parse_options(self, words: list[bytes]) -> None:
-        """Parse all options that follow the positional arguments. Raises CommandError."""
-        rest = words
-        while rest:
-            rest = rest[self._parse_option(rest) :]
+    def parse_options(self, argv: list[bytes], index: int) -> None:
+        """Parse the options from ``index`` on. Raises CommandError."""
+        while index < len(argv):
+            name = argv[index].upper()
+            index += 1
+            if not self._parse_flag(name):
+                index += self._parse_option(name, argv, index)
 
-    def _parse_option(self, words: list[bytes]) -> int:
-        """Parse one option and return how many words it has."""
-        name = words[0].upper()
-        flag = _FLAGS.get(name)
-        if flag is not None:
-            attribute, setting = flag
-            setattr(self, attribute, setting)
-            return 1
-        available = len(words) - 1
-        if name == b"COUNT" and available >= 1:
-            self.count = parse_integer(words[1])
+    def _parse_flag(self, name: bytes) -> bool:
+        """Parse an option without arguments; return False for another word."""
+        if name in (b"ASC", b"DESC"):
+            self.descending = name == b"DESC"
+        elif name == b"WITHDIST":
+            self.with_distance = True
+        elif name == b"WITHHASH":
+            self.with_hash = True
+        elif name == b"WITHCOORD":
+            self.with_place = True
+        elif name == b"ANY":
+            self.is_any = True
+        else:
+            return False
+        return True
+
+    def _parse_option(self, name: bytes, argv: list[bytes], index: int) -> int:
+        """Parse an option whose arguments begin at ``index``, and return how many it has."""
+        if name == b"COUNT" and index < len(argv):
+            self.count = parse_integer(argv[index])
             if self.count <= 0:
                 raise CommandError(b"ERR COUNT must be > 0")
-            return 2
-        if name in (b"STORE", b"STOREDIST") and available >= 1 and self.may_store:
-            self.store_key = words[1]
+            return 1
+        if name in (b"STORE", b"STOREDIST") and index < len(argv) and self.may_store:
+            self.store_key = argv[index]
             self.stores_distance = name == b"STOREDIST"
-            return 2
+            return 1
         if not self.is_geosearch:
             raise CommandError(errors.SYNTAX)
-        return self._parse_shape(name, words, available)
+        return self._parse_shape(name, argv[index:])
 
-    def _parse_shape(self, name: bytes, words: list[bytes], available: int) -> int:
-        """Parse an option that only GEOSEARCH and GEOSEARCHSTORE have."""
+    def _parse_shape(self, name: bytes, words: list[bytes]) -> int:
+        """Do the same for an option that only GEOSEARCH and GEOSEARCHSTORE have."""
         if name == b"STOREDIST" and self.store_key is not None:
             self.stores_distance = True
-            return 1
-        if name == b"BYPOLYGON" and available >= 2 and self._may_be_polygon():
-            self.polygon = _parse_polygon(words[1:])
-            return 2 + 2 * len(self.polygon.vertices)
+            return 0
+        if name == b"BYPOLYGON" and len(words) >= 2 and self._may_be_polygon():
+            self.polygon = _parse_polygon(words)
+            return 1 + 2 * len(self.polygon.vertices)
         if self.polygon is not None:
             raise CommandError(errors.SYNTAX)
-        if name == b"FROMMEMBER" and available >= 1 and not self.has_place:
-            if self.value.exists():
-                self.place = _place_of_member(self.client, self.value, words[1])
+        if name == b"FROMMEMBER" and words and not self.has_place:
+            if self.source.exists():
+                self.place = _place_of_member(self.client, self.source, words[0])
             self.has_member = True
-            return 2
-        if name == b"FROMLONLAT" and available >= 2 and not self.has_member:
-            self.place = _parse_place(words[1], words[2])
+            return 1
+        if name == b"FROMLONLAT" and len(words) >= 2 and not self.has_member:
+            self.place = _parse_place(words[0], words[1])
             self.has_place = True
+            return 2
+        if name == b"BYRADIUS" and len(words) >= 2 and self.box is None:
+            self.circle = _parse_radius(words[0], words[1])
+            return 2
+        if name == b"BYBOX" and len(words) >= 3 and self.circle is None:
+            self.box = _parse_box(words[0], words[1], words[2])
             return 3
-        if name == b"BYRADIUS" and available >= 2 and self.box is None:
-            self.circle = _parse_radius(words[1], words[2])
-            return 3
-        if name == b"BYBOX" and available >= 3 and self.circle is None:
-            self.box = _parse_box(words[1], words[2], words[3])
-            return 4
         raise CommandError(errors.SYNTAX)
 
     def _may_be_polygon(self) -> bool:
@@ -262,16 +272,17 @@ class Search:
         """Return the area to search."""
         if self.polygon is not None:
             return self.polygon
+        longitude, latitude = self.place
         if self.box is not None:
             width, height, unit_m = self.box
-            return Shape(*self.place, unit_m, None, width, height)
+            return Shape(longitude, latitude, unit_m, None, width, height)
         assert self.circle is not None
         radius, unit_m = self.circle
-        return Shape(*self.place, unit_m, radius)
+        return Shape(longitude, latitude, unit_m, radius)
 
-    def find(self, value: SortedSet) -> list[Point]:
+    def find(self, shape: Shape) -> list[Point]:
         """Return the matching members in the requested order."""
-        found = _points(value, self.shape(), self.count if self.is_any else 0)
+        found = _points(self.source, shape, self.count if self.is_any else 0)
         descending = self.descending
         if descending is None and self.count and not self.is_any:
             descending = False  # COUNT without ANY returns the nearest members.
@@ -281,72 +292,64 @@ class Search:
         return [found[position] for position in first_of(distances, self.count or len(found))]
 
 
-_FLAGS: Final[dict[bytes, tuple[str, bool]]] = {
-    b"WITHDIST": ("with_distance", True),
-    b"WITHHASH": ("with_hash", True),
-    b"WITHCOORD": ("with_place", True),
-    b"ANY": ("is_any", True),
-    b"ASC": ("descending", False),
-    b"DESC": ("descending", True),
-}
-
-
-def _points(value: SortedSet, shape: Shape, limit: int) -> list[Point]:
+def _points(source: SortedSet, shape: Shape, limit: int) -> list[Point]:
     """Return the members inside the area, one geohash square after the other; at most ``limit`` unless it is 0."""
     found: list[Point] = []
-    for square in geohash.squares_to_search(shape):
-        low, high = map(float, geohash.score_bounds(square))
-        start, stop = value.below_score(low, False), value.below_score(high, False)
-        for member, score in zip(*value.window(start, stop), strict=True):
+    for low, high in geohash.scores_to_search(shape):
+        members, scores = source.window(source.below_score(low, False), source.below_score(high, False))
+        for index, score in enumerate(scores):
             longitude, latitude = geohash.place_of(score)
             distance_m = shape.distance_m(longitude, latitude)
             if distance_m is not None:
-                found.append(Point(distance_m, member, score, longitude, latitude))
+                found.append(Point(members[index], score, distance_m))
                 if len(found) == limit:
                     return found
     return found
 
 
-def _reply(client: Session, search: Search, points: list[Point], unit_m: float) -> bytes:
+def _reply(search: Search, points: list[Point], unit_m: float) -> bytes:
     if not (search.with_distance or search.with_hash or search.with_place):
-        return bulk_array([point.member for point in points]) if points else EMPTY_ARRAY
-    return array([array(list(_details(client, search, point, unit_m))) for point in points])
+        return bulk_array([point.member for point in points])
+    return array([_details(search, point, unit_m) for point in points])
 
 
-def _details(client: Session, search: Search, point: Point, unit_m: float) -> Iterable[bytes]:
-    yield bulk(point.member)
+def _details(search: Search, point: Point, unit_m: float) -> bytes:
+    parts = [bulk(point.member)]
     if search.with_distance:
-        yield bulk(_distance_text(point.distance_m / unit_m))
+        parts.append(bulk(_distance_text(point.distance_m / unit_m)))
     if search.with_hash:
-        yield integer(_to_int64(point.score))
+        parts.append(integer(_to_int64(point.score)))
     if search.with_place:
-        yield _place_reply(client, point.longitude, point.latitude)
+        parts.append(_place_reply(search.client, point.score))
+    return array(parts)
 
 
 def _to_int64(score: float) -> int:
     """Convert a double to an integer as x86-64 does."""
-    return int(score) if -(1 << 63) <= score < 1 << 63 else _INT64_MIN
+    return int(score) if -_TWO_TO_63 <= score < _TWO_TO_63 else _INT64_MIN
 
 
-def _run(client: Session, search: Search, name: bytes) -> bytes:
-    search.check(name)
-    if not search.value.exists():
+def _run(search: Search, argv: list[bytes], first_option: int) -> bytes:
+    search.parse_options(argv, first_option)
+    search.check(argv[0])
+    if not search.source.exists():
         if search.store_key is None:
             return EMPTY_ARRAY
-        return _store(client, search, search.store_key, {}, 0)
+        return _store(search, search.store_key, {}, 0)
     shape = search.shape()
-    points = search.find(search.value)
+    points = search.find(shape)
     if search.store_key is None:
-        return _reply(client, search, points, shape.unit_m)
+        return _reply(search, points, shape.unit_m)
     if search.stores_distance:
         scores = {point.member: point.distance_m / shape.unit_m for point in points}
     else:
         scores = {point.member: point.score for point in points}
-    return _store(client, search, search.store_key, scores, len(points))
+    return _store(search, search.store_key, scores, len(points))
 
 
-def _store(client: Session, search: Search, key: bytes, scores: dict[bytes, float], changes: int) -> bytes:
+def _store(search: Search, key: bytes, scores: dict[bytes, float], changes: int) -> bytes:
     """Store the result. Only Valkey knows polygons, so replicas get the result of such a search."""
+    client = search.client
     if search.polygon is not None:
         client.server.replication.note_command_for(Family.VALKEY, client)
     if search.polygon is not None and client.db.keyspace.collects_effects:
@@ -357,21 +360,18 @@ def _store(client: Session, search: Search, key: bytes, scores: dict[bytes, floa
 
 
 def _radius(client: Session, argv: list[bytes], *, may_store: bool) -> bytes:
-    search = Search(client, client.db.sorted_set_to_read(argv[1]), may_store=may_store)
+    search = Search(client, argv[1], may_store=may_store)
     search.place = _parse_place(argv[2], argv[3])
     search.circle = _parse_radius(argv[4], argv[5])
-    search.parse_options(argv[6:])
-    return _run(client, search, argv[0])
+    return _run(search, argv, 6)
 
 
 def _radius_by_member(client: Session, argv: list[bytes], *, may_store: bool) -> bytes:
-    value = client.db.sorted_set_to_read(argv[1])
-    search = Search(client, value, may_store=may_store)
-    if value.exists():
-        search.place = _place_of_member(client, value, argv[2])
+    search = Search(client, argv[1], may_store=may_store)
+    if search.source.exists():
+        search.place = _place_of_member(client, search.source, argv[2])
         search.circle = _parse_radius(argv[3], argv[4])
-    search.parse_options(argv[5:])
-    return _run(client, search, argv[0])
+    return _run(search, argv, 5)
 
 
 def _georadius_keys(argv: list[bytes]) -> list[int]:
@@ -408,14 +408,12 @@ def georadiusbymember_ro(client: Session, argv: list[bytes]) -> bytes:
 
 @command("geosearch")
 def geosearch(client: Session, argv: list[bytes]) -> bytes:
-    search = Search(client, client.db.sorted_set_to_read(argv[1]), is_geosearch=True)
-    search.parse_options(argv[2:])
-    return _run(client, search, argv[0])
+    search = Search(client, argv[1], is_geosearch=True)
+    return _run(search, argv, 2)
 
 
 @command("geosearchstore")
 def geosearchstore(client: Session, argv: list[bytes]) -> bytes:
-    source = client.db.sorted_set_to_read(argv[2])
-    search = Search(client, source, is_geosearch=True, store_key=argv[1])
-    search.parse_options(argv[3:])
-    return _run(client, search, argv[0])
+    search = Search(client, argv[2], is_geosearch=True)
+    search.store_key = argv[1]
+    return _run(search, argv, 3)

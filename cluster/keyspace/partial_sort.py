@@ -22,11 +22,10 @@ def first_of(keys: Sequence[float], wanted: int, *, all_is_partial: bool = False
 
     If all keys are wanted, equal ones keep their order. With ``all_is_partial`` they are sorted as in a partial sort.
     """
-    pairs = [(key, position) for position, key in enumerate(keys)]
     if (wanted >= len(keys) and not all_is_partial) or len(set(keys)) == len(keys):
-        pairs.sort()
-    else:
-        _sort(pairs, wanted)
+        return sorted(range(len(keys)), key=keys.__getitem__)[:wanted]
+    pairs = [(key, position) for position, key in enumerate(keys)]
+    _sort(pairs, wanted)
     return [position for _key, position in pairs[:wanted]]
 
 

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.keyspace import geohash
-from cluster.keyspace.geohash import LATITUDE_MAX, Hash, Shape
+from cluster.keyspace.geohash import LATITUDE_MAX, Shape
 
 longitudes = st.floats(-180, 180)
 latitudes = st.floats(-LATITUDE_MAX, LATITUDE_MAX)
@@ -33,41 +33,30 @@ def test_a_place_is_where_it_was_up_to_its_square(longitude: float, latitude: fl
     assert abs(found[0] - longitude) <= 360 / (1 << 26) and abs(found[1] - latitude) <= 2 * LATITUDE_MAX / (1 << 26)
 
 
-@given(score=st.one_of(st.integers(0, (1 << 53) - 1), st.integers(0, 1 << 20).map(lambda low: (1 << 52) - 1 - low)))
-def test_the_short_way_to_a_place_is_exact(score: int) -> None:
-    assert geohash.place_of(float(score)) == geohash._place_of_no_place(float(score))
-
-
-@given(even=st.integers(0, (1 << 32) - 1), odd=st.integers(0, (1 << 32) - 1))
-def test_interleaving(even: int, odd: int) -> None:
-    bits = geohash._interleave(even, odd)
+@given(bits=st.integers(0, (1 << 64) - 1))
+def test_interleaving(bits: int) -> None:
     text = f"{bits:064b}"
-    assert (int(text[1::2], 2), int(text[::2], 2)) == (even, odd) == geohash._deinterleave(bits)
+    column, row = geohash._gather(bits >> 1), geohash._gather(bits)
+    assert (column, row) == (int(text[::2], 2), int(text[1::2], 2))
+    assert geohash._interleave(column % (1 << 28), row % (1 << 28)) == bits % (1 << 56)
 
 
-@given(longitude=st.floats(-179, 179), latitude=st.floats(-84, 84), step=st.integers(1, 26))
-def test_a_square_holds_its_places_and_its_scores(longitude: float, latitude: float, step: int) -> None:
-    square = geohash.encode(longitude, latitude, step)
-    area = geohash.area_of(square)
+@given(degrees=st.floats(-179, 179), step=st.integers(1, 26))
+def test_a_column_holds_its_places(degrees: float, step: int) -> None:
+    column = geohash._index(degrees, 180.0, step)
     slack = 1e-12  # Closer to a side than this, rounding decides.
-    assert area.west - slack <= longitude <= area.east + slack
-    assert area.south - slack <= latitude <= area.north + slack
-    low, high = geohash.score_bounds(square)
+    assert geohash._side(column, 180.0, step) - slack <= degrees <= geohash._side(column + 1, 180.0, step) + slack
+
+
+@given(longitude=st.floats(-179, 179), latitude=st.floats(-84, 84), radius_m=st.floats(0, 1e7))
+def test_the_first_square_holds_the_centre(longitude: float, latitude: float, radius_m: float) -> None:
+    low, high = geohash.scores_to_search(Shape(longitude, latitude, 1.0, radius_m))[0]
     assert low <= geohash.score_of(longitude, latitude) < high
 
 
-@given(
-    longitude=longitudes, latitude=latitudes, step=st.integers(1, 26), east=st.integers(-1, 1), north=st.integers(-1, 1)
-)
-def test_a_step_there_and_back(longitude: float, latitude: float, step: int, east: int, north: int) -> None:
-    square = geohash.encode(min(longitude, 179.99), min(latitude, 85.0), step)
-    moved = geohash._moved(square, east, north)
-    assert geohash._moved(moved, -east, -north) == square
-    if (east, north) != (0, 0):
-        assert moved != square
-    here, there = geohash.area_of(square), geohash.area_of(moved)
-    if east and 0 < abs(there.west - here.west) < 180:
-        assert math.isclose(there.west if east > 0 else there.east, here.east if east > 0 else here.west, abs_tol=1e-9)
+def test_the_ends_of_the_map_meet() -> None:
+    assert [geohash._moved(0, direction, 3) for direction in (-1, 0, 1)] == [7, 0, 1]
+    assert [geohash._moved(7, direction, 3) for direction in (-1, 0, 1)] == [6, 7, 0]
 
 
 @pytest.mark.parametrize(
@@ -96,8 +85,8 @@ shapes = st.builds(
 
 @given(shape=shapes)
 def test_any_shape_can_be_searched(shape: Shape) -> None:
-    squares = geohash.squares_to_search(shape)
-    assert 1 <= len(squares) <= 9 and all(isinstance(square, Hash) for square in squares)
+    squares = geohash.scores_to_search(shape)
+    assert 1 <= len(squares) <= 9 and all(low < high for low, high in squares)
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -111,7 +100,7 @@ def test_a_search_finds_what_looking_at_all_does(seed: int) -> None:
         shape = Shape(*centre, 1.0, None, reach_m, 10 ** rng.uniform(2, 5.5))
     spread = max(shape.radius or 0, shape.width, shape.height) / 80_000
     places = [(centre[0] + rng.uniform(-spread, spread), centre[1] + rng.uniform(-spread, spread)) for _ in range(1000)]
-    bounds = [geohash.score_bounds(square) for square in geohash.squares_to_search(shape)]
+    bounds = geohash.scores_to_search(shape)
     for place in places:
         score = geohash.score_of(*place)
         if shape.distance_m(*geohash.place_of(score)) is not None:
