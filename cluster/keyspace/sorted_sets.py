@@ -68,11 +68,6 @@ class SortedSetValue:
         """Convert a compact set to the other encoding."""
         self.is_compact = False
 
-    @property
-    def ranking(self) -> RankedTable:
-        """The members in their order."""
-        return self.scores
-
     def __len__(self) -> int:
         return len(self.scores)
 

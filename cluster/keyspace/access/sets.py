@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Iterable
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, final
 
@@ -54,6 +55,10 @@ class Set(Collection):
             members: list[bytes] = self.db.table.entries(self.key, _KIND, 0, -1)
             return members
         return [] if self._value is None else list(self._value)
+
+    def iterate(self) -> Iterable[bytes]:
+        """Return the same as :meth:`members` for a caller that may stop early."""
+        return self.members() if self._value is None else self._value
 
     def slice(self, start: int, stop: int) -> list[bytes]:
         """Return a part of :meth:`members`, without listing the members behind it."""
