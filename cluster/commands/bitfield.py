@@ -11,7 +11,7 @@ from cluster.keyspace.bits import read_field, wrap64, write_field
 from cluster.keyspace.strings import content_of, parse_int64, string_length
 from cluster.resp.encode import array, integer
 from cluster.sessions.arguments import parse_integer
-from cluster.sessions.registry import Flag, Positions, command
+from cluster.sessions.registry import Positions, command
 from cluster.sessions.session import Session
 
 _BAD_TYPE: Final = b"ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is."
@@ -136,7 +136,7 @@ def _bitfield_keys(argv: list[bytes]) -> Positions:
     return [(1, ["RO", "access"])]
 
 
-@command("bitfield", Flag.GROWS_MUCH, find_keys=_bitfield_keys)
+@command("bitfield", find_keys=_bitfield_keys)
 def bitfield(client: Session, argv: list[bytes]) -> bytes:
     operations = _parse_operations(client, argv)
     size = 0

@@ -13,7 +13,7 @@ from cluster.keyspace import bits as bit_strings
 from cluster.keyspace.strings import content_of, string_length
 from cluster.resp.encode import MINUS_ONE, ONE, ZERO, integer
 from cluster.sessions.arguments import parse_integer
-from cluster.sessions.registry import Flag, command
+from cluster.sessions.registry import command
 from cluster.sessions.session import Session
 
 _BAD_OFFSET: Final = b"ERR bit offset is not an integer or out of range"
@@ -28,7 +28,7 @@ def parse_offset(client: Session, text: bytes, unit: int = 1) -> int:
     return offset
 
 
-@command("setbit", Flag.GROWS_MUCH)
+@command("setbit")
 def setbit(client: Session, argv: list[bytes]) -> bytes:
     """Handle SETBIT key offset 0|1: return the old bit. An unchanged bit is not replicated."""
     offset = parse_offset(client, argv[2])

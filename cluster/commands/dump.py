@@ -24,7 +24,7 @@ from cluster.persistence.dump_payload import restore as restore_value
 from cluster.resp.encode import OK, bulk
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.blocking import may_block
-from cluster.sessions.registry import Flag, command
+from cluster.sessions.registry import command
 from cluster.sessions.session import Session
 
 
@@ -43,7 +43,7 @@ def restore(client: Session, argv: list[bytes]) -> bytes:
     return _restore(client, argv)
 
 
-@command("restore-asking", Flag.GROWS_MUCH)
+@command("restore-asking")
 def restore_asking(client: Session, argv: list[bytes]) -> bytes:
     """Handle RESTORE-ASKING, the RESTORE that MIGRATE sends to a node that imports the slot."""
     partial, client.partial_value = client.partial_value, None

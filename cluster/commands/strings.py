@@ -25,7 +25,7 @@ from cluster.keyspace.strings import (
 from cluster.native.table import PlainText
 from cluster.resp.encode import EMPTY_BULK, OK, ONE, ZERO, array, bulk, integer
 from cluster.sessions.arguments import INT32_MAX, expire_time_ms, parse_bounded, parse_integer
-from cluster.sessions.registry import Flag, Positions, command
+from cluster.sessions.registry import Positions, command
 from cluster.sessions.session import Session
 
 _BIG_BYTES: Final = 64 * 1024
@@ -440,7 +440,7 @@ def append(client: Session, argv: list[bytes]) -> bytes:
     return integer(size)
 
 
-@command("setrange", Flag.GROWS_MUCH)
+@command("setrange")
 def setrange(client: Session, argv: list[bytes]) -> bytes:
     db, key, patch = client.db, argv[1], argv[3]
     offset = parse_integer(argv[2])

@@ -51,10 +51,10 @@ def exec_(client: Session, argv: list[bytes]) -> bytes:
     transaction = client.transaction
     if transaction is None:
         raise CommandError(b"ERR EXEC without MULTI")
-    broken_watch = client.watch_broken or any(
-        database.is_expired(key) and not expired for (database, key), expired in client.watching.items()
-    )
-    if transaction.broken or broken_watch:
+    for each in client.watching:
+        if not each.was_expired and each.database.is_expired(each.key):
+            client.watch_broken = True
+    if transaction.broken or client.watch_broken:
         discard_transaction(client)
         if transaction.broken:
             raise CommandError(errors.EXECABORT)
@@ -64,7 +64,7 @@ def exec_(client: Session, argv: list[bytes]) -> bytes:
     server = client.server
     client.in_exec = True
     client.executing, client.transaction = transaction, None
-    replies = []
+    replies: list[bytes] = []
     try:
         for row, queued in transaction.queue:
             # The user's rules may have changed since the command was queued, and the queue itself may change them.

@@ -148,3 +148,19 @@ RESP3: Final = _OF_REDIS_7_0[3]
 def encoders_of(dialect: Dialect) -> dict[int, Encoder]:
     """Return the encoders by protocol version. The dialects differ in the format of doubles."""
     return _WITH_SHORT_DOUBLES if dialect.has_short_doubles else _OF_REDIS_7_0
+
+
+def framed_bytes(length: int) -> int:
+    """Return the size of a bulk string that has ``length`` bytes."""
+    size, rest = length + 6, length
+    while rest >= 10:
+        size, rest = size + 1, rest // 10
+    return size
+
+
+def request_bytes(argv: list[bytes]) -> int:
+    """Return the size of a request as an array of bulk strings."""
+    size = framed_bytes(len(argv)) - len(argv) - 2
+    for word in argv:
+        size += framed_bytes(len(word))
+    return size

@@ -70,28 +70,22 @@ def _for_routing(row: Command, argv: list[bytes]) -> list[int] | None:
     special = row.declaration.find_routing_keys
     if special is not None:
         return special(argv)
-    specs = row.record[8]
-    if specs and specs[-1]["find_keys"]["type"] == "keynum":
-        return _counted_keys(specs, argv)
-    return None
+    return _counted_keys(row, argv) if row.key_count_at else None
 
 
-def _counted_keys(specs: list[dict[str, Any]], argv: list[bytes]) -> list[int]:
+def _counted_keys(row: Command, argv: list[bytes]) -> list[int]:
     """Find the keys of ``[destination] numkeys key [key …]``; none if there are fewer than ``numkeys``.
 
     ``numkeys`` is parsed as by C's atoi.
     """
-    spec = specs[-1]
-    begin = spec["begin_search"]["spec"]["index"]
-    find = spec["find_keys"]["spec"]
-    first = begin + find["firstkey"]
-    count = atoi(argv[begin + find["keynumidx"]]) if begin + find["keynumidx"] < len(argv) else 0
-    step = find["keystep"]
-    if count < 1 or first + (count - 1) * step >= len(argv):
+    first = row.key_count_at + 1
+    count = atoi(argv[first - 1]) if first <= len(argv) else 0
+    if count < 1 or first + (count - 1) * row.key_step >= len(argv):
         return []
-    keys = list(range(first, first + count * step, step))
-    # As in the specs the destination comes first, because handlers use the slot of the first key for it.
-    return keys if len(specs) == 1 else [specs[0]["begin_search"]["spec"]["index"], *keys]
+    positions = [row.first_key] if row.first_key else []  # As in the specs, the destination comes first.
+    for number in range(count):
+        positions.append(first + number * row.key_step)
+    return positions
 
 
 def key_positions_or_none(row: Command, argv: list[bytes]) -> Positions:

@@ -74,8 +74,6 @@ class Flag:
     """Allowed for RESP2 clients that have subscriptions."""
     REPORTS_MEMORY: Final = 1 << 27
     """Reports the used memory. Therefore the buffers are counted for maxmemory before it."""
-    GROWS_MUCH: Final = 1 << 28
-    """A short request can add much data. Therefore maxmemory is checked after it."""
 
 
 _HANDLER_MODULES: Final = (
@@ -202,6 +200,7 @@ class Command:
         "is_quick",
         "is_shard_pubsub",
         "is_write",
+        "key_count_at",
         "key_step",
         "last_key",
         "latencies",
@@ -254,6 +253,11 @@ class Command:
         self.single_key: bool = first == 1 and last == 1 and len(specs) == 1 and not movable
         self.has_key_range: bool = first > 0 and not movable
         """True if ``first_key``, ``last_key`` and ``key_step`` tell all keys."""
+        is_counted = bool(specs) and specs[-1]["find_keys"]["type"] == "keynum"
+        self.key_count_at: int = specs[-1]["begin_search"]["spec"]["index"] if is_counted else 0
+        """The position of ``numkeys``, which the keys follow; 0 if the command has none."""
+        if is_counted:
+            self.key_step = specs[-1]["find_keys"]["spec"]["keystep"]
         is_admin = "admin" in flags or self.name == b"migrate"
         self.is_plain: bool = self.has_keys and not (is_admin or self.runs_script or self.is_shard_pubsub)
         """True if the command uses nothing but its keys. Earlier writes need not be propagated before it runs."""

@@ -56,10 +56,24 @@ class Transaction:
 
     def queued_bytes(self) -> int:
         """Return the memory of the queued commands. With ``maxmemory-clients``, the node asks after each command."""
-        for _row, argv in self.queue[self._counted :]:
-            self._counted_bytes += sum(map(len, argv)) + _POINTER_BYTES * len(argv)
+        for index in range(self._counted, len(self.queue)):
+            for word in self.queue[index][1]:
+                self._counted_bytes += len(word) + _POINTER_BYTES
         self._counted = len(self.queue)
         return self._counted_bytes
+
+
+class Watch:
+    """A key that a client watches."""
+
+    __slots__ = ("client", "database", "key", "was_expired")
+
+    def __init__(self, client: Session, database: Database, key: bytes) -> None:
+        self.client = client
+        self.database = database
+        self.key = key
+        self.was_expired = database.is_expired(key)
+        """True while the key is stored, but had expired before WATCH."""
 
 
 CLIENT_UNBLOCK_KINDS: Final = frozenset({"wait", "list", "zset", "stream"})
@@ -198,8 +212,7 @@ class Session:
         self.transaction: Transaction | None = None
         self.executing: Transaction | None = None
         """The transaction that EXEC is running. CLIENT LIST and ACL LOG show it as still open."""
-        self.watching: dict[tuple[Database, bytes], bool] = {}
-        """Watched keys: (database, key, whether the key was already expired at WATCH)."""
+        self.watching: list[Watch] = []
         self.watched_bytes = 0
         """The length of all watched keys together."""
         self.watch_broken = False

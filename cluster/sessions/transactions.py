@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster.keyspace.database import Database
-from cluster.sessions.session import Session
+from cluster.sessions.session import Session, Watch
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -19,45 +19,58 @@ class WatchTable:
 
     def __init__(self, server: Server) -> None:
         self._keyspace = server.keyspace
-        self._watchers: dict[tuple[int, bytes], list[Session]] = {}
-
-    @property
-    def key_count(self) -> int:
+        self._watches: dict[int, dict[bytes, list[Watch]]] = {}
+        """The watches by the index of their database, and by key."""
+        self.key_count = 0
         """The number of watched keys."""
-        return len(self._watchers)
+        self._observer = self.key_changed
 
     def add(self, client: Session, database: Database, key: bytes) -> None:
         """Watch a key: ``client.watch_broken`` is set when it changes."""
-        if (database, key) in client.watching:
-            return
-        client.watching[database, key] = database.is_expired(key)
+        by_key = self._watches.get(database.index)
+        if by_key is None:
+            by_key = self._watches[database.index] = {}
+        watches = by_key.get(key)
+        if watches is None:
+            watches = by_key[key] = []
+            self.key_count += 1
+            if self.key_count == 1:
+                self._keyspace.observe(self._observer)
+        for watch in watches:
+            if watch.client is client:
+                return
+        watch = Watch(client, database, key)
+        watches.append(watch)
+        client.watching.append(watch)
         client.watched_bytes += len(key)
-        self._watchers.setdefault((database.index, key), []).append(client)
-        self._keyspace.observe(self.key_changed)
 
     def remove_all(self, client: Session) -> None:
         """Remove all watches of ``client``."""
-        for database, key in client.watching:
-            watchers = self._watchers[database.index, key]
-            watchers.remove(client)
-            if not watchers:
-                del self._watchers[database.index, key]
-        client.watching.clear()
+        for watch in client.watching:
+            by_key = self._watches[watch.database.index]
+            if len(by_key[watch.key]) > 1:
+                by_key[watch.key].remove(watch)
+            else:
+                del by_key[watch.key]
+                self.key_count -= 1
+        client.watching = []
         client.watched_bytes = 0
-        client.watch_broken = False
-        if not self._watchers:
-            self._keyspace.unobserve(self.key_changed)
+        if not self.key_count:
+            self._watches.clear()
+            self._keyspace.unobserve(self._observer)
 
     def key_changed(self, database: Database, key: bytes) -> None:
         """Set ``watch_broken`` for the clients that watch a changed key (touchWatchedKey).
 
         This is the observer of the keyspace. The deletion of a key that was already expired at WATCH is not a change.
         """
-        for client in self._watchers.get((database.index, key), ()):
-            if client.watching.get((database, key)) and key not in database.table:
-                client.watching[database, key] = False
-                continue
-            client.watch_broken = True
+        by_key = self._watches.get(database.index)
+        if by_key is not None and key in by_key:
+            for watch in by_key[key]:
+                if watch.was_expired and key not in database.table:
+                    watch.was_expired = False
+                else:
+                    watch.client.watch_broken = True
 
     def database_emptied(self, database: Database, successor: Database | None = None) -> None:
         """Break the watches on keys that are about to be removed or replaced (touchAllWatchedKeysInDb).
@@ -65,20 +78,17 @@ class WatchTable:
         FLUSHALL and FLUSHDB remove all keys. SWAPDB replaces them by those of ``successor``. An expired key counts as
         missing.
         """
-        for (index, key), clients in self._watchers.items():
-            if index != database.index:
-                continue
+        for key, watches in self._watches.get(database.index, {}).items():
             goes = key in database.table
             comes = successor is not None and key in successor.table
             comes_expired = comes and successor is not None and successor.is_expired(key)
-            for client in clients if goes or comes else ():
-                was_expired = client.watching.get((database, key), False)
-                if was_expired and not comes:
-                    client.watching[database, key] = False
-                elif not was_expired and not goes and comes_expired:
-                    client.watching[database, key] = True
-                elif not (was_expired and comes_expired):
-                    client.watch_broken = True
+            for watch in watches if goes or comes else []:
+                if watch.was_expired and not comes:
+                    watch.was_expired = False
+                elif not watch.was_expired and not goes and comes_expired:
+                    watch.was_expired = True
+                elif not (watch.was_expired and comes_expired):
+                    watch.client.watch_broken = True
 
 
 def discard_transaction(client: Session) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import socket
 from typing import TYPE_CHECKING
 
-from cluster.node.memory.client_eviction import usage_of
+from cluster.node.memory.client_eviction import ClientUsage
 from cluster.sessions.channels import Kind
 from cluster.settings import decode_text
 
@@ -58,7 +58,7 @@ def describe(client: Client, now_ms: int) -> str:
     """Return a client's line, without the line end."""
     redirect_id = -1 if client.tracking is None else client.tracking.redirect_id
     transaction = client.transaction or client.executing
-    usage = usage_of(client)
+    usage = ClientUsage(client)
     idle_ms = now_ms - client.last_active_ms
     free_bytes = max(_QUERY_BUFFER_BYTES, client.large_value_bytes) if idle_ms <= _BUFFER_KEPT_MS else 0
     settings = client.server.settings

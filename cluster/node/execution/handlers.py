@@ -18,7 +18,7 @@ from cluster.dialects.wording import reworded
 from cluster.errors import CommandError
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.native.members import ABANDONED
-from cluster.resp.encode import error
+from cluster.resp.encode import error, request_bytes
 from cluster.sessions.registry import Command, Flag
 from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, Session
 
@@ -32,8 +32,6 @@ _ABANDONED: Final = ABANDONED
 """Each write looks at both, which is faster than asking RECLAIMER."""
 _SERIES_WORDS_MAX: Final = 16
 """A request with more words is timed by itself, because it may be slow."""
-_FRAMING_BYTES_MAX: Final = 16
-"""The most that RESP adds to one argument."""
 
 
 class Handlers:
@@ -162,17 +160,12 @@ class Handlers:
     def _note_sizes(self, session: Session, row: Command, argv: list[bytes], reply_bytes: int) -> None:
         """Record a command in COMMANDLOG if its request or its reply is large."""
         server = self._server
-        most_bytes = _FRAMING_BYTES_MAX
-        for word in argv:
-            most_bytes += len(word) + _FRAMING_BYTES_MAX
-        if max(most_bytes, reply_bytes) < server.fast_path.large_bytes or row.flags & Flag.SKIP_SLOWLOG:
+        size = request_bytes(argv)
+        if max(size, reply_bytes) < server.fast_path.large_bytes or row.flags & Flag.SKIP_SLOWLOG:
             return
-        request_bytes = len(b"*%d\r\n" % len(argv)) + sum(
-            [len(b"$%d\r\n" % len(word)) + len(word) + 2 for word in argv]
-        )
         shown = session.redacted or argv
-        if request_bytes >= server.settings.commandlog_request_larger_than >= 0 and not session.is_script:
-            server.large_requests.add(session, shown, request_bytes)
+        if size >= server.settings.commandlog_request_larger_than >= 0 and not session.is_script:
+            server.large_requests.add(session, shown, size)
         if reply_bytes >= server.settings.commandlog_reply_larger_than >= 0:
             server.large_replies.add(session, shown, reply_bytes)
 

@@ -1,7 +1,7 @@
 """Client eviction (``maxmemory-clients``): disconnects the largest clients while all clients together use too much.
 
-Role        :class:`ClientUsage` is the memory of one client, ``tot-mem`` in CLIENT LIST. While there is a limit, every
-            request goes through the checks, where the client's usage is updated. It is also updated when input stays
+Role        :class:`ClientUsage` is the memory of one client, ``tot-mem`` in CLIENT LIST. While there is a limit, the
+            checks update the client's usage before each request. It is also updated when input stays
             unfinished or output unsent, and once a second. Clients are evicted before keys.
 Invariants  ``_total`` is the sum of ``_noted``, which has all normal and Pub/Sub clients. Clients with CLIENT NO-EVICT
             count, but are not evicted. The connections to the master and to replicas neither count nor are evicted.
@@ -13,11 +13,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-import attrs
-
 from cluster.errors import CommandError
 from cluster.housekeeping import attempt
 from cluster.node.memory.meter import CLIENT_BYTES, names_bytes
+from cluster.resp.encode import framed_bytes, request_bytes
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
@@ -31,19 +30,30 @@ _BIG_ARGUMENT_BYTES: Final = 32 * 1024
 """From this size on, Redis turns the query buffer itself into the argument. It is empty then (PROTO_MBULK_BIG_ARG)."""
 
 
-@attrs.frozen
 class ClientUsage:
     """The memory of one client by purpose."""
 
-    input: int
-    arguments: int
-    transaction: int
-    ready: int
-    """Replies of the current pass of the event loop."""
-    unsent: int
-    stream: int
-    """Bytes of the replication stream that a replica has not received. All replicas share one buffer for them."""
-    other: int
+    def __init__(self, client: Client) -> None:
+        parser, request, blocked = client.parser, client.request, client.blocked
+        self.input: int = parser.buffered_bytes
+        self.arguments: int = parser.argument_bytes
+        # Redis's query buffer has the running request. It does not have a blocked one, but the requests behind that.
+        if blocked is not None:
+            first = 1 if blocked.kind == "postponed" else 0
+            self.input += sum(map(_buffered_bytes, list(client.queued)[first:]))
+        elif request is not None:
+            self.input += _buffered_bytes(request)
+        if request is not None:
+            self.arguments += _total_length(request)
+        transaction = client.transaction or client.executing
+        self.transaction = 0 if transaction is None else transaction.queued_bytes()
+        self.ready = _total_length(client.out)
+        """Replies of the current pass of the event loop."""
+        self.unsent = client.unsent_bytes
+        self.stream = 0 if client.replica is None else client.server.replication.feed.stream_bytes_for(client.replica)
+        """Bytes of the replication stream that a replica has not received. All replicas share one buffer for them."""
+        # A partly received big value counts in full, because Redis allocates the memory for it at once.
+        self.other: int = parser.missing_bulk_bytes + names_bytes(client)
 
     @property
     def total(self) -> int:
@@ -52,32 +62,20 @@ class ClientUsage:
         return CLIENT_BYTES + small + self.transaction + self.unsent + self.stream + self.other
 
 
-def usage_of(client: Client) -> ClientUsage:
-    """Compute the memory of a client."""
-    transaction = client.transaction or client.executing
-    request = client.request or []
-    # Redis's query buffer has the running request. It does not have a blocked one, but the requests behind that.
-    unread = [request] if client.blocked is None else list(client.queued)
-    if client.blocked is not None and client.blocked.kind == "postponed":
-        unread = unread[1:]
-    return ClientUsage(
-        input=client.parser.buffered_bytes + sum(map(_encoded_size, unread)),
-        arguments=sum(map(len, request)) + client.parser.argument_bytes,
-        transaction=0 if transaction is None else transaction.queued_bytes(),
-        ready=sum(map(len, client.out)),
-        unsent=client.unsent_bytes,
-        stream=client.server.replication.feed.stream_bytes_for(client.replica) if client.replica is not None else 0,
-        # A partly received big value counts in full, because Redis allocates the memory for it at once.
-        other=client.parser.missing_bulk_bytes + names_bytes(client),
-    )
+def _total_length(pieces: list[bytes]) -> int:
+    size = 0
+    for piece in pieces:
+        size += len(piece)
+    return size
 
 
-def _encoded_size(request: list[bytes]) -> int:
+def _buffered_bytes(request: list[bytes]) -> int:
     """Return the size of a request as an array of bulk strings, without big arguments."""
-    if not request:
-        return 0
-    small = [word for word in request if len(word) < _BIG_ARGUMENT_BYTES]
-    return len(b"*%d\r\n" % len(request)) + sum(len(b"$%d\r\n" % len(word)) + len(word) + 2 for word in small)
+    size = request_bytes(request)
+    for word in request:
+        if len(word) >= _BIG_ARGUMENT_BYTES:
+            size -= framed_bytes(len(word))
+    return size
 
 
 class ClientLimit:
@@ -110,9 +108,11 @@ class ClientLimit:
     def note(self, client: Client) -> None:
         """Update a client's usage. If the sum exceeds the limit, have clients evicted before the loop sleeps."""
         if self.limit_bytes and client.replica is None and not client.is_master_link and not client.closed:
-            size = usage_of(client).total
-            self._total += size - self._noted.get(client, 0)
-            self._noted[client] = size
+            size = ClientUsage(client).total
+            growth = size - self._noted.get(client, 0)
+            if growth:
+                self._total += growth
+                self._noted[client] = size
             if self._total > self.limit_bytes:
                 self._server.reactor.request_flush()
 
@@ -152,7 +152,7 @@ class ClientLimit:
         if not self.limit_bytes or self._total <= self.limit_bytes:
             return
         server = self._server
-        candidates = sorted((client for client in self._noted if not client.no_evict), key=self._noted.__getitem__)
+        candidates = sorted([client for client in self._noted if not client.no_evict], key=self._noted.__getitem__)
         while self._total > self.limit_bytes and candidates:
             client = candidates.pop()
             server.log.notice(f"Evicting client: {server.sessions.describe(client)}")

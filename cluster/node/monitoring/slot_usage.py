@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from cluster.replication.unit_encoding import encode_select
+from cluster.resp.encode import request_bytes
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command
 from cluster.slots.hashing import key_slot
@@ -47,28 +48,24 @@ class SlotUsage:
         if stream_bytes and replication.feed.selected_database != database:  # SELECT belongs to no slot.
             stream_bytes -= len(encode_select(replication.feed.selected_database))
         self.bytes_out[slot] += stream_bytes * len(replication.feed.replicas)
-        request_bytes = sum(_encoded_bytes(words) for _row, words in requests)
+        input_bytes = sum(request_bytes(words) for _row, words in requests)
         blocked = client.blocked
         if blocked is not None and blocked.uncounted is not None:
-            blocked.on_reply = partial(self._count, slot, blocked.uncounted[1], request_bytes)
+            blocked.on_reply = partial(self._count, slot, blocked.uncounted[1], input_bytes)
         else:
-            self._count(slot, row.nanoseconds - row_ns, request_bytes, None if client.is_master_link else reply)
+            self._count(slot, row.nanoseconds - row_ns, input_bytes, None if client.is_master_link else reply)
         return reply
 
-    def _count(self, slot: int, elapsed_ns: int, request_bytes: int, reply: bytes | None) -> None:
+    def _count(self, slot: int, elapsed_ns: int, input_bytes: int, reply: bytes | None) -> None:
         self.microseconds[slot] += elapsed_ns // 1000
-        self.bytes_in[slot] += request_bytes
+        self.bytes_in[slot] += input_bytes
         self.bytes_out[slot] += len(reply or b"")
 
     def note_message(self, channel: bytes, payload: bytes, receivers: int) -> None:
         """Count a message of a shard channel for each of its subscribers."""
-        self.bytes_out[key_slot(channel)] += receivers * _encoded_bytes([b"smessage", channel, payload])
+        self.bytes_out[key_slot(channel)] += receivers * request_bytes([b"smessage", channel, payload])
 
     def reset(self, slots: Iterable[int] | None = None) -> None:
         """Set the counters of these slots to zero; None: of all."""
         for slot in list(self.bytes_out) if slots is None or not self.bytes_out else slots:
             del self.microseconds[slot], self.bytes_in[slot], self.bytes_out[slot]
-
-
-def _encoded_bytes(argv: list[bytes]) -> int:
-    return len(b"*%d\r\n" % len(argv)) + sum(len(b"$%d\r\n\r\n" % len(word)) + len(word) for word in argv)

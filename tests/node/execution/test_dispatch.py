@@ -276,3 +276,31 @@ def test_a_command_that_replies_none_inside_exec_keeps_the_others_in_place(clien
     client.pipeline(("MULTI",), ("GET", "missing"), ("SET", "big", "x" * 100_000), ("GET", "big"))
     answer = client.ask("EXEC")
     assert answer.startswith(b"*3\r\n$-1\r\n+OK\r\n$100000\r\nxxx") and answer.endswith(b"xxx\r\n")
+
+
+def test_a_pipeline_propagates_its_writes_in_order(bench: ServerHarness) -> None:
+    """Writes wait in a batch. Transactions, rewritten commands and served clients must not overtake them."""
+    server, units = bench.server, []
+    waiter, client = bench.connect(), bench.connect()
+    waiter.ask("BLPOP", "list", 0)
+    server.passes.export_writes = lambda effects: units.extend(argv[:2] for _index, argv in effects)
+    server.fast_path.refresh()
+    client.pipeline(
+        ("SET", "a", 1), ("MULTI",), ("INCR", "b"), ("EXEC",), ("SET", "c", 1), ("SET", "d", 1, "EX", 100),
+        ("RPUSH", "list", "x"), ("DEL", "a"),
+    )  # fmt: skip
+    assert b" ".join(map(b":".join, units)) == b"SET:a INCR:b SET:c SET:d RPUSH:list LPOP:list DEL:a"
+
+
+def test_a_key_expires_behind_a_slow_command_of_the_same_pipeline(client: BenchClient, still_time: StillTime) -> None:
+    handlers = client.session.server.handlers
+    row = client.session.server.commands.by_name[b"keys"]
+
+    def take_a_second(session: object, argv: list[bytes]) -> bytes:
+        still_time.pass_ms(1000)
+        return b"+OK\r\n"
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(row, "handler", take_a_second)
+        patch.setattr(handlers, "_clock_ns", still_time.monotonic_ns)
+        assert client.pipeline(("SET", "k", "v", "PX", 500), ("KEYS", "*"), ("GET", "k")).endswith(b"$-1\r\n")
