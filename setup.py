@@ -43,7 +43,7 @@ COMPILED = {
         "cluster/durability/commits.py",
         "cluster/durability/held.py",
         "cluster/node/durable/held_output.py",
-        "cluster/node/fast_path.py",
+        "cluster/node/conditions.py",
         "cluster/node/passes.py",
         "cluster/node/server.py",
         "cluster/node/tls/stream.py",

@@ -105,7 +105,7 @@ def publish(client: Session, argv: list[bytes]) -> bytes:
 @command("spublish", Flag.MAY_REPLICATE, channels=ChannelArguments(end=2))
 def spublish(client: Session, argv: list[bytes]) -> bytes:
     receivers = client.server.channels.publish_to_shard(argv[1], argv[2])
-    if client.server.fast_path.counts_slot_usage:
+    if client.server.conditions.counts_slot_usage:
         client.server.slot_usage.note_message(argv[1], argv[2], receivers)
     _pass_on(client, argv, is_sharded=True)
     return integer(receivers)

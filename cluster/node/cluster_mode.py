@@ -97,13 +97,13 @@ class ClusterAdapter(ReplicationFacts):
             self._server.moves.role_changes(is_master=False)
         self._server.blocking.redirect(at_once=True)  # Otherwise clients that wait for a key get an error.
         self._server.replication.follow(host, port)
-        self._server.fast_path.refresh()
+        self._server.conditions.refresh()
 
     def stop_replication(self) -> None:
         self._server.replication.become_master()
         if self._server.moves is not None:
             self._server.moves.role_changes(is_master=True)
-        self._server.fast_path.refresh()
+        self._server.conditions.refresh()
 
     def pause_clients(self, until_ms: int) -> None:
         self._server.pauses.pause_for_failover(until_ms)

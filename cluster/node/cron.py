@@ -72,7 +72,7 @@ class Cron:
             (1000, self._trim),
             (1000, server.client_limit.note_all),
             (1000, lambda: server.migrate_connections.close_idle(clock.monotonic_ms())),
-            (1000, server.fast_path.refresh),
+            (1000, server.conditions.refresh),
             (_ORPHANS_MS, collect_orphans),
         ]
         self._due_ms = [0] * len(self._jobs)

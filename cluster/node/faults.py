@@ -3,7 +3,7 @@
 Role        Refuses connections to chosen peers, refuses clients, and delays requests. Gives the cluster engine facts
             that it would otherwise detect after a node timeout. :meth:`Faults.heal` ends all faults.
             Also moves the clock, and keeps the record of commands. These two go on after ``heal``.
-Invariants  While there are faults or a record, ``is_active`` is set and the fast path is closed. On the Unix socket,
+Invariants  While there are faults or a record, ``is_active`` is set and all checks are made. On the Unix socket,
             DEBUG and the client named hashslot-control are never refused or delayed, so that a test can end faults.
 """
 
@@ -74,7 +74,7 @@ class Faults:
         else:
             self._begin(name, arguments)
             self._has_faults = True
-            self._server.fast_path.refresh()
+            self._server.conditions.refresh()
 
     def _begin(self, name: bytes, arguments: list[str]) -> None:
         match name:
@@ -224,7 +224,7 @@ class Faults:
             with contextlib.suppress(OSError):
                 self._record.close()
             self._record = None
-        self._server.fast_path.refresh()
+        self._server.conditions.refresh()
 
     def record(self, client: Client, argv: list[bytes]) -> None:
         """Add a request of an application to the record, if there is one. The checks may still refuse the request."""
@@ -253,7 +253,7 @@ class Faults:
             server.saving.end_loading()
         self._shorten_waits((LATE_REPLY,), _CENTURY_MS)
         server.faults = Faults(server, self._record)
-        server.fast_path.refresh()
+        server.conditions.refresh()
 
 
 def _is_local(client: Client) -> bool:

@@ -21,10 +21,10 @@ from cluster.node.clients.reactor import Reactor
 from cluster.node.clients.sessions import Sessions
 from cluster.node.clients.timers import Timers
 from cluster.node.clients.user_changes import UserChanges
+from cluster.node.conditions import Conditions
 from cluster.node.execution.dispatch import Dispatcher
 from cluster.node.execution.handlers import Handlers
 from cluster.node.execution.scripts import Scripting
-from cluster.node.fast_path import FastPath
 from cluster.node.faults import Faults
 from cluster.node.memory.client_eviction import ClientLimit
 from cluster.node.memory.eviction import MemoryLimit
@@ -188,5 +188,5 @@ class Server:
         self.watchdog = Watchdog(self)
 
         self.passes = Passes(self)
-        self.fast_path = FastPath(self)
-        self.fast_path.refresh()
+        self.conditions = Conditions(self)
+        self.conditions.refresh()

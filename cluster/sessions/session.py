@@ -363,7 +363,12 @@ class Session:
 
     def takes_reply_in_pieces(self) -> bool:
         """Return whether a handler may add its reply to ``out`` itself: no other code needs the reply."""
-        return not self.in_exec and self.reply_mode == b"on" and self.replica is None and self.server.fast_path.is_open
+        return (
+            not self.in_exec
+            and self.reply_mode == b"on"
+            and self.replica is None
+            and self.server.conditions.is_ordinary
+        )
 
 
 class ExchangeListener(Protocol):

@@ -4,8 +4,8 @@ Role        In the default mode the table remembers which keys a tracking client
             client gets one invalidation message. In broadcasting mode clients name prefixes instead. They get all
             changes below their prefixes, once per turn of the event loop. The table observes the keyspace while a
             client tracks or a key is remembered.
-Invariants  A client with a :class:`Tracking` record is in ``clients``. It does not use the fast path, because the table
-            must know whose command is running. A client gets the invalidations of its own command after the reply.
+Invariants  A client with a :class:`Tracking` record is in ``clients``. A client gets the invalidations of its own
+            command after the reply.
             Entries of clients that disconnected or stopped tracking stay until their key changes.
 Source      Redis 7.0.15, tracking.c, ``call`` and ``processCommand`` in server.c.
 """

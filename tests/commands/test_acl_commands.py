@@ -106,7 +106,7 @@ def test_setuser_is_all_or_nothing(admin: BenchClient) -> None:
 
 def test_passwords_are_not_shown(bench: ServerHarness, admin: BenchClient) -> None:
     bench.server.settings.slowlog_log_slower_than = 0
-    bench.server.fast_path.refresh()
+    bench.server.conditions.refresh()
     admin.ask("ACL", "SETUSER", "bob", ">secret")
     assert b"secret" not in admin.ask("SLOWLOG", "GET")
     assert b"(redacted)" in admin.ask("SLOWLOG", "GET")

@@ -96,7 +96,7 @@ def test_a_read_only_script_runs_on_a_replica_and_another_does_not(bench: Server
     client.ask(b"SET", b"k", b"v")
     client.ask(b"FUNCTION", b"LOAD", LIBRARY)
     bench.server.replication.state.master_host = "127.0.0.1"
-    bench.server.fast_path.refresh()
+    bench.server.conditions.refresh()
     if not bench.server.replication.state.is_replica:
         pytest.fail("the bench is no replica")
 

@@ -276,7 +276,7 @@ def test_a_command_in_a_pipeline_is_as_slow_as_it_is_itself(
     now_ns = 0
     monkeypatch.setattr(handlers, "time", SimpleNamespace(perf_counter_ns=lambda: now_ns))
     with ServerHarness(slowlog_log_slower_than=threshold_us) as bench:
-        assert not bench.server.fast_path.times_each_call
+        assert not bench.server.conditions.times_each_call
         row = bench.server.commands.find(b"set")
         assert row is not None and row.handler is not None
         handler = row.handler

@@ -45,12 +45,12 @@ def test_a_healed_server_is_as_fast_as_before(bench: ServerHarness, client: Benc
     assert client.ask(b"DEBUG", b"FAULT", b"REFUSE-WRITES") == b"+OK\r\n"
     assert client.ask(b"SET", b"k", b"v") == b"-" + READONLY + b"\r\n"
     assert client.ask(b"GET", b"k") == b"$-1\r\n"
-    assert not server.fast_path.is_open
+    assert not server.conditions.is_ordinary
 
     assert client.ask(b"DEBUG", b"FAULT", b"HEAL") == b"+OK\r\n"
     assert client.ask(b"SET", b"k", b"v") == b"+OK\r\n"
     assert not server.faults.is_active
-    assert server.fast_path.is_open
+    assert server.conditions.is_ordinary
 
 
 def test_a_server_that_pretends_to_load_still_takes_orders(client: BenchClient) -> None:
@@ -67,6 +67,6 @@ def test_a_full_disk_ends_only_the_record(
     monkeypatch.chdir(tmp_path)
     (tmp_path / FILE_NAME).symlink_to("/dev/full")
     assert client.ask(b"DEBUG", b"FAULT", b"RECORD", b"1") == b"+OK\r\n"
-    assert not bench.server.fast_path.is_open
+    assert not bench.server.conditions.is_ordinary
     assert client.ask(b"SET", b"k", b"v") == b"+OK\r\n"
-    assert bench.server.fast_path.is_open
+    assert bench.server.conditions.is_ordinary

@@ -17,6 +17,7 @@ from cluster.slots.routing import (
     RoutingPolicy,
     Serve,
     build_fast_map,
+    build_replica_map,
     preferred_endpoint,
     refusal_text,
     route,
@@ -325,5 +326,6 @@ def test_the_fast_map_promises_nothing_that_route_would_not(
         return
     slot = key_slot(keys[0])
     table.write_bitmaps()
-    if build_fast_map(table)[slot]:
+    reads_copy = flags["is_readonly_session"] and not flags["is_write"]
+    if build_fast_map(table)[slot] or (reads_copy and build_replica_map(table)[slot]):
         assert outcome is Serve.HERE

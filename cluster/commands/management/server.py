@@ -48,7 +48,7 @@ def config_set(client: Session, argv: list[bytes]) -> bytes:
     pairs = list(zip(argv[2::2], argv[3::2], strict=True))
     loading = server.saving.progress is not None  # True also while the old data set is served.
     server.config.set(pairs, is_local_client=client.is_local(), loading=loading)
-    server.fast_path.refresh()
+    server.conditions.refresh()
     if server.durable is not None:
         server.durable.config_was_set(client, argv)
     return OK

@@ -33,13 +33,13 @@ class MonitorFeed:
         """Put a client into MONITOR mode."""
         client.is_monitor = True
         self._clients[client.id] = client
-        self._server.fast_path.refresh()
+        self._server.conditions.refresh()
 
     def remove(self, client: Session) -> None:
         """End a client's MONITOR mode, if it is on: the client left, or sent RESET."""
         if self._clients.pop(client.id, None) is not None:
             client.is_monitor = False
-            self._server.fast_path.refresh()
+            self._server.conditions.refresh()
 
     def feed(self, client: Session, argv: list[bytes]) -> None:
         """Send a request that has just run to all clients in MONITOR mode."""

@@ -46,7 +46,7 @@ class ClientPauses:
             self._writes_until_ms = until_ms
         else:
             self._all_until_ms = self._writes_until_ms = until_ms
-        self._server.fast_path.refresh()
+        self._server.conditions.refresh()
         self._server.timers.call_at(until_ms, self.retry_postponed)
 
     def end(self) -> None:
@@ -69,7 +69,7 @@ class ClientPauses:
     def pause_until_exit(self) -> None:
         """Pause all requests for good, because the data has been saved for the last time."""
         self._before_shutdown = self._until_exit = True
-        self._server.fast_path.refresh()
+        self._server.conditions.refresh()
 
     def holds(self, *, may_replicate: bool) -> bool:
         """Return whether a request must wait. ``may_replicate`` is True if it could send something to replicas."""
@@ -106,7 +106,7 @@ class ClientPauses:
     def hold_slots(self, slots: set[int]) -> set[int]:
         """Let writes to these slots wait. Return the object to pass to :meth:`release_slots`."""
         self._held_slots.append(slots)
-        self._server.fast_path.refresh()
+        self._server.conditions.refresh()
         return slots
 
     def release_slots(self, slots: set[int]) -> None:
@@ -134,7 +134,7 @@ class ClientPauses:
         if is_relaxed:
             self.retry_postponed()
         elif paused or closed:
-            self._server.fast_path.refresh()
+            self._server.conditions.refresh()
 
     def holds_keyless(self, row: Command) -> bool:
         """Return whether a command is a write without keys that can change the paused slots or the functions.
@@ -146,7 +146,7 @@ class ClientPauses:
     def retry_postponed(self) -> None:
         """Let the postponed requests pass the checks again, because the reason for their wait may have ended."""
         server = self._server
-        server.fast_path.refresh()
+        server.conditions.refresh()
         for client in list(server.sessions.by_id.values()):
             if client.blocked is not None and client.blocked.kind == "postponed":
                 attempt(server.report_exception, server.sessions.unblock, client, None)

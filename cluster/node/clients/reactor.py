@@ -411,7 +411,7 @@ class Reactor:
         sent_total = writes = 0
         statistics = self._server.statistics
         has_replicas = bool(self._server.replication.feed.replicas)
-        unlimited_bytes = self._server.fast_path.unlimited_output_bytes
+        unlimited_bytes = self._server.conditions.unlimited_output_bytes
         # Repeat until nothing is left: closing a client may add output for other clients.
         durable = self._server.durable
         may_release = durable is not None
@@ -520,7 +520,7 @@ class Reactor:
         out = client.out
         data = out[0] if len(out) == 1 else b"".join(out)
         out.clear()
-        if size > self._server.fast_path.unlimited_output_bytes and self._refuse_output(client, size):
+        if size > self._server.conditions.unlimited_output_bytes and self._refuse_output(client, size):
             return
         encryption = client.encryption
         assert encryption is not None

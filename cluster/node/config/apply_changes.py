@@ -107,7 +107,7 @@ class SettingsListeners:
         on_change("slowlog-max-len", self._slow_log_length)
         on_change("commandlog-large-request-max-len", self._slow_log_length)
         on_change("commandlog-large-reply-max-len", self._slow_log_length)
-        on_change("latency-tracking", server.fast_path.refresh)
+        on_change("latency-tracking", server.conditions.refresh)
         on_change("proto-max-bulk-len", self._bulk_length)
         on_change("appendonly", server.aof_adapter.appendonly_changed)
         on_change("aof-disable-auto-gc", server.aof.rewrites.remove_history)
@@ -225,7 +225,7 @@ class SettingsListeners:
     def _client_limit(self) -> None:
         server = self._server
         server.client_limit.settings_changed()
-        server.fast_path.refresh()
+        server.conditions.refresh()
         server.client_limit.enforce()
 
     def _bulk_length(self) -> None:
@@ -233,7 +233,7 @@ class SettingsListeners:
 
     def _good_replicas(self) -> None:
         self._server.replication.feed.refresh_good_replicas(clock.monotonic_ms())
-        self._server.fast_path.refresh()
+        self._server.conditions.refresh()
 
     def _cluster(self) -> None:
         server = self._server

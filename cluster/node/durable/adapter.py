@@ -282,7 +282,7 @@ class DurableMode:
         """Compute what the checks and the held replies read."""
         server, engine = self._server, self.engine
         self._refusal = engine.refusal(now_ms) if engine.is_wanted else b""
-        server.fast_path.refuses_data = bool(self._refusal)
+        server.conditions.refuses_data = bool(self._refusal)
         self.output.covers_all = engine.covers_all_clients()
         self.output.covers_messages = not self._refusal or bool(server.settings.notify_keyspace_events)
         if self._has_postponed and not (self._refusal and self._is_in_grace(now_ms)):

@@ -83,7 +83,7 @@ class HeldOutput:
         data = b"".join(client.out)
         client.out.clear()
         client.held_bytes += len(data) or 1
-        if client.held_bytes > self._server.fast_path.unlimited_output_bytes:
+        if client.held_bytes > self._server.conditions.unlimited_output_bytes:
             if self._server.sessions.exceeds_hard_limit(client, client.held_bytes):
                 self._server.reactor.drop_for_its_output(client)
         return client, data

@@ -2,7 +2,7 @@
 
 The order decides which error a client gets when several apply. Each check asks the part concerned (the ACL, routing,
 the disk, replication, the pauses) and words the refusal. A check that does not apply costs one test of a field: of the
-row, of the client, or of the server's conditions (cluster.node.fast_path).
+row, of the client, or of the server's conditions (cluster.node.conditions).
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ class CommandChecks:
     def admit(self, client: Client, row: Command, argv: list[bytes]) -> bool:
         """Return True if a request may run now, False if it must wait. Raises CommandError for a refused request."""
         server = self._server
-        conditions = server.fast_path
+        conditions = server.conditions
         transaction = client.transaction
         flags = self._flags_of(row, argv) if row.runs_script else row.flags
         if row.is_exec and transaction is not None:
@@ -120,7 +120,7 @@ class CommandChecks:
             raise self._rejected(row, server.settings.dialect.not_in_transaction.replace(b"{name}", row.name))
         if not client.user.is_unrestricted:
             self._check_permission(client, row, argv)
-        if not conditions.is_open and self._waits_for_move(client, row, argv):
+        if not conditions.is_ordinary and self._waits_for_move(client, row, argv):
             return self._postpone(client, argv)
         if server.cluster is not None and not client.is_master_link:
             if not self._slots.serves(client, row, argv, is_write):
@@ -135,7 +135,7 @@ class CommandChecks:
         if server.tracking.clients:
             server.tracking.send_pending()  # For evicted keys: before a reply with their new values.
             server.tracking.limit()
-        if not conditions.is_open or client.is_subscriber() or client.replica is not None:
+        if not conditions.is_ordinary or client.is_subscriber() or client.replica is not None:
             self._check_state(client, row, flags)
             if self._is_paused(client, row, argv, flags):
                 return self._postpone(client, argv)
@@ -244,7 +244,7 @@ class CommandChecks:
     def _may_use_data(self, client: Client, row: Command) -> bool:
         """Return False if a request must wait for the master of a durable shard. Raises CommandError."""
         mode = self._server.durable
-        if mode is not None and self._server.fast_path.refuses_data and not client.is_master_link:
+        if mode is not None and self._server.conditions.refuses_data and not client.is_master_link:
             if not row.has_keys and mode.is_outside_of_shards():
                 return True
             try:

@@ -60,7 +60,7 @@ class Dispatcher:
         client.last_active_ms = server.passes.now_ms
         client.received_bytes += len(data)
         parser = client.parser
-        if server.fast_path.limits_memory:
+        if server.conditions.limits_memory:
             earlier_bytes = parser.buffered_bytes + parser.argument_bytes if parser.pending else 0
             server.memory_limit.charge(earlier_bytes + len(data))
         if client.blocked is not None:
@@ -132,11 +132,6 @@ class Dispatcher:
         if client.out:
             self._server.reactor.schedule_write(client)
 
-    def fast_slots(self) -> bytes:
-        """Return a byte for each slot: 1 if every client may use the slot here without :func:`route`."""
-        self.slots.refresh()
-        return self.slots.served
-
     # One request --------------------------------------------------------------------------------------------
 
     def _process(self, client: Client, argv: list[bytes]) -> None:
@@ -151,7 +146,7 @@ class Dispatcher:
         if client.shows_data and not client.out and client.reply_mode == b"on":
             client.shows_data = False
         server.tracking.begin_command(client)
-        has_faults = server.fast_path.has_faults
+        has_faults = server.conditions.has_faults
         if has_faults:
             server.faults.record(client, argv)
         try:
@@ -200,9 +195,9 @@ class Dispatcher:
                 transaction.queue.append((row, argv))
             return QUEUED
         client.defers_messages = self.replies_first
-        if server.fast_path.counts_slot_usage:
+        if server.conditions.counts_slot_usage:
             return server.slot_usage.run(client, row, argv)
-        return self.run(client, row, argv, in_series=server.fast_path.is_open)
+        return self.run(client, row, argv, in_series=server.conditions.is_ordinary)
 
     def _encode_refusal(self, client: Client, refusal: CommandError) -> bytes:
         """Return the error of a refused request. The refusal breaks an open transaction; a refused EXEC ends it."""
@@ -238,7 +233,7 @@ class Dispatcher:
             keyspace.clock.notes_uses = False
         imports = client.is_import_source and self._depth == 0 and server.settings.import_mode
         if imports:
-            server.fast_path.obey_master(True)
+            server.conditions.obey_master(True)
         if row.concerns_node and client.out:
             server.reactor.schedule_write(client)  # type: ignore[arg-type]  # The command may send or drop all output.
         self._depth += 1
@@ -247,7 +242,7 @@ class Dispatcher:
         finally:
             self._depth -= 1
             if imports:
-                server.fast_path.obey_master(False)
+                server.conditions.obey_master(False)
             if hides_use:
                 keyspace.clock.notes_uses = keyspace.notes_uses
         if row.concerns_node or row.runs_script:

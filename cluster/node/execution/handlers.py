@@ -58,7 +58,7 @@ class Handlers:
         which the statistics leave out. A caller that passes ``in_series`` calls :meth:`end_series` before other work.
         """
         server = self._server
-        conditions = server.fast_path
+        conditions = server.conditions
         in_series = in_series and row.is_quick and len(argv) <= _SERIES_WORDS_MAX and not conditions.times_each_call
         if is_counted and not (in_series and row is self._series_row):
             self._read_clock()
@@ -109,7 +109,7 @@ class Handlers:
             self._series_calls = 0
             elapsed_ns = self._now_ns - began_ns
             self.count(row, elapsed_ns, calls)
-            if elapsed_ns // calls // 1000 >= self._server.fast_path.slow_us:
+            if elapsed_ns // calls // 1000 >= self._server.conditions.slow_us:
                 self._note_slow(session, row, argv, elapsed_ns // calls // 1000)
 
     def _record(self, session: Session, row: Command, argv: list[bytes], elapsed_ns: int) -> None:
@@ -124,16 +124,16 @@ class Handlers:
             self.count(row, elapsed_ns)
         # The handler may have replaced secret arguments.
         shown, session.redacted = session.redacted or argv, None
-        if elapsed_ns // 1000 >= server.fast_path.slow_us:
+        if elapsed_ns // 1000 >= server.conditions.slow_us:
             self._note_slow(session, row, shown, elapsed_ns // 1000)
-        if server.fast_path.has_monitors and not row.flags & (Flag.SKIP_MONITOR | Flag.ADMIN):
+        if server.conditions.has_monitors and not row.flags & (Flag.SKIP_MONITOR | Flag.ADMIN):
             server.monitors.feed(session, shown)  # After the handler: MONITOR shows EXEC after its commands.
 
     def count(self, row: Command, elapsed_ns: int, calls: int = 1) -> None:
         """Count calls and their total duration for INFO."""
         self.spent_ns += elapsed_ns
         row.calls += calls
-        row.note_durations(elapsed_ns, calls, self._server.fast_path.tracks_latency)
+        row.note_durations(elapsed_ns, calls, self._server.conditions.tracks_latency)
         self._server.statistics.commands += calls
 
     def refuse(self, row: Command, refusal: CommandError) -> bytes:
@@ -161,7 +161,7 @@ class Handlers:
         """Record a command in COMMANDLOG if its request or its reply is large."""
         server = self._server
         size = request_bytes(argv)
-        if max(size, reply_bytes) < server.fast_path.large_bytes or row.flags & Flag.SKIP_SLOWLOG:
+        if max(size, reply_bytes) < server.conditions.large_bytes or row.flags & Flag.SKIP_SLOWLOG:
             return
         shown = session.redacted or argv
         if size >= server.settings.commandlog_request_larger_than >= 0 and not session.is_script:

@@ -189,7 +189,8 @@ class ScriptCalls:
         if not keys or run.caller.is_master_link:
             return
         slot = key_slot(keys[0])
-        if not server.dispatcher.fast_slots()[slot] or not _are_in_slot(keys, slot):
+        server.dispatcher.slots.refresh()  # The cluster bus is served while a script is busy.
+        if not server.dispatcher.slots.served[slot] or not _are_in_slot(keys, slot):
             self._route(cluster, run, session, row, argv, keys)
         # An undeclared key may be one that MIGRATE has sent, and would delete after this write.
         if row.is_write and server.pauses.holds_slots and server.pauses.holds_write_to({slot}):

@@ -233,8 +233,8 @@ class Scripting:
             self.is_running = False
             if self.is_busy:
                 self.is_busy = False
-                server.fast_path.refresh()
-        if server.fast_path.counts_slot_usage and not run.allows_cross_slot:
+                server.conditions.refresh()
+        if server.conditions.counts_slot_usage and not run.allows_cross_slot:
             server.slot_usage.slot_of_script = run.slot
         if run.is_killed and server.exit_requested.is_set():
             server.keyspace.effects.clear()  # After SHUTDOWN NOSAVE, nothing more is propagated.
@@ -341,7 +341,7 @@ class Scripting:
                 f"{run.name.decode('latin-1')}."
             )
             self.is_busy = True
-            self._server.fast_path.refresh()
+            self._server.conditions.refresh()
         return 1 if run.is_killed or self._pump(run) else None
 
     def _pump(self, run: ScriptRun) -> bool:

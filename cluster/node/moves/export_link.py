@@ -104,7 +104,7 @@ class ExportLinks:
         passes = self._server.passes
         if self.wants_effects != (passes.export_writes is not None):
             passes.export_writes = self._writes.feed if self.wants_effects else None
-            self._server.fast_path.refresh()
+            self._server.conditions.refresh()
 
     def _begin_snapshot(self) -> None:
         """Fork for at most one link, so that clients are served between two forks."""

@@ -71,19 +71,19 @@ class ImportStream:
         server.keyspace.now_ms = clock.unix_ms()
         self._session.user = self._client.user
         first_offset = server.replication.state.master_repl_offset + 1
-        server.fast_path.obey_master(True)
+        server.conditions.obey_master(True)
         try:
             return self._run_until(time.perf_counter_ns() + SLICE_NS)
         except StreamError as problem:
             self._fail(f"The source has sent bytes that are no command: {problem}")
             return False
         finally:
-            server.fast_path.obey_master(False)
+            server.conditions.obey_master(False)
             server.replication.feed.note_imported(first_offset)
 
     def _run_until(self, deadline_ns: int) -> bool:
         link, parser = self._link, self._parser
-        runs_batches = self._server.fast_path.is_open and self._session.user.is_unrestricted and link.takes_data
+        runs_batches = self._server.conditions.is_ordinary and self._session.user.is_unrestricted and link.takes_data
         while not link.failure:
             if not (runs_batches and self._run_batch()):
                 argv = parser.take()

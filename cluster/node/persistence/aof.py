@@ -94,7 +94,7 @@ class ServerAofAdapter:
         self._server.latency.note(event, duration_us)
 
     def writes_refused_changed(self) -> None:
-        self._server.fast_path.refresh()
+        self._server.conditions.refresh()
 
     def watch_child(self) -> None:
         self._server.saving.watch_child()

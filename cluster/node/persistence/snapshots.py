@@ -136,7 +136,7 @@ class Snapshots:
         The stream lacks the writes of a running transaction, so a durable shard has no position for that data set.
         """
         saved = self.saver.save(has_place=not is_in_transaction or self._server.durable is None)
-        self._server.fast_path.refresh()
+        self._server.conditions.refresh()
         return saved
 
     def start_background_save(self) -> bool:
@@ -151,7 +151,7 @@ class Snapshots:
         child = self.saver.child
         if started and child is not None:
             self.watch_child()
-        self._server.fast_path.refresh()
+        self._server.conditions.refresh()
         return started
 
     def watch_child(self) -> None:
@@ -195,7 +195,7 @@ class Snapshots:
             return
         child, child_exit = ended
         server = self._server
-        server.fast_path.refresh()
+        server.conditions.refresh()
         if server.cron is not None:
             server.cron.child_ended()
         if child.kind is ChildKind.AOF:
@@ -295,7 +295,7 @@ class Snapshots:
                 if replica in server.replication.feed.replicas:
                     server.replication.send(replica, mark)
         self._report_end(success, is_streamed=True)
-        server.fast_path.refresh()
+        server.conditions.refresh()
         server.reactor.flush()
 
     def _report_end(self, success: bool, *, is_streamed: bool) -> None:
@@ -387,14 +387,14 @@ class Snapshots:
         silent_bytes = self._server.settings.loading_process_events_interval_bytes
         self.progress = Loading(total_bytes, silent_bytes, is_async=is_async)
         self.is_loading = not is_async
-        self._server.fast_path.refresh()
+        self._server.conditions.refresh()
         return self.progress
 
     def end_loading(self) -> None:
         """End a load that is complete or was given up."""
         self.progress = None
         self.is_loading = False
-        self._server.fast_path.refresh()
+        self._server.conditions.refresh()
 
     def sink(
         self,

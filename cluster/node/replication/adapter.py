@@ -132,7 +132,7 @@ class ReplicationAdapter:
                 if self._link is not None:
                     self._link.send(data)
             case RoleChanged():
-                server.fast_path.refresh()
+                server.conditions.refresh()
                 server.oom_score.apply()
                 if not self.state.is_replica:
                     server.aof_adapter.data_set_is_settled()

@@ -469,7 +469,7 @@ class ReplicaLink:
             session.db = server.keyspace.databases[master.database]
         self._session = session
         self._stream = MasterStream(server, session)
-        server.fast_path.refresh()
+        server.conditions.refresh()
 
     async def _apply(self) -> None:
         """Run the received commands, a slice at a time."""

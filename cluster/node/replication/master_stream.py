@@ -66,8 +66,8 @@ class MasterStream:
         count = 0
         more = True
         # The flags depend on settings and on the state of the server, which simple writes do not change.
-        runs_batches = server.fast_path.is_open and not paused
-        server.fast_path.obey_master(True)
+        runs_batches = server.conditions.is_ordinary and not paused
+        server.conditions.obey_master(True)
         try:
             while True:
                 if runs_batches and self._held is None:
@@ -96,7 +96,7 @@ class MasterStream:
             self._note_gap(b"unknown")  # Commands have run that do not count as applied.
             raise
         finally:
-            server.fast_path.obey_master(False)
+            server.conditions.obey_master(False)
         if self._session.transaction is None:
             self._applied(parser.release() if self._held is None else parser.release_before_last())
         self._session.out.clear()

@@ -29,8 +29,8 @@ _REQUESTS = st.lists(
 def two_benches() -> Iterator[tuple[ServerHarness, ServerHarness]]:
     """Provide two servers: only one of them makes every check and runs each request by itself."""
     with ServerHarness() as quick, ServerHarness() as careful:
-        careful.server.fast_path.refresh = lambda: None  # type: ignore[method-assign]
-        careful.server.fast_path.is_open = False
+        careful.server.conditions.refresh = lambda: None  # type: ignore[method-assign]
+        careful.server.conditions.is_ordinary = False
         yield quick, careful
 
 
@@ -284,7 +284,7 @@ def test_a_pipeline_propagates_its_writes_in_order(bench: ServerHarness) -> None
     waiter, client = bench.connect(), bench.connect()
     waiter.ask("BLPOP", "list", 0)
     server.passes.export_writes = lambda effects: units.extend(argv[:2] for _index, argv in effects)
-    server.fast_path.refresh()
+    server.conditions.refresh()
     client.pipeline(
         ("SET", "a", 1), ("MULTI",), ("INCR", "b"), ("EXEC",), ("SET", "c", 1), ("SET", "d", 1, "EX", 100),
         ("RPUSH", "list", "x"), ("DEL", "a"),

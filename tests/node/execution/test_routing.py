@@ -174,6 +174,7 @@ def test_a_replica_with_the_data_of_another_shard_serves_no_reads_and_is_not_off
 
     stream.has_synchronised = True
     assert client.ask("GET", "b") == b"$-1\r\n"
+    assert client.ask("SET", "b", "v") == MOVED
     assert my_id in Reporter.of(client.session, state).slots()
 
 
@@ -204,3 +205,23 @@ def test_setslot_waits_while_a_replica_catches_up_for_a_failover(bench: ServerHa
     bench.server.pauses.pause_for_failover(None)
     bench.run()
     assert client.read()
+
+
+def test_the_keys_of_a_request_or_a_transaction_share_a_slot(state: ClusterState, client: BenchClient) -> None:
+    state.assign_slot(15495, state.myself)  # Of the key a.
+    for request in [("MSET", "b", 1, "a", 1), ("ZUNIONSTORE", "b", 1, "a"), ("DEL", "{b}1", "{b}2", "{b}3", "a")]:
+        assert client.ask(*request).startswith(b"-CROSSSLOT")
+    assert client.ask("MSET", "b", "a", "{b}1", "a") == b"+OK\r\n"
+    assert b"QUEUED\r\n-CROSSSLOT" in client.pipeline(("MULTI",), ("GET", "a"), ("PING",), ("GET", "b"), ("EXEC",))
+
+
+def test_a_request_is_routed_by_the_state_that_the_last_one_left(
+    bench: ServerHarness, state: ClusterState, client: BenchClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def give_away(session: object, argv: list[bytes]) -> bytes:
+        state.assign_slot(SLOT, state.nodes[OTHER])
+        return b"+OK\r\n"
+
+    monkeypatch.setattr(bench.server.commands.resolve([b"cluster", b"setslot"]), "handler", give_away)
+    replies = client.pipeline(("GET", "b"), ("CLUSTER", "SETSLOT", SLOT, "NODE", OTHER), ("GET", "b"))
+    assert replies == b"$-1\r\n+OK\r\n" + MOVED

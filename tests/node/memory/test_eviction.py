@@ -31,7 +31,7 @@ def limit_to(bench: ServerHarness, policy: str, spare_bytes: int, **settings: ob
         setattr(bench.server.settings, name, value)
     bench.server.settings.maxmemory = used(bench) + spare_bytes
     bench.server.memory_limit.limit_changed()
-    bench.server.fast_path.refresh()
+    bench.server.conditions.refresh()
 
 
 def fill(client: BenchClient, keys: int, size: int = 1000, *, ttl: bool = False, prefix: str = "key") -> int:
@@ -340,7 +340,7 @@ def test_no_touch_leaves_idle_times_alone(policy: str, still_time: StillTime) ->
 def limit_clients(bench: ServerHarness, limit_bytes: int) -> None:
     bench.server.settings.maxmemory_clients = limit_bytes
     bench.server.client_limit.settings_changed()
-    bench.server.fast_path.refresh()
+    bench.server.conditions.refresh()
 
 
 def test_the_client_that_holds_most_goes_first() -> None:

@@ -30,7 +30,7 @@ class Watched:
         self.writes.add(self.link, self.sent.append)
         self.writes.add(other, self.sent_to_other.append)
         bench.server.passes.export_writes = self.writes.feed
-        bench.server.fast_path.refresh()
+        bench.server.conditions.refresh()
 
     def run(self, requests: str) -> None:
         assert b"-ERR" not in self.client.pipeline(*(tuple(request.split()) for request in requests.split(";")))

@@ -1,7 +1,7 @@
 """The conditions of a server that the checks read, computed when state changes and not for each request.
 
-Invariant: ``is_open`` is False whenever the state of the server could refuse or delay a request, except as
-``is_read_only`` and ``min_replicas`` say. Code that changes such state calls :meth:`FastPath.refresh`.
+Invariant: ``is_ordinary`` is False whenever the state of the server could refuse or delay a request, except as
+``is_read_only`` and ``min_replicas`` say. Code that changes such state calls :meth:`Conditions.refresh`.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ _SHARED_TIME_US: Final = 2000
 """From this threshold of the slow log on, quick commands may be timed together."""
 
 
-class FastPath:
+class Conditions:
     """The conditions of one server."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
         self._obeys_master = False
-        self.is_open = False
+        self.is_ordinary = False
         """True without a pause, a disk error, loading, stale data, a busy script, faults and slot statistics."""
         self.has_faults = False
         """True while DEBUG FAULT must see each request."""
@@ -60,7 +60,7 @@ class FastPath:
         pauses = server.pauses
         self.has_faults = server.faults.is_active
         self.counts_slot_usage = settings.cluster_slot_stats_enabled and settings.cluster_enabled
-        self.is_open = (
+        self.is_ordinary = (
             not (pauses.holds_writes() or pauses.holds_slots or pauses.paused_slots or pauses.closed_slots)
             and disk_error(server) is None
             and not server.saving.is_loading
