@@ -50,8 +50,8 @@ def test_a_score_of_minus_zero_stays_what_it_is(code: RdbType) -> None:
     value = restore(sealed(bytes((code, len(entries))) + entries))
     assert b"%g" % value.scores[b"a"] == text
     assert dump(value).hex() == "110e0e0000000200816102822d3003ff0a00eaea9665fa3dd099"  # From redis-server 7.0.15.
-    value.insert(b"b", -0.0, Settings())
-    assert b"%g" % value.score(b"b") == b"0"
+    value.put(b"b", -0.0, Settings())
+    assert b"%g" % value.scores[b"b"] == b"0"
 
 
 def test_long_strings_are_not_compressed() -> None:

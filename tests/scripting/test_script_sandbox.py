@@ -108,6 +108,23 @@ def message(lua: LuaEngine, body: str) -> bytes:
     return outcome.message
 
 
+@pytest.mark.parametrize(("keys", "arguments"), [(0, 0), (0, 2), (1, 0), (1, 2), (3, 0), (2, 2), (1, 300), (300, 0)])
+def test_a_script_gets_its_keys_and_arguments(lua: LuaEngine, keys: int, arguments: int) -> None:
+    words = [b"%d" % number for number in range(keys + arguments)]
+    script = lua.compile(b"return table.concat(KEYS, ',') .. '|' .. table.concat(ARGV, ',')", "@user_script")
+
+    assert lua.run(script, keys, words) == b",".join(words[:keys]) + b"|" + b",".join(words[keys:])
+
+
+def test_each_reply_has_the_protocol_of_its_client(host: FakeHost, monkeypatch: pytest.MonkeyPatch) -> None:
+    versions = [(3, 2), (2, 2)]
+    monkeypatch.setattr(host, "protocols", versions.pop)
+    lua = LuaEngine(host, settings=Settings())
+
+    assert run(lua, "return {false, false}") == Reply(b"*2\r\n$-1\r\n$-1\r\n")
+    assert run(lua, "return {false, false}") == Reply(b"*2\r\n_\r\n_\r\n")
+
+
 # Python ---------------------------------------------------------------------------------------------------------
 
 SEARCH = """

@@ -222,7 +222,7 @@ class CommandChecks:
         for one, words in transaction.queue if transaction is not None else [(row, argv)]:
             if pauses.holds_keyless(one):
                 return True
-            if one.is_write or (one.runs_script and self._server.scripting.script_flags(one, words).may_replicate):
+            if one.is_write or (one.runs_script and self._flags_of(one, words) & _MAY_REPLICATE):
                 held |= pauses.paused_slots
         return any(held >> key_slot(key) & 1 for key in self._keys_of(client, row, argv))
 
@@ -234,7 +234,7 @@ class CommandChecks:
         server = self._server
         transaction = client.transaction if row.is_exec else None
         for one, words in transaction.queue if transaction is not None else [(row, argv)]:
-            is_script = one.runs_script and server.scripting.script_flags(one, words).may_replicate
+            is_script = one.runs_script and self._flags_of(one, words) & _MAY_REPLICATE
             if one.is_write or is_script:
                 keys = [] if is_script and server.cluster is None else keys_of(one, words)
                 if server.pauses.holds_write_to(set(map(key_slot, keys))):
@@ -257,7 +257,7 @@ class CommandChecks:
 
     def _flags_of(self, row: Command, argv: list[bytes]) -> int:
         """Return the flags of a command, or those of the script that it runs."""
-        return self._server.scripting.script_flags(row, argv).flags if row.runs_script else row.flags
+        return self._server.scripting.script_flags(row, argv) if row.runs_script else row.flags
 
     def _find(self, client: Client, argv: list[bytes]) -> Command | None:
         """Continue :meth:`look_up` for a subcommand, an unusual spelling or an unknown command."""

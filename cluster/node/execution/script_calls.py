@@ -1,7 +1,8 @@
 """The commands that a script runs by redis.call, with a session of their own (scriptCall in script.c).
 
 Role        :class:`ScriptCalls` looks up the command, makes the checks that concern scripts, runs it, and adds its
-            effects to the script's unit.
+            effects to the script's unit. The checks read the same conditions and maps of slots as those of a client's
+            request. Their order and their error texts differ, as in Redis.
 Invariants  No command blocks, and none runs another script. Whether the script may write is checked before its first
             write only; later writes are not refused for those reasons. In a slot that is being moved, the declared keys
             were routed before the script began, and stay on this node until its end.
@@ -15,7 +16,8 @@ from cluster import clock, errors
 from cluster.keyspace.effects import FileOnly, ReplicasOnly
 from cluster.node.execution.checks import disk_error, routing_policy
 from cluster.node.execution.open_slots import route_in_script
-from cluster.node.execution.script_checks import is_stale
+from cluster.node.execution.script_checks import is_stale, may_refuse_writes
+from cluster.node.execution.slot_maps import NO_SLOT, slot_of
 from cluster.scripting.conversion import NOT_RUNNING, ScriptFailure, failure_of
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.redirections import reads_from_replica
@@ -163,21 +165,16 @@ class ScriptCalls:
         """Refuse the script's first write if the node accepts none. Raises ScriptFailure."""
         server = self._server
         obeys = run.caller.is_master_link
-        if server.replication.state.is_replica and server.settings.replica_read_only and not obeys:
-            raise self._refused(row, errors.READONLY)
-        problem = disk_error(server)
-        if problem is not None:
-            raise self._refused(row, problem)
-        if not server.replication.feed.enough_good_replicas():
-            raise self._refused(row, errors.NOREPLICAS)
-        if (
-            not run.allows_oom
-            and server.settings.maxmemory
-            and not obeys
-            and server.memory_limit.is_out_of_memory
-            and row.flags & Flag.DENYOOM
-        ):
-            raise self._refused(row, errors.OOM)
+        if may_refuse_writes(server):
+            if server.conditions.is_read_only and not obeys:
+                raise self._refused(row, errors.READONLY)
+            if (problem := disk_error(server)) is not None:
+                raise self._refused(row, problem)
+            if not server.replication.feed.enough_good_replicas():
+                raise self._refused(row, errors.NOREPLICAS)
+        if server.conditions.limits_memory and row.flags & Flag.DENYOOM and not run.allows_oom and not obeys:
+            if server.memory_limit.is_out_of_memory:
+                raise self._refused(row, errors.OOM)
         run.has_written = True
 
     def _check_keys(
@@ -185,13 +182,14 @@ class ScriptCalls:
     ) -> None:
         """Refuse keys that other nodes serve, and keys of a second slot unless the script allows them."""
         server = self._server
-        keys = keys_of(row, argv)
-        if not keys or run.caller.is_master_link:
+        slot = slot_of(row, argv)
+        if slot == NO_SLOT or run.caller.is_master_link:
             return
-        slot = key_slot(keys[0])
-        server.dispatcher.slots.refresh()  # The cluster bus is served while a script is busy.
-        if not server.dispatcher.slots.served[slot] or not _are_in_slot(keys, slot):
-            self._route(cluster, run, session, row, argv, keys)
+        slots = server.dispatcher.slots
+        slots.refresh()  # The cluster bus runs while a script is busy.
+        if slot < 0 or not slots.served[slot]:
+            self._route(cluster, run, session, row, argv)
+            slot = key_slot(keys_of(row, argv)[0])  # MIGRATE may have keys of several slots.
         # An undeclared key may be one that MIGRATE has sent, and would delete after this write.
         if row.is_write and server.pauses.holds_slots and server.pauses.holds_write_to({slot}):
             raise self._refused(row, _NOT_LOCAL)
@@ -201,18 +199,10 @@ class ScriptCalls:
             elif run.slot != slot:
                 raise self._refused(row, b"ERR Script attempted to access keys that do not hash to the same slot")
 
-    def _route(
-        self,
-        cluster: ClusterState,
-        run: ScriptRun,
-        session: Session,
-        row: Command,
-        argv: list[bytes],
-        keys: list[bytes],
-    ) -> None:
+    def _route(self, cluster: ClusterState, run: ScriptRun, session: Session, row: Command, argv: list[bytes]) -> None:
         """Refuse keys that this node may not use now. Raises ScriptFailure."""
         server = self._server
-        caller = run.caller
+        caller, keys = run.caller, keys_of(row, argv)
         request = Request(
             keys=keys,
             is_write=row.is_write,
@@ -256,10 +246,6 @@ class ScriptCalls:
         row = self._server.commands.find(run.argv[0])
         if row is not None:
             self._server.tracking.remember_keys(run.caller, row, run.argv)
-
-
-def _are_in_slot(keys: list[bytes], slot: int) -> bool:
-    return len(keys) == 1 or {key_slot(key) for key in keys} == {slot}
 
 
 _NOT_LOCAL: Final = b"ERR Script attempted to access a non local key in a cluster node"

@@ -19,16 +19,7 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 
-class ScriptCommandFlags:
-    """The command flags that the checks use for a script."""
-
-    def __init__(self, flags: int) -> None:
-        self.flags = flags
-        self.is_write = flags & Flag.WRITE != 0
-        self.may_replicate = flags & (Flag.WRITE | Flag.MAY_REPLICATE) != 0
-
-
-def flags_of_script(flags: int, declared: int) -> ScriptCommandFlags:
+def flags_of_script(flags: int, declared: int) -> int:
     """Return the command flags to check before a script runs: ``flags`` of EVAL or FCALL, adjusted by ``declared``."""
     if not declared & ScriptFlag.COMPATIBLE:
         flags &= ~(Flag.STALE | Flag.DENYOOM | Flag.WRITE | Flag.MAY_REPLICATE)
@@ -38,12 +29,20 @@ def flags_of_script(flags: int, declared: int) -> ScriptCommandFlags:
             flags |= Flag.WRITE
         if declared & ScriptFlag.ALLOW_STALE:
             flags |= Flag.STALE
-    return ScriptCommandFlags(flags)
+    return flags
 
 
 def is_stale(server: Server) -> bool:
     """Return whether this is a replica without a link to its master, and replica-serve-stale-data is ``no``."""
+    if server.conditions.is_ordinary:
+        return False
     return not server.settings.replica_serve_stale_data and not server.replication.state.serves_fresh_data
+
+
+def may_refuse_writes(server: Server) -> bool:
+    """Return False if neither the node's role, nor its disk, nor its number of replicas can refuse a write."""
+    conditions = server.conditions
+    return not conditions.is_ordinary or conditions.is_read_only or conditions.min_replicas > 0
 
 
 def check_declared(server: Server, client: Session, flags: int, *, is_read_only: bool) -> None:
@@ -56,7 +55,7 @@ def check_declared(server: Server, client: Session, flags: int, *, is_read_only:
             b"MASTERDOWN Link with MASTER is down, replica-serve-stale-data is set to 'no' and 'allow-stale' flag "
             b"is not set on the script."
         )
-    if not flags & ScriptFlag.NO_WRITES:
+    if not flags & ScriptFlag.NO_WRITES and (is_read_only or may_refuse_writes(server)):
         if server.replication.state.is_replica and server.settings.replica_read_only and not obeys:
             raise CommandError(b"READONLY Can not run script with write flag on readonly replica")
         problem = disk_error(server)
@@ -67,7 +66,7 @@ def check_declared(server: Server, client: Session, flags: int, *, is_read_only:
         if not server.replication.state.is_replica and not server.replication.feed.enough_good_replicas():
             raise CommandError(errors.NOREPLICAS)
     if (
-        server.settings.maxmemory
+        server.conditions.limits_memory
         and server.memory_limit.is_out_of_memory
         and not flags & (ScriptFlag.ALLOW_OOM | ScriptFlag.NO_WRITES)
     ):

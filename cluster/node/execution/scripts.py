@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 from cluster import clock, errors
 from cluster.errors import CommandError
 from cluster.node.execution.script_calls import ScriptCalls, ScriptRun
-from cluster.node.execution.script_checks import ScriptCommandFlags, check_declared, flags_of_script, is_stale
+from cluster.node.execution.script_checks import check_declared, flags_of_script, is_stale
 from cluster.node.execution.script_debugging import ScriptDebugging
 from cluster.resp.encode import ONE, bulk, encoders_of, error, integer
 from cluster.scripting.api import sha1_hex
@@ -152,7 +152,7 @@ class Scripting:
 
     # Questions of the checks ---------------------------------------------------------------------------------------
 
-    def script_flags(self, row: Command, argv: list[bytes]) -> ScriptCommandFlags:
+    def script_flags(self, row: Command, argv: list[bytes]) -> int:
         """Return the flags to check before a script runs: its command's, adjusted by the script's shebang line."""
         return flags_of_script(row.flags, self._declared_flags(row.name, argv[1]))
 
