@@ -57,7 +57,7 @@ def shown(plain: Any) -> Any:
     if isinstance(plain, array):
         return [b"%d" % number for number in plain]
     if isinstance(plain, SortedSetValue):
-        return dict(plain.scores)
+        return dict(plain.scores.items())
     return plain
 
 
