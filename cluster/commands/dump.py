@@ -179,6 +179,7 @@ def _restored(client: Session, key: bytes, payload: bytes) -> object:
             check_crc=not client.server.debug.skip_checksum_validation,
             accepts_damage=_trusts_payloads(client),
             on_repair=repairs.append,
+            may_pack=True,
         )
     except RdbError as damage:
         if damage.__cause__ is not None:

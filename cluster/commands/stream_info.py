@@ -32,7 +32,11 @@ def _read_stream(client: Session, key: bytes) -> StreamValue:
 
 def _map(client: Session, fields: dict[bytes, bytes]) -> bytes:
     """Encode a map of names to encoded values."""
-    return client.encoder.map([part for name, value in fields.items() for part in (bulk(name), value)])
+    parts: list[bytes] = []
+    for name, value in fields.items():
+        parts.append(bulk(name))
+        parts.append(value)
+    return client.encoder.map(parts)
 
 
 @command("xinfo|stream")

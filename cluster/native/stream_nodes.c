@@ -29,6 +29,7 @@ typedef struct {
     size_t items; /* of the listpack, without the two numbers */
     size_t field_count;
     Py_ssize_t count, dead_count;
+    uint32_t last_place; /* of the last entry */
     char is_sorted;
 } Node;
 
@@ -161,7 +162,11 @@ static PyObject *span(Node *node, PyObject *const *arguments, Py_ssize_t count)
         return NULL;
     PyObject *positions = PyList_New(0);
     Row row;
-    for (size_t place = node->head; positions && place < node->size; place = row.next) {
+    size_t first = node->head; /* Most readers want only the last entry. */
+    if (read_row(node, node->last_place, &row) && !(row.flags & DELETED) &&
+        (compare(start, row.id) >= 0 || (backwards && most == 1 && compare(row.id, end) <= 0)))
+        first = node->last_place;
+    for (size_t place = first; positions && place < node->size; place = row.next) {
         if (!read_row(node, place, &row))
             break;
         if (row.flags & DELETED || compare(row.id, start) < 0)
@@ -416,6 +421,7 @@ static PyObject *append(Node *node, PyObject *const *arguments, Py_ssize_t count
     if (node->count && compare(id, node->last) <= 0)
         node->is_sorted = 0;
     node->last = id;
+    node->last_place = (uint32_t)(node->size - out.size);
     node->count++;
     Py_RETURN_TRUE;
 }
@@ -497,6 +503,7 @@ static PyObject *copy(Node *node, PyObject *Py_UNUSED(unused))
         return NULL;
     }
     other->last = node->last;
+    other->last_place = node->last_place;
     other->head = node->head;
     other->items = node->items;
     other->field_count = node->field_count;
@@ -573,6 +580,7 @@ static int fill(Node *node, const uint8_t *data, size_t size, Id least)
         if (node->count++ && compare(row.id, node->last) <= 0)
             node->is_sorted = 0;
         node->last = row.id;
+        node->last_place = (uint32_t)place;
     }
     return node->dead_count == dead.number && node->count == live.number + dead.number;
 }

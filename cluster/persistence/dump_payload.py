@@ -13,7 +13,9 @@ from typing import Any, Final
 from cluster.dialects.families import Family
 from cluster.errors import RdbError
 from cluster.keyspace.expiring_hashes import has_times
+from cluster.keyspace.packed import MOST_BYTES, packing_limits
 from cluster.native.rdb_strings import COMPRESS_MIN_BYTES, encode_string
+from cluster.native.snapshots import read_keys
 from cluster.persistence.collection_types import encode_value
 from cluster.persistence.crc64 import crc64, short_crc64
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
@@ -91,11 +93,12 @@ def restore(
     check_crc: bool = True,
     accepts_damage: bool = False,
     on_repair: Callable[[str], object] | None = None,
+    may_pack: bool = False,
 ) -> Any:
     """Return the value of ``payload`` in the encoding that ``settings`` require.
 
     ``accepts_damage``: repair damage that only Redis's deep checks find (sanitize-dump-payload no). ``on_repair`` is
-    called with the description of each repair.
+    called with the description of each repair. ``may_pack``: a small collection may stay packed, as it does in a file.
     """
     verify(payload, check_crc=check_crc)
     cursor = Cursor(payload, 0, 0, accepts_damage)
@@ -103,6 +106,11 @@ def restore(
         code = cursor.byte()
         if not is_value_type(code, version_of(payload)):
             raise RdbError(BAD_DATA_FORMAT)
+        if may_pack and len(payload) <= MOST_BYTES:
+            entry = b"%c\0%b" % (code, payload[1:-FOOTER_BYTES])  # An entry of a file, with an empty key.
+            keys, end = read_keys(entry, 0, 1, packing_limits(settings))
+            if end == len(entry):
+                return keys[0][1]
         value = read_value(code, cursor, settings)
         if cursor.position > len(payload) - FOOTER_BYTES:  # Cutting the footer off would copy the payload.
             raise ShortRead(cursor.position - len(payload) + FOOTER_BYTES)

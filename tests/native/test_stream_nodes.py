@@ -42,6 +42,8 @@ def test_both_nodes_do_the_same(first_ms: int) -> None:
         entry_id += rng.choice((1, 1 << 40, 1 << 64))
         span = (rng.choice((0, model.last_id)), MAX_ID, rng.randrange(4), rng.random() < 0.5)
         places, expected = despite_failures(node.span, *span), model.span(*span)
+        for last in ((0, MAX_ID, 1, True), (0, model.last_id - 1, 1, True)):
+            assert node.copy().encode(node.span(*last)) == model.encode(model.span(*last))
         assert despite_failures(node.encode, places) == model.encode(expected)
         assert [despite_failures(node.pairs_at, place) for place in places] == list(map(model.pairs_at, expected))
         assert [despite_failures(node.id_at, place) for place in places] == list(map(model.id_at, expected))

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from cluster.errors import RdbError
 from cluster.native.listpack_entries import encode_listpack
+from cluster.native.table import PackedValue
 from cluster.persistence.crc64 import crc64
 from cluster.persistence.dump_payload import COMPRESS_MAX_BYTES, dump, restore
 from cluster.persistence.rdb_format import RdbType
@@ -106,3 +107,21 @@ def test_mutated_payloads_are_refused_or_mean_something(data: st.DataObject, val
 def test_random_bytes_are_refused(data: bytes) -> None:
     with pytest.raises(RdbError, match=WRONG):
         restore(data)
+
+
+def _outcome(body: bytes, *, may_pack: bool) -> bytes | str:
+    try:
+        return dump(restore(sealed(body), may_pack=may_pack))
+    except RdbError as refusal:
+        return str(refusal)
+
+
+@pytest.mark.parametrize("head", [b"\x10", b"\x11", b"\x12\x01\x02", b"\x14"])
+def test_a_small_collection_stays_packed_and_means_the_same(head: bytes, each_build: str) -> None:
+    """The heads are those of a hash, a sorted set, a list and a set in a listpack."""
+    blob = encode_listpack([b"a", b"1", b"b", b"2"])
+    body = head + bytes((len(blob),)) + blob
+    assert (type(restore(sealed(body), may_pack=True)) is PackedValue) == (each_build == "C")
+    flipped = [body[:place] + bytes((body[place] ^ 3,)) + body[place + 1 :] for place in range(len(body))]
+    for variant in (body, body[:-1], body + b"\0", *flipped):
+        assert _outcome(variant, may_pack=True) == _outcome(variant, may_pack=False)
