@@ -10,6 +10,7 @@ from typing import Final
 
 from cluster import errors
 from cluster.errors import CommandError
+from cluster.keyspace.members import distinct_places
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.strings import INT64_MAX
 from cluster.native.listpack_entries import compact_score_text
@@ -211,7 +212,7 @@ def zrandmember(client: Session, argv: list[bytes]) -> bytes:
     if count <= 1:
         drawn, scores = members.at_places([int(rng.random() * size) for _ in range(abs(count))])
     elif count < size:
-        drawn, scores = members.at_places(rng.sample(range(size), count))
+        drawn, scores = members.at_places(distinct_places(size, count, rng))
     else:
         drawn, scores = members.window(0, size)
         drawn.reverse()  # In the same order as Redis.

@@ -58,6 +58,17 @@ def random_members(members: AnyMembers[V], count: int, rng: random.Random) -> li
     return rng.choices(list(members), k=count)
 
 
+def distinct_places(size: int, count: int, rng: random.Random) -> list[int]:
+    """Return ``count`` different random numbers below ``size``: the beginning of a shuffle, which stores its swaps."""
+    places: list[int] = []
+    swapped: dict[int, int] = {}
+    for index in range(count):
+        other = index + int(rng.random() * (size - index))
+        places.append(swapped.get(other, other))
+        swapped[other] = swapped.get(index, index)
+    return places
+
+
 def distinct_members(members: AnyMembers[V], count: int, rng: random.Random) -> list[bytes]:
     """Return ``count`` different random members, or all members if there are fewer."""
     if count >= len(members):

@@ -288,18 +288,6 @@ PyObject *packed_matches(const Pack *pack, PyObject *element)
     return found;
 }
 
-Py_ssize_t packed_below(const Pack *pack, double score, int or_equal)
-{
-    Py_ssize_t below = 0;
-    Entry entry;
-    for (size_t position = pack->first; next(pack, &position, &entry) && next(pack, &position, &entry); below++) {
-        double other = score_of(&entry);
-        if (other > score || (other == score && !or_equal))
-            break;
-    }
-    return below;
-}
-
 /* Compare the text of an entry with a word, as memcmp does. */
 static int compare(const Entry *entry, const Word *word)
 {
@@ -308,6 +296,33 @@ static int compare(const Entry *entry, const Word *word)
     const uint8_t *text = text_of(entry, room, &length);
     int order = memcmp(text, word->text, length < word->size ? length : word->size);
     return order ? order : (length > word->size) - (length < word->size);
+}
+
+/* Return the number of members with a lower score, and set where the others begin. With an equal score, those before
+ * `member` count too, or all if `or_equal`. Parsing a score is slow, so the search first moves by eight members. */
+static Py_ssize_t seek(const Pack *pack, double score, const Word *member, int or_equal, size_t *place)
+{
+    Py_ssize_t below = 0;
+    Entry name, number;
+    *place = pack->first;
+    for (Py_ssize_t stride = 8; stride; stride /= 8) {
+        for (;; below += stride) {
+            size_t position = skip(pack, *place, (size_t)stride - 1);
+            if (!next(pack, &position, &name) || !next(pack, &position, &number))
+                break;
+            double other = score_of(&number);
+            if (other != score ? other > score : member ? compare(&name, member) > 0 : !or_equal)
+                break;
+            *place = position;
+        }
+    }
+    return below;
+}
+
+Py_ssize_t packed_below(const Pack *pack, double score, int or_equal)
+{
+    size_t place;
+    return seek(pack, score, NULL, or_equal, &place);
 }
 
 Py_ssize_t packed_below_member(const Pack *pack, PyObject *member, int or_equal)
@@ -498,17 +513,11 @@ int is_small_list(const Pack *pack, long long setting)
     return setting < -1 || LISTPACK_HEADER_BYTES + pack->last - pack->first < 4096;
 }
 
-/* Return 1 if the pair of an entry and its score comes after the other pair. */
-static int is_after(const Entry *name, double score, const Word *other, double other_score)
-{
-    return score != other_score ? score > other_score : compare(name, other) > 0;
-}
-
 int set_score(Output *out, Pack *pack, PyObject *name, double score, double *before, PyObject *settings)
 {
     const Word member = word_of(name);
-    size_t start, end_of, place = pack->first, position = place;
-    Entry entry, number;
+    size_t start, end_of, place;
+    Entry number;
     int exists = find(pack, &member, &start, &end_of);
     if (exists) {
         next(pack, &end_of, &number);
@@ -521,9 +530,7 @@ int set_score(Output *out, Pack *pack, PyObject *name, double score, double *bef
     } else if (member.size > limit_of(settings, ZSET_VALUE) || pack->count / 2 >= limit_of(settings, ZSET_ENTRIES)) {
         return PyErr_Occurred() ? -1 : UNSUITABLE;
     }
-    while (next(pack, &position, &entry) && next(pack, &position, &number) &&
-           !is_after(&entry, score_of(&number), &member, score))
-        place = position;
+    seek(pack, score, &member, 0, &place);
     Output pair;
     begin(&pair);
     int done = append_entry(&pair, member.text, member.size) && append_score(&pair, score) &&

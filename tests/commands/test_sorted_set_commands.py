@@ -249,3 +249,47 @@ def test_a_large_one_answers_at_once(bench: ServerHarness, client: BenchClient) 
     assert calls.count < 1000 * times
     # Some bytes are for requests and replies in sockets' buffers. A list of the members would take 1.6 MB.
     assert allocated_bytes(functools.partial(requests, number) for number in range(times)) < 200_000 * times
+
+
+@pytest.mark.parametrize("long_member", ["", "x" * 100], ids=["compact", "with a long member"])
+@pytest.mark.parametrize(
+    "line", ["ZADD z GT 0 m5", "ZREVRANK z m7", "ZMSCORE z m1 m2", "ZLEXCOUNT z [m10 (m12", "ZRANGE z 3 4 WITHSCORES"]
+)
+def test_a_small_sorted_set_is_neither_unpacked_nor_sorted_anew(
+    bench: ServerHarness, long_member: str, line: str
+) -> None:
+    def cost(count: int) -> int:
+        client = bench.connect()
+        client.ask("DEL", "z")
+        client.ask("ZADD", "z", "0", long_member, *[word for number in range(count) for word in ("0", f"m{number}")])
+        ask(client, line)
+        with counted_calls() as calls:
+            ask(client, line)
+        return calls.count
+
+    assert cost(120) < cost(20) + 50
+
+
+def test_scores_with_fractions_keep_their_order(bench: ServerHarness) -> None:
+    """The search in a packed set moves by several members, so the set needs more than a few."""
+    client = bench.connect()
+    numbers = [number * 17 % 41 for number in range(41)]
+    for number in numbers:
+        client.ask("ZADD", "z", f"{number // 3}.1", f"m{number:02}")
+    assert ask(client, "ZRANGE z 0 -1") == encode(*[f"m{number:02}" for number in range(41)])
+    for whole in range(14):
+        assert ask(client, f"ZCOUNT z -inf ({whole}.1") == b":%d\r\n" % (3 * whole)
+        assert ask(client, f"ZCOUNT z -inf {whole}.1") == b":%d\r\n" % min(3 * whole + 3, 41)
+
+
+@pytest.mark.parametrize("suffix", ["", "x" * 100], ids=["compact", "with long members"])
+def test_random_members_are_distinct_and_have_their_scores(bench: ServerHarness, suffix: str) -> None:
+    bench.server.rng.seed(1)
+    client = bench.connect()
+    client.ask("ZADD", "z", *[word for number in range(6) for word in (str(number), f"{number}{suffix}")])
+    seen = set()
+    for _ in range(30):
+        words = ask(client, "ZRANDMEMBER z 4 WITHSCORES").split()[2::2]
+        assert words[::2] == [score + suffix.encode() for score in words[1::2]] and len(set(words[::2])) == 4
+        seen.update(words[::2])
+    assert len(seen) == 6

@@ -152,11 +152,17 @@ class SortedSet(Collection):
 
     def pop(self, count: int, greatest: bool) -> Window:
         """Remove and return up to ``count`` members, from the greatest score down or from the lowest up."""
-        size = self.size()
-        count = min(count, size)
-        start = size - count if greatest else 0
-        members, scores = self.window(start, start + count)
-        self.remove_span(start, start + count, b"zpopmax" if greatest else b"zpopmin")
+        event = b"zpopmax" if greatest else b"zpopmin"
+        if self._is_packed and count:
+            first = -count if greatest else 0
+            entries: list[Any] = self.db.table.pop(self.key, _KIND, first, first + count - 1)
+            members, scores = entries[::2], entries[1::2]
+            self._removed(event, len(members))
+        else:
+            size = self.size()
+            start, stop = (max(size - count, 0), size) if greatest else (0, min(count, size))
+            members, scores = self.window(start, stop)
+            self.remove_span(start, stop, event)
         if greatest:
             members.reverse()
             scores.reverse()
