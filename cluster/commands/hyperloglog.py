@@ -6,6 +6,7 @@ from typing import Final
 
 from cluster.errors import CommandError
 from cluster.keyspace import hyperloglog
+from cluster.keyspace.bits import wrap64
 from cluster.keyspace.database import Database
 from cluster.keyspace.hyperloglog import CorruptedError
 from cluster.keyspace.strings import StringValue
@@ -59,7 +60,7 @@ def pfadd(client: Session, argv: list[bytes]) -> bytes:
 def pfcount(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 2:
         values = _union(client, argv[1:])[0]
-        return _cardinality_reply(hyperloglog.estimate(values))
+        return integer(wrap64(hyperloglog.estimate(values)))
     db, key = client.db, argv[1]
     found = _checked(db.string_to_read(key))
     if found is None:
@@ -75,15 +76,7 @@ def pfcount(client: Session, argv: list[bytes]) -> bytes:
         # The cached count is part of the string, so it is replicated.
         db.changed(key)
         client.propagated_commands = [argv]
-    return _cardinality_reply(cardinality)
-
-
-def _cardinality_reply(cardinality: int) -> bytes:
-    """Encode a cardinality as a signed 64-bit integer, as Redis does.
-
-    Forged values may contain any count of 63 bits, or registers that lead to a count of 2**63.
-    """
-    return integer(cardinality if cardinality < 1 << 63 else cardinality - (1 << 64))
+    return integer(wrap64(cardinality))  # Forged registers can lead to 2**63, which Redis prints with a sign.
 
 
 def _union(client: Session, keys: list[bytes]) -> tuple[bytes, bool]:
