@@ -1,7 +1,6 @@
 /* Numbers in strings. kernel.py describes the functions. */
 
 #include "snapshots.h"
-#include <errno.h>
 #include <float.h>
 
 #define DECIMAL_MAX_BYTES 64
