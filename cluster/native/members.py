@@ -30,6 +30,10 @@ _PLACE_BYTES: Final = 50 if sys.maxsize > 1 << 32 else 25
 """The approximate memory of a place in a dict that grows."""
 _ORDERED_FROM: Final = 1024
 """A table of this size starts its scan order, which would later delay the first step of a scan."""
+_FEW: Final = 32
+"""A ranked table of up to this size starts no lasting order, which would double its memory."""
+_RANKED_BYTES: Final = 6 * _PLACE_BYTES
+"""The approximate memory of an empty ranked table."""
 _WINDOW: Final = 256
 
 
@@ -155,6 +159,7 @@ class RankedTable(MemberTable[float]):
 
     def __init__(self, has_texts: bool = False) -> None:
         super().__init__()
+        self.memory_bytes = _RANKED_BYTES
         self._order: SortedList | None = None
         """The pairs of score and member, in order. None until a method needs it."""
 
@@ -176,9 +181,12 @@ class RankedTable(MemberTable[float]):
         return super().discard(member)
 
     def _in_order(self) -> SortedList:
-        if self._order is None:
-            self._order = SortedList(zip(self._values.values(), self._values, strict=True))
-        return self._order
+        if self._order is not None:
+            return self._order
+        order = SortedList(zip(self._values.values(), self._values, strict=True))
+        if len(order) > _FEW:
+            self._order = order
+        return order
 
     def _below(self, score: float, member: bytes) -> int:
         count: int = self._in_order().bisect_left((score, member))
