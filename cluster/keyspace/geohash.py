@@ -24,7 +24,9 @@ _MERCATOR_MAX_M: Final = 20037726.37
 _RADIANS: Final = math.pi / 180.0
 _MASK_32: Final = (1 << 32) - 1
 _MASK_64: Final = (1 << 64) - 1
+_FINEST: Final = 1 / (1 << STEP_MAX)
 _TWO_TO_63: Final = 2.0**63
+_asin: Final = math.asin  # The compiled build reads a constant faster than an attribute.
 _ALPHABET: Final = b"0123456789bcdefghjkmnpqrstuvwxyz"
 _NEIGHBOURS: Final = [(0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)]
 """The steps to the east and to the north that lead to the squares around a square, in Redis's order."""
@@ -135,7 +137,8 @@ def _side(index: int, limit: float, step: int) -> float:
 
 def _middle(index: int, limit: float) -> float:
     """Return the middle of a column or row of the finest map."""
-    degrees = (_side(index, limit, STEP_MAX) + _side(index + 1, limit, STEP_MAX)) / 2
+    width = _FINEST * (2 * limit)  # Exact, so the sides are those of _side, without its division.
+    degrees = (-limit + float(index) * width + (-limit + float((index + 1) & _MASK_32) * width)) / 2
     return max(min(degrees, limit), -limit)
 
 
@@ -184,7 +187,7 @@ def distance_m(longitude: float, latitude: float, other_longitude: float, other_
     u = math.sin((other_latitude_r - latitude_r) / 2)
     a = u * u + math.cos(latitude_r) * math.cos(other_latitude_r) * v * v
     root = math.sqrt(a)
-    return math.nan if root > 1.0 else 2.0 * _EARTH_RADIUS_M * math.asin(root)
+    return math.nan if root > 1.0 else 2.0 * _EARTH_RADIUS_M * _asin(root)
 
 
 # Searching ------------------------------------------------------------------------------------------------------

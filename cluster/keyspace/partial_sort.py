@@ -22,8 +22,9 @@ def first_of(keys: Sequence[float], wanted: int, *, all_is_partial: bool = False
 
     If all keys are wanted, equal ones keep their order. With ``all_is_partial`` they are sorted as in a partial sort.
     """
-    if (wanted >= len(keys) and not all_is_partial) or len(set(keys)) == len(keys):
-        return sorted(range(len(keys)), key=keys.__getitem__)[:wanted]
+    order = sorted(range(len(keys)), key=keys.__getitem__)[: wanted + 1]
+    if (wanted >= len(keys) and not all_is_partial) or len({keys[position] for position in order}) == len(order):
+        return order[:wanted]
     pairs = [(key, position) for position, key in enumerate(keys)]
     _sort(pairs, wanted)
     return [position for _key, position in pairs[:wanted]]
