@@ -21,7 +21,7 @@ from cluster.sessions.blocking import parse_timeout_ms
 from cluster.sessions.help import help_reply
 from cluster.sessions.metadata import Metadata
 from cluster.sessions.registry import Flag, command
-from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, Session
+from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, ReplyMode, Session
 from cluster.sessions.transactions import unwatch_all
 from cluster.settings import encode_text
 
@@ -89,8 +89,8 @@ def reset(client: Session, argv: list[bytes]) -> bytes:
     client.asking = client.readonly = client.no_touch = client.is_import_source = False
     client.no_evict = False
     client.set_durable(False)
-    if client.reply_mode != b"skipping":
-        client.reply_mode = b"on"
+    if client.reply_mode != ReplyMode.SKIPPING:
+        client.reply_mode = ReplyMode.ON
     client.user = server.acl.default
     server.sessions.set_authenticated(client, authenticated=server.acl.default.needs_no_password)
     return simple(b"RESET")
@@ -290,12 +290,12 @@ def client_unblock(client: Session, argv: list[bytes]) -> bytes:
 
 @command("client|reply")
 def client_reply(client: Session, argv: list[bytes]) -> bytes | None:
-    mode = argv[2].lower()
-    if mode not in (b"on", b"off", b"skip"):
+    mode = {b"on": ReplyMode.ON, b"off": ReplyMode.OFF, b"skip": ReplyMode.SKIP}.get(argv[2].lower())
+    if mode is None:
         raise CommandError(errors.SYNTAX)
-    if mode != b"skip" or client.reply_mode != b"off":
+    if mode != ReplyMode.SKIP or client.reply_mode != ReplyMode.OFF:
         client.reply_mode = mode
-    return OK if mode == b"on" else None
+    return OK if mode == ReplyMode.ON else None
 
 
 @command("client|no-evict")

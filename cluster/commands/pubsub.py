@@ -17,7 +17,7 @@ from cluster.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, integer
 from cluster.sessions.channels import Kind, Subscribers, channel_matcher, confirmation
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import Flag, command
-from cluster.sessions.session import Session
+from cluster.sessions.session import ReplyMode, Session
 
 # Subscribing ----------------------------------------------------------------------------------------------------
 
@@ -86,7 +86,7 @@ def _reply(client: Session, confirmations: list[bytes]) -> bytes | None:
     Confirmations are messages, so CLIENT REPLY does not suppress them.
     """
     data = b"".join(confirmations)
-    if client.reply_mode == b"on":
+    if client.reply_mode == ReplyMode.ON:
         return data
     client.push(data)
     return None

@@ -142,6 +142,7 @@ class Server:
         """The cluster.node.sentinel.adapter.SentinelAdapter of a process started with --sentinel, else None."""
 
         # Requests
+        self.conditions: Conditions = Conditions(self)
         self.handlers = Handlers(self)
         self.dispatcher = Dispatcher(self)
         self.scripting: Scripting = Scripting(self)
@@ -188,5 +189,4 @@ class Server:
         self.watchdog = Watchdog(self)
 
         self.passes = Passes(self)
-        self.conditions = Conditions(self)
         self.conditions.refresh()

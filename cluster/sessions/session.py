@@ -42,6 +42,17 @@ class DebugSettings:
 _POINTER_BYTES: Final = 8
 
 
+class ReplyMode:
+    """The states of CLIENT REPLY."""
+
+    ON: Final = 0
+    OFF: Final = 1
+    SKIP: Final = 2
+    """The reply of the next command is dropped."""
+    SKIPPING: Final = 3
+    """That next command is running."""
+
+
 class Transaction:
     """The commands queued since MULTI."""
 
@@ -228,8 +239,7 @@ class Session:
         """The request that runs or is blocked. None between requests."""
         self.redacted: list[bytes] | None = None
         """The running command for MONITOR and SLOWLOG if it contains a secret, with the secret replaced."""
-        self.reply_mode = b"on"
-        """on, off, skip (drop the reply of the next command) or skipping (that next command is running)."""
+        self.reply_mode: int = ReplyMode.ON
         self.replica: Replica | None = None
         """The replica's record after PSYNC or SYNC; None for ordinary clients."""
         self.is_master_link = False
@@ -269,7 +279,7 @@ class Session:
 
     def write(self, data: bytes) -> None:
         """Add encoded bytes to the output, unless CLIENT REPLY turned replies off."""
-        if self.reply_mode == b"on":
+        if self.reply_mode == ReplyMode.ON:
             self.out.append(data)
             self.server.reactor.schedule_write(self)  # type: ignore[arg-type]
 
@@ -365,8 +375,9 @@ class Session:
         """Return whether a handler may add its reply to ``out`` itself: no other code needs the reply."""
         return (
             not self.in_exec
-            and self.reply_mode == b"on"
+            and self.reply_mode == ReplyMode.ON
             and self.replica is None
+            and not self.is_master_link
             and self.server.conditions.is_ordinary
         )
 

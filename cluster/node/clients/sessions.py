@@ -14,7 +14,7 @@ from cluster.node.clients.client_list import describe, flags_of
 from cluster.node.clients.connection import Client
 from cluster.resp.encode import error
 from cluster.resp.parser import ParserLimits
-from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, BlockedState, Session
+from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, BlockedState, ReplyMode, Session
 from cluster.sessions.transactions import unwatch_all
 from cluster.settings import encode_text
 
@@ -157,8 +157,8 @@ class Sessions:
         self._resuming.append(session)
         if reply is not None:
             session.write(reply)
-            if session.reply_mode == b"skipping":
-                session.reply_mode = b"on"
+            if session.reply_mode == ReplyMode.SKIPPING:
+                session.reply_mode = ReplyMode.ON
         server.reactor.request_flush()
 
     def resume_unblocked(self) -> None:

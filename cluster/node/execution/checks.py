@@ -82,9 +82,10 @@ class CommandChecks:
     """The checks of one server."""
 
     def __init__(self, server: Server, slots: SlotMaps) -> None:
-        self._server = server
-        self._slots = slots
-        self._rows = server.commands.by_spelling
+        self._server: Final = server
+        self._conditions: Final = server.conditions
+        self._slots: Final = slots
+        self._rows: Final = server.commands.by_spelling
         self._feed = server.replication.feed
         self._disk_error_logged_ms = -DISK_ERROR_LOG_INTERVAL_MS
 
@@ -106,7 +107,7 @@ class CommandChecks:
     def admit(self, client: Client, row: Command, argv: list[bytes]) -> bool:
         """Return True if a request may run now, False if it must wait. Raises CommandError for a refused request."""
         server = self._server
-        conditions = server.conditions
+        conditions = self._conditions
         transaction = client.transaction
         flags = self._flags_of(row, argv) if row.runs_script else row.flags
         if row.is_exec and transaction is not None:
@@ -122,7 +123,7 @@ class CommandChecks:
             self._check_permission(client, row, argv)
         if not conditions.is_ordinary and self._waits_for_move(client, row, argv):
             return self._postpone(client, argv)
-        if server.cluster is not None and not client.is_master_link:
+        if (row.has_keys or row.is_exec) and server.cluster is not None and not client.is_master_link:
             if not self._slots.serves(client, row, argv, is_write):
                 self._redirect(client, row, argv, is_write=is_write)
         if client.follows_redirects and (is_write or (flags & Flag.READONLY and not client.readonly)):
@@ -132,10 +133,11 @@ class CommandChecks:
             server.client_limit.check(client)
         if conditions.limits_memory:
             server.memory_limit.check(client, row, flags)
-        if server.tracking.clients:
+        if server.keyspace.observed and server.tracking.clients:
             server.tracking.send_pending()  # For evicted keys: before a reply with their new values.
             server.tracking.limit()
-        if not conditions.is_ordinary or client.is_subscriber() or client.replica is not None:
+        is_subscriber = client.subscriptions is not None and client.is_subscriber()
+        if not conditions.is_ordinary or is_subscriber or client.replica is not None:
             self._check_state(client, row, flags)
             if self._is_paused(client, row, argv, flags):
                 return self._postpone(client, argv)
@@ -144,8 +146,10 @@ class CommandChecks:
                     return False
         elif is_write and (conditions.is_read_only or conditions.min_replicas > self._feed.good_replicas):
             self._check_replication(client, row)
-        if row.uses_data and not self._may_use_data(client, row):
-            return self._postpone(client, argv)
+        if row.uses_data:
+            if conditions.refuses_data and not self._may_use_data(client, row):
+                return self._postpone(client, argv)
+            client.shows_data = True
         if server.durable is not None and (row.is_exec or (transaction is None and flags & Flag.ADMIN)):
             try:
                 return server.durable.admit_order(client, row, argv) or self._postpone(client, argv)
@@ -244,7 +248,7 @@ class CommandChecks:
     def _may_use_data(self, client: Client, row: Command) -> bool:
         """Return False if a request must wait for the master of a durable shard. Raises CommandError."""
         mode = self._server.durable
-        if mode is not None and self._server.conditions.refuses_data and not client.is_master_link:
+        if mode is not None and self._conditions.refuses_data and not client.is_master_link:
             if not row.has_keys and mode.is_outside_of_shards():
                 return True
             try:

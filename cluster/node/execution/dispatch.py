@@ -19,6 +19,7 @@ from cluster.node.execution.lookahead import FEW, look_ahead
 from cluster.node.execution.slot_maps import SlotMaps
 from cluster.resp.encode import QUEUED, error
 from cluster.sessions.registry import Command
+from cluster.sessions.session import ReplyMode
 from cluster.sessions.transactions import discard_transaction
 
 if TYPE_CHECKING:
@@ -34,13 +35,14 @@ class Dispatcher:
     """The runner of one server's requests."""
 
     def __init__(self, server: Server) -> None:
-        self._server = server
-        self._handlers = server.handlers
-        self._keyspace = server.keyspace
+        self._server: Final = server
+        self._conditions: Final = server.conditions
+        self._handlers: Final = server.handlers
+        self._keyspace: Final = server.keyspace
         share_names(list(server.commands.by_spelling))
         self._replication_state = server.replication.state
         self.slots = SlotMaps(server)
-        self._checks = CommandChecks(server, self.slots)
+        self._checks: Final = CommandChecks(server, self.slots)
         self._depth = 0
         self._batch: list[tuple[int, list[bytes]]] = []
         self._batch_writer: Session | None = None
@@ -60,7 +62,7 @@ class Dispatcher:
         client.last_active_ms = server.passes.now_ms
         client.received_bytes += len(data)
         parser = client.parser
-        if server.conditions.limits_memory:
+        if self._conditions.limits_memory:
             earlier_bytes = parser.buffered_bytes + parser.argument_bytes if parser.pending else 0
             server.memory_limit.charge(earlier_bytes + len(data))
         if client.blocked is not None:
@@ -143,61 +145,51 @@ class Dispatcher:
             self._handlers.spent_ns = 0
             self._keyspace.now_ms = clock.unix_ms()
         client.request = argv
-        if client.shows_data and not client.out and client.reply_mode == b"on":
+        if client.shows_data and not client.out and client.reply_mode == ReplyMode.ON:
             client.shows_data = False
-        server.tracking.begin_command(client)
-        has_faults = server.conditions.has_faults
+        may_track = client.tracking is not None or client.transaction is not None
+        if may_track:
+            server.tracking.begin_command(client)
+        has_faults = self._conditions.has_faults
         if has_faults:
             server.faults.record(client, argv)
+        reply = None
         try:
-            reply = self._check_and_run(client, argv)
+            row = self._checks.look_up(client, argv)
+            if self._batch_writer is not None and not (row is not None and row.is_plain):
+                self._end_batch()
+            if row is None or not self._checks.admit(client, row, argv):
+                pass  # The client was disconnected, or must wait.
+            elif client.transaction is not None and not row.is_never_queued:
+                if not (client.transaction.broken or client.watch_broken):  # A broken one never runs: save the memory.
+                    client.transaction.queue.append((row, argv))
+                reply = QUEUED
+            else:
+                client.defers_messages = self.replies_first
+                if self._conditions.counts_slot_usage:
+                    reply = server.slot_usage.run(client, row, argv)
+                else:
+                    reply = self.run(client, row, argv, in_series=self._conditions.is_ordinary)
         except CommandError as refusal:
             reply = self._encode_refusal(client, refusal)
+        if client.asking or client.reply_mode != ReplyMode.ON or client.replica is not None or has_faults:
+            reply = self._apply_modes(client, reply, has_faults)
+        if reply is not None:
+            client.out.append(reply)
         if client.blocked is None:
             client.request = None
         else:
             server.passes.has_changes = True
-        if client.asking and client.transaction is None and client.blocked is None and client.last_command != b"asking":
-            client.asking = False  # ASKING is valid for one command, served or refused, or for one transaction.
-        if client.reply_mode != b"on":
-            self._drop_reply(client)
-            reply = None
-        if has_faults:
-            reply = server.faults.of_commands.after(client, reply)
-        if reply is not None:
-            if client.replica is None:
-                client.out.append(reply)
-            else:  # A reply would corrupt the snapshot or the stream that this connection carries.
-                drop_replying_replica(server, client, reply)
         if client.defers_messages:
             client.push_deferred()
-        server.tracking.end_command(client)
+        if may_track:
+            server.tracking.end_command(client)
         if self._keyspace.effects:
             self.end_unit()
         if server.blocking.ready and not server.scripting.is_busy:
             self._handlers.end_series()
             self._end_batch()
             server.blocking.serve()
-
-    def _check_and_run(self, client: Client, argv: list[bytes]) -> bytes | None:
-        """Run a request, or queue it if a transaction is open. Raises CommandError if the checks refuse it."""
-        server = self._server
-        row = self._checks.look_up(client, argv)
-        if row is None:
-            return None
-        if not row.is_plain:
-            self._end_batch()
-        if not self._checks.admit(client, row, argv):
-            return None
-        transaction = client.transaction
-        if transaction is not None and not row.is_never_queued:
-            if not (transaction.broken or client.watch_broken):  # A broken one never runs: save the memory.
-                transaction.queue.append((row, argv))
-            return QUEUED
-        client.defers_messages = self.replies_first
-        if server.conditions.counts_slot_usage:
-            return server.slot_usage.run(client, row, argv)
-        return self.run(client, row, argv, in_series=server.conditions.is_ordinary)
 
     def _encode_refusal(self, client: Client, refusal: CommandError) -> bytes:
         """Return the error of a refused request. The refusal breaks an open transaction; a refused EXEC ends it."""
@@ -211,58 +203,77 @@ class Dispatcher:
         self._server.statistics.count_error(message)
         return error(message)
 
-    def _drop_reply(self, client: Client) -> None:
-        """Take note of a reply that CLIENT REPLY drops. SKIP drops its own reply and that of the next request."""
-        if client.reply_mode != b"off" and client.blocked is None:
-            client.reply_mode = b"skipping" if client.reply_mode == b"skip" else b"on"
-        if self._server.durable is not None and client.shows_data and not client.out and not client.is_master_link:
-            client.out.append(b"")  # Later replies wait behind the dropped one.
+    def _apply_modes(self, client: Client, reply: bytes | None, has_faults: bool) -> bytes | None:
+        """End the effect of ASKING and of CLIENT REPLY SKIP. Return the reply, or None if the client gets none."""
+        server = self._server
+        if client.blocked is None:
+            client.request = None
+            if client.transaction is None and client.last_command != b"asking":
+                client.asking = False  # ASKING is valid for one command, served or refused, or for one transaction.
+        if client.reply_mode != ReplyMode.ON:
+            reply = None
+            if client.reply_mode != ReplyMode.OFF and client.blocked is None:
+                client.reply_mode = ReplyMode.SKIPPING if client.reply_mode == ReplyMode.SKIP else ReplyMode.ON
+            if server.durable is not None and client.shows_data and not client.out and not client.is_master_link:
+                client.out.append(b"")  # Later replies wait behind the dropped one.
+        if has_faults:
+            reply = server.faults.of_commands.after(client, reply)
+        if reply is not None and client.replica is not None:
+            drop_replying_replica(server, client, reply)  # A reply would corrupt the snapshot or the stream.
+            return None
+        return reply
 
     # Running ------------------------------------------------------------------------------------------------
 
-    def run(self, client: Session, row: Command, argv: list[bytes], *, in_series: bool = False) -> bytes | None:
+    def run(self, client: Session, row: Command, argv: list[bytes], in_series: bool = False) -> bytes | None:
         """Run a command that passed the checks, and collect its effects. Return the encoded reply or error.
 
         ``in_series`` lets the command join a series (handlers.py) and a batch. Both end with the client's requests.
         """
-        server = self._server
-        keyspace = self._keyspace
-        dirty_before = keyspace.dirty
+        dirty_before = self._keyspace.dirty
+        if (row.is_plain or row.is_quick) and not (client.no_touch or client.is_import_source):
+            reply = self._handlers.call(client, row, argv, in_series=in_series)
+        else:
+            reply = self._call_with_context(client, row, argv)
+        if client.tracking is not None:
+            self._server.tracking.remember(client, row, argv)
+        if self._keyspace.collects_effects and not client.has_failed and not client.prevent_propagation:
+            if client.propagated_commands is not None:
+                for effect in client.propagated_commands:
+                    self._keyspace.effects.append((client.db.index, effect))
+            elif row.is_write and self._keyspace.dirty != dirty_before:
+                if in_series and row.is_plain and self._depth == 0 and not self._keyspace.effects:
+                    self._batch.append((client.db.index, argv))
+                    self._batch_writer = client
+                else:
+                    self._keyspace.effects.append((client.db.index, argv))
+        if self._keyspace.effects and self._depth == 0:
+            self.end_unit(is_atomic=not row.touches_arbitrary_keys)
+            self._note_written(client)
+        return reply
+
+    def _call_with_context(self, client: Session, row: Command, argv: list[bytes]) -> bytes | None:
+        """Call a command that may run others or change the node, or one of a client with NO-TOUCH or IMPORT-SOURCE."""
+        server, keyspace = self._server, self._keyspace
         hides_use = client.no_touch and row.has_keys and row.name != b"touch"
         if hides_use:
             keyspace.clock.notes_uses = False
         imports = client.is_import_source and self._depth == 0 and server.settings.import_mode
         if imports:
-            server.conditions.obey_master(True)
+            self._conditions.obey_master(True)
         if row.concerns_node and client.out:
             server.reactor.schedule_write(client)  # type: ignore[arg-type]  # The command may send or drop all output.
         self._depth += 1
         try:
-            reply = self._handlers.call(client, row, argv, in_series=in_series)
+            return self._handlers.call(client, row, argv)
         finally:
             self._depth -= 1
             if imports:
-                server.conditions.obey_master(False)
+                self._conditions.obey_master(False)
             if hides_use:
                 keyspace.clock.notes_uses = keyspace.notes_uses
-        if row.concerns_node or row.runs_script:
-            self.slots.refresh()
-        if client.tracking is not None:
-            server.tracking.remember(client, row, argv)
-        if keyspace.collects_effects and not client.has_failed and not client.prevent_propagation:
-            if client.propagated_commands is not None:
-                for effect in client.propagated_commands:
-                    keyspace.effects.append((client.db.index, effect))
-            elif row.is_write and keyspace.dirty != dirty_before:
-                if in_series and row.is_plain and self._depth == 0 and not keyspace.effects:
-                    self._batch.append((client.db.index, argv))
-                    self._batch_writer = client
-                else:
-                    keyspace.effects.append((client.db.index, argv))
-        if self._depth == 0 and keyspace.effects:
-            self.end_unit(is_atomic=not row.touches_arbitrary_keys)
-            self._note_written(client)
-        return reply
+            if row.concerns_node or row.runs_script:
+                self.slots.refresh()
 
     def _note_written(self, client: Session) -> None:
         """Note the end of a client's last write, for WAIT and WAITAOF."""

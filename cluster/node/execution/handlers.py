@@ -38,7 +38,9 @@ class Handlers:
     """The handlers of one server's commands."""
 
     def __init__(self, server: Server) -> None:
-        self._server = server
+        self._server: Final = server
+        self._conditions: Final = server.conditions
+        self._keyspace: Final = server.keyspace
         self._clock_ns = time.perf_counter_ns
         self._now_ns = 0
         """The last reading of the clock. A series began at that time."""
@@ -57,11 +59,12 @@ class Handlers:
         Errors are returned encoded, with ``session.has_failed`` set. ``is_counted`` is False for commands of the AOF,
         which the statistics leave out. A caller that passes ``in_series`` calls :meth:`end_series` before other work.
         """
-        server = self._server
-        conditions = server.conditions
-        in_series = in_series and row.is_quick and len(argv) <= _SERIES_WORDS_MAX and not conditions.times_each_call
+        in_series = in_series and row.is_quick and len(argv) <= _SERIES_WORDS_MAX
+        in_series = in_series and not self._conditions.times_each_call
         if is_counted and not (in_series and row is self._series_row):
             self._read_clock()
+            if in_series:
+                self._series_row, self._series_session = row, session
         began_ns = self._now_ns
         earlier_pieces = len(session.out)
         session.begin_command()
@@ -73,23 +76,21 @@ class Handlers:
             reply = self.refuse(row, refusal) if is_counted else error(refusal.message)
         except Exception:
             reply = self.report_bug(session, argv)
-        if server.keyspace.unpacked:
-            server.keyspace.pack()
-        if row.is_write and (_WAITING or _ABANDONED):
-            RECLAIMER.keep_pace(server.keyspace.table_bytes())
-        if row.concerns_node:
-            server.passes.has_changes = True
+        if self._keyspace.unpacked:
+            self._keyspace.pack()
         session.has_failed = has_failed  # Set after the handler: EXEC runs other commands, which set it too.
-        if not is_counted:
-            return reply
-        if conditions.large_bytes >= 0:
-            size = sum(map(len, session.out[earlier_pieces:])) if reply is None else len(reply)
-            self._note_sizes(session, row, argv, size)
+        if self._conditions.large_bytes >= 0 and is_counted:
+            self._note_sizes(session, row, argv, reply, earlier_pieces)
         if in_series:
-            self._series_row, self._series_session, self._series_request = row, session, argv
+            self._series_request = argv
             self._series_calls += 1
             session.commands_run += 1
-        else:
+            return reply
+        if row.is_write and (_WAITING or _ABANDONED):
+            RECLAIMER.keep_pace(self._keyspace.table_bytes())
+        if row.concerns_node:
+            self._server.passes.has_changes = True
+        if is_counted:
             self._read_clock()
             self._record(session, row, argv, self._now_ns - began_ns)
         return reply
@@ -104,12 +105,12 @@ class Handlers:
         began_ns = self._now_ns
         self._now_ns = self._clock_ns()
         row, session, argv, calls = self._series_row, self._series_session, self._series_request, self._series_calls
+        self._series_row = self._series_session = self._series_request = None
+        self._series_calls = 0
         if row is not None and session is not None and argv is not None:
-            self._series_row = self._series_session = self._series_request = None
-            self._series_calls = 0
             elapsed_ns = self._now_ns - began_ns
             self.count(row, elapsed_ns, calls)
-            if elapsed_ns // calls // 1000 >= self._server.conditions.slow_us:
+            if elapsed_ns // calls // 1000 >= self._conditions.slow_us:
                 self._note_slow(session, row, argv, elapsed_ns // calls // 1000)
 
     def _record(self, session: Session, row: Command, argv: list[bytes], elapsed_ns: int) -> None:
@@ -124,16 +125,16 @@ class Handlers:
             self.count(row, elapsed_ns)
         # The handler may have replaced secret arguments.
         shown, session.redacted = session.redacted or argv, None
-        if elapsed_ns // 1000 >= server.conditions.slow_us:
+        if elapsed_ns // 1000 >= self._conditions.slow_us:
             self._note_slow(session, row, shown, elapsed_ns // 1000)
-        if server.conditions.has_monitors and not row.flags & (Flag.SKIP_MONITOR | Flag.ADMIN):
+        if self._conditions.has_monitors and not row.flags & (Flag.SKIP_MONITOR | Flag.ADMIN):
             server.monitors.feed(session, shown)  # After the handler: MONITOR shows EXEC after its commands.
 
     def count(self, row: Command, elapsed_ns: int, calls: int = 1) -> None:
         """Count calls and their total duration for INFO."""
         self.spent_ns += elapsed_ns
         row.calls += calls
-        row.note_durations(elapsed_ns, calls, self._server.conditions.tracks_latency)
+        row.note_durations(elapsed_ns, calls, self._conditions.tracks_latency)
         self._server.statistics.commands += calls
 
     def refuse(self, row: Command, refusal: CommandError) -> bytes:
@@ -157,11 +158,12 @@ class Handlers:
             self._server.log.warning(line)
         return INTERNAL_ERROR
 
-    def _note_sizes(self, session: Session, row: Command, argv: list[bytes], reply_bytes: int) -> None:
-        """Record a command in COMMANDLOG if its request or its reply is large."""
+    def _note_sizes(self, session: Session, row: Command, argv: list[bytes], reply: bytes | None, first: int) -> None:
+        """Record a large request or reply in COMMANDLOG. Without ``reply``, the output from ``first`` on counts."""
         server = self._server
+        reply_bytes = sum(map(len, session.out[first:])) if reply is None else len(reply)
         size = request_bytes(argv)
-        if max(size, reply_bytes) < server.conditions.large_bytes or row.flags & Flag.SKIP_SLOWLOG:
+        if max(size, reply_bytes) < self._conditions.large_bytes or row.flags & Flag.SKIP_SLOWLOG:
             return
         shown = session.redacted or argv
         if size >= server.settings.commandlog_request_larger_than >= 0 and not session.is_script:

@@ -75,6 +75,8 @@ class SlotMaps:
 
     def serves(self, client: Session, row: Command, argv: list[bytes], is_write: bool) -> bool:
         """Return True if this node runs the request. After False, ``route`` decides."""
+        if row.single_key and self.served[key_slot(argv[1])]:
+            return True
         transaction = client.transaction
         slot = _slot_of_queue(transaction.queue) if row.is_exec and transaction is not None else slot_of(row, argv)
         if slot < 0:
