@@ -50,14 +50,14 @@ class Client(Session):
         self.fd = sock.fileno()
         self.encryption: TlsStream | None = sock.stream if isinstance(sock, TlsSocket) else None
         self.uses_tls = self.must_queue_output = self.encryption is not None
-        self.parser = FastParser(limits)
+        self.parser: FastParser = FastParser(limits)
         self.read_bytes = READ_BYTES_MIN
         """Size of the next read; grows while a client sends bulk data."""
         self.large_value_bytes = 0
         """The largest value lately read in several steps. Redis's query buffer would have grown to this size."""
         self.unsent: deque[bytes | memoryview] = deque()
         """The output that the kernel has not accepted yet, oldest first."""
-        self.unsent_bytes = 0
+        self.unsent_bytes: int = 0
         self.received_bytes = 0
         self.sent_bytes = 0
         self.held_bytes = 0

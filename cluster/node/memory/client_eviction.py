@@ -46,10 +46,10 @@ class ClientUsage:
         if request is not None:
             self.arguments += _total_length(request)
         transaction = client.transaction or client.executing
-        self.transaction = 0 if transaction is None else transaction.queued_bytes()
-        self.ready = _total_length(client.out)
+        self.transaction: int = 0 if transaction is None else transaction.queued_bytes()
+        self.ready: int = _total_length(client.out)
         """Replies of the current pass of the event loop."""
-        self.unsent = client.unsent_bytes
+        self.unsent: int = client.unsent_bytes
         self.stream = 0 if client.replica is None else client.server.replication.feed.stream_bytes_for(client.replica)
         """Bytes of the replication stream that a replica has not received. All replicas share one buffer for them."""
         # A partly received big value counts in full, because Redis allocates the memory for it at once.
