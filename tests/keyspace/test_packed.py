@@ -259,7 +259,7 @@ def test_commands_for_keys_of_any_type_unpack_nothing(monkeypatch: pytest.Monkey
     with with_kernel(), ServerHarness() as bench:
         client = bench.connect()
         client.ask("SADD", "k", "a", "b")
-        monkeypatch.delattr(packed.KERNEL, "unpack_entries")
+        monkeypatch.setattr(packed, "unpack_entries", None)
 
         assert client.ask("TYPE", "k") == b"+set\r\n"
         assert client.ask("OBJECT", "ENCODING", "k") == b"$9\r\nhashtable\r\n"
