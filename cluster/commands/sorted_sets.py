@@ -96,21 +96,19 @@ def add_members(client: Session, argv: list[bytes], flags: int = 0) -> tuple[byt
     for score in scores:
         member = argv[index + 1]
         index += 2
-        current = members.score(member)
+        current = members.score(member) if flags else None  # Only options need the present score.
         if flags & (_XX if current is None else _NX):
             continue
-        if current is None:
-            added += 1
-        else:
+        if current is not None:
             if flags & _INCR:
                 score += current
                 if math.isnan(score):
                     raise CommandError(_NAN)
             if (flags & _LT and score >= current) or (flags & _GT and score <= current):
                 continue
-        if current is None or score != current:
-            members.put(member, score)
-            changes += 1
+        before = members.put(member, score)
+        added += before is None
+        changes += before is None or before != score
         if flags & _INCR:
             reply = client.encoder.double(score)
     if changes:
@@ -231,9 +229,10 @@ def _pop(client: Session, argv: list[bytes], *, greatest: bool) -> bytes:
     count = 1 if len(argv) == 2 else parse_integer(argv[2], errors.OUT_OF_RANGE_POSITIVE)
     if count < 0:
         raise CommandError(errors.OUT_OF_RANGE_POSITIVE)
-    members, scores = client.db.sorted_set_to_change(argv[1]).pop(count, greatest)
-    if not members:
+    source = client.db.sorted_set_to_change(argv[1])
+    if not source.exists():
         return EMPTY_ARRAY
+    members, scores = source.pop(count, greatest)
     return _pair(client, members[0], scores[0]) if len(argv) == 2 else scored_reply(client, members, scores)
 
 

@@ -55,14 +55,17 @@ class SortedSetValue:
             table.set(member, score if keeps_scores else score + 0.0)
         return cls(table, is_compact)
 
-    def put(self, member: bytes, score: float, settings: Settings) -> None:
-        """Add a member or change its score."""
+    def put(self, member: bytes, score: float, settings: Settings) -> float | None:
+        """Set the score of a member; return the score that it had, or None."""
         scores = self.scores
-        if self.is_compact and member not in scores:
+        before = scores.get(member)
+        if before is None and self.is_compact:
             self.is_compact = (
                 len(member) <= settings.zset_max_listpack_value and len(scores) < settings.zset_max_listpack_entries
             )
-        scores.set(member, score + 0.0 if self.is_compact else score)  # The sum replaces -0 by 0.
+        if before is None or before != score:
+            scores.set(member, score + 0.0 if self.is_compact else score)  # The sum replaces -0 by 0.
+        return before
 
     def expand(self) -> None:
         """Convert a compact set to the other encoding."""

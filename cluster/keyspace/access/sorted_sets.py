@@ -113,22 +113,23 @@ class SortedSet(Collection):
             value.expand()
             self._value, self._is_packed = value, False
 
-    def put(self, member: bytes, score: float) -> None:
-        """Add a member or change its score. Call :meth:`changed` afterwards."""
+    def put(self, member: bytes, score: float) -> float | None:
+        """Set the score of a member; return the score that it had, or None. Call :meth:`changed` afterwards."""
         db, value = self.db, self._value
         settings = db.keyspace.settings
         if value is None:
-            may_pack = self._is_packed or not db.has_write_hooks
-            if may_pack and db.table.set_score(self.key, member, score, settings) is not NotImplemented:
-                self._is_packed = True
-                return
+            if self._is_packed or not db.has_write_hooks:
+                before = db.table.set_score(self.key, member, score, settings)
+                if before is None or isinstance(before, float):
+                    self._is_packed = True
+                    return before
             if self._is_packed:
                 value = self._unpack()
             else:
                 value = SortedSetValue()
                 db.store(self.key, value)
             self._value = value
-        value.put(member, score, settings)
+        return value.put(member, score, settings)
 
     def remove(self, members: list[bytes]) -> int:
         """Remove members and signal the change; return how many there were."""
