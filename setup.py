@@ -13,6 +13,7 @@ Rules for the compiled modules:
 
 * A class has subclasses only in other compiled modules, and does not inherit from a built-in container.
 * ``cached_property`` caches nothing there.
+* Two ``except`` clauses of a function bind one name only if they catch the same class.
 * No constant expression gives a number of thousands of digits, because mypyc writes it out.
 * Fields hold what their annotations say. attrs' ``field`` therefore stays out of these modules.
 * mypyc takes a field for None after ``x.field = None``, although a call in between may have set it. Reading the field

@@ -82,8 +82,8 @@ def _apply_rules(acl: AccessControl, user: User, words: list[bytes], where: byte
             acl.apply(user, rule)
         except UnknownCommandError as refusal:
             problems.append(b"%b: Error in applying operation '%b': %b. " % (where, rule, str(refusal).encode()))
-        except RuleError as refusal:
+        except RuleError as mistake:
             if not has_other_mistake:
-                problems.append(b"%b: %b. " % (where, str(refusal).encode()))
+                problems.append(b"%b: %b. " % (where, str(mistake).encode()))
                 has_other_mistake = True
     return problems

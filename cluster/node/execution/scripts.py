@@ -111,8 +111,8 @@ class Scripting:
             raise CommandError(b"ERR " + problem.message) from None
         except LuaMissing:
             raise CommandError(MISSING) from None
-        except CompileError as problem:
-            raise CommandError(b"ERR Error compiling script (new function): " + problem.message) from None
+        except CompileError as failure:
+            raise CommandError(b"ERR Error compiling script (new function): " + failure.message) from None
         sha = sha1_hex(body)
         script = self.cache[sha] = self._scripts[body] = CachedScript(sha, body, flags, function)
         self._cached_bytes += len(body) + _ENTRY_BYTES
