@@ -25,6 +25,7 @@ from cluster.node.conditions import Conditions
 from cluster.node.execution.dispatch import Dispatcher
 from cluster.node.execution.handlers import Handlers
 from cluster.node.execution.scripts import Scripting
+from cluster.node.execution.slot_usage import SlotUsage
 from cluster.node.faults import Faults
 from cluster.node.memory.client_eviction import ClientLimit
 from cluster.node.memory.eviction import MemoryLimit
@@ -35,7 +36,6 @@ from cluster.node.monitoring.error_codes import code_above_limit
 from cluster.node.monitoring.exception_log import ExceptionLog
 from cluster.node.monitoring.info import info_text
 from cluster.node.monitoring.latency_monitor import LatencyMonitor
-from cluster.node.monitoring.slot_usage import SlotUsage
 from cluster.node.monitoring.slow_log import SlowLog
 from cluster.node.moves.ledger_records import LedgerRecords
 from cluster.node.passes import Passes

@@ -31,30 +31,35 @@ class SlotUsage:
         """Run a request or a transaction, and count it for its slot. A blocked request counts when its wait ends."""
         server, replication = client.server, client.server.replication
         requests = [(row, argv)]
-        if row.name == b"exec" and client.transaction is not None:
+        if row.is_exec and client.transaction is not None:
             requests += [(row, [b"MULTI"]), *client.transaction.queue]
-        offset, database, row_ns = (
-            replication.state.master_repl_offset,
-            replication.feed.selected_database,
-            row.nanoseconds,
-        )
+        offset: int = replication.state.master_repl_offset
+        database, row_ns = replication.feed.selected_database, row.nanoseconds
         self.slot_of_script = None
         reply = server.dispatcher.run(client, row, argv)
-        key = next((key for each, words in requests for key in keys_of(each, words)), None)
-        slot = self.slot_of_script if key is None else key_slot(key)
+        slot = self._slot_of(requests)
         if slot is None:
             return reply
         stream_bytes = replication.state.master_repl_offset - offset
         if stream_bytes and replication.feed.selected_database != database:  # SELECT belongs to no slot.
             stream_bytes -= len(encode_select(replication.feed.selected_database))
         self.bytes_out[slot] += stream_bytes * len(replication.feed.replicas)
-        input_bytes = sum(request_bytes(words) for _row, words in requests)
+        input_bytes = 0
+        for _row, words in requests:
+            input_bytes += request_bytes(words)
         blocked = client.blocked
         if blocked is not None and blocked.uncounted is not None:
             blocked.on_reply = partial(self._count, slot, blocked.uncounted[1], input_bytes)
         else:
             self._count(slot, row.nanoseconds - row_ns, input_bytes, None if client.is_master_link else reply)
         return reply
+
+    def _slot_of(self, requests: list[tuple[Command, list[bytes]]]) -> int | None:
+        """Return the slot of the first key, or else that of the script that has just run."""
+        for row, argv in requests:
+            if row.has_keys and (keys := keys_of(row, argv)):
+                return key_slot(keys[0])
+        return self.slot_of_script
 
     def _count(self, slot: int, elapsed_ns: int, input_bytes: int, reply: bytes | None) -> None:
         self.microseconds[slot] += elapsed_ns // 1000
