@@ -291,8 +291,10 @@ def test_a_command_in_a_pipeline_is_as_slow_as_it_is_itself(
         assert {entry.amount for entry in bench.server.slow_log.entries} == entries
 
 
-@pytest.mark.parametrize("slow", [("LRANGE", "slow", 0, -1), ("MGET", "slow", *["k"] * 20), ("STRLEN", "slow")])
-def test_one_slow_command_in_a_pipeline_is_logged(monkeypatch: pytest.MonkeyPatch, slow: tuple[object, ...]) -> None:
+@pytest.mark.parametrize(
+    ("slow", "other"), [("LRANGE slow 0 1", "LRANGE k 0 1"), ("MGET slow" + " k" * 20, "MGET k"), ("TTL slow", "GET k")]
+)
+def test_one_slow_command_in_a_pipeline_is_logged(monkeypatch: pytest.MonkeyPatch, slow: str, other: str) -> None:
     now_ns = 0
     monkeypatch.setattr(handlers, "time", SimpleNamespace(perf_counter_ns=lambda: now_ns))
 
@@ -302,9 +304,8 @@ def test_one_slow_command_in_a_pipeline_is_logged(monkeypatch: pytest.MonkeyPatc
         return b"+OK\r\n"
 
     with ServerHarness(slowlog_log_slower_than=10_000) as bench:
-        monkeypatch.setattr(bench.server.commands.find(str(slow[0]).encode()), "handler", take_time)
-        others = [("LRANGE", "k", 0, -1)] * 5 + [("MGET", "k")] * 5
-        bench.connect().pipeline(*others, slow, *reversed(others), *others)
+        monkeypatch.setattr(bench.server.commands.find(slow.split()[0].encode()), "handler", take_time)
+        bench.connect().pipeline(*[tuple(text.split()) for text in [other] * 5 + [slow] + [other] * 5])
         assert [entry.amount for entry in bench.server.slow_log.entries] == [20_000]
 
 
