@@ -304,7 +304,7 @@ def test_one_slow_command_in_a_pipeline_is_logged(monkeypatch: pytest.MonkeyPatc
         return b"+OK\r\n"
 
     with ServerHarness(slowlog_log_slower_than=10_000) as bench:
-        monkeypatch.setattr(bench.server.commands.find(slow.split()[0].encode()), "handler", take_time)
+        monkeypatch.setattr(bench.server.commands.find(slow.split(maxsplit=1)[0].encode()), "handler", take_time)
         bench.connect().pipeline(*[tuple(text.split()) for text in [other] * 5 + [slow] + [other] * 5])
         assert [entry.amount for entry in bench.server.slow_log.entries] == [20_000]
 
