@@ -1,6 +1,7 @@
 """Tests of rules that import-linter cannot check: engines get time and randomness as arguments, and order nothing.
 
 Calls and files that only Linux has stand in cluster/system.py. Only cluster/native knows which build runs.
+Handlers reach the data through the keyspace's doors.
 The allowed directions of imports are contracts in pyproject.toml. `make check` checks them.
 """
 
@@ -134,4 +135,16 @@ def test_only_the_native_folder_knows_which_build_runs() -> None:
                     imported = {name.name for name in names}
                     if "chosen" in imported or (module == "cluster.native.kernel" and imported - in_both_builds):
                         offences.append(f"{path.relative_to(PACKAGE)}:{node.lineno}")
+    assert offences == []
+
+
+def test_no_handler_sees_how_data_is_stored_or_counted() -> None:
+    hidden = {"table", "hits", "misses", "dirty", "PackedValue", "NotImplemented"}
+    offences = [
+        f"{path.relative_to(PACKAGE)}:{node.lineno}"
+        for path in sorted((PACKAGE / "commands").rglob("*.py"))
+        for node in ast.walk(ast.parse(path.read_text()))
+        if (isinstance(node, ast.Attribute) and node.attr in hidden)
+        or (isinstance(node, ast.Name) and node.id in hidden and node.id[0].isupper())
+    ]
     assert offences == []
