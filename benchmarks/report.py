@@ -21,6 +21,8 @@ SHOWN: Final = (
     ("the 48 cases with pipelines of 16 requests", "everyday", "all cases, -P 16"),
     ("of these, transactions, scripts, queues and `PUBLISH`", "everyday", f"{COMPOUND}, -P 16"),
     ("of these, the worst case ({case})", "everyday", "worst case, -P 16"),
+    ("a case for each command that can be repeated, pipelines of 16", "every-command", "all cases, -P 16"),
+    ("of these, the worst case (`{case}`)", "every-command", "worst case, -P 16"),
     ("`SET` in cluster mode, pipelines of 16", "cluster-mode", "SET, -P 16"),
     ("`SET` with TLS", "tls", "SET, -P 1"),
     ("`SET` with a replica", "replicated", "SET, -P 1, one replica"),
@@ -64,8 +66,9 @@ METHOD: Final = """
 and writes this page. Each figure is the median of its repetitions. Clients and servers share two cores.
 `HASHSLOT_PACKAGE=build/compiled python -m benchmarks NAME` repeats one part, and writes `NAME.json`.
 
-Means are geometric. In the everyday cases both servers get the same requests, and only the server's processor time
-counts. A silent master stands for a lost machine: `cluster-node-timeout`, 15 s by default, must pass first.
+Means are geometric. In the everyday cases and those for each command, all servers get the same requests, and only the server's
+processor time counts. Each of these cases is compared with the best of Redis 7.0, Redis 8.8 and Valkey 9.1.
+A silent master stands for a lost machine: `cluster-node-timeout`, 15 s by default, must pass first.
 
 The JSON files in this folder list the repetitions, further measurements, and the machine and date of each.
 """

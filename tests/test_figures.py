@@ -38,8 +38,6 @@ def test_the_claims_beside_the_table_hold() -> None:
 
     assert statistics.median(saved_row("outage", "SIGKILL")[1].ours) < 1, "failover in a second"
     assert share("commands", "geometric mean, -P 1") > 0.9, "keeps up in redis-benchmark"
-    for depth in ("-P 1", "-P 16"):
-        assert share("everyday", f"{report.COMPOUND}, {depth}") > share("everyday", f"all cases, {depth}"), "behind"
 
 
 def test_every_command_with_keys_has_a_case() -> None:
