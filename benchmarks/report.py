@@ -66,8 +66,8 @@ METHOD: Final = """
 and writes this page. Each figure is the median of its repetitions. Clients and servers share two cores.
 `HASHSLOT_PACKAGE=build/compiled python -m benchmarks NAME` repeats one part, and writes `NAME.json`.
 
-Means are geometric. In the everyday cases and those for each command, all servers get the same requests, and only the server's
-processor time counts. Each of these cases is compared with the best of Redis 7.0, Redis 8.8 and Valkey 9.1.
+Means are geometric. In the everyday cases and those for each command, all servers get the same requests, and only
+the server's processor time counts. Each such case is compared with the best of Redis 7.0, Redis 8.8 and Valkey 9.1.
 A silent master stands for a lost machine: `cluster-node-timeout`, 15 s by default, must pass first.
 
 The JSON files in this folder list the repetitions, further measurements, and the machine and date of each.
