@@ -13,6 +13,7 @@ from tests.chaos.test_durable_shards import assert_held, assert_silent, stopped
 from tests.support.clusters import ClusterFixture
 from tests.support.durable import DurableCluster
 from tests.support.relay import Relay
+from tests.support.servers import OurNode
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError, encode
 
@@ -128,6 +129,12 @@ def test_client_durable_needs_the_permission_of_client_setname(cluster: DurableC
         with master.raw() as client:
             client.call("AUTH", "app", "any")
             assert (client.ask("CLIENT", "DURABLE", "ON") == b"OK") == is_allowed, rule
+
+
+def test_a_master_without_slots_answers_writes_without_keys() -> None:
+    """Tools copy the functions to a new node before it gets slots or replicas."""
+    with OurNode(cluster_enabled="yes", durable_writes="yes", appendonly="yes") as node:
+        assert node.call("FUNCTION", "FLUSH") == b"OK"
 
 
 def test_a_shard_begins_with_a_majority_and_refuses_orders_without_one() -> None:

@@ -146,10 +146,8 @@ class CommandChecks:
                     return False
         elif is_write and (conditions.is_read_only or conditions.min_replicas > self._feed.good_replicas):
             self._check_replication(client, row)
-        if row.uses_data:
-            if conditions.refuses_data and not self._may_use_data(client, row):
-                return self._postpone(client, argv)
-            client.shows_data = True
+        if row.uses_data and not self._may_use_data(client, row):
+            return self._postpone(client, argv)
         if server.durable is not None and (row.is_exec or (transaction is None and flags & Flag.ADMIN)):
             try:
                 return server.durable.admit_order(client, row, argv) or self._postpone(client, argv)
@@ -250,7 +248,7 @@ class CommandChecks:
         mode = self._server.durable
         if mode is not None and self._conditions.refuses_data and not client.is_master_link:
             if not row.has_keys and mode.is_outside_of_shards():
-                return True
+                return True  # The reply must not wait: there is no majority that could confirm it.
             try:
                 if not mode.admit(client):
                     return False
