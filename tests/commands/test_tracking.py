@@ -211,6 +211,24 @@ def test_broadcast_noloop_leaves_out_own_changes_but_not_expired_keys(bench: Ser
     assert client.read() == invalidated("theirs")
 
 
+def test_changes_after_a_busy_script_do_not_count_as_those_of_its_caller(bench: ServerHarness) -> None:
+    client, other = bench.connect(), bench.connect()
+    client.ask("HELLO", "3")
+    client.ask("CONFIG", "SET", "busy-reply-threshold", "1")
+    becomes_busy = """
+        local function now() local time = redis.call('TIME') return time[1] * 1e6 + time[2] end
+        local began = now()
+        repeat until now() - began > 2000
+        for _ = 1, 2e5 do end
+    """
+    assert client.ask("EVAL", becomes_busy, "0") == b"_\r\n"
+    client.ask("CLIENT", "TRACKING", "ON", "BCAST", "NOLOOP")
+
+    other.ask("SET", "theirs", "1")
+
+    assert client.read() == invalidated("theirs")
+
+
 def test_flush_is_told_to_who_broadcasts_too(bench: ServerHarness) -> None:
     client, other = tracking_client(bench, "BCAST", "PREFIX", "a"), bench.connect()
 

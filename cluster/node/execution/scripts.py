@@ -360,7 +360,8 @@ class Scripting:
         finally:
             keyspace.effects = effects
             keyspace.now_ms = now_ms
-            server.tracking.begin_command(run.caller)
+            if run.caller.tracking is not None:  # The dispatcher ends only the commands of tracking clients.
+                server.tracking.begin_command(run.caller)
         if server.exit_requested.is_set():
             run.is_killed = True
         elif run.is_killed:
