@@ -27,9 +27,6 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
     from cluster.sessions.session import Session
 
-_CLOCK_AGE_NS: Final = 1_000_000
-"""The time that commands may take before the next request gets a new time for expiry."""
-
 
 class Dispatcher:
     """The runner of one server's requests."""
@@ -141,9 +138,7 @@ class Dispatcher:
         server = self._server
         if client.replica is not None and server.durable is not None and server.durable.takes_ack(client, argv):
             return
-        if self._handlers.spent_ns > _CLOCK_AGE_NS:
-            self._handlers.spent_ns = 0
-            self._keyspace.now_ms = clock.unix_ms()
+        self._handlers.renew_time(client)
         client.request = argv
         if client.shows_data and not client.out and client.reply_mode == ReplyMode.ON:
             client.shows_data = False

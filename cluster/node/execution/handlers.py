@@ -14,6 +14,7 @@ import time
 import traceback
 from typing import TYPE_CHECKING, Final
 
+from cluster import clock
 from cluster.dialects.wording import reworded
 from cluster.errors import CommandError
 from cluster.keyspace.reclaim import RECLAIMER
@@ -32,6 +33,8 @@ _ABANDONED: Final = ABANDONED
 """Each write looks at both, which is faster than asking RECLAIMER."""
 _SERIES_WORDS_MAX: Final = 16
 """A request with more words is timed by itself, because it may be slow."""
+_CLOCK_AGE_NS: Final = 1_000_000
+"""The time that commands may take before the next request gets a new time for expiry."""
 
 
 class Handlers:
@@ -63,6 +66,7 @@ class Handlers:
         in_series = in_series and not self._conditions.times_each_call
         if is_counted and not (in_series and row is self._series_row):
             self._read_clock()
+            self.renew_time(session)  # The duration of a series is known only now.
             if in_series:
                 self._series_row, self._series_session = row, session
         began_ns = self._now_ns
@@ -94,6 +98,12 @@ class Handlers:
             self._read_clock()
             self._record(session, row, argv, self._now_ns - began_ns)
         return reply
+
+    def renew_time(self, session: Session) -> None:
+        """Set the time of the keyspace if commands have taken long. It stands still in transactions and scripts."""
+        if self.spent_ns > _CLOCK_AGE_NS and not session.in_exec:  # A script's session has in_exec too.
+            self.spent_ns = 0
+            self._keyspace.now_ms = clock.unix_ms()
 
     def end_series(self) -> None:
         """Record the calls that are timed together, if there are any."""

@@ -292,9 +292,12 @@ def test_a_pipeline_propagates_its_writes_in_order(bench: ServerHarness) -> None
     assert b" ".join(map(b":".join, units)) == b"SET:a INCR:b SET:c SET:d RPUSH:list LPOP:list DEL:a"
 
 
-def test_a_key_expires_behind_a_slow_command_of_the_same_pipeline(client: BenchClient, still_time: StillTime) -> None:
+@pytest.mark.parametrize("slow", ["keys", "spop"])
+def test_a_key_expires_behind_a_slow_command_of_the_same_pipeline(
+    client: BenchClient, still_time: StillTime, slow: str
+) -> None:
     handlers = client.session.server.handlers
-    row = client.session.server.commands.by_name[b"keys"]
+    row = client.session.server.commands.by_name[slow.encode()]
 
     def take_a_second(session: object, argv: list[bytes]) -> bytes:
         still_time.pass_ms(1000)
@@ -303,4 +306,6 @@ def test_a_key_expires_behind_a_slow_command_of_the_same_pipeline(client: BenchC
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(row, "handler", take_a_second)
         patch.setattr(handlers, "_clock_ns", still_time.monotonic_ns)
-        assert client.pipeline(("SET", "k", "v", "PX", 500), ("KEYS", "*"), ("GET", "k")).endswith(b"$-1\r\n")
+        assert client.pipeline(("SET", "k", "v", "PX", 500), (slow, "*"), ("GET", "k")).endswith(b"$-1\r\n")
+        transaction = [("MULTI",), ("SET", "k", "v", "PX", 500), (slow, "*"), ("GET", "k"), ("EXEC",)]
+        assert client.pipeline(*transaction).endswith(b"$1\r\nv\r\n")
