@@ -181,10 +181,11 @@ def _sorted(client: Session, elements: list[bytes], options: _Options) -> list[b
     """Sort the elements and return those that LIMIT selects. Raises CommandError for an invalid number."""
     by, descending = options.by, options.descending
     start, stop = _limits(options, len(elements))
+    found = [] if by is None else [by.look_up(client.db, element) for element in elements]
     if not options.alpha:
         scored = []
-        for element in elements:
-            weight = element if by is None else by.look_up(client.db, element)
+        for index, element in enumerate(elements):
+            weight = element if by is None else found[index]
             score = 0.0 if weight is None else _score(weight)
             if score is None:
                 raise CommandError(_NO_NUMBER)
@@ -196,7 +197,6 @@ def _sorted(client: Session, elements: list[bytes], options: _Options) -> list[b
     )
     if by is None:
         return sorted(elements, key=key, reverse=descending)[start:stop]
-    found = [by.look_up(client.db, element) for element in elements]
     # Elements without a weight come first.
     keys = [() if weight is None else (key(weight),) for weight in found]
     if start == stop or (start, stop) == (0, len(elements)):

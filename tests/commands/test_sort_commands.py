@@ -105,6 +105,13 @@ def test_what_is_no_number(client: BenchClient, text: str) -> None:
     assert client.ask("SORT", "k") == b"-ERR One or more scores can't be converted into double\r\n"
 
 
+def test_all_weights_are_looked_up_although_one_is_no_number(client: BenchClient) -> None:
+    client.ask("RPUSH", "k", "a", "b", "c")
+    client.ask("SET", "weight:a", "heavy")
+    assert client.ask("SORT", "k", "BY", "weight:*").startswith(b"-ERR One or more scores")
+    assert client.session.db.keyspace.misses == 2
+
+
 @pytest.mark.parametrize("text", [" 4", "0x10", "inf", "-INFINITY", "", "0e-500", "+7", ".5", "5."])
 def test_what_is_a_number(client: BenchClient, text: str) -> None:
     client.ask("RPUSH", "k", text)
