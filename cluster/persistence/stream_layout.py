@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from cluster.errors import DeepDamage, RdbError
-from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Group, Pending, PendingList
+from cluster.keyspace.consumer_groups import Group, Pending, PendingList
 from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId, as_int64, make_id
 from cluster.keyspace.streams import StreamValue
 from cluster.native.listpack_entries import encode_listpack
@@ -207,8 +207,7 @@ def _checked_count(count: int, items: list[bytes]) -> int:
 def _read_group(cursor: Cursor, version: int, stream: StreamValue) -> Group:
     group = Group(_id_as_lengths(cursor))
     if version >= 2:
-        entries_read = cursor.length()
-        group.entries_read = ENTRIES_READ_UNKNOWN if entries_read == MAX_PART else entries_read
+        group.entries_read = as_int64(cursor.length())
     else:
         group.entries_read = stream.entries_up_to(group.last_id)
     unowned: dict[bytes, Pending] = {}  # The keys are the ids as the file has them, which do not collide.

@@ -389,3 +389,4 @@ def test_counters_wrap_as_64_bits_do(bench: ServerHarness, client: BenchClient) 
     payload = client.ask("DUMP", "s")
     assert client.ask("RESTORE", "t", "0", payload[payload.index(b"\n") + 1 : -2]) == b"+OK\r\n"
     assert b"entries-added\r\n:0\r\n" in client.ask("XINFO", "STREAM", "t")
+    assert b"entries-read\r\n:-92233720368547758" in client.ask("XINFO", "GROUPS", "t")
