@@ -1285,7 +1285,7 @@ static PyObject *look_ahead_keys(Table *table, PyObject *const *args, Py_ssize_t
 {
     Py_ssize_t at = nargs == 3 ? PyLong_AsSsize_t(args[1]) : -1, step = nargs == 3 ? PyLong_AsSsize_t(args[2]) : 0;
     if (at < 0 || step < 1 || !PyList_Check(args[0])) {
-        PyErr_SetString(PyExc_TypeError, "look_ahead_in(key: bytes, words: list, first: int, step: int)");
+        PyErr_SetString(PyExc_TypeError, "look_ahead_in(request: list, first: int, step: int)");
         return NULL;
     }
     PyObject *keys[AT_ONCE];
