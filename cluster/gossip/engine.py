@@ -582,7 +582,7 @@ class GossipEngine:
         timeout_ms = ctx.node_timeout_ms
         link = node.link
         silent_ms = ctx.age_ms(node.ping_sent_ms)
-        if not node.is_fail:  # Only a PONG clears FAIL. After a power failure, the peer may use just the other link.
+        if not node.is_suspected:  # Only a PONG clears that. After a power failure, a peer may use just the other link.
             silent_ms = min(silent_ms, ctx.age_ms(node.data_received_ms))
         if (
             link is not None

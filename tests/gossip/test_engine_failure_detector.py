@@ -56,21 +56,22 @@ def test_a_silent_link_is_replaced_after_half_the_node_timeout() -> None:
     assert [opened.link.node for opened in of_kind(bench.tick(), OpenLink)] == [peer]
 
 
-@pytest.mark.parametrize("is_fail", [False, True])
-def test_a_link_without_a_pong_is_replaced_for_a_failed_node_that_uses_the_other_link(is_fail: bool) -> None:
-    """The peer has lost the ping in a power failure, and would stay FAIL for ever."""
+@pytest.mark.parametrize("flag", [None, NodeFlags.PFAIL, NodeFlags.FAIL])
+def test_a_link_without_a_pong_is_replaced_for_a_failed_node_that_uses_the_other_link(flag: NodeFlags | None) -> None:
+    """The peer has lost the ping in a power failure, and would keep the flag for ever."""
     bench = EngineHarness()
     peer = bench.peer("a", of=bench.myself)
     bench.ticks(TIMEOUT_MS, answering=[peer])
     link = peer.link
-    peer.set_flag(NodeFlags.FAIL, is_fail)
+    if flag is not None:
+        peer.set_flag(flag, True)
     bench.state.watch(peer)
 
     for _ in range(2 * TIMEOUT_MS // 100):
         bench.hear(peer, MessageType.PING)
         bench.tick()
 
-    assert (peer.link is not link) == is_fail
+    assert (peer.link is not link) == (flag is not None)
 
 
 def test_a_ping_unanswered_for_the_node_timeout_makes_pfail() -> None:
