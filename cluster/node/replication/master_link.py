@@ -347,6 +347,7 @@ class ReplicaLink:
                 case SnapshotHeader(size_bytes):
                     if self._lost_writes is not None:
                         await self._lost_writes.wait()
+                        await trio.lowlevel.checkpoint_if_cancelled()  # The link can close just after the wake-up.
                     if transfer is not None:
                         transfer.total_bytes = size_bytes or 0
                     await receiver.begin(size_bytes)
