@@ -19,8 +19,8 @@ class WatchTable:
 
     def __init__(self, server: Server) -> None:
         self._keyspace = server.keyspace
-        self._watches: dict[int, dict[bytes, list[Watch]]] = {}
-        """The watches by the index of their database, and by key."""
+        self._watches: dict[int, dict[bytes, dict[Session, Watch]]] = {}
+        """The watches by the index of their database, by key, and by client."""
         self.key_count = 0
         """The number of watched keys."""
         self._observer = self.key_changed
@@ -32,15 +32,13 @@ class WatchTable:
             by_key = self._watches[database.index] = {}
         watches = by_key.get(key)
         if watches is None:
-            watches = by_key[key] = []
+            watches = by_key[key] = {}
             self.key_count += 1
             if self.key_count == 1:
                 self._keyspace.observe(self._observer)
-        for watch in watches:
-            if watch.client is client:
-                return
-        watch = Watch(client, database, key)
-        watches.append(watch)
+        if client in watches:
+            return
+        watch = watches[client] = Watch(client, database, key)
         client.watching.append(watch)
         client.watched_bytes += len(key)
 
@@ -49,7 +47,7 @@ class WatchTable:
         for watch in client.watching:
             by_key = self._watches[watch.database.index]
             if len(by_key[watch.key]) > 1:
-                by_key[watch.key].remove(watch)
+                del by_key[watch.key][client]
             else:
                 del by_key[watch.key]
                 self.key_count -= 1
@@ -66,7 +64,7 @@ class WatchTable:
         """
         by_key = self._watches.get(database.index)
         if by_key is not None and key in by_key:
-            for watch in by_key[key]:
+            for watch in by_key[key].values():
                 if watch.was_expired and key not in database.table:
                     watch.was_expired = False
                 else:
@@ -81,8 +79,10 @@ class WatchTable:
         for key, watches in self._watches.get(database.index, {}).items():
             goes = key in database.table
             comes = successor is not None and key in successor.table
+            if not (goes or comes):
+                continue
             comes_expired = comes and successor is not None and successor.is_expired(key)
-            for watch in watches if goes or comes else []:
+            for watch in watches.values():
                 if watch.was_expired and not comes:
                     watch.was_expired = False
                 elif not watch.was_expired and not goes and comes_expired:
