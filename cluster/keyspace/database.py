@@ -1,45 +1,35 @@
-"""The keyspace: numbered databases, each with a table of its keys.
+"""A numbered database: the door to its keys, values and expiry times.
 
-Role        Stores keys, values and expiry times. Calls observers when a key changes. Collects the effects to replicate.
-            The table (cluster.native.table) finds keys and knows their expiry and last use. This module decides what
-            follows from that.
-Invariants  ``Keyspace.expiry_policy`` says whether commands see or delete expired keys.
-            ``Keyspace.used`` holds every database that has keys.
-Decisions   Effects are collected only while a replica, a backlog or an append-only file receives them. A master without
-            these spends no time on replication.
-Units       ``*_ms``: Unix milliseconds. The caller sets ``now_ms`` before each batch of commands.
+The table (cluster.native.table) finds keys and knows their expiry and last use. This module decides what follows from
+that: it hides or deletes expired keys, counts hits and changes, and calls the observers of the keyspace (keyspace.py).
+Times named ``*_ms`` are Unix milliseconds.
 """
 
 from __future__ import annotations
 
 import heapq
-import random
-from collections.abc import Callable, Iterator
-from typing import Any, Final
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, Final
 
 from cluster.errors import WRONGTYPE, CommandError
-from cluster.housekeeping import ReportException, reraise
 from cluster.keyspace.access.hashes import Hash
 from cluster.keyspace.access.lists import List
 from cluster.keyspace.access.sets import Set
 from cluster.keyspace.access.sorted_sets import SortedSet
-from cluster.keyspace.digest import EMPTY_DIGEST, mix, xor
-from cluster.keyspace.effects import FileOnly, Housekeeping
+from cluster.keyspace.effects import Housekeeping
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.expiry_policy import ExpiryPolicy
-from cluster.keyspace.hidden_slots import HiddenSlots
 from cluster.keyspace.packed import class_of, pack, unpack
 from cluster.keyspace.reclaim import LAZY_EFFORT, RECLAIMER
-from cluster.keyspace.slot_sizes import measure
 from cluster.keyspace.streams import StreamValue, checked_stream
 from cluster.keyspace.strings import StringValue, is_string, to_bytes
-from cluster.keyspace.values import effort, memory_bytes, mix_value
+from cluster.keyspace.values import effort, memory_bytes
 from cluster.keyspace.vector_sets import VectorSetValue, checked_vector_set
 from cluster.native.members import RankedTable, ranked
-from cluster.native.table import EXPIRED, KEY_CLOCK, TABLE, KeyClock, PackedValue, Table
-from cluster.settings import Settings
-from cluster.slots.move_context import Size
-from cluster.slots.ranges import bits_to_slots
+from cluster.native.table import EXPIRED, TABLE, PackedValue, Table
+
+if TYPE_CHECKING:
+    from cluster.keyspace.keyspace import Keyspace
 
 Value = Any
 """A string (bytes, int, bytearray: see keyspace.strings) or an instance of a value class. The compiled build stores
@@ -59,171 +49,11 @@ _DELETE: Final = ExpiryPolicy.DELETE
 _DELETE_ON_WRITE: Final = ExpiryPolicy.DELETE_ON_WRITE
 _SHOW: Final = ExpiryPolicy.SHOW
 
-Observer = Callable[["Database", bytes], None]
-"""A function that is called as ``observer(database, key)`` after a key changed: for WATCH and client-side caching."""
-
-Notifier = Callable[[str, bytes, bytes, int], None]
-"""A function that is called as ``notifier(event_class, event, key, database_index)`` for keyspace notifications."""
-
 
 def _string_or_none(value: Value | None) -> StringValue | None:
     if value is None or is_string(value):
         return value
     raise CommandError(WRONGTYPE)
-
-
-class Keyspace:
-    """All databases of a server, and the state that they share."""
-
-    def __init__(
-        self,
-        database_count: int = 16,
-        *,
-        has_slots: bool = False,
-        clock: KeyClock | None = None,
-        settings: Settings | None = None,
-    ) -> None:
-        self.settings = settings or Settings()
-        """The node's settings, which have the limits of the compact encodings."""
-        self.clock = clock or KEY_CLOCK(random.SystemRandom().getrandbits(63))
-        """Another keyspace can swap contents with this one if they share the clock."""
-        self.counts_uses = False
-        """The same as in the clock. Each command reads it, which is faster here."""
-        self.notes_uses = True
-        """False while a child process shares the memory; see :meth:`share_with_child`."""
-        self.has_slots = has_slots
-        """True in cluster mode: database 0 can tell the keys of a slot."""
-        self.hidden = HiddenSlots(random.Random())
-        self.hides_slots = False
-        """True while a slot is hidden; see :meth:`hide`."""
-        self.was_flushed = False
-        """True after FLUSHALL or FLUSHDB, even if there was no key."""
-        self.dirty = 0
-        """Changes since the last successful save (rdb_changes_since_last_save)."""
-        self.expiry_policy = ExpiryPolicy.DELETE
-        self.deletion_word = b"DEL"
-        """The command that replicas get for an expired key: UNLINK with lazyfree-lazy-expire."""
-        self.is_housekeeping = False
-        """True while the server itself removes a key, because the key expired or memory is short."""
-        self.own_expiries: list[tuple[int, int, bytes]] = []
-        """Expiry times that clients of a writable replica have set: a heap of (time, database index, key). The master
-        does not know them."""
-        self.collects_effects = False
-        """True while a replica, the backlog or the append-only file needs effects."""
-        self.effects: list[tuple[int, list[bytes]]] = []
-        """Commands to replicate for the unit of execution that runs now, in order: (database index, command)."""
-        self.has_file_only_effects = False
-        """True when ``effects`` contains a :class:`FileOnly`, which is rare."""
-        self.observers: list[Observer] = []
-        self.observed = False
-        """True while ``observers`` is not empty; :meth:`observe` and :meth:`unobserve` update it."""
-        self.notifier: Notifier | None = None
-        self.hits = 0
-        self.misses = 0
-        self.expired_keys = 0
-        self.expired_fields = 0
-        self.evicted_keys = 0
-        self.report_exception: ReportException = reraise
-        """The handler of an exception in a sweep over keys. The sweep then continues with the next key."""
-        self.unpacked: list[tuple[Database, bytes]] = []
-        """The keys whose small collections the running command has unpacked or created; see :meth:`pack`."""
-        self.used: dict[int, Database] = {}
-        """The databases that have keys, by index, and some that had some."""
-        self.databases = [Database(self, index) for index in range(database_count)]
-
-    @property
-    def now_ms(self) -> int:
-        """The time that every command of the current batch sees, in Unix ms."""
-        return self.clock.now_ms
-
-    @now_ms.setter
-    def now_ms(self, now_ms: int) -> None:
-        self.clock.now_ms = now_ms
-
-    def count_changes(self, count: int) -> None:
-        """Count changes that concern no single key."""
-        self.dirty += count
-
-    def reset_statistics(self) -> None:
-        """Set the counters of INFO to zero."""
-        self.hits = self.misses = self.expired_keys = self.expired_fields = self.evicted_keys = 0
-
-    def share_with_child(self, is_shared: bool) -> None:
-        """Record no uses of keys while a child saves, because each would copy a page (lookupKey in db.c)."""
-        self.notes_uses = self.clock.notes_uses = not is_shared
-
-    def observe(self, observer: Observer) -> None:
-        """Call ``observer`` after each change of a key."""
-        if observer not in self.observers:
-            self.observers.append(observer)
-        self.observed = True
-
-    def unobserve(self, observer: Observer) -> None:
-        """Stop calling ``observer``."""
-        if observer in self.observers:
-            self.observers.remove(observer)
-        self.observed = bool(self.observers)
-
-    def propagate(self, database_index: int, argv: list[bytes]) -> None:
-        """Add a command to the effects of the unit that runs now."""
-        if self.collects_effects:
-            self.effects.append((database_index, argv))
-            if type(argv) is FileOnly:
-                self.has_file_only_effects = True
-
-    def hide(self, slots: int) -> None:
-        """Hide exactly these slots in all databases: commands that name no key, expiry and eviction skip their keys."""
-        if slots != self.hidden.bits:
-            self.hidden.replace(slots)
-            self.hides_slots = slots != 0
-            for database in self.databases:
-                database.table.count_by_slot(self.hides_slots)
-
-    def size_of(self, slots: int) -> Size:
-        """Return the size of the data in these slots, hidden or not. Call it between commands."""
-        keys = size_bytes = databases = 0
-        numbers = bits_to_slots(slots)
-        for database in self.used.values():
-            database.memory_bytes()
-            count, memory = measure(database.table, numbers)
-            if count:
-                keys, size_bytes, databases = keys + count, size_bytes + memory, max(databases, database.index + 1)
-        return Size(keys, size_bytes, databases)
-
-    def table_bytes(self) -> int:
-        """Return the memory of all keys and values. Call it between commands: it counts what they have changed."""
-        size = self.databases[0].memory_bytes()
-        if len(self.used) > 1 or self.databases[0].has_write_hooks:  # Otherwise no other database has keys.
-            for database in self.used.values():
-                if database.index:
-                    size += database.memory_bytes()
-        return size
-
-    def pack(self) -> None:
-        """Pack the small collections in ``unpacked``. Call this after a command that has left some there."""
-        unpacked, self.unpacked = self.unpacked, []
-        for database, key in unpacked:
-            try:
-                packed = pack(database.table.peek(key))
-                if packed is not None:
-                    database.table.replace(key, packed)
-            except MemoryError:
-                self.report_exception()  # The collection stays unpacked.
-
-    def digest(self) -> bytes:
-        """Return the digest of the whole data set, 20 bytes. It is all zeros if there are no keys."""
-        total = EMPTY_DIGEST
-        for database in self.databases:
-            if len(database):
-                total = mix(total, database.index.to_bytes(4, "big"))
-            for values, expiries in database.parts():
-                for key, value in values.items():
-                    total = xor(total, mix_value(mix(EMPTY_DIGEST, key), value, expires=key in expiries))
-        return total
-
-    def flush_all(self) -> int:
-        """Empty every database; return the number of removed keys."""
-        return sum(database.clear() for database in self.databases)
 
 
 class Database:

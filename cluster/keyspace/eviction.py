@@ -12,8 +12,9 @@ import enum
 from collections.abc import Callable
 from typing import Final
 
-from cluster.keyspace.database import Database, Keyspace
+from cluster.keyspace.database import Database
 from cluster.keyspace.expiry import unpark_some
+from cluster.keyspace.keyspace import Keyspace
 from cluster.native.table import MOST_COUNT, Table
 
 Victim = tuple[Database, bytes]

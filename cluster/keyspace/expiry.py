@@ -20,9 +20,9 @@ import enum
 import heapq
 
 from cluster.clock import monotonic_us
-from cluster.keyspace.database import Keyspace
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.keyspace.field_expiry import expire_due_fields, has_field_due_before, unpark_hashes
+from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.reclaim import LARGE
 from cluster.keyspace.values import effort
 

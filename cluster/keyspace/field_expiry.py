@@ -19,7 +19,8 @@ from cluster.keyspace.hashes import HashValue
 from cluster.keyspace.hidden_slots import KEYS_TO_COUNT
 
 if TYPE_CHECKING:
-    from cluster.keyspace.database import Database, Keyspace
+    from cluster.keyspace.database import Database
+    from cluster.keyspace.keyspace import Keyspace
 
 FIELDS_AT_ONCE: Final = 256
 """The most fields that the sweep deletes between two checks of the time."""

@@ -13,7 +13,7 @@ import trio
 
 from cluster import clock
 from cluster.acl.access import AccessControl
-from cluster.keyspace.database import Keyspace
+from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.node.clients.monitor import MonitorFeed
 from cluster.node.clients.pauses import ClientPauses

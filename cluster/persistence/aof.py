@@ -26,8 +26,8 @@ from typing import Final
 
 from cluster import clock, system
 from cluster.errors import ConfigError
-from cluster.keyspace.database import Keyspace
 from cluster.keyspace.effects import ReplicasOnly
+from cluster.keyspace.keyspace import Keyspace
 from cluster.persistence.aof_adapter import AofAdapter, AofState
 from cluster.persistence.aof_folder import AofFolder
 from cluster.persistence.aof_rewrite import AofRewriting

@@ -17,9 +17,10 @@ from typing import Any, Final
 import hiredis
 
 from cluster.durable_files import Replacement
-from cluster.keyspace.database import Database, Keyspace
+from cluster.keyspace.database import Database
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.hashes import HashValue
+from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.lists import ListValue
 from cluster.keyspace.packed import unpack
 from cluster.keyspace.sets import SetValue

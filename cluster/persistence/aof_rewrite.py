@@ -18,7 +18,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
-from cluster.keyspace.database import Keyspace
+from cluster.keyspace.keyspace import Keyspace
 from cluster.persistence.aof_adapter import AofAdapter, AofState
 from cluster.persistence.aof_base_writer import rewrite_file, temporary_names
 from cluster.persistence.aof_manifest import temporary_incr_name

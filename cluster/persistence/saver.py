@@ -20,8 +20,8 @@ import attrs
 
 from cluster import clock
 from cluster.dialects.families import Family
-from cluster.keyspace.database import Keyspace
 from cluster.keyspace.eviction import saved_use
+from cluster.keyspace.keyspace import Keyspace
 from cluster.persistence.child import ChildExit, ChildKind, ChildProcess, ChildReporter, fork_child
 from cluster.persistence.snapshot import Log, SnapshotOptions, remove_temp_file, save_file, write_snapshot
 from cluster.replication.server_facts import SaveInfo

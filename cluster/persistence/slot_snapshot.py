@@ -15,7 +15,8 @@ import attrs
 import hiredis
 
 from cluster.errors import HashslotError
-from cluster.keyspace.database import Database, Keyspace
+from cluster.keyspace.database import Database
+from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.streams import StreamValue
 from cluster.keyspace.vector_sets import VectorSetValue
 from cluster.native.kernel import id_text

@@ -24,8 +24,9 @@ from cluster import system
 from cluster.dialects.families import Family
 from cluster.durable_files import Replacement, Step
 from cluster.errors import RdbError
-from cluster.keyspace.database import Database, Keyspace
+from cluster.keyspace.database import Database
 from cluster.keyspace.field_expiry import has_expiring_fields
+from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.packed import packing_limits
 from cluster.persistence.collection_types import FAMILY_ENCODERS
 from cluster.persistence.rdb_format import RDB_VERSION, VERSION_WITH_EXPIRING_FIELDS

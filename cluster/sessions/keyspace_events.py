@@ -7,7 +7,7 @@ are local: each node of a cluster and each replica publishes its own. Keys of hi
 
 from __future__ import annotations
 
-from cluster.keyspace.database import Keyspace
+from cluster.keyspace.keyspace import Keyspace
 from cluster.sessions.channels import ChannelTable
 from cluster.settings import EVENT_CLASSES, NOTIFY_KEYEVENT, NOTIFY_KEYSPACE, NOTIFY_NEW, Settings
 

@@ -7,8 +7,8 @@ from hashlib import sha1
 
 import pytest
 
-from cluster.keyspace.database import Keyspace
 from cluster.keyspace.digest import EMPTY_DIGEST
+from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.values import mix_value
 from tests.support.servers import OurNode
 from tests.support.sessions import ServerHarness

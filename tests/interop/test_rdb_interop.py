@@ -15,7 +15,7 @@ import pytest
 import redis
 
 from cluster.errors import RdbError
-from cluster.keyspace.database import Keyspace
+from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.stream_ids import make_id
 from cluster.keyspace.streams import StreamValue
 from cluster.native.listpack_entries import encode_listpack

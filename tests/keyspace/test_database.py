@@ -9,9 +9,10 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from cluster.keyspace.database import Database, Keyspace
+from cluster.keyspace.database import Database
 from cluster.keyspace.expiry import expire_due
 from cluster.keyspace.expiry_policy import ExpiryPolicy
+from cluster.keyspace.keyspace import Keyspace
 from cluster.slots.hashing import key_slot
 
 _KEYS = st.sampled_from([b"a", b"b", b"{a}1", b"{a}2", b"", b"\x00"])

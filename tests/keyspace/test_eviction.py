@@ -6,9 +6,10 @@ import random
 
 import pytest
 
-from cluster.keyspace.database import Database, Keyspace
+from cluster.keyspace.database import Database
 from cluster.keyspace.eviction import Evictor, Policy
 from cluster.keyspace.hashes import HashValue
+from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.reclaim import LARGE, RECLAIMER, Reclaimer
 from cluster.native.members import MEMBER_TABLE, MemberTable
 from cluster.native.table import FIRST_COUNT

@@ -6,9 +6,10 @@ import sys
 
 import pytest
 
-from cluster.keyspace.database import Database, Keyspace
+from cluster.keyspace.database import Database
 from cluster.keyspace.expiry import Left, expire_due
 from cluster.keyspace.expiry_policy import ExpiryPolicy
+from cluster.keyspace.keyspace import Keyspace
 
 _BUDGET_US = 60_000_000
 _DUE_MS = 1_000

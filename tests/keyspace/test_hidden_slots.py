@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 
 from cluster.gossip.state import ClusterHealth, new_state
 from cluster.keyspace import hidden_slots
-from cluster.keyspace.database import Keyspace
 from cluster.keyspace.eviction import Evictor, Policy
 from cluster.keyspace.expiry import Left, expire_due, is_due_before
 from cluster.keyspace.field_expiry import expiring_hashes, has_expiring_fields
+from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.slot_sizes import SAMPLES
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 from cluster.slots.move_context import Size

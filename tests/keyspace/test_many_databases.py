@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.keyspace.database import Keyspace
+from cluster.keyspace.keyspace import Keyspace
 from cluster.slots.hashing import key_slot
 from tests.support.costs import allocated_bytes
 

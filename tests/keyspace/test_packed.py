@@ -10,9 +10,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from cluster.keyspace import packed, values
-from cluster.keyspace.database import Keyspace
 from cluster.keyspace.digest import EMPTY_DIGEST
 from cluster.keyspace.hashes import HashValue
+from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.lists import ListValue
 from cluster.keyspace.packed import MOST_BYTES, MOST_ELEMENTS, MOST_SEARCHED, pack, packing_limits, unpack
 from cluster.keyspace.sets import SetValue

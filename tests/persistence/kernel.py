@@ -13,7 +13,7 @@ import hypothesis
 import pytest
 
 from cluster.errors import DeepDamage, RdbError
-from cluster.keyspace import database, streams
+from cluster.keyspace import database, keyspace, streams
 from cluster.native import listpack_entries, lzf, rdb_strings, snapshots
 from cluster.native.table import PackedValue
 from cluster.persistence import (
@@ -63,9 +63,9 @@ def with_kernel() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         for module, name, function in _replacements():
             patch.setattr(module, name, function)
-        table = {"TABLE": kernel.Table, "KEY_CLOCK": kernel.KeyClock, "_EXPIRED": kernel.EXPIRED}
-        for name, part in table.items():
-            patch.setattr(database, name, part)
+        patch.setattr(keyspace, "KEY_CLOCK", kernel.KeyClock)
+        patch.setattr(database, "TABLE", kernel.Table)
+        patch.setattr(database, "_EXPIRED", kernel.EXPIRED)
         for module in (streams, stream_layout):
             patch.setattr(module, "STREAM_NODE", kernel.StreamNode)
         yield

@@ -14,8 +14,8 @@ import pytest
 
 from cluster import clock, system
 from cluster.errors import ConfigError
-from cluster.keyspace.database import Keyspace
 from cluster.keyspace.effects import ReplicasOnly
+from cluster.keyspace.keyspace import Keyspace
 from cluster.persistence.aof import AppendOnlyFile
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.child import ChildExit, ChildKind, ChildProcess

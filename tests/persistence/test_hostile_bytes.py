@@ -22,7 +22,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 
 from cluster.errors import RdbError
-from cluster.keyspace.database import Keyspace
+from cluster.keyspace.keyspace import Keyspace
 from cluster.native import lzf
 from cluster.native.listpack_entries import encode_listpack
 from cluster.native.rdb_strings import encode_length, encode_string

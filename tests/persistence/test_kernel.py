@@ -9,7 +9,7 @@ import pytest
 from hiredis import Reader
 
 from cluster.keyspace import values
-from cluster.keyspace.database import Keyspace
+from cluster.keyspace.keyspace import Keyspace
 from cluster.native import snapshots
 from cluster.native.listpack_entries import encode_listpack
 from cluster.persistence import aof_base_writer, rdb_reader, rdb_writer

@@ -14,7 +14,7 @@ import trio
 
 from cluster import system
 from cluster.errors import RdbError
-from cluster.keyspace.database import Keyspace
+from cluster.keyspace.keyspace import Keyspace
 from cluster.persistence.child import ChildKind, ChildProcess, ChildReporter, fork_child
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink
 from cluster.persistence.saver import SnapshotScheduler

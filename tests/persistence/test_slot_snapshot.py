@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from cluster.keyspace.database import Keyspace
+from cluster.keyspace.keyspace import Keyspace
 from cluster.persistence import slot_snapshot
 from cluster.persistence.slot_snapshot import SlotOrder, write_slots
 from cluster.slots.hashing import key_slot

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.keyspace.database import Keyspace
+from cluster.keyspace.keyspace import Keyspace
 from tests.support.sessions import BenchClient, ServerHarness
 
 

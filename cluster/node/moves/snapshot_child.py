@@ -12,7 +12,7 @@ import socket
 import struct
 from typing import Final
 
-from cluster.keyspace.database import Keyspace
+from cluster.keyspace.keyspace import Keyspace
 from cluster.persistence.child import ChildKind, ChildReporter, fork_child
 from cluster.persistence.slot_snapshot import SlotOrder, UnfitValue, write_slots
 from cluster.persistence.snapshot import delay_save

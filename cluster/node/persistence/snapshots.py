@@ -33,7 +33,7 @@ from cluster.scripting.functions import Collection, LibraryError
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from cluster.keyspace.database import Keyspace
+    from cluster.keyspace.keyspace import Keyspace
     from cluster.node.clients.connection import Client
     from cluster.node.server import Server
 

@@ -25,7 +25,7 @@ import trio
 from cluster import clock
 from cluster.durable_files import sync_folder
 from cluster.errors import RdbError
-from cluster.keyspace.database import Keyspace
+from cluster.keyspace.keyspace import Keyspace
 from cluster.node.execution.threads import in_thread
 from cluster.persistence.rdb_reader import SHORT_READ, LoadPolicy, Progress, RdbParser
 from cluster.persistence.snapshot import BOOKMARK_FIELD, KeyspaceSink, load_file
