@@ -7,8 +7,8 @@ from typing import Final
 from cluster import errors
 from cluster.commands.bitmaps import parse_offset
 from cluster.errors import CommandError
-from cluster.keyspace.bits import read_field, wrap64, write_field
-from cluster.keyspace.strings import content_of, parse_int64, string_length
+from cluster.keyspace.bits import read_field, write_field
+from cluster.keyspace.strings import as_int64, content_of, parse_int64, string_length
 from cluster.resp.encode import array, integer
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import Positions, command
@@ -65,7 +65,7 @@ class _Operation:
         """
         most = (1 << self.width - 1) - 1
         least = -most - 1
-        room_above, room_below = wrap64(most - value), wrap64(least - value)
+        room_above, room_below = as_int64(most - value), as_int64(least - value)
         is_narrow = self.width != 64
         if value > most or (increment > room_above and (is_narrow or (value >= 0 and increment > 0))):
             return most

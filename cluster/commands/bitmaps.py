@@ -10,7 +10,7 @@ from typing import Final
 from cluster import errors
 from cluster.errors import CommandError
 from cluster.keyspace import bits as bit_strings
-from cluster.keyspace.strings import content_of, string_length
+from cluster.keyspace.strings import as_int64, content_of, string_length
 from cluster.resp.encode import MINUS_ONE, ONE, ZERO, integer
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import command
@@ -22,7 +22,7 @@ _BAD_BIT: Final = b"ERR bit is not an integer or out of range"
 
 def parse_offset(client: Session, text: bytes, unit: int = 1) -> int:
     """Parse an offset in units of bits. Raises CommandError if it exceeds the greatest string length."""
-    offset = bit_strings.wrap64(parse_integer(text, _BAD_OFFSET) * unit)
+    offset = as_int64(parse_integer(text, _BAD_OFFSET) * unit)
     if offset < 0 or (offset >> 3 >= client.server.settings.proto_max_bulk_len and not client.is_master_link):
         raise CommandError(_BAD_OFFSET)
     return offset

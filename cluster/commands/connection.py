@@ -16,7 +16,7 @@ from cluster.dialects.wording import name_and_version
 from cluster.errors import CommandError
 from cluster.keyspace.strings import INT64_MAX
 from cluster.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, bulk, encoders_of, error, integer, simple
-from cluster.sessions.arguments import parse_integer
+from cluster.sessions.arguments import parse_int32, parse_integer
 from cluster.sessions.blocking import parse_timeout_ms
 from cluster.sessions.help import help_reply
 from cluster.sessions.metadata import Metadata
@@ -25,8 +25,6 @@ from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, ReplyMode, Session
 from cluster.sessions.transactions import unwatch_all
 from cluster.settings import encode_text
 
-_INT32_MIN: Final = -(2**31)
-_INT32_MAX: Final = 2**31 - 1
 _UNBLOCKED = b"UNBLOCKED client unblocked via CLIENT UNBLOCK"
 _HELP_OF_7_4: Final = [
     b"KILL MAXAGE <seconds>",
@@ -49,9 +47,7 @@ _HELP_OF_VALKEY: Final = [
 
 @command("select")
 def select(client: Session, argv: list[bytes]) -> bytes:
-    index = parse_integer(argv[1])
-    if not _INT32_MIN <= index <= _INT32_MAX:
-        raise CommandError(b"ERR value is out of range, value must between %d and %d" % (_INT32_MIN, _INT32_MAX))
+    index = parse_int32(argv[1])
     if index != 0 and forbids_other_databases(client):
         raise CommandError(b"ERR SELECT is not allowed in cluster mode")
     databases = client.db.keyspace.databases

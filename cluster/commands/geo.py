@@ -13,6 +13,7 @@ from cluster.keyspace import geohash
 from cluster.keyspace.access.sorted_sets import SortedSet
 from cluster.keyspace.geohash import LATITUDE_MAX, LONGITUDE_MAX, Shape
 from cluster.keyspace.partial_sort import first_of
+from cluster.keyspace.strings import INT64_MIN
 from cluster.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, integer
 from cluster.sessions.arguments import parse_double, parse_int32, parse_integer
 from cluster.sessions.registry import command
@@ -20,7 +21,6 @@ from cluster.sessions.session import Session
 
 _UNITS_M: Final = {b"m": 1.0, b"km": 1000.0, b"ft": 0.3048, b"mi": 1609.34}
 _ADD_OPTIONS: Final = frozenset({b"NX", b"XX", b"CH"})
-_INT64_MIN: Final = -(1 << 63)
 _TWO_TO_63: Final = 2.0**63
 
 
@@ -87,7 +87,7 @@ def _distance_text(distance: float) -> bytes:
     A number that does not fit into 64 bits becomes the smallest integer, as with llrint in C.
     """
     scaled = distance * 10_000
-    digits = round(scaled) if abs(scaled) < _TWO_TO_63 else _INT64_MIN
+    digits = round(scaled) if abs(scaled) < _TWO_TO_63 else INT64_MIN
     return b"%b%d.%04d" % (b"-" if digits < 0 else b"", abs(digits) // 10_000, abs(digits) % 10_000)
 
 
@@ -326,7 +326,7 @@ def _details(search: Search, point: Point, unit_m: float) -> bytes:
 
 def _to_int64(score: float) -> int:
     """Convert a double to an integer as x86-64 does."""
-    return int(score) if -_TWO_TO_63 <= score < _TWO_TO_63 else _INT64_MIN
+    return int(score) if -_TWO_TO_63 <= score < _TWO_TO_63 else INT64_MIN
 
 
 def _run(search: Search, argv: list[bytes], first_option: int) -> bytes:

@@ -6,10 +6,9 @@ from typing import Final
 
 from cluster.errors import CommandError
 from cluster.keyspace import hyperloglog
-from cluster.keyspace.bits import wrap64
 from cluster.keyspace.database import Database
 from cluster.keyspace.hyperloglog import CorruptedError
-from cluster.keyspace.strings import StringValue
+from cluster.keyspace.strings import StringValue, as_int64
 from cluster.resp.encode import OK, ONE, ZERO, array, bulk, integer, simple
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
@@ -60,7 +59,7 @@ def pfadd(client: Session, argv: list[bytes]) -> bytes:
 def pfcount(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 2:
         values = _union(client, argv[1:])[0]
-        return integer(wrap64(hyperloglog.estimate(values)))
+        return integer(as_int64(hyperloglog.estimate(values)))
     db, key = client.db, argv[1]
     found = _checked(db.string_to_read(key))
     if found is None:
@@ -76,7 +75,7 @@ def pfcount(client: Session, argv: list[bytes]) -> bytes:
         # The cached count is part of the string, so it is replicated.
         db.changed(key)
         client.propagated_commands = [argv]
-    return integer(wrap64(cardinality))  # Forged registers can lead to 2**63, which Redis prints with a sign.
+    return integer(as_int64(cardinality))  # Forged registers can lead to 2**63, which Redis prints with a sign.
 
 
 def _union(client: Session, keys: list[bytes]) -> tuple[bytes, bool]:

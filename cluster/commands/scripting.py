@@ -9,13 +9,13 @@ from cluster import errors
 from cluster.errors import CommandError
 from cluster.keyspace.strings import parse_int64
 from cluster.resp.encode import OK, array, bulk, integer
+from cluster.scripting.api import SHA_DIGITS
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
 
 NO_SCRIPT: Final = b"NOSCRIPT No matching script. Please use EVAL."
-SHA_DIGITS: Final = 40
 
 _SHOW_HELP = [b"SHOW <sha1>", b"    Show a script from the scripts cache."]
 

@@ -20,8 +20,9 @@ from cluster.commands.stream_arguments import (
 from cluster.commands.stream_reading import claim_effect, create_consumer, position_effect
 from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Consumer, Group, Pending
-from cluster.keyspace.stream_ids import StreamId, as_int64
+from cluster.keyspace.stream_ids import StreamId
 from cluster.keyspace.streams import StreamValue, checked_stream
+from cluster.keyspace.strings import as_int64
 from cluster.native.kernel import id_text
 from cluster.native.stream_nodes import StreamNode
 from cluster.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, array, bulk, integer

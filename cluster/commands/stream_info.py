@@ -11,8 +11,9 @@ from cluster.commands.stream_groups import no_such_group, syntax_error
 from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, NEVER_ACTIVE, Consumer, Group, Pending
 from cluster.keyspace.group_progress import lag_of
-from cluster.keyspace.stream_ids import MAX_ID, as_int64
+from cluster.keyspace.stream_ids import MAX_ID
 from cluster.keyspace.streams import StreamValue
+from cluster.keyspace.strings import as_int64
 from cluster.resp.encode import array, bulk, integer
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.help import help_reply

@@ -19,8 +19,9 @@ from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import Consumer, Group, Pending
 from cluster.keyspace.database import Database
 from cluster.keyspace.group_progress import read_with
-from cluster.keyspace.stream_ids import MAX_ID, StreamId, as_int64
+from cluster.keyspace.stream_ids import MAX_ID, StreamId
 from cluster.keyspace.streams import StreamValue
+from cluster.keyspace.strings import as_int64
 from cluster.native.kernel import id_text
 from cluster.resp.encode import array, bulk
 from cluster.sessions.arguments import parse_integer

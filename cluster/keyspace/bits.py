@@ -92,11 +92,6 @@ def combine(operation: bytes, contents: list[Bytes]) -> bytearray:
 # Fields ---------------------------------------------------------------------------------------------------------------
 
 
-def wrap64(number: int) -> int:
-    """Reduce a number to a signed 64-bit integer, as C does."""
-    return number if abs(number) < 1 << 61 else (number + (1 << 63)) % (1 << 64) - (1 << 63)
-
-
 def read_field(content: Bytes, offset: int, width: int) -> int:
     """Return the unsigned integer of ``width`` bits (at most 64) at a bit offset. Zeros follow the string's end."""
     end, window = offset + width + 7 >> 3, 0

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from cluster.dialects.table import Dialect
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Group
-from cluster.keyspace.stream_ids import StreamId, as_int64
+from cluster.keyspace.stream_ids import StreamId
 from cluster.keyspace.streams import StreamValue
+from cluster.keyspace.strings import as_int64
 
 
 def read_with(stream: StreamValue, group: Group, entry_id: StreamId) -> int:

@@ -22,7 +22,8 @@ from cluster.errors import WRONGTYPE, CommandError
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Group
 from cluster.keyspace.digest import mix
 from cluster.keyspace.reclaim import LARGE, LAZY_EFFORT, RECLAIMER
-from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId, as_int64
+from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId
+from cluster.keyspace.strings import as_int64
 from cluster.native.stream_nodes import STREAM_NODE, StreamNode
 
 _STREAM_TYPE: Final = (6).to_bytes(4, "big")

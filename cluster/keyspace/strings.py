@@ -23,10 +23,18 @@ EMBSTR_MAX_BYTES: Final = 44
 
 INT64_MIN: Final = -(2**63)
 INT64_MAX: Final = 2**63 - 1
+_SMALL: Final = 1 << 60
 parse_int64: Final = kernel.parse_int64
 
 
 StringValue = bytes | int | bytearray
+
+
+def as_int64(number: int) -> int:
+    """Convert a number to a signed 64-bit integer; greater numbers overflow as in C."""
+    if -_SMALL < number < _SMALL:  # The arithmetic of large numbers is slow.
+        return number
+    return (number - INT64_MIN) % (1 << 64) + INT64_MIN
 
 
 def is_string(value: Any) -> TypeGuard[StringValue]:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from struct import unpack_from
 from typing import Final
 
-from cluster.native import kernel
+from cluster.native.choice import chosen
 
 REGISTER_COUNT: Final = 1 << 14
 HEADER_BYTES: Final = 16
@@ -138,10 +138,8 @@ def count_ranks(values: bytes) -> list[int]:
     return counts + [0] * (64 - len(counts))
 
 
-REGISTER_OF: Final[Callable[[bytes], int]] = getattr(kernel, "register_of", register_of)
-FIND_RUN: Final[Callable[[bytearray, int], tuple[int, int, int, int] | None]] = getattr(kernel, "find_run", find_run)
-MERGE_REGISTERS: Final[Callable[[bytes, bytes | bytearray], bytes | None]] = getattr(
-    kernel, "merge_registers", merge_registers
-)
-COUNT_RANKS: Final[Callable[[bytes], list[int]]] = getattr(kernel, "count_ranks", count_ranks)
+REGISTER_OF: Final[Callable[[bytes], int]] = chosen("register_of", register_of)
+FIND_RUN: Final[Callable[[bytearray, int], tuple[int, int, int, int] | None]] = chosen("find_run", find_run)
+MERGE_REGISTERS: Final[Callable[[bytes, bytes | bytearray], bytes | None]] = chosen("merge_registers", merge_registers)
+COUNT_RANKS: Final[Callable[[bytes], list[int]]] = chosen("count_ranks", count_ranks)
 """The functions of this build."""

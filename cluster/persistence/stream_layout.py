@@ -19,8 +19,9 @@ from typing import Final
 
 from cluster.errors import DeepDamage, RdbError
 from cluster.keyspace.consumer_groups import Group, Pending, PendingList
-from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId, as_int64, make_id
+from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId, make_id
 from cluster.keyspace.streams import StreamValue
+from cluster.keyspace.strings import as_int64
 from cluster.native.listpack_entries import encode_listpack
 from cluster.native.rdb_strings import encode_length, encode_string
 from cluster.native.stream_nodes import STREAM_NODE, StreamNode

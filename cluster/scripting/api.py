@@ -10,13 +10,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from hashlib import sha1
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from cluster.scripting.adapter import FunctionRegistrar, ScriptAdapter
 from cluster.scripting.conversion import ScriptFailure, command_of, failure_of, tostring
 
 if TYPE_CHECKING:
     from cluster.scripting.debugger import DebugSession
+
+SHA_DIGITS: Final = 40
 
 
 def sha1_hex(data: bytes) -> bytes:

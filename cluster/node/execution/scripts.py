@@ -18,11 +18,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cluster import clock, errors
 from cluster.errors import CommandError
+from cluster.keyspace.strings import INT64_MIN
 from cluster.node.execution.script_calls import ScriptCalls, ScriptRun
 from cluster.node.execution.script_checks import check_declared, flags_of_script, is_stale
 from cluster.node.execution.script_debugging import ScriptDebugging
 from cluster.resp.encode import ONE, bulk, encoders_of, error, integer
-from cluster.scripting.api import sha1_hex
+from cluster.scripting.api import SHA_DIGITS, sha1_hex
 from cluster.scripting.engine import MISSING, CompileError, Failed, FailedOddly, LuaEngine, LuaMissing, Outcome, Reply
 from cluster.scripting.flags import HeaderError, ScriptFlag, read_script_header
 from cluster.scripting.functions import Function, FunctionStore
@@ -35,9 +36,7 @@ if TYPE_CHECKING:
 
 BUSY_SCRIPT: Final = b"BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
 BUSY_FUNCTION: Final = b"BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
-_SHA_DIGITS: Final = 40
 _ENTRY_BYTES: Final = 160
-_INT64_MIN: Final = -(1 << 63)
 _LOG_LEVELS: Final = ("debug", "verbose", "notice", "warning")
 
 
@@ -128,7 +127,7 @@ class Scripting:
     def find(self, sha: bytes) -> CachedScript | None:
         """Return the cached script with this SHA1, in upper or lower case."""
         script = self.cache.get(sha)
-        return self.cache.get(sha.lower()) if script is None and len(sha) == _SHA_DIGITS else script
+        return self.cache.get(sha.lower()) if script is None and len(sha) == SHA_DIGITS else script
 
     def sweep(self) -> None:
         """Collect the garbage of both interpreters if that is quick, before their memory is reported."""
@@ -390,4 +389,4 @@ class Scripting:
 
 def _to_int64(number: float) -> int:
     """Convert a double as C does: drop the fraction; a number out of range becomes the least integer."""
-    return int(number) if -(2.0**63) <= number < 2.0**63 else _INT64_MIN
+    return int(number) if -(2.0**63) <= number < 2.0**63 else INT64_MIN
