@@ -8,6 +8,7 @@ one outside. For compact sorted sets this module does exactly the same.
 from __future__ import annotations
 
 import math
+from abc import ABC, abstractmethod
 from typing import Final
 
 from cluster import errors
@@ -31,12 +32,12 @@ _BY_BYTES: Final = 3
 _PARENTHESIS: Final = 40
 
 
-class Range:
+class Range(ABC):
     """The two bounds of a range. Each constructor parses them, and raises CommandError."""
 
+    @abstractmethod
     def span(self, members: SortedSet, descending: bool, offset: int) -> Span:
         """Return the ranks between the bounds, without the first ``offset`` members in the given direction."""
-        raise NotImplementedError
 
 
 class RankRange(Range):

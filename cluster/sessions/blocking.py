@@ -12,6 +12,7 @@ Source      blocked.c (handleClientsBlockedOnKeys, blockForKeys), timeout.c.
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
@@ -71,7 +72,7 @@ class KeyWaiter:
         """A further key to which ``serve`` writes."""
 
 
-class Pop:
+class Pop(ABC):
     """A request that takes elements from the first of its keys that exists, such as BLPOP or ZMPOP."""
 
     def __init__(self, kind: str, value_type: type, keys: list[bytes], destination: bytes | None = None) -> None:
@@ -81,9 +82,9 @@ class Pop:
         self.keys = keys
         self.destination = destination
 
+    @abstractmethod
     def take(self, client: Session, key: bytes) -> tuple[bytes, list[bytes]] | None:
         """Return the reply and the command to replicate, or None if the key is missing. Raises CommandError."""
-        raise NotImplementedError
 
 
 class BlockingTable:
