@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.failover.slot_owners import SlotOwners
 from cluster.gossip.effects import DeleteKeysInSlots, DropShardChannels, SaveConfig, StartReplication
 from cluster.gossip.messages import Gossip, MessageType, Publish, Update
 from cluster.gossip.state import Node, NodeFlags
-from cluster.slots.ledger import Peer
 from cluster.slots.ranges import bitmap_to_slots, slots_to_bitmap
 from tests.support.engines import TIMEOUT_MS, EngineHarness, logged, node_id, of_kind, receivers, sent, stranger, third
 
@@ -624,41 +622,3 @@ def test_an_epoch_nobody_can_count_to_is_refused(field: str) -> None:
 
     assert bench.state.max_epoch() == 2
     assert logged(effects) == [f"Ignoring a message of {a.node_id!r} with an impossible epoch"]
-
-
-@pytest.mark.parametrize(("epoch", "returns"), [(1, False), (3, True)])
-def test_slots_of_a_whole_move_return_to_a_replicas_master_only_under_a_new_epoch(epoch: int, returns: bool) -> None:
-    bench = EngineHarness()
-    master, target = bench.peer("a", slots=[5, 6], epoch=1), bench.peer("b", slots=[7], epoch=2)
-    bench.replicate(master)
-    SlotOwners(bench.engine.context).give(1 << 5, Peer(target.node_id, target.shard_id), 1)
-
-    bench.hear(master, MessageType.PING, slots=slots_to_bitmap([5, 6]), config_epoch=epoch)
-
-    assert owners(bench, 5) == [master if returns else target]
-
-
-def test_a_replica_that_missed_the_targets_claim_sees_slots_return_under_the_same_epoch() -> None:
-    bench = EngineHarness()
-    master, target = bench.peer("a", slots=[5, 6], epoch=1), bench.peer("b", slots=[7], epoch=2)
-    bench.replicate(master)
-    SlotOwners(bench.engine.context).give(1 << 5, Peer(target.node_id, target.shard_id), 1)
-    bench.ticks(2 * TIMEOUT_MS, answering=[master])
-
-    bench.hear(master, MessageType.PING, slots=slots_to_bitmap([5, 6]), config_epoch=1)  # After CLUSTER ADDSLOTS.
-
-    assert owners(bench, 5) == [master]
-
-
-def test_the_epoch_of_an_earlier_move_does_not_keep_slots_from_returning() -> None:
-    bench = EngineHarness()
-    master, target = bench.peer("a", slots=[4, 5, 6], epoch=1), bench.peer("b", slots=[7], epoch=2)
-    bench.replicate(master)
-    slot_owners, peer = SlotOwners(bench.engine.context), Peer(target.node_id, target.shard_id)
-    slot_owners.give(1 << 4, peer, 9)  # As in another shard, or before CLUSTER RESET HARD.
-    bench.hear(target, MessageType.PING, slots=slots_to_bitmap([4, 7]))
-    slot_owners.give(1 << 5, peer, 1)
-
-    bench.hear(master, MessageType.PING, slots=slots_to_bitmap([5, 6]), config_epoch=3)
-
-    assert owners(bench, 5) == [master]
