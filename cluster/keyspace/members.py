@@ -1,4 +1,4 @@
-"""What hashes and sets share: few members are in a dict, and more of them in a native table."""
+"""The storage of the members of a hash or set: a dict for few of them, a native table for more."""
 
 from __future__ import annotations
 
