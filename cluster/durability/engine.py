@@ -19,7 +19,7 @@ from typing import Final
 from cluster.durability import resignation, slots
 from cluster.durability.charters import Charters
 from cluster.durability.commits import Commits
-from cluster.durability.election import Election, term_without_votes
+from cluster.durability.election import TAKEOVER_TERMS, Election, term_without_votes
 from cluster.durability.failed_commands import FailedCommands
 from cluster.durability.files import Files
 from cluster.durability.identities import KEY_MESSAGE, Identities
@@ -79,6 +79,8 @@ class Durability:
         self._defended_ms = 0
         self._reminded_ms = 0
         self._foreign_id = ""
+        self._outsiders: dict[str, int] = {}
+        """The nodes that have answered LEAD with LEFT, and the term of that LEAD."""
         self.is_gathering = False
         """True if the writes of this pass wait for the next mark, and with them all replies that show data."""
         if ctx.state.durable_record:
@@ -283,23 +285,40 @@ class Durability:
             self._election.advance()
 
     def _on_header(self, sender: Node, header: Header) -> None:
-        if self.shard.leads and self.shard.term == self.shard.first_term and not self.commits.committed:
-            self._end_if_replaced(header)
+        if header.type in (MessageType.PING, MessageType.PONG) and self._is_replaced_by(header):
+            self._answer_successor(sender, header)
         if self.shard.leads and self._ctx.state.migrating:
             slots.follow_target(self._ctx.state, sender, header)
         if self.shard.is_active and header.type is MessageType.PING and slots.is_rival(self.shard, sender, header):
             self.shard.tell([sender], Kind.POLL)  # The later term wins. A master of another shard ignores the poll.
 
-    def _end_if_replaced(self, header: Header) -> None:
-        """End a shard that has promised nothing yet, if its master was replaced before the shard began."""
-        shard, myself, settings = self.shard, self._ctx.state.myself, self._ctx.settings
-        is_claim = header.type in (MessageType.PING, MessageType.PONG) and header.master_id is None
-        is_newer = is_claim and header.config_epoch > myself.config_epoch and len(shard.charter.members) == 1
-        if is_newer and int.from_bytes(header.slots, "little") & int.from_bytes(myself.slots, "little"):
-            mode, audience = settings.durable_writes, self._charters.audience()
-            shard.adopt(shard.charter._replace(mode="no", position=(shard.term, shard.position[1] + 1)))
-            shard.tell(audience, Kind.NEWS)
-            settings.durable_writes = mode
+    def _is_replaced_by(self, header: Header) -> bool:
+        """Return whether this master's new shard has promised nothing, and ``header`` outbids its slots."""
+        shard, myself = self.shard, self._ctx.state.myself
+        is_new = shard.leads and shard.term == shard.first_term and len(shard.charter.members) == 1
+        if not is_new or self.commits.committed:
+            return False
+        is_newer = header.master_id is None and header.config_epoch > myself.config_epoch
+        return is_newer and bool(int.from_bytes(header.slots, "little") & int.from_bytes(myself.slots, "little"))
+
+    def _answer_successor(self, successor: Node, header: Header) -> None:
+        """End the new shard, unless the successor may lead a shard with the same id.
+
+        Terms decide between two masters of one shard, and config epochs between all others. With both rules at once,
+        each master would follow the other. A master of another shard answers LEAD with LEFT.
+        """
+        may_share_id = self.shard.first_term >= TAKEOVER_TERMS and Condition.IS_DURABLE in header.condition
+        if not may_share_id or self._outsiders.get(successor.node_id) == self.shard.term:
+            self._end_new_shard()
+        elif self.shard.position[1]:
+            self._lead([successor])
+
+    def _end_new_shard(self) -> None:
+        shard, settings = self.shard, self._ctx.settings
+        mode, audience = settings.durable_writes, self._charters.audience()
+        shard.adopt(shard.charter._replace(mode="no", position=(shard.term, shard.position[1] + 1)))
+        shard.tell(audience, Kind.NEWS)
+        settings.durable_writes = mode
 
     def _keeps_slot(self, slot: int, claimant: Node) -> bool:
         if slots.may_give_up(self.shard, slot, claimant):
@@ -368,6 +387,7 @@ class Durability:
             case Kind.STATUS if self._ctx.state.manual.accepts_loss and not shard.leads:
                 election.advance()
             case Kind.LEFT:
+                self._outsiders[sender.node_id] = note.term
                 self._charters.on_left(sender)
         if shard.leads:
             if note.kind is Kind.POLL and shard.position[1]:

@@ -56,3 +56,9 @@ def end_durable_writes(world: AnySimulation, machines: list[Machine], value: int
     else:
         world.scheduler.after(ORDER_RETRY_MS, lambda: end_durable_writes(world, machines, value))
     node.sleep()
+
+
+def end_durable_writes_now(_world: AnySimulation, machines: list[Machine], _value: int) -> None:
+    """Set ``durable-writes`` to ``no``, as a master does that has just got the answers of a majority."""
+    for node in cast(list[DurableNode], machines):
+        node.settings.durable_writes = "no"

@@ -266,6 +266,18 @@ def _taker_in_former_shard(_rng: Random) -> list[Fault]:
     ]
 
 
+def _crossed_masters(rng: Random) -> list[Fault]:
+    """A master begins its shard again while the members, which have missed the end, elect a successor. One remains."""
+    return [
+        Fault(0, "only-read", _ALL),
+        Fault(300, "partition", (0,)),
+        Fault(300, "end-durable-writes-now", (0,)),
+        Fault(420, "begin-durable-writes", (0,)),
+        Fault(450, "failover-force", (1,)),
+        Fault(rng.randrange(700, 1000), "mend"),
+    ]
+
+
 def _early_taker(_rng: Random) -> list[Fault]:
     """A new replica does not take over by the rules of Redis before it has joined the shard."""
     return [
@@ -331,7 +343,7 @@ STORIES: Final = {
     ),
     "durable-splits": _scenario(
         "members take over alone, or are forgotten",
-        [_two_takers, _empty_only_member, _taker_in_former_shard, _forgotten_replica],
+        [_two_takers, _empty_only_member, _taker_in_former_shard, _forgotten_replica, _crossed_masters],
         Cluster(1, 2),
     ),
     "durable-files": _scenario(

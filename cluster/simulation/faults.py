@@ -438,6 +438,7 @@ KINDS: Final[dict[str, Perform]] = {
     "expect-durable": durable_elections.expect_durable,
     "begin-durable-writes": durable_elections.begin_durable_writes,
     "end-durable-writes": durable_elections.end_durable_writes,
+    "end-durable-writes-now": durable_elections.end_durable_writes_now,
     "cut-off-heir": durable_world.cut_off_heir,
     **OPERATOR_STEPS,
     **DURABLE_STEPS,

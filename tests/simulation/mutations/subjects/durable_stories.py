@@ -200,6 +200,14 @@ MUTATIONS = [
         "durable-beginnings",
     ),
     Mutation(
+        "durable-masters-follow-each-other",
+        "cluster/durability/engine.py",
+        "if not may_share_id or ",
+        "if True or ",
+        "a master yields to an epoch while its successor yields to its term",
+        "durable-splits",
+    ),
+    Mutation(
         "durable-beginning-is-takeover",
         "cluster/durability/engine.py",
         "shard.first_term = shard.term",
