@@ -278,9 +278,16 @@ class Election:
         return is_informed and note.position >= shard.position
 
     def on_lead(self, master: Node, note: Note) -> None:
-        """Follow the master of the present term."""
+        """Follow the master of the present term.
+
+        A master follows a shard's only member when that node has the greater config epoch too. Otherwise that node
+        could end its shard and yield to this epoch, and each of the two would replicate the other.
+        """
         shard, ctx, stream = self._shard, self._ctx, self._shard.replication.state
         if note.term != shard.term or shard.leads:
+            return
+        myself = ctx.state.myself
+        if myself.is_master and len(note.charter.members) == 1 and master.config_epoch <= myself.config_epoch:
             return
         shard.heard_ms = ctx.now_ms
         is_new_history = note.replid != stream.required_replid
@@ -288,7 +295,7 @@ class Election:
         if stream.master is not None and stream.master.replid == note.replid:
             stream.replid = note.replid  # DEBUG CHANGE-REPL-ID on this replica has only renamed the master's history.
         stream.places.master_is_restarted = note.is_urgent
-        if ctx.state.myself.master is not master:
+        if myself.master is not master:
             ctx.state.turn_into_master(master)
             slots.assign(shard, master)
             slot_config.reconfigure_as_replica_of(ctx, master, is_successor=True)

@@ -19,7 +19,7 @@ from typing import Final
 from cluster.durability import resignation, slots
 from cluster.durability.charters import Charters
 from cluster.durability.commits import Commits
-from cluster.durability.election import TAKEOVER_TERMS, Election, term_without_votes
+from cluster.durability.election import Election, term_without_votes
 from cluster.durability.failed_commands import FailedCommands
 from cluster.durability.files import Files
 from cluster.durability.identities import KEY_MESSAGE, Identities
@@ -79,8 +79,6 @@ class Durability:
         self._defended_ms = 0
         self._reminded_ms = 0
         self._foreign_id = ""
-        self._outsiders: dict[str, int] = {}
-        """The nodes that have answered LEAD with LEFT, and the term of that LEAD."""
         self.is_gathering = False
         """True if the writes of this pass wait for the next mark, and with them all replies that show data."""
         if ctx.state.durable_record:
@@ -286,7 +284,7 @@ class Durability:
 
     def _on_header(self, sender: Node, header: Header) -> None:
         if header.type in (MessageType.PING, MessageType.PONG) and self._is_replaced_by(header):
-            self._answer_successor(sender, header)
+            self._end_new_shard()
         if self.shard.leads and self._ctx.state.migrating:
             slots.follow_target(self._ctx.state, sender, header)
         if self.shard.is_active and header.type is MessageType.PING and slots.is_rival(self.shard, sender, header):
@@ -301,17 +299,14 @@ class Durability:
         is_newer = header.master_id is None and header.config_epoch > myself.config_epoch
         return is_newer and bool(int.from_bytes(header.slots, "little") & int.from_bytes(myself.slots, "little"))
 
-    def _answer_successor(self, successor: Node, header: Header) -> None:
-        """End the new shard, unless the successor may lead a shard with the same id.
-
-        Terms decide between two masters of one shard, and config epochs between all others. With both rules at once,
-        each master would follow the other. A master of another shard answers LEAD with LEFT.
-        """
-        may_share_id = self.shard.first_term >= TAKEOVER_TERMS and Condition.IS_DURABLE in header.condition
-        if not may_share_id or self._outsiders.get(successor.node_id) == self.shard.term:
-            self._end_new_shard()
-        elif self.shard.position[1]:
-            self._lead([successor])
+    def _outbid_former_master(self, header: Header) -> None:
+        """Take a new epoch if a master of this shard waits for it (Election.on_lead), and has not replaced this one."""
+        ctx = self._ctx
+        is_alone = self.shard.leads and len(self.shard.charter.members) == 1
+        is_ahead = header.master_id is None and header.config_epoch >= ctx.state.myself.config_epoch
+        if is_alone and is_ahead and not self._is_replaced_by(header):
+            ctx.take_next_epoch()
+            ctx.todo(Todo.ANNOUNCE)
 
     def _end_new_shard(self) -> None:
         shard, settings = self.shard, self._ctx.settings
@@ -343,6 +338,8 @@ class Durability:
             return
         self._follow_orders()
         if not self.shard.is_halted and self._is_for_my_shard(sender, note):
+            if note.kind is Kind.POLL and note.term == self.shard.term:
+                self._outbid_former_master(message.header)
             self._on_note(sender, note)
             if note.kind is Kind.LEAD and sender is self._ctx.state.myself.master:
                 self.identities.answer_master(link)
@@ -387,7 +384,6 @@ class Durability:
             case Kind.STATUS if self._ctx.state.manual.accepts_loss and not shard.leads:
                 election.advance()
             case Kind.LEFT:
-                self._outsiders[sender.node_id] = note.term
                 self._charters.on_left(sender)
         if shard.leads:
             if note.kind is Kind.POLL and shard.position[1]:

@@ -7,12 +7,12 @@ from functools import partial
 import pytest
 
 from cluster.durability.election import TAKEOVER_TERMS
-from cluster.durability.records import Charter, Kind
+from cluster.durability.records import Kind
 from cluster.durability.takeover import HEARING_MS
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip import outgoing
-from cluster.gossip.messages import EMPTY, Gossip, Message, MessageFlags, MessageType
+from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
 from cluster.simulation.durable_elections import close_client_port
 from cluster.simulation.durable_node import DurableNode
 from cluster.simulation.durable_world import DurableWorld
@@ -390,15 +390,7 @@ def test_a_master_begins_again_before_its_replicas_have_reported_the_end() -> No
     assert master.shard.leads
 
 
-def hear_claim(node: DurableNode, master: DurableNode) -> None:
-    """Give ``node`` a PONG of ``master``, also through a cut."""
-    header = outgoing.build_header(master.engine.context, MessageType.PONG)
-    link = node.state.nodes[master.shard.my_id].inbound_link or node.accepted(master.ip, node.bus_port)
-    assert link is not None
-    node.on_message(link, Message(header, Gossip()))
-
-
-def test_a_master_that_has_ended_and_begun_durable_writes_replaces_a_successor_that_has_missed_both() -> None:
+def test_a_successor_that_has_missed_the_end_and_a_new_beginning_keeps_its_role_and_its_writes() -> None:
     shard = ShardHarness()
     former, *others = shard.nodes
     shard.cut(former)
@@ -407,30 +399,22 @@ def test_a_master_that_has_ended_and_begun_durable_writes_replaces_a_successor_t
     former.settings.durable_writes = "yes"
     shard.until(lambda: former.shard.leads and former.shard.position[1])
     successor = shard.elected(others)
-    hear_claim(former, successor)
-    shard.hear(successor, former, Kind.LEAD)  # The two messages have crossed.
+    reply = shard.write(successor, 7)
+    shard.until(lambda: reply.has_left)
+    shard.hear(successor, former, Kind.LEAD)
+    assert successor.state.myself.is_master
+    shard.mend()
+    shard.until(lambda: former.state.myself.is_replica and all(shard.values(node) == [7] for node in shard.nodes))
+
+
+def test_a_master_with_a_greater_epoch_follows_a_member_that_has_taken_over_alone() -> None:
+    shard = ShardHarness(2)
+    master, taker = shard.nodes
+    shard.cut(master)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.until(lambda: taker.shard.leads)
+    while master.state.myself.config_epoch <= taker.state.myself.config_epoch:
+        master.engine.context.take_next_epoch()
     shard.mend()
     shard.settle()
-    assert former.shard.leads
-
-
-def test_a_master_that_begins_durable_writes_again_follows_a_successor_that_leads_another_shard() -> None:
-    shard = ShardHarness()
-    former, successor, _other = shard.nodes
-    former.settings.durable_writes = "no"
-    shard.until(lambda: not any(node.shard.is_active for node in shard.nodes))
-    shard.run(TIMEOUT_MS)
-    shard.cut(former)
-    successor.fail_over(FailoverMode.TAKEOVER)
-    successor.shard.charter = Charter()  # As on a node that came after the end.
-    former.settings.durable_writes = successor.settings.durable_writes = "yes"
-    shard.until(lambda: former.shard.leads and former.shard.position[1] and successor.shard.leads)
-    hear_claim(former, successor)
-    assert former.shard.leads
-    (answer,) = shard.hear(successor, former, Kind.LEAD)
-    shard.hear(former, successor, answer.kind, term=answer.term, charter=answer.charter)
-    hear_claim(former, successor)
-    assert not former.shard.leads
-    shard.mend()
-    shard.until(lambda: former.state.myself.is_replica)
-    assert successor.state.myself.is_master
+    assert taker.shard.leads

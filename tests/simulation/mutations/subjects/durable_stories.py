@@ -201,9 +201,9 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-masters-follow-each-other",
-        "cluster/durability/engine.py",
-        "if not may_share_id or ",
-        "if True or ",
+        "cluster/durability/election.py",
+        "if myself.is_master and len(note.charter.members) == 1 and ",
+        "if False and ",
         "a master yields to an epoch while its successor yields to its term",
         "durable-splits",
     ),
