@@ -129,7 +129,7 @@ class Shard:
         """Take over a charter of this shard if it is later than the known one."""
         if charter.position <= self.charter.position:
             return
-        if charter.mode != self.charter.mode:
+        if charter.mode != self.charter.mode and not self._has_replaced_issuer(charter):
             self.ctx.settings.durable_writes = charter.mode
         if not self.leads or set(charter.members) != set(self.charter.members):
             self.members_since = charter.position  # Only a master knows that it has missed no charter.
@@ -139,6 +139,14 @@ class Shard:
             self.leave()
         else:
             self.save()
+
+    def _has_replaced_issuer(self, charter: Charter) -> bool:
+        """Return whether this master has outbid the only member of ``charter``. It keeps ``durable-writes`` then."""
+        myself = self.ctx.state.myself
+        issuer = self.ctx.state.find(charter.members[0]) if len(charter.members) == 1 else None
+        if issuer is None or issuer is myself:
+            return False
+        return myself.is_master and issuer.config_epoch <= myself.config_epoch
 
     def join(self, charter: Charter) -> None:
         """Enter the shard of ``charter`` without a position. A node that returns to its shard keeps term and vote."""

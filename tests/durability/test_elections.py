@@ -390,7 +390,7 @@ def test_a_master_begins_again_before_its_replicas_have_reported_the_end() -> No
     assert master.shard.leads
 
 
-def test_a_successor_that_has_missed_the_end_and_a_new_beginning_keeps_its_role_and_its_writes() -> None:
+def test_a_successor_that_has_missed_the_end_and_a_new_beginning_stays_the_durable_master() -> None:
     shard = ShardHarness()
     former, *others = shard.nodes
     shard.cut(former)
@@ -404,7 +404,9 @@ def test_a_successor_that_has_missed_the_end_and_a_new_beginning_keeps_its_role_
     shard.hear(successor, former, Kind.LEAD)
     assert successor.state.myself.is_master
     shard.mend()
-    shard.until(lambda: former.state.myself.is_replica and all(shard.values(node) == [7] for node in shard.nodes))
+    shard.settle()
+    assert successor.shard.leads
+    assert [shard.values(node) for node in shard.nodes] == [[7]] * 3
 
 
 def test_a_master_with_a_greater_epoch_follows_a_member_that_has_taken_over_alone() -> None:
