@@ -197,6 +197,7 @@ class Election:
         shard.log(f"taking over without a majority (user request). {self._describe_loss()}")
         shard.enter_term(term_without_votes(shard))
         shard.charter = shard.charter._replace(members=(shard.my_id,))
+        shard.is_new = False
         self._win()
 
     def _complain(self) -> None:

@@ -202,6 +202,7 @@ class Durability:
             shard.log("this master begins durable writes.")
             shard.join(self._first_charter())
             shard.first_term = shard.term
+            shard.is_new = True
             self._election.lead()
         self.storage.follow_settings()
         if settings.durable_writes != shard.charter.mode:
@@ -291,27 +292,32 @@ class Durability:
             self.shard.tell([sender], Kind.POLL)  # The later term wins. A master of another shard ignores the poll.
 
     def _is_replaced_by(self, header: Header) -> bool:
-        """Return whether this master's new shard has promised nothing, and ``header`` outbids its slots."""
-        shard, myself = self.shard, self._ctx.state.myself
-        is_new = shard.leads and shard.term == shard.first_term and len(shard.charter.members) == 1
-        if not is_new or self.commits.committed:
+        """Return whether this master's shard has promised nothing, and ``header`` outbids its slots."""
+        myself = self._ctx.state.myself
+        if not self.shard.is_new or header.master_id is not None or header.config_epoch <= myself.config_epoch:
             return False
-        is_newer = header.master_id is None and header.config_epoch > myself.config_epoch
-        return is_newer and bool(int.from_bytes(header.slots, "little") & int.from_bytes(myself.slots, "little"))
+        return bool(int.from_bytes(header.slots, "little") & int.from_bytes(myself.slots, "little"))
 
-    def _outbid_former_master(self, header: Header) -> None:
-        """Take a new epoch if a master of this shard waits for it (Election.on_lead), and has not replaced this one."""
-        ctx = self._ctx
-        is_alone = self.shard.leads and len(self.shard.charter.members) == 1
-        is_ahead = header.master_id is None and header.config_epoch >= ctx.state.myself.config_epoch
-        if is_alone and is_ahead and not self._is_replaced_by(header):
+    def _answer_other_master(self, header: Header) -> None:
+        """Decide between this only member and a master of its shard that waits for an epoch (Election.on_lead).
+
+        A new shard yields to a greater epoch, because its slots can have moved away. A taker outbids.
+        """
+        ctx, shard = self._ctx, self.shard
+        lead = header.config_epoch - ctx.state.myself.config_epoch
+        if not shard.leads or len(shard.charter.members) > 1 or header.master_id is not None or lead < 0:
+            return
+        if shard.is_new and lead:
+            self._end_new_shard()
+        else:
             ctx.take_next_epoch()
             ctx.todo(Todo.ANNOUNCE)
 
     def _end_new_shard(self) -> None:
         shard, settings = self.shard, self._ctx.settings
         mode, audience = settings.durable_writes, self._charters.audience()
-        shard.adopt(shard.charter._replace(mode="no", position=(shard.term, shard.position[1] + 1)))
+        index = max(shard.position[1], shard.charter.position[1]) + 1
+        shard.adopt(shard.charter._replace(mode="no", position=(shard.term, index)))
         shard.tell(audience, Kind.NEWS)
         settings.durable_writes = mode
 
@@ -339,8 +345,9 @@ class Durability:
         self._follow_orders()
         if not self.shard.is_halted and self._is_for_my_shard(sender, note):
             if note.kind is Kind.POLL and note.term == self.shard.term:
-                self._outbid_former_master(message.header)
-            self._on_note(sender, note)
+                self._answer_other_master(message.header)
+            if self.shard.is_active:
+                self._on_note(sender, note)
             if note.kind is Kind.LEAD and sender is self._ctx.state.myself.master:
                 self.identities.answer_master(link)
         self._invariants.check()

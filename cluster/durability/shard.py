@@ -55,6 +55,8 @@ class Shard:
         self.term = 0
         self.first_term = 0
         """The term in which this process has begun durable writes as a master; 0 if it has not."""
+        self.is_new = False
+        """True on a master that has begun durable writes, until it has a second member or takes over."""
         self.voted_for = ""
         self.storage = Memory.LOST
         """The memory that this node has after a restart, according to its settings for the append-only file."""
@@ -134,6 +136,7 @@ class Shard:
         if not self.leads or set(charter.members) != set(self.charter.members):
             self.members_since = charter.position  # Only a master knows that it has missed no charter.
         self.charter = charter
+        self.is_new = self.is_new and charter.members == (self.my_id,)
         self.enter_term(charter.position[0])
         if charter.mode == "no":
             self.leave()
@@ -171,7 +174,7 @@ class Shard:
 
     def _forget_data(self) -> None:
         self.position, self.memory, self.data_set = NOWHERE, Memory.LOST, _NO_DATA_SET
-        self.leads = self.is_welcome = False
+        self.leads = self.is_welcome = self.is_new = False
 
     def keep_mode(self) -> None:
         """Raise ``durable-writes`` to the shard's mode, so that no restart and no failover weakens the promise."""
@@ -184,7 +187,7 @@ class Shard:
         """Let the next ``before_sleep`` of the cluster engine save this state, before it sends any message."""
         state = self.ctx.state
         state.durable_members = self.charter.members if self.is_active else ()
-        numbers = f"{int(self.is_active)};{self.term};{int(self.storage)}"
+        numbers = f"{self.is_active + self.is_new};{self.term};{int(self.storage)}"
         state.durable_record = f"{numbers};{self.voted_for};{self.farewell};{format_charter(self.charter)}"
         # With an odd number of members, `is_enough` does not depend on this position.
         if len(self.charter.members) % 2 == 0 and self.members_since < self.charter.position:
@@ -194,7 +197,7 @@ class Shard:
     def load(self, record: str) -> None:
         """Read what :meth:`save` has written. Raises ValueError."""
         is_active, term, storage, self.voted_for, self.farewell, charter, *since = record.split(";")
-        self.is_active = bool(parse_number(is_active))
+        self.is_active, self.is_new = parse_number(is_active) > 0, parse_number(is_active) > 1
         self.term, self.storage = parse_number(term), Memory(parse_number(storage))
         self.charter = parse_charter(charter)
         since_term, since_index = map(parse_number, since) if since else self.charter.position

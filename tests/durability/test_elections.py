@@ -13,6 +13,7 @@ from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip import outgoing
 from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
+from cluster.gossip.slot_config import release_slots
 from cluster.simulation.durable_elections import close_client_port
 from cluster.simulation.durable_node import DurableNode
 from cluster.simulation.durable_world import DurableWorld
@@ -420,3 +421,35 @@ def test_a_master_with_a_greater_epoch_follows_a_member_that_has_taken_over_alon
     shard.mend()
     shard.settle()
     assert taker.shard.leads
+
+
+def test_a_new_shard_yields_to_a_successor_whose_slots_have_moved_away() -> None:
+    shard = ShardHarness()
+    former, *others = shard.nodes
+    shard.cut(former)
+    former.settings.durable_writes = "no"
+    shard.until(lambda: not former.shard.is_active)
+    former.settings.durable_writes = "yes"
+    shard.until(lambda: former.shard.leads and former.shard.position[1])
+    successor, epoch = shard.elected(others), former.state.myself.config_epoch
+    release_slots(successor.engine.context, successor.state.myself)
+    shard.hear(successor, former, Kind.LEAD)
+    shard.hear(former, successor, Kind.POLL)
+    assert former.state.myself.config_epoch == epoch
+
+
+def test_a_new_shard_yields_to_a_successor_also_after_a_restart() -> None:
+    shard = ShardHarness(2, appendfsync="always")
+    former, successor = shard.nodes
+    former.settings.durable_writes = "no"
+    shard.until(lambda: not any(node.shard.is_active for node in shard.nodes))
+    shard.cut(former)
+    former.settings.durable_writes = "yes"
+    shard.until(lambda: former.shard.leads and former.shard.position[1])
+    successor.fail_over(FailoverMode.TAKEOVER)
+    former.kill()
+    former.start()
+    shard.until(lambda: former.shard.leads)
+    shard.mend()
+    shard.until(lambda: former.state.myself.is_replica)
+    assert successor.state.myself.is_master
