@@ -8,11 +8,12 @@ hiredis returns. The model can be used in memory (`ModelCluster.open_link`) and 
 from __future__ import annotations
 
 import contextlib
-import functools
 import hashlib
+import itertools
 import socket
 import socketserver
 import threading
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -124,7 +125,7 @@ class ModelNode:
         return b"OK"
 
     def do_cluster_nodes(self, _command: Sequence[bytes]) -> Reply:
-        owned = _words_by_owner(tuple(sorted(self.owners.items())))
+        owned = _words_by_owner(self.owners)
         rows = [self._row(node, owned.get(node.node_id, [])) for node in self.cluster.in_order_of(self)]
         return "".join(rows).encode()
 
@@ -339,25 +340,25 @@ def _several_slots(text: bytes) -> list[int]:
     return [slot for first, last in ranges for slot in range(int(first), int(last) + 1)]
 
 
-@functools.lru_cache(maxsize=64)
-def _words_by_owner(owners: tuple[tuple[int, str], ...]) -> Mapping[str, list[str]]:
-    """Return the slots of each node as CLUSTER NODES lists them. They are cached, because most nodes agree."""
-    owned: dict[str, list[int]] = {}
-    for slot, owner in owners:
-        owned.setdefault(owner, []).append(slot)
-    return {owner: _range_words(slots) for owner, slots in owned.items()}
+_recent_words: deque[tuple[dict[int, str], Mapping[str, list[str]]]] = deque(maxlen=4)
+"""The last tables of owners with their words. Most nodes agree, and to compare tables is faster than to format one."""
 
 
-def _range_words(slots: Sequence[int]) -> list[str]:
-    """Format ascending slots as Redis does. This is written without the code under test."""
-    words: list[str] = []
-    start = 0
-    for index, slot in enumerate(slots):
-        if index == 0 or slot != slots[index - 1] + 1:
-            start = slot
-        if index == len(slots) - 1 or slots[index + 1] != slot + 1:
-            words.append(str(slot) if slot == start else f"{start}-{slot}")
-    return words
+def _words_by_owner(owners: dict[int, str]) -> Mapping[str, list[str]]:
+    """Return the slots of each node as CLUSTER NODES lists them. This is written without the code under test."""
+    for known, words in _recent_words.copy():  # Other threads may add to it.
+        if known == owners:
+            return words
+    owners = owners.copy()
+    owned: dict[str, list[str]] = {}
+    first = 0
+    for owner, run in itertools.groupby(map(owners.get, range(SLOT_COUNT))):
+        last = first + len(list(run)) - 1
+        if owner is not None:
+            owned.setdefault(owner, []).append(str(first) if first == last else f"{first}-{last}")
+        first = last + 1
+    _recent_words.appendleft((owners, owned))
+    return owned
 
 
 @attrs.define(eq=False)
