@@ -46,6 +46,9 @@ settings.register_profile(
 )
 settings.load_profile("default")
 
+# Each server in a test's process is some thousand objects in cycles. With Python's threshold of 700, they all reach the
+# oldest generation, and its collections take longer than the tests.
+gc.set_threshold(30_000)
 processes.hear_interrupts()
 os.environ["REDISCLI_HISTFILE"] = os.devnull  # On a terminal, redis-cli would write into the user's home.
 
@@ -88,6 +91,13 @@ def _tested_build() -> Iterator[None]:
         if build := os.environ.get(processes.BUILD_VARIABLE):
             patch.setattr("hashslot.processes.ForkServer", functools.partial(ForkServer, os.path.abspath(build)))
         yield
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _without_old_objects() -> None:
+    """Free the previous file's garbage. Hide all other objects, such as the collected tests, from the collector."""
+    gc.collect()
+    gc.freeze()
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
