@@ -14,6 +14,9 @@ T = TypeVar("T")
 
 PATIENCE: Final = 60.0
 """The default timeout. It is long, because a machine with a dozen servers may be slow, and no test checks its speed."""
+_PAUSE_MIN: Final = 0.02
+_PAUSE_MAX: Final = 0.1
+_PAUSE_SHARE: Final = 0.05
 
 
 class Timeout(AssertionError):
@@ -24,7 +27,7 @@ def eventually(
     predicate: Callable[[], T],
     timeout: float = PATIENCE,
     *,
-    interval: float = 0.02,
+    interval: float | None = None,
     message: str | Callable[[], str] = "",
     ignore: tuple[type[Exception], ...] = (OSError, AssertionError),
 ) -> T:
@@ -33,8 +36,10 @@ def eventually(
     The exceptions in `ignore` count as "not yet". For example, a starting node refuses connections, and the predicate
     may contain assertions. So does the reply LOADING, which a replica gives during every full synchronisation.
     The last exception is chained to the Timeout.
+
+    Without `interval`, the pause between two polls grows with the time waited, because polls keep the servers busy.
     """
-    deadline = time.monotonic() + timeout
+    began = time.monotonic()
     last_error: Exception | None = None
     last_value: T | None = None
     while True:
@@ -49,10 +54,11 @@ def eventually(
             if not str(error).startswith("LOADING "):
                 raise
             last_error = error
-        if time.monotonic() >= deadline:
+        waited = time.monotonic() - began
+        if waited >= timeout:
             text = message() if callable(message) else message
             seen = f"last error: {last_error!r}" if last_error else f"last value: {last_value!r}"
             raise Timeout(
                 f"not within {timeout} s: {text or getattr(predicate, '__qualname__', predicate)} ({seen})"
             ) from (last_error)
-        time.sleep(interval)
+        time.sleep(min(max(_PAUSE_MIN, waited * _PAUSE_SHARE), _PAUSE_MAX) if interval is None else interval)
