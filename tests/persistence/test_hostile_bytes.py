@@ -226,27 +226,27 @@ def _packed(*texts: bytes) -> bytes:
 
 
 SMALL_COLLECTIONS = {
-    "list of one": _small(RdbType.LIST_QUICKLIST_2, lambda n: b"\x01\x02" + _packed(b"1")),
-    "list": _small(RdbType.LIST_QUICKLIST_2, lambda n: b"\x01\x02" + _packed(*LETTERS[n : n + 5])),
-    "old list": _small(RdbType.LIST_ZIPLIST, lambda n: stored(compact_samples.ziplist([1, n]))),
-    "hash of one": _small(RdbType.HASH_LISTPACK, lambda n: _packed(b"f", b"1")),
-    "hashes of the same fields": _small(RdbType.HASH_LISTPACK, lambda n: _packed(b"f", LETTERS[n], b"g", b"1")),
-    "hashes of different fields": _small(RdbType.HASH_LISTPACK, lambda n: _packed(WORDS[n], b"1", LETTERS[n], b"2")),
-    "hash of many": _small(RdbType.HASH_LISTPACK, lambda n: _packed(*COUPLES[2 * n : 2 * n + 800]), 100),
-    "hash one by one": _small(RdbType.HASH, lambda n: b"\x05" + b"".join(map(stored, WORDS[n : n + 10]))),
-    "zset of one": _small(RdbType.ZSET_LISTPACK, lambda n: _packed(b"m", b"1")),
-    "zset": _small(RdbType.ZSET_LISTPACK, lambda n: _packed(WORDS[n], b"1", LETTERS[n], b"2")),
-    "set of three": _small(RdbType.SET, lambda n: b"\x03" + b"".join(map(stored, LETTERS[n : n + 3]))),
-    "set": _small(RdbType.SET, lambda n: b"\x14" + b"".join(map(stored, WORDS[n : n + 20]))),
-    "intset": _small(RdbType.SET_INTSET, lambda n: stored(intset.encode([1, n + 2]))),
-    "strings of twelve": _small(RdbType.STRING, lambda n: stored(b"%012d" % n)),
+    "list of one": (RdbType.LIST_QUICKLIST_2, lambda n: b"\x01\x02" + _packed(b"1")),
+    "list": (RdbType.LIST_QUICKLIST_2, lambda n: b"\x01\x02" + _packed(*LETTERS[n : n + 5])),
+    "old list": (RdbType.LIST_ZIPLIST, lambda n: stored(compact_samples.ziplist([1, n]))),
+    "hash of one": (RdbType.HASH_LISTPACK, lambda n: _packed(b"f", b"1")),
+    "hashes of the same fields": (RdbType.HASH_LISTPACK, lambda n: _packed(b"f", LETTERS[n], b"g", b"1")),
+    "hashes of different fields": (RdbType.HASH_LISTPACK, lambda n: _packed(WORDS[n], b"1", LETTERS[n], b"2")),
+    "hash of many": (RdbType.HASH_LISTPACK, lambda n: _packed(*COUPLES[2 * n : 2 * n + 800]), 100),
+    "hash one by one": (RdbType.HASH, lambda n: b"\x05" + b"".join(map(stored, WORDS[n : n + 10]))),
+    "zset of one": (RdbType.ZSET_LISTPACK, lambda n: _packed(b"m", b"1")),
+    "zset": (RdbType.ZSET_LISTPACK, lambda n: _packed(WORDS[n], b"1", LETTERS[n], b"2")),
+    "set of three": (RdbType.SET, lambda n: b"\x03" + b"".join(map(stored, LETTERS[n : n + 3]))),
+    "set": (RdbType.SET, lambda n: b"\x14" + b"".join(map(stored, WORDS[n : n + 20]))),
+    "intset": (RdbType.SET_INTSET, lambda n: stored(intset.encode([1, n + 2]))),
+    "strings of twelve": (RdbType.STRING, lambda n: stored(b"%012d" % n)),
 }
 
 
 @pytest.mark.parametrize("name", SMALL_COLLECTIONS)
 @pytest.mark.slow
 def test_small_collections_are_packed(name: str, each_build: str) -> None:
-    data = SMALL_COLLECTIONS[name]
+    data = _small(*SMALL_COLLECTIONS[name])
     load(data, Keyspace(1))
     keyspace = Keyspace(1)
     assert attempt(lambda: load(data, keyspace), len(data) * UNPACKED_FACTOR[each_build])
