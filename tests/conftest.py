@@ -52,7 +52,7 @@ gc.set_threshold(30_000)
 processes.hear_interrupts()
 os.environ["REDISCLI_HISTFILE"] = os.devnull  # On a terminal, redis-cli would write into the user's home.
 
-pytest_plugins = ["tests.support.tiers"]
+pytest_plugins = ["tests.support.tiers", "tests.support.order"]
 collect_ignore = ["clients"]  # make test-clients installs the libraries that these tests need, and runs them.
 
 # Hypothesis uses constants of the imported modules as values. Import all modules now, so that the examples do not

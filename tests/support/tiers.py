@@ -45,17 +45,19 @@ def tier_of(item: pytest.Item) -> str:
 def tiers_of(item: pytest.Item) -> set[str]:
     """Return all tiers that run a test. `test-all` repeats the tests that gain by more examples or compiled nodes."""
     tier = tier_of(item)
-    return {TEST, TEST_ALL} if tier == TEST and (_is_random(item) or _starts_nodes(item)) else {tier}
+    return {TEST, TEST_ALL} if tier == TEST and (_is_random(item) or starts_nodes(item)) else {tier}
 
 
 def _is_random(item: pytest.Item) -> bool:
     return hypothesis.is_hypothesis_test(getattr(item, "obj", None)) or bool(item.get_closest_marker("hypothesis"))
 
 
-def _starts_nodes(item: pytest.Item) -> bool:
+def starts_nodes(item: pytest.Item) -> bool:
+    """Return whether a test may start nodes, judging by its markers, its fixtures and the imports of its file."""
     if item.get_closest_marker("story") or "node" in getattr(item, "fixturenames", ()):
         return True
-    return any(hasattr(getattr(item, "module", None), name) for name in _NODE_STARTERS)
+    module = getattr(item, "module", None)
+    return module is not None and not vars(module).keys().isdisjoint(_NODE_STARTERS)
 
 
 def chosen_tiers(config: pytest.Config) -> set[str]:
@@ -85,8 +87,9 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     tiers = chosen_tiers(config)
-    config.hook.pytest_deselected(items=[item for item in items if not tiers & tiers_of(item)])
-    items[:] = [item for item in items if tiers & tiers_of(item)]
+    others = {item: None for item in items if not tiers & tiers_of(item)}
+    config.hook.pytest_deselected(items=list(others))
+    items[:] = [item for item in items if item not in others]
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

@@ -1,0 +1,65 @@
+"""The order of files in a run with several workers, as a pytest plugin. It keeps all cores busy until the end.
+
+Tests with servers wait much, and the others compute. So both kinds alternate, and only short files that compute are
+left at the end. The tests of a file keep their order. A run in one process keeps pytest's order.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Generator, Mapping
+from typing import Final
+
+import pytest
+
+from tests.support.tiers import starts_nodes
+
+_FOLDERS_WITH_SERVERS: Final = ("tests/chaos/", "tests/hashslot/", "tests/interop/", "tests/laptop/", "tests/tools/")
+LONG_FILES: Final = (
+    "tests/interop/test_sentinel_mixed_quorum.py",
+    "tests/sentinel/test_failover_stories.py",
+    "tests/simulation/test_cluster_stories.py",
+)
+"""The files that take half a minute or more, and that the alphabet puts near the end."""
+_SHARE_OF_LONG: Final = 0.4
+_SHARE_OF_SERVERS: Final = 0.85
+
+
+def in_order(has_servers: Mapping[str, bool]) -> list[str]:
+    """Return the files, with each kind spread evenly over the first share of the run."""
+    kinds: dict[float, list[str]] = {}
+    for file in sorted(has_servers):
+        share = _SHARE_OF_LONG if file in LONG_FILES else _SHARE_OF_SERVERS if has_servers[file] else 1.0
+        kinds.setdefault(share, []).append(file)
+    places = {file: share * index / len(files) for share, files in kinds.items() for index, file in enumerate(files)}
+    return sorted(places, key=lambda file: (places[file], file))
+
+
+def _worker(config: pytest.Config) -> str | None:
+    """Return the name of this worker of pytest-xdist, or None in another process."""
+    worker: dict[str, str] = getattr(config, "workerinput", {})
+    return worker.get("workerid")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(
+    collector: pytest.Collector,
+) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    """Let each worker import the files in another order. Then one worker compiles a file, and the others load that."""
+    report = yield
+    if isinstance(collector, pytest.Directory) and (worker := _worker(collector.config)):
+        random.Random(worker).shuffle(report.result)
+    return report
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if not _worker(config):
+        return
+    tests: dict[str, list[pytest.Item]] = {}
+    for item in items:
+        tests.setdefault(item.nodeid.partition("::")[0], []).append(item)
+    has_servers = {
+        file: file.startswith(_FOLDERS_WITH_SERVERS) or any(map(starts_nodes, tests[file])) for file in tests
+    }
+    items[:] = [item for file in in_order(has_servers) for item in tests[file]]
