@@ -117,15 +117,23 @@ def run_command(name: str, arguments: argparse.Namespace) -> int:
     arguments.yes = getattr(arguments, "yes", False) or os.environ.get("REDISCLI_CLUSTER_YES") == "1"
     console.shows_hints = not getattr(arguments, "no_hints", False)
     console.login_options = "" if COMMANDS[name].is_local else _login_options(arguments)
+    console.is_verbose = hasattr(arguments, "verbose")
+    if getattr(arguments, "json", False) and not COMMANDS[name].is_local:  # Local commands print their own JSON.
+        console.use_json()
     context = Context(console, credentials=_credentials(console, arguments))
+    is_ok, failure = False, None
     try:
-        return 0 if runner_of(name)(context, arguments) else 1
+        is_ok = runner_of(name)(context, arguments)
     except AdminError as error:
         _report(console, error)
-        return 1
+        failure = str(error).removeprefix("[ERR] ").removeprefix("*** ")
+    except (KeyboardInterrupt, OSError) as error:
+        failure = str(error) or "Interrupted."
+        raise
     finally:
         context.close()
-        console.flush()
+        console.finish(is_ok, failure)
+    return 0 if is_ok else 1
 
 
 def _credentials(console: Console, arguments: argparse.Namespace) -> Credentials:

@@ -1,4 +1,4 @@
-"""Addresses of nodes: ``host:port``.
+"""Addresses of nodes: ``host:port``, and URLs.
 
 Source      parseClusterNodeAddress and getClusterHostFromCmdArgs in redis-cli.c.
 """
@@ -7,9 +7,13 @@ from __future__ import annotations
 
 import socket
 from typing import NamedTuple
+from urllib.parse import unquote
+
+from cluster.admin.errors import UsageError
 
 # A node's bus listens this far above its client port unless cluster-port or cluster-announce-bus-port say otherwise.
 BUS_PORT_OFFSET = 10000
+_IS_TLS_BY_SCHEME = {"redis": False, "rediss": True, "valkey": False, "valkeys": True}
 
 
 class Address(NamedTuple):
@@ -20,6 +24,48 @@ class Address(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.host}:{self.port}"
+
+
+class Url(NamedTuple):
+    """The parts of ``redis://user:password@host:port/database``."""
+
+    address: Address
+    user: str | None
+    password: str | None
+    database: int
+    is_tls: bool
+
+
+def is_url(text: str) -> bool:
+    """Return whether the text is meant as a URL. It can still be an invalid one."""
+    return "://" in text
+
+
+def parse_url(text: str) -> Url:
+    """Parse a URL. Raises UsageError, whose text repeats no part of the URL, because any part can be a password.
+
+    As in redis-cli, a single word before the ``@`` is the password, and the default address is 127.0.0.1:6379.
+    """
+    scheme, separator, rest = text.partition("://")
+    if not separator or scheme.lower() not in _IS_TLS_BY_SCHEME:
+        raise UsageError("[ERR] Invalid URI scheme. Use redis://, rediss://, valkey:// or valkeys://.")
+    login, _, rest = rest.rpartition("@")
+    user, colon, password = login.partition(":")
+    if not colon:
+        user, password = "", user
+    place, _, database = rest.partition("/")
+    if place.endswith("]") or ":" not in place:
+        place += ":6379"
+    address = parse_address("127.0.0.1" + place if place.rfind(":") == 0 else place)
+    if address is None:
+        raise UsageError("[ERR] Invalid host or port in the URL. Example: redis://user:password@127.0.0.1:7000")
+    if database and not (database.isascii() and database.isdecimal() and len(database) < 10):
+        raise UsageError("[ERR] Invalid database number in the URL.")
+    return Url(address, _decoded(user), _decoded(password), int(database or 0), _IS_TLS_BY_SCHEME[scheme.lower()])
+
+
+def _decoded(text: str) -> str | None:
+    return unquote(text, errors="surrogateescape") or None
 
 
 def parse_address(text: str) -> Address | None:

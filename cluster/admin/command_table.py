@@ -75,7 +75,13 @@ def common_options(*, connects: bool = True) -> argparse.ArgumentParser:
     add("--insecure", action="store_true", help="accept any certificate")
     parser.add_argument("--no-hints", action="store_true", help="print no advice on what to do next")
     parser.add_argument("--yes", action="store_true", help="accept the plan without asking (REDISCLI_CLUSTER_YES=1)")
+    parser.add_argument("--verbose", action="store_true", help="print details")
     return parser
+
+
+def json_option(parser: argparse.ArgumentParser) -> None:
+    """Add ``--json``. The operation passes its result to ``Console.result``."""
+    parser.add_argument("--json", action="store_true", help="print the result as JSON, and all else on standard error")
 
 
 def _create_options(parser: argparse.ArgumentParser) -> None:

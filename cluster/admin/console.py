@@ -9,6 +9,7 @@ Source      Colours and levels: clusterManagerLog in redis-cli.c, which also col
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 import shutil
@@ -46,6 +47,9 @@ class Console:
     shows_hints: bool = True  # Applies to a terminal. A pipe never gets hints.
     program: str = PROGRAM  # The name of this tool in suggested commands.
     login_options: str = ""  # Added to suggested commands, with a leading blank. They never contain a password.
+    is_verbose: bool = False
+    _json_stream: TextIO | None = None  # Standard output with --json. ``out`` is standard error then.
+    _result: dict[str, object] = attrs.field(factory=dict)
     _bar: ProgressBar | None = None
 
     @classmethod
@@ -66,6 +70,35 @@ class Console:
             progress_stream=None if is_dumb else progress_stream,
             program=_program_to_type() if is_terminal else PROGRAM,
         )
+
+    @property
+    def wants_json(self) -> bool:
+        """Whether standard output gets one JSON document, and standard error all lines."""
+        return self._json_stream is not None
+
+    def use_json(self) -> None:
+        """Keep standard output for the document that ``finish`` prints."""
+        self._json_stream, self.out = self.out, self.err
+        self.is_terminal = _is_terminal(self.err)
+        self.has_colours = self.has_colours and self.is_terminal
+        if not self.is_terminal:
+            self.progress_stream = None
+
+    def result(self, value: Mapping[str, object]) -> None:
+        """Add fields to the document of ``--json``. The fields are printed also if the operation fails later."""
+        self._result.update(value)
+
+    def finish(self, is_ok: bool, error: str | None = None) -> None:
+        """Flush all output. With ``--json``, print the document."""
+        self.flush()
+        if self._json_stream is not None:
+            document = {**self._result, "ok": is_ok, **({} if error is None else {"error": error})}
+            self._json_stream.write(json.dumps(document, indent=2) + "\n")
+
+    def verbose(self, text: str) -> None:
+        """Print a detail, only with ``--verbose``."""
+        if self.is_verbose:
+            self.line(text)
 
     def line(self, text: str = "") -> None:
         """Print a plain line on standard output."""
