@@ -1,0 +1,186 @@
+"""The manifest of a backup: its files, their checksums, and the slots whose keys count in each file.
+
+Invariants  Every slot is in ``slots`` of exactly one shard. The backup of a single server has one shard with all slots.
+            A name is that of a file in the folder itself, never a path.
+Keys        A key counts if its slot is in ``slots`` or ``importing`` of its shard. The others are copies that a whole
+            move has hidden. If both ends of an open slot have a key, the owner's copy counts, because clients see it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+import attrs
+
+from cluster.admin.errors import Refused
+from cluster.slots.hashing import SLOT_COUNT
+
+FORMAT_VERSION: Final = 1
+MANIFEST_NAME: Final = "manifest.json"
+FUNCTIONS_NAME: Final = "functions.dump"
+USERS_NAME: Final = "users.acl"
+_READ_BYTES: Final = 1 << 20
+_MANIFEST_BYTES_MAX: Final = 64 << 20
+
+
+@attrs.frozen
+class File:
+    """A file in the folder of a backup."""
+
+    name: str
+    size: int
+    sha256: str
+
+
+@attrs.frozen
+class ShardFile:
+    """The RDB file of one master, and the state of that master at the moment of the backup."""
+
+    file: File
+    slots: tuple[tuple[int, int], ...]  # Inclusive ranges.
+    migrating: tuple[int, ...] = ()  # Own slots of which another shard has keys too.
+    importing: tuple[int, ...] = ()  # Slots of other shards that move here key by key.
+    keys: Mapping[int, int] = attrs.field(factory=dict)
+    """The keys of each database according to INFO. The file can have more: see "Keys" above."""
+    node_id: str = ""
+    address: str = ""
+    version: str = ""
+    used_memory: int = 0
+
+    @property
+    def owned_slots(self) -> set[int]:
+        """The slots of ``slots`` as a set."""
+        return {slot for first, last in self.slots for slot in range(first, last + 1)}
+
+    @property
+    def counted_slots(self) -> set[int]:
+        """The slots whose keys in this file belong to the backup."""
+        return self.owned_slots | set(self.importing)
+
+
+@attrs.frozen
+class Manifest:
+    """The description of a whole backup."""
+
+    format_version: int
+    created_unix_ms: int
+    shards: tuple[ShardFile, ...]
+    functions: File | None = None  # The reply to FUNCTION DUMP. None: there are no functions.
+    users: File | None = None  # The lines of ACL LIST. None: they could not be read.
+
+    @property
+    def files(self) -> list[File]:
+        """All files but the manifest itself."""
+        return [shard.file for shard in self.shards] + [file for file in (self.functions, self.users) if file]
+
+    @property
+    def key_count(self) -> int:
+        return sum(sum(shard.keys.values()) for shard in self.shards)
+
+
+def manifest_text(manifest: Manifest) -> str:
+    """Return the content of the manifest's file."""
+    return json.dumps(attrs.asdict(manifest), indent=1) + "\n"
+
+
+def read_manifest(folder: str | os.PathLike[str]) -> Manifest:
+    """Read the manifest of a backup. Raises Refused with the cause if it is missing, damaged or too new."""
+    path = os.path.join(folder, MANIFEST_NAME)
+    try:
+        with open(path, "rb") as file:
+            return _manifest(json.loads(file.read(_MANIFEST_BYTES_MAX)))
+    except OSError as error:
+        raise Refused(f"[ERR] Cannot read {path}: {error.strerror}") from None
+    except KeyError as error:
+        raise Refused(f"[ERR] {path} is damaged: the field {error} is missing") from None
+    except (ValueError, TypeError, RecursionError) as error:
+        raise Refused(f"[ERR] {path} is damaged: {error}") from None
+
+
+def verify(
+    folder: str | os.PathLike[str], manifest: Manifest, on_progress: Callable[[int], None] = lambda _done: None
+) -> None:
+    """Compare size and checksum of all files with the manifest. Raises Refused for the first difference.
+
+    ``on_progress`` gets the number of bytes that have been read of all files.
+    """
+    done = 0
+    for expected in manifest.files:
+        path = os.path.join(folder, expected.name)
+        digest = hashlib.sha256()
+        try:
+            size = os.path.getsize(path)
+            if size != expected.size:
+                raise Refused(f"[ERR] {path} has {size} bytes, but the manifest says {expected.size}.")
+            with open(path, "rb") as file:
+                while chunk := file.read(_READ_BYTES):
+                    digest.update(chunk)
+                    done += len(chunk)
+                    on_progress(done)
+        except OSError as error:
+            raise Refused(f"[ERR] Cannot read {path}: {error.strerror}") from None
+        if digest.hexdigest() != expected.sha256:
+            raise Refused(f"[ERR] {path} is damaged: its checksum is not that of the manifest.")
+
+
+def _manifest(value: object) -> Manifest:
+    fields = _typed(value, dict)
+    version = _count(fields["format_version"])
+    if version != FORMAT_VERSION:
+        raise Refused(f"[ERR] The backup has format {version}, and this program reads only format {FORMAT_VERSION}.")
+    shards = tuple(map(_shard, _typed(fields["shards"], list)))
+    ranges = sorted(pair for shard in shards for pair in shard.slots)
+    if [first for first, _ in ranges] + [SLOT_COUNT] != [0] + [last + 1 for _, last in ranges]:
+        raise ValueError("its shards do not have every slot exactly once")
+    functions, users = (None if fields[name] is None else _file(fields[name]) for name in ("functions", "users"))
+    return Manifest(version, _count(fields["created_unix_ms"]), shards, functions, users)
+
+
+def _shard(value: object) -> ShardFile:
+    fields = _typed(value, dict)
+    slots = tuple((_slot(first), _slot(last)) for first, last in _typed(fields["slots"], list))
+    if any(first > last for first, last in slots):
+        raise ValueError("a range of slots ends before it begins")
+    return ShardFile(
+        file=_file(fields["file"]),
+        slots=slots,
+        migrating=tuple(map(_slot, _typed(fields["migrating"], list))),
+        importing=tuple(map(_slot, _typed(fields["importing"], list))),
+        keys={_count(int(database)): _count(count) for database, count in _typed(fields["keys"], dict).items()},
+        node_id=_typed(fields["node_id"], str),
+        address=_typed(fields["address"], str),
+        version=_typed(fields["version"], str),
+        used_memory=_count(fields["used_memory"]),
+    )
+
+
+def _file(value: object) -> File:
+    fields = _typed(value, dict)
+    name = _typed(fields["name"], str)
+    if name in ("", os.curdir, os.pardir) or os.sep in name or not name.isprintable():
+        raise ValueError(f"{name!r} is not the name of a file")
+    return File(name, _count(fields["size"]), _typed(fields["sha256"], str))
+
+
+def _slot(value: object) -> int:
+    slot = _count(value)
+    if slot >= SLOT_COUNT:
+        raise ValueError(f"{slot} is not a slot")
+    return slot
+
+
+def _count(value: object) -> int:
+    count: int = _typed(value, int)
+    if count < 0:
+        raise ValueError(f"{count} is negative")
+    return count
+
+
+def _typed(value: object, kind: type) -> Any:
+    if type(value) is not kind:
+        raise TypeError(f"expected {kind.__name__}, found {type(value).__name__}")
+    return value
