@@ -10,6 +10,7 @@ from benchmarks.command_cases import COMMAND_CASES
 from benchmarks.everyday_cases import CASES
 from benchmarks.figures import FOLDER, ratio, saved, saved_row
 from cluster.dialects.table import REDIS_7_0
+from cluster.sessions.records import LENT_BY_REDIS_8_8
 from cluster.sessions.registry import load_command_table
 
 ADVICE = "python -m benchmarks --pages writes the saved figures"
@@ -41,7 +42,7 @@ def test_the_claims_beside_the_table_hold() -> None:
 
 
 def test_every_command_with_keys_has_a_case() -> None:
-    """The exceptions need a payload, another node or a debugging mode, or are vector sets."""
+    """The exceptions need a payload, another node or a debugging mode, or are vector sets or of Redis 8.8."""
     table = load_command_table(REDIS_7_0)
     requests = [shlex.split(part) for case in COMMAND_CASES.values() for part in case.requests.split(";")]
     measured = {table.resolve([word.encode() for word in words]) for words in requests}
@@ -49,4 +50,6 @@ def test_every_command_with_keys_has_a_case() -> None:
     missing = {row.name for row in table.all_rows() if row.has_keys and row not in measured}
 
     exceptions = {b"migrate", b"move", b"object|freq", b"pfdebug", b"restore", b"restore-asking"}
-    assert {name for name in missing if not name.startswith(b"v")} == exceptions
+    assert {
+        name for name in missing if not name.startswith(b"v") and name.decode() not in LENT_BY_REDIS_8_8
+    } == exceptions

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import Final
 
+import xxhash
+
 from cluster import errors
 from cluster.dialects.families import Family
 from cluster.errors import CommandError
@@ -25,6 +27,7 @@ from cluster.keyspace.strings import (
 from cluster.native.table import PlainText
 from cluster.resp.encode import EMPTY_BULK, OK, ONE, ZERO, array, bulk, integer
 from cluster.sessions.arguments import INT32_MAX, expire_time_ms, parse_bounded, parse_integer
+from cluster.sessions.metadata import Metadata, key_range
 from cluster.sessions.registry import Positions, command
 from cluster.sessions.session import Session
 
@@ -75,6 +78,31 @@ def mget(client: Session, argv: list[bytes]) -> bytes:
 def strlen(client: Session, argv: list[bytes]) -> bytes:
     value = client.db.string_to_read(argv[1])
     return ZERO if value is None else integer(string_length(value))
+
+
+def _digest_of(value: StringValue) -> bytes:
+    """Return the 16 hexadecimal digits of the value's XXH3 hash."""
+    return b"%016x" % xxhash.xxh3_64_intdigest(content_of(value))
+
+
+@command(
+    "digest",
+    metadata=Metadata(
+        2,
+        "readonly fast",
+        "string",
+        keys=[key_range("RO", "access")],
+        docs={
+            "summary": "Return a short hash of a string, for the conditions of SET and DELEX",
+            "since": "8.4.0",
+            "group": "string",
+            "arguments": [{"name": "key", "type": "key", "key_spec_index": 0}],
+        },
+    ),
+)
+def digest(client: Session, argv: list[bytes]) -> bytes:
+    value = client.db.string_to_read(argv[1])
+    return client.encoder.null if value is None else bulk(_digest_of(value))
 
 
 @command("getrange")

@@ -44,6 +44,7 @@ class Dialect:
 
         # --- Commands and options that a node has anyway, except with `strict-compatibility`
         self.borrows_commands: Final = not newer  # The commands of Redis 8.0 are an addition.
+        self.borrows_from_redis_8_8: Final = not valkey  # Commands and options of Redis 8.8 are an addition.
         self.has_scan_novalues: Final = newer  # The real server has HSCAN NOVALUES.
         self.xread_takes_plus: Final = newer  # The real server has the id `+` in XREAD.
         self.has_kill_maxage: Final = newer  # The real server has CLIENT KILL MAXAGE.

@@ -19,7 +19,13 @@ from cluster.native.snapshots import read_keys
 from cluster.persistence.collection_types import encode_value
 from cluster.persistence.crc64 import crc64, short_crc64
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
-from cluster.persistence.rdb_format import RDB_VERSION, REDIS_8_VERSION, VALKEY_9_VERSION, VERSION_WITH_EXPIRING_FIELDS
+from cluster.persistence.rdb_format import (
+    RDB_VERSION,
+    REDIS_8_8_VERSION,
+    REDIS_8_VERSIONS,
+    VALKEY_9_VERSION,
+    VERSION_WITH_EXPIRING_FIELDS,
+)
 from cluster.persistence.rdb_values import DEFAULTS, EmptyValue
 from cluster.persistence.value_reader import is_value_type, read_value
 from cluster.settings import Settings
@@ -61,14 +67,15 @@ def version_of(payload: bytes) -> int:
 
 def only_reader(payload: bytes) -> Family | None:
     """Return the only family that accepts the version of a payload, or None if both do."""
-    return {REDIS_8_VERSION: Family.REDIS, VALKEY_9_VERSION: Family.VALKEY}.get(version_of(payload))
+    version = version_of(payload)
+    return Family.REDIS if version in REDIS_8_VERSIONS else Family.VALKEY if version == VALKEY_9_VERSION else None
 
 
 def verify(payload: bytes, *, check_crc: bool = True) -> None:
     """Raise RdbError unless the footer has a readable version and the right checksum."""
     if len(payload) < FOOTER_BYTES:
         raise RdbError(WRONG_VERSION_OR_CHECKSUM)
-    if REDIS_8_VERSION < version_of(payload) != VALKEY_9_VERSION:
+    if REDIS_8_8_VERSION < version_of(payload) != VALKEY_9_VERSION:
         raise RdbError(WRONG_VERSION_OR_CHECKSUM)
     if check_crc:
         with memoryview(payload) as view:

@@ -20,6 +20,9 @@ RDB_VERSION: Final = 10
 REDIS_8_VERSION: Final = 12
 VALKEY_9_VERSION: Final = 80
 """The two successors of version 11. Neither server reads that of the other."""
+REDIS_8_8_VERSION: Final = 14
+REDIS_8_VERSIONS: Final = range(REDIS_8_VERSION, REDIS_8_8_VERSION + 1)
+"""The versions that only Redis writes. Those after 12 add layouts of streams, arrays, and modules' data about keys."""
 VERSION_WITH_EXPIRING_FIELDS: Final = {Family.REDIS: REDIS_8_VERSION, Family.VALKEY: VALKEY_9_VERSION}
 FIRST_VERSION_WITH_CHECKSUM: Final = 5
 
@@ -67,8 +70,8 @@ class RdbType(enum.IntEnum):
     SET_LISTPACK = 20  # since version 11
     STREAM_LISTPACKS_3 = 21  # since version 11
     VALKEY_HASH_2 = 22  # in version 80. In version 12, 22 and 23 belong to release candidates, and are not read
-    HASH_METADATA = 24  # in version 12
-    HASH_LISTPACK_EX = 25  # in version 12
+    HASH_METADATA = 24  # in versions 12 to 14
+    HASH_LISTPACK_EX = 25  # in versions 12 to 14
 
 
 class ModuleOpcode(enum.IntEnum):

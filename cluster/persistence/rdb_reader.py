@@ -30,7 +30,7 @@ from cluster.persistence.rdb_cursor import UNREADABLE, Cursor, ShortRead
 from cluster.persistence.rdb_format import (
     FIRST_VERSION_WITH_CHECKSUM,
     MAGIC,
-    REDIS_8_VERSION,
+    REDIS_8_8_VERSION,
     VALKEY_9_VERSION,
     VALKEY_MAGIC,
     ModuleOpcode,
@@ -48,7 +48,7 @@ HEADER_BYTES: Final = 9
 SHORT_READ: Final = "Short read or OOM loading DB. Unrecoverable error, aborting now."
 CHECKSUM_BYTES: Final = 8
 READ_CHUNK_BYTES: Final = 1 << 20
-_VERSIONS: Final = {MAGIC: range(1, REDIS_8_VERSION + 1), VALKEY_MAGIC: (VALKEY_9_VERSION,)}
+_VERSIONS: Final = {MAGIC: range(1, REDIS_8_8_VERSION + 1), VALKEY_MAGIC: (VALKEY_9_VERSION,)}
 _EMPTY_KEYS_LOGGED: Final = 10
 _KEYS_AT_ONCE: Final = 256
 _REPAIRED_KEYS_LOGGED: Final = 5

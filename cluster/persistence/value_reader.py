@@ -2,27 +2,28 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Any, Final
 
 from cluster.errors import DeepDamage, RdbError
 from cluster.persistence.damaged_values import read_damaged
 from cluster.persistence.expiring_hash_layout import READERS, read_expiring_hash
 from cluster.persistence.rdb_cursor import Cursor
-from cluster.persistence.rdb_format import REDIS_8_VERSION, VALKEY_9_VERSION, RdbType
+from cluster.persistence.rdb_format import REDIS_8_VERSIONS, VALKEY_9_VERSION, RdbType
 from cluster.persistence.rdb_values import DECODERS, DEFAULTS, read_plain, value_of
 from cluster.settings import Settings
 
-_ONLY_IN_VERSION: Final[dict[int, int]] = {
-    RdbType.VALKEY_HASH_2: VALKEY_9_VERSION,
-    RdbType.HASH_METADATA: REDIS_8_VERSION,
-    RdbType.HASH_LISTPACK_EX: REDIS_8_VERSION,
+_ONLY_IN_VERSIONS: Final[dict[int, Container[int]]] = {
+    RdbType.VALKEY_HASH_2: (VALKEY_9_VERSION,),
+    RdbType.HASH_METADATA: REDIS_8_VERSIONS,
+    RdbType.HASH_LISTPACK_EX: REDIS_8_VERSIONS,
 }
 """Redis and Valkey give different meanings to the codes from 22 on."""
 
 
 def is_value_type(code: int, version: int) -> bool:
     """Return True if ``code`` is the type of a value in this version of the format, and not an opcode."""
-    return code in DECODERS or _ONLY_IN_VERSION.get(code) == version
+    return code in DECODERS or version in _ONLY_IN_VERSIONS.get(code, ())
 
 
 def read_value(code: int, cursor: Cursor, settings: Settings = DEFAULTS) -> Any:

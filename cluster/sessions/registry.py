@@ -17,7 +17,7 @@ import importlib
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster.dialects.table import DIALECTS
+from cluster.dialects.table import DIALECTS, VALKEY_9_1
 from cluster.sessions import records as recorded
 
 if TYPE_CHECKING:
@@ -455,6 +455,8 @@ def recorded_names() -> Iterator[bytes]:
     for dialect in DIALECTS:
         for record in read_records(dialect):
             yield record[0].lower().encode()
+    for name in recorded.LENT_BY_REDIS_8_8:
+        yield name.encode()
 
 
 def read_records(dialect: str) -> list[list[Any]]:
@@ -462,9 +464,18 @@ def read_records(dialect: str) -> list[list[Any]]:
     declared = [
         each.metadata.record(name)
         for name, each in _declarations.items()
-        if each.metadata is not None and not each.metadata.permissions
+        if each.metadata is not None and not each.metadata.permissions and name not in recorded.LENT_BY_REDIS_8_8
     ]
     return recorded.with_additions(recorded.own_records(dialect), declared)
+
+
+def _records_of_redis_8_8() -> list[list[Any]]:
+    """Return the metadata that the handlers declare, or else Valkey's record of the same command."""
+    of_valkey = {record[0]: record for record in recorded.changed_records(VALKEY_9_1)}
+    return [
+        of_valkey[name] if (metadata := _declarations[name].metadata) is None else metadata.record(name)
+        for name in recorded.LENT_BY_REDIS_8_8
+    ]
 
 
 def load_command_table(dialect: str, *, is_strict: bool = False) -> CommandTable:
@@ -474,14 +485,19 @@ def load_command_table(dialect: str, *, is_strict: bool = False) -> CommandTable
     declared = dict(_declarations)
     borrows = DIALECTS[dialect].borrows_commands and not is_strict
     records = recorded.with_additions(read_records(dialect), recorded.borrowed_records() if borrows else [])
+    later = _records_of_redis_8_8()
+    borrows_later = DIALECTS[dialect].borrows_from_redis_8_8 and not is_strict
+    records = recorded.with_additions(records, later if borrows_later else [])
     table = CommandTable([row for record in records if (row := _build_row(record, declared)) is not None])
     permissions, arities = (recorded.LENT_BY_REDIS_8, recorded.BORROWED_ARITIES) if borrows else ({}, {})
+    if borrows_later:
+        permissions = permissions | recorded.LENT_BY_REDIS_8_8
     for each in table.all_rows():
         each.arity = arities.get(each.name, each.arity)
         if needed := permissions.get(each.name.decode()):
             each.acl_names = tuple(name.encode() for name in needed)
-    for other in DIALECTS:
-        for record in recorded.flatten(recorded.changed_records(other)):
+    for others in (*map(recorded.changed_records, DIALECTS), later):
+        for record in recorded.flatten(others):
             if (declaration := declared.pop(record[0].lower(), None)) is not None:
                 foreign = Command(record, declaration.handler, declaration)
                 table.of_other_dialects[foreign.name] = foreign

@@ -349,6 +349,11 @@ class Session:
         """Return whether other nodes must be named by their second ports: client and bus differ in their use of TLS."""
         return self.server.settings.tls_cluster != self.uses_tls
 
+    def may_use_redis_8_8(self) -> bool:
+        """Return whether this client has the options of Redis 8.8. A master and a file always have them."""
+        settings = self.server.settings
+        return self.is_master_link or (settings.dialect.borrows_from_redis_8_8 and not settings.strict_compatibility)
+
     def is_already_expired(self, at_ms: int) -> bool:
         """Return whether a key that gets this expiry time is deleted at once (checkAlreadyExpired in expire.c)."""
         server = self.server

@@ -12,6 +12,7 @@ import pytest
 from cluster.acl.catalog import CATEGORIES
 from cluster.dialects.table import REDIS_8_0, VALKEY_9_1
 from cluster.scripting.api import sha1_hex
+from cluster.sessions.records import LENT_BY_REDIS_8_8
 from tests.support.differential.pair import RESP3_CONNECTION, Pair
 from tests.support.differential.servers import both_servers, release_of
 from tests.support.servers import parse_info
@@ -68,6 +69,8 @@ def test_commands_have_the_same_metadata_and_syntax(pair: Pair) -> None:
     release = release_of(pair.servers[1])
     other_flags = _OTHER_KEY_FLAGS.get(release, {})
     ours, theirs = map(set, both(pair, "COMMAND", "LIST"))
+    if pair.dialect != VALKEY_9_1:
+        ours -= {name.encode() for name in LENT_BY_REDIS_8_8}
     assert ours == theirs
     for name in ours - {name.partition(b"|")[0] for name in ours if b"|" in name}:
         if name in other_flags:

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from cluster.dialects.table import DIALECTS, REDIS_7_0, REDIS_8_0
 from cluster.node.sentinel.command_table import sentinel_records
 from cluster.sessions.documentation import docs_of
-from cluster.sessions.records import flatten, own_records
+from cluster.sessions.records import LENT_BY_REDIS_8_8, flatten, own_records
 from cluster.sessions.registry import Command, load_command_table
 from tests.support.pages import REPOSITORY, cells, with_generated
 
@@ -81,7 +81,9 @@ def only_with(dialects: list[str]) -> str:
 def label_of(name: str) -> str:
     """Return the conditions under which a command exists, or "" if there are none."""
     conditions = [only_with([dialect for dialect in DIALECTS if name in rows_of(dialect)])]
-    if not any(name in names_of_real_server(dialect) for dialect in DIALECTS):
+    if name in LENT_BY_REDIS_8_8:
+        conditions.insert(0, "from Redis 8.8")
+    elif not any(name in names_of_real_server(dialect) for dialect in DIALECTS):
         conditions.insert(0, "Hashslot's own")
     elif name in rows_of(REDIS_7_0) and name not in names_of_real_server(REDIS_7_0):
         conditions.insert(0, "from Redis 8.0" if name in names_of_real_server(REDIS_8_0) else "from Valkey 9.1")
