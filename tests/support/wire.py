@@ -55,23 +55,23 @@ class RawConnection:
 
     def recv_exactly(self, size: int) -> bytes:
         """Read exactly `size` bytes. Raises ConnectionError if the peer closes the connection before."""
-        data = b""
+        data = bytearray()
         while len(data) < size:
             chunk = self.sock.recv(size - len(data))
             if not chunk:
-                raise ConnectionError(f"closed after {data!r}")
+                raise ConnectionError(f"closed after {bytes(data)!r}")
             data += chunk
-        return data
+        return bytes(data)
 
     def recv_until_closed(self) -> bytes:
         """Return all bytes until the peer closes the connection. Raises TimeoutError if it does not close."""
-        data = b""
+        data = bytearray()
         try:
             while chunk := self.sock.recv(65536):
                 data += chunk
         except ConnectionResetError:
             pass  # The peer closed the connection before it had read all bytes.
-        return data
+        return bytes(data)
 
     def reply(self) -> Any:
         """Return the next reply. An error reply is returned as a `ReplyError`."""
