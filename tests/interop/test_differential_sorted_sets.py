@@ -113,8 +113,6 @@ class SortedSetPair(Pair):
 
     def _compare_database(self, index: int) -> None:
         observers = [side.observer for side in self.sides]
-        if index and all(b"db%d:" % index not in observer.ask(b"INFO", b"keyspace") for observer in observers):
-            return
         for key in self.same_keys(index):
             asked: list[Request] = [(b"TYPE", key), (b"OBJECT", b"ENCODING", key), (b"DEBUG", b"DIGEST-VALUE", key)]
             if b"hashtable" not in observers[0].ask(b"OBJECT", b"ENCODING", key):

@@ -20,15 +20,13 @@ class GrammarPair(Pair):
     def begin(self) -> None:
         super().begin()
         for side in self.sides:
-            for words in (
+            side.observer.pipeline(
                 (b"SCRIPT", b"FLUSH"),
                 (b"FUNCTION", b"FLUSH"),
                 (b"ACL", b"SETUSER", _USER, b"reset", *_RULES),
-            ):
-                side.observer.ask(*words)
-            for request in grammar.BEGINNING:
-                side.observer.ask(*request)
-            side.observer.ask(b"CONFIG", b"RESETSTAT")
+                *grammar.BEGINNING,
+                (b"CONFIG", b"RESETSTAT"),
+            )
             self._end_of_stream(side)
         self.count_changes_from_here()
 

@@ -28,10 +28,11 @@ from tests.support.wire import encode
 
 CONNECTIONS = 3
 RESP3_CONNECTION = 1
+_DATABASES = 16
 _SETTINGS: dict[str, Any] = {
     "repl_ping_replica_period": 3600,
     "save": '""',
-    "databases": 16,
+    "databases": _DATABASES,
     "proto_max_bulk_len": "1mb",
     "slowlog_log_slower_than": -1,  # Slow commands depend on the machine's load.
 }
@@ -58,6 +59,11 @@ class RawReplies:
     def ask(self, *words: bytes) -> bytes:
         self.send(words)
         return self.reply()
+
+    def pipeline(self, *requests: Request) -> list[bytes]:
+        """Send several requests at once. Return the bytes of each reply."""
+        self._socket.sendall(b"".join(encode(*request) for request in requests))
+        return [self.reply() for _ in requests]
 
     def reply(self) -> bytes:
         """Return the bytes of the next reply."""
@@ -142,8 +148,8 @@ class Side:
         else:
             feed.take(int(line[1:]))
 
-    def info(self) -> dict[str, str]:
-        raw = self.observer.ask(b"INFO", b"everything")
+    def info(self, section: bytes = b"everything") -> dict[str, str]:
+        raw = self.observer.ask(b"INFO", section)
         return parse_info(raw[raw.index(b"\r\n") + 2 :])
 
     def close(self) -> None:
@@ -181,8 +187,7 @@ class Pair(BothServers):
                 if index == RESP3_CONNECTION:
                     connection.ask(b"HELLO", b"3")
             side.observer.ask(b"RESET")
-            side.observer.ask(b"FLUSHALL")
-            side.observer.ask(b"CONFIG", b"RESETSTAT")
+            side.observer.pipeline((b"FLUSHALL",), (b"CONFIG", b"RESETSTAT"))
             self._end_of_stream(side)
         self.count_changes_from_here()
 
@@ -203,7 +208,7 @@ class Pair(BothServers):
 
     def count_changes_from_here(self) -> None:
         """Count only the changes from here on in :meth:`compare_state`."""
-        self._dirty_before = [int(side.info()["rdb_changes_since_last_save"]) for side in self.sides]
+        self._dirty_before = [int(side.info(b"persistence")["rdb_changes_since_last_save"]) for side in self.sides]
 
     # Steps of a run ---------------------------------------------------------------------------------------------------
 
@@ -286,8 +291,19 @@ class Pair(BothServers):
         if self._followed:
             ours, theirs = (self._end_of_stream(side) for side in self.sides)
             self.same("the stream to replicas", ours, theirs)
-        for index in range(1 if self.cluster else 16):
+        for index in [0] if self.cluster else self._used_databases():
             self._compare_database(index)
+        self._select(_DATABASES - 1)
+
+    def _used_databases(self) -> list[int]:
+        """Return the databases in which one of the servers counts or lists a key. Most are empty."""
+        empty = list(range(_DATABASES))
+        for question, nothing in (((b"DBSIZE",), b":0\r\n"), ((b"KEYS", b"*"), b"*0\r\n")):
+            for side in self.sides:
+                requests = [request for index in empty for request in ((b"SELECT", b"%d" % index), question)]
+                replies = side.observer.pipeline(*requests)[1::2]
+                empty = [index for index, reply in zip(empty, replies, strict=True) if reply == nothing]
+        return [index for index in range(_DATABASES) if index not in empty]
 
     def same_keys(self, index: int) -> list[bytes]:
         """Select a database on both servers, assert that its keys are equal, and return them."""
