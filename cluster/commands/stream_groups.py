@@ -19,7 +19,7 @@ from cluster.commands.stream_arguments import (
 )
 from cluster.commands.stream_reading import claim_effect, create_consumer, position_effect
 from cluster.errors import CommandError
-from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Consumer, Group, Pending
+from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, RELEASED, Consumer, Group, Pending
 from cluster.keyspace.stream_ids import StreamId
 from cluster.keyspace.streams import StreamValue, checked_stream
 from cluster.keyspace.strings import as_int64
@@ -233,12 +233,18 @@ def xpending(client: Session, argv: list[bytes]) -> bytes:
     found: list[bytes] = []
     for pending in owner.pending.ascending(start, end):
         idle_ms = as_int64(now_ms - pending.delivered_ms)
-        if not least_idle_ms or idle_ms >= least_idle_ms:
-            numbers = integer(max(idle_ms, 0)) + integer(as_int64(pending.delivery_count))
-            found.append(b"".join([b"*4\r\n", id_reply(pending.entry_id), bulk(pending.owner), numbers]))
+        is_released = pending.owner == RELEASED
+        if not least_idle_ms or idle_ms >= least_idle_ms or is_released:
+            numbers = integer(-1 if is_released else max(idle_ms, 0)) + integer(as_int64(pending.delivery_count))
+            found.append(b"".join([b"*4\r\n", id_reply(pending.entry_id), owner_reply(pending), numbers]))
             if len(found) == count:
                 break
     return array(found)
+
+
+def owner_reply(pending: Pending) -> bytes:
+    """Encode the name of an entry's consumer, which is empty for a released entry."""
+    return bulk(b"" if pending.owner == RELEASED else pending.owner)
 
 
 def _claimed_from(stream: StreamValue | None, argv: list[bytes]) -> tuple[StreamValue, Group]:
@@ -259,7 +265,7 @@ def _pending_summary(client: Session, group: Group) -> bytes:
     owners = [
         b"*2\r\n" + bulk(name) + bulk(b"%d" % len(consumer.pending))
         for name, consumer in sorted(group.consumers.items())
-        if len(consumer.pending)
+        if len(consumer.pending) and name != RELEASED
     ]
     return array([integer(len(pending)), id_reply(pending.first()), id_reply(pending.last()), array(owners)])
 

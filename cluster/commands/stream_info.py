@@ -7,10 +7,11 @@ from typing import Final
 
 from cluster import errors
 from cluster.commands.stream_arguments import encode_range, id_reply
-from cluster.commands.stream_groups import no_such_group, syntax_error
+from cluster.commands.stream_groups import no_such_group, owner_reply, syntax_error
 from cluster.errors import CommandError
-from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, NEVER_ACTIVE, Consumer, Group, Pending
+from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, NEVER_ACTIVE, RELEASED, Consumer, Group, Pending
 from cluster.keyspace.group_progress import lag_of
+from cluster.keyspace.producers import PRODUCERS_GROUP
 from cluster.keyspace.stream_ids import MAX_ID
 from cluster.keyspace.streams import StreamValue
 from cluster.keyspace.strings import as_int64
@@ -29,6 +30,16 @@ def _read_stream(client: Session, key: bytes) -> StreamValue:
     if stream is None:
         raise CommandError(errors.NO_SUCH_KEY)
     return stream
+
+
+def _groups(stream: StreamValue) -> list[tuple[bytes, Group]]:
+    """Return the groups that clients see, by name."""
+    return [(name, group) for name, group in sorted(stream.groups.items()) if name != PRODUCERS_GROUP]
+
+
+def _consumers(group: Group) -> list[Consumer]:
+    """Return the consumers that clients see, by name."""
+    return [consumer for name, consumer in sorted(group.consumers.items()) if name != RELEASED]
 
 
 def _map(client: Session, fields: dict[bytes, bytes]) -> bytes:
@@ -57,14 +68,14 @@ def xinfo_stream(client: Session, argv: list[bytes]) -> bytes:
         first = encode_range(stream, 0, MAX_ID, 1)
         last = encode_range(stream, 0, MAX_ID, 1, backwards=True)
         fields |= {
-            b"groups": integer(len(stream.groups)),
+            b"groups": integer(len(stream.groups) - (PRODUCERS_GROUP in stream.groups)),
             b"first-entry": first[0] if first else client.encoder.null,
             b"last-entry": last[0] if last else client.encoder.null,
         }
         return _map(client, fields)
     count = _parse_full(argv)
     fields[b"entries"] = array(encode_range(stream, 0, MAX_ID, count))
-    groups = sorted(stream.groups.items())
+    groups = _groups(stream)
     fields[b"groups"] = array([_full_group(client, stream, name, group, count) for name, group in groups])
     return _map(client, fields)
 
@@ -83,8 +94,8 @@ def _parse_full(argv: list[bytes]) -> int:
 
 
 def _full_group(client: Session, stream: StreamValue, name: bytes, group: Group, count: int) -> bytes:
-    pending = [_delivery(entry, [bulk(entry.owner)]) for entry in islice(group.pending.ascending(), count or None)]
-    consumers = [_full_consumer(client, consumer, count) for _name, consumer in sorted(group.consumers.items())]
+    pending = [_delivery(entry, [owner_reply(entry)]) for entry in islice(group.pending.ascending(), count or None)]
+    consumers = [_full_consumer(client, consumer, count) for consumer in _consumers(group)]
     return _map(
         client,
         {
@@ -121,7 +132,7 @@ def _activity(client: Session, name: bytes, consumer: Consumer, time_ms: int) ->
 
 
 def _delivery(entry: Pending, owner: list[bytes]) -> bytes:
-    numbers = integer(entry.delivered_ms), integer(as_int64(entry.delivery_count))
+    numbers = integer(0 if entry.owner == RELEASED else entry.delivered_ms), integer(as_int64(entry.delivery_count))
     return array([id_reply(entry.entry_id), *owner, *numbers])
 
 
@@ -143,14 +154,14 @@ def xinfo_groups(client: Session, argv: list[bytes]) -> bytes:
             client,
             {
                 b"name": bulk(name),
-                b"consumers": integer(len(group.consumers)),
+                b"consumers": integer(len(group.consumers) - (RELEASED in group.consumers)),
                 b"pending": integer(len(group.pending)),
                 b"last-delivered-id": id_reply(group.last_id),
                 b"entries-read": _entries_read(client, group),
                 b"lag": _lag(client, stream, group),
             },
         )
-        for name, group in sorted(stream.groups.items())
+        for name, group in _groups(stream)
     ]
     return array(groups)
 
@@ -166,13 +177,13 @@ def xinfo_consumers(client: Session, argv: list[bytes]) -> bytes:
         _map(
             client,
             {
-                b"name": bulk(name),
+                b"name": bulk(consumer.name),
                 b"pending": integer(len(consumer.pending)),
                 b"idle": integer(max(as_int64(now_ms - consumer.seen_ms), 0)),
                 **_activity(client, b"inactive", consumer, as_int64(now_ms - consumer.active_ms)),
             },
         )
-        for name, consumer in sorted(group.consumers.items())
+        for consumer in _consumers(group)
     ]
     return array(consumers)
 

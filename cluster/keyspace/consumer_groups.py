@@ -7,6 +7,8 @@ Invariants  Each pending entry of a group is in the list of exactly one consumer
             consumer's list contains nothing else.
             A pending entry stores the name of its consumer, not the consumer. A group thus has no reference cycles and
             is freed with its last reference.
+Released    An entry that XNACK released has no consumer in Redis 8.8. Here it belongs to the consumer RELEASED, which
+            replies hide, so that the formats of Redis 7.0 carry it. Its delivery time is its rank among such entries.
 Source      stream.h and t_stream.c of Redis 7.0.15.
 Units       ``*_ms``: Unix milliseconds.
 """
@@ -25,6 +27,7 @@ ENTRIES_READ_UNKNOWN: Final = -1
 """SCG_INVALID_ENTRIES_READ."""
 
 NEVER_ACTIVE: Final = -1
+RELEASED: Final = b"hashslot:released"
 
 _entry_id: Final = attrgetter("entry_id")
 _GAPS_ALWAYS_ALLOWED: Final = 64
@@ -175,12 +178,15 @@ class Group:
         """Number of all entries ever added up to ``last_id``."""
         self.pending = PendingList()
         self.consumers: dict[bytes, Consumer] = {}
+        self.consumer_changes = 0
+        """Number of consumers that were added or removed."""
         self._name_bytes = 0
 
     def add_consumer(self, name: bytes, now_ms: int) -> Consumer:
         """Create a consumer and return it."""
         consumer = self.consumers[name] = Consumer(name, now_ms)
         self._name_bytes += len(name)
+        self.consumer_changes += 1
         return consumer
 
     def remove_consumer(self, consumer: Consumer) -> int:
@@ -189,6 +195,7 @@ class Group:
             self.pending.remove(pending.entry_id)
         del self.consumers[consumer.name]
         self._name_bytes -= len(consumer.name)
+        self.consumer_changes += 1
         return len(consumer.pending)
 
     def deliver(self, entry_id: StreamId, consumer: Consumer, now_ms: int) -> Pending:

@@ -210,4 +210,6 @@ _READERS: Final[dict[int, Callable[[Cursor], Any]]] = {
     int(RdbType.STREAM_LISTPACKS): _read_stream(1),
     int(RdbType.STREAM_LISTPACKS_2): _read_stream(2),
     int(RdbType.STREAM_LISTPACKS_3): _read_stream(3),
+    int(RdbType.STREAM_LISTPACKS_4): _read_stream(4),
+    int(RdbType.STREAM_LISTPACKS_5): _read_stream(5),
 }

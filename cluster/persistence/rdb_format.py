@@ -72,6 +72,8 @@ class RdbType(enum.IntEnum):
     VALKEY_HASH_2 = 22  # in version 80. In version 12, 22 and 23 belong to release candidates, and are not read
     HASH_METADATA = 24  # in versions 12 to 14
     HASH_LISTPACK_EX = 25  # in versions 12 to 14
+    STREAM_LISTPACKS_4 = 26  # since version 13
+    STREAM_LISTPACKS_5 = 27  # since version 14
 
 
 class ModuleOpcode(enum.IntEnum):

@@ -405,6 +405,8 @@ DECODERS: Final[dict[int, tuple[ValueKind | None, Reader]]] = {
     int(RdbType.STREAM_LISTPACKS_2): (ValueKind.STREAM, stream_layout.read_version_2),
     int(RdbType.SET_LISTPACK): (ValueKind.SET, _read_set_listpack),
     int(RdbType.STREAM_LISTPACKS_3): (ValueKind.STREAM, stream_layout.read_version_3),
+    int(RdbType.STREAM_LISTPACKS_4): (ValueKind.STREAM, stream_layout.read_version_4),
+    int(RdbType.STREAM_LISTPACKS_5): (ValueKind.STREAM, stream_layout.read_version_5),
 }
 
 

@@ -1,10 +1,13 @@
-"""The layout of streams in an RDB file. Versions 1 to 3 are read, version 2 is written.
+"""The layout of streams in an RDB file. Versions 1 to 5 are read, version 2 is written.
 
 Layout      Nodes (an id of 16 bytes, big-endian, and a listpack with entries relative to it), then the counters, then
             the consumer groups with their pending entries. Version 2 (Redis 7.0) added the first id, the greatest
             deleted id, the number of entries ever added and each group's reading position. Version 3 (7.2) added a
             consumer's last activity, which is ignored. Redis: rdbSaveObject and rdbLoadObject in rdb.c, the beginning
             of t_stream.c.
+            Version 4 (8.6) ends with the idempotent producers: two limits, the records of each producer, and two
+            statistics, which are ignored. Version 5 (8.8) ends each group with the ids that XNACK released. Both are
+            known from the payloads of Redis 8.8. keyspace/producers.py and consumer_groups.py fit them into version 2.
 Invariants  Nodes are kept unchanged, including deleted entries, so that reading and writing gives the same bytes.
             The ids of live entries ascend, and the length is their number. Redis does not check this. This module
             corrects a wrong length; ``damaged_values`` repairs other damage.
@@ -18,7 +21,8 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from cluster.errors import DeepDamage, RdbError
-from cluster.keyspace.consumer_groups import Group, Pending, PendingList
+from cluster.keyspace.consumer_groups import RELEASED, Group, Pending, PendingList
+from cluster.keyspace.producers import DEFAULT_LIMITS, PRODUCERS_GROUP, limits_name, new_producers_group, record_name
 from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId, make_id
 from cluster.keyspace.streams import StreamValue
 from cluster.keyspace.strings import as_int64
@@ -58,6 +62,16 @@ def read_version_3(cursor: Cursor) -> StreamValue:
     return read_stream(cursor, 3, _read_nodes)
 
 
+def read_version_4(cursor: Cursor) -> StreamValue:
+    """Read the layout of Redis 8.6."""
+    return read_stream(cursor, 4, _read_nodes)
+
+
+def read_version_5(cursor: Cursor) -> StreamValue:
+    """Read the layout of Redis 8.8."""
+    return read_stream(cursor, 5, _read_nodes)
+
+
 NodeReader = Callable[[Cursor, StreamValue], StreamId]
 """A function that reads the nodes at the cursor into a new stream. It returns the greatest live id, or -1."""
 
@@ -88,7 +102,27 @@ def read_stream(cursor: Cursor, version: int, read_nodes: NodeReader) -> StreamV
         if name in stream.groups:
             raise cursor.error(f"Duplicated consumer group name {name.decode('utf-8', 'backslashreplace')}")
         stream.groups[name] = _read_group(cursor, version, stream)
+    if version >= 4:
+        _read_producers(cursor, stream)
     return stream
+
+
+def _read_producers(cursor: Cursor, stream: StreamValue) -> None:
+    limits = cursor.length(), cursor.length()
+    if not all(limits):
+        raise cursor.error("Stream with a limit of 0 for idempotent producers")
+    names = [] if limits == DEFAULT_LIMITS else [limits_name(limits)]
+    for _ in range(cursor.length()):
+        producer = cursor.string()
+        for _ in range(cursor.length()):
+            message = cursor.string()
+            names.append(record_name(producer, message, _id_as_lengths(cursor)))
+    cursor.length()  # The number of records ever added.
+    cursor.length()  # The number of duplicates.
+    if names:
+        group = stream.groups[PRODUCERS_GROUP] = new_producers_group()
+        for name in dict.fromkeys(names):
+            group.add_consumer(name, 0)
 
 
 def _id_as_lengths(cursor: Cursor) -> StreamId:
@@ -220,10 +254,25 @@ def _read_group(cursor: Cursor, version: int, stream: StreamValue) -> Group:
     group.pending = PendingList.of(list(unowned.values()))
     for _ in range(cursor.length()):
         _read_consumer(cursor, version, group, unowned)
+    if version >= 5:
+        _read_released(cursor, group, unowned)
     if unowned:
         cursor.forgive("Stream CG PEL entry without consumer", NO_CONSUMER)
         _find_owner(group, list(unowned.values()))
     return group
+
+
+def _read_released(cursor: Cursor, group: Group, unowned: dict[bytes, Pending]) -> None:
+    entries: list[Pending] = []
+    for rank in range(cursor.length()):
+        pending = unowned.pop(cursor.take(16), None)
+        if pending is None:
+            raise cursor.error("Released stream entry is not pending, or has a consumer")
+        pending.owner, pending.delivered_ms = RELEASED, rank
+        entries.append(pending)
+    if entries:
+        consumer = group.consumers.get(RELEASED) or group.add_consumer(RELEASED, 0)
+        consumer.pending = PendingList.of([*consumer.pending.ascending(), *entries])
 
 
 def _find_owner(group: Group, unowned: list[Pending]) -> None:

@@ -71,6 +71,11 @@ NODES = [
 ]
 
 
+def stream_with_producers(only_group: bytes) -> bytes:
+    """Return a stream that ends with the default limits of idempotent producers, and has no records."""
+    return stream(NODES, 3, *NUMBERS_2, groups=[only_group]) + 2 * encode_length(100) + bytes(3)
+
+
 def expected_stream(version: int) -> dict[str, Any]:
     """Return the expected content of the samples of each version."""
     return {
@@ -174,6 +179,8 @@ SAMPLES: list[tuple[RdbType, bytes, ValueKind, Any]] = [
     (RdbType.STREAM_LISTPACKS, stream(NODES, 3, 9, 0, groups=[group(1)]), ValueKind.STREAM, expected_stream(1)),
     (RdbType.STREAM_LISTPACKS_2, stream(NODES, 3, *NUMBERS_2, groups=[group(2)]), ValueKind.STREAM, expected_stream(2)),
     (RdbType.STREAM_LISTPACKS_3, stream(NODES, 3, *NUMBERS_2, groups=[group(3)]), ValueKind.STREAM, expected_stream(3)),
+    (RdbType.STREAM_LISTPACKS_4, stream_with_producers(group(3)), ValueKind.STREAM, expected_stream(3)),
+    (RdbType.STREAM_LISTPACKS_5, stream_with_producers(group(3) + b"\0"), ValueKind.STREAM, expected_stream(3)),
     (RdbType.STREAM_LISTPACKS_2, stream([], 0, *NUMBERS_2), ValueKind.STREAM, empty_stream(2)),
     (RdbType.STREAM_LISTPACKS, stream([], 0, 9, 0), ValueKind.STREAM, empty_stream(1)),
 ]
