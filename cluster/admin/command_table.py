@@ -158,6 +158,25 @@ def _lost_writes_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--write-back", action="store_true", help="write back what is provably safe")
 
 
+def _restore_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--replace", action="store_true", help="delete all keys and functions of the target first")
+    parser.add_argument("--check", action="store_true", help="only verify; without an address, only the files")
+    parser.add_argument("--no-users", action="store_true", help="do not create the users that the target lacks")
+    json_option(parser)
+
+
+def _import_options(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("--from", dest="from_", metavar="SOURCE", help="a server or a node of a cluster: host:port or a URL")
+    add("--from-user", metavar="NAME", help="ACL user at the source")
+    add("--from-pass", metavar="PASSWORD", help="password of the source")
+    add("--from-askpass", action="store_true", help="ask for the password of the source")
+    add("--copy", action="store_true", help="keep the keys at the source")
+    add("--replace", action="store_true", help="overwrite keys that the target has with another value")
+    add("--timeout", type=int, default=60_000, metavar="MS", help="time-out of one reply (default 60000)")
+    json_option(parser)
+
+
 def _call_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--only-masters", action="store_true", help="leave the replicas out")
     parser.add_argument("--only-replicas", action="store_true", help="leave the masters out")
@@ -339,6 +358,22 @@ COMMANDS: dict[str, Command] = {
         more="Hashslot by redis-server, or back, or old machines by new ones. Give as many new nodes as the cluster\n"
         "has, or old=new for each node to replace. The new nodes are empty and run in cluster mode. The old ones\n"
         "redirect clients until you stop them.",
+    ),
+    "restore": Command(
+        "host:port DIR | FILE ...",
+        "load a backup or RDB files into a cluster or a single server",
+        add_options=_restore_options,
+        example="restore 127.0.0.1:7000 backups/monday",
+        more="The target can have any number of shards. Files, types and memory are checked before the first write.\n"
+        "A target with other keys is refused. After an interruption, repeat the command.",
+    ),
+    "import": Command(
+        _CONTACT,
+        "move or copy the keys of another server or cluster here",
+        at_most=2,
+        add_options=_import_options,
+        example="import 127.0.0.1:7000 --from 127.0.0.1:6379 --copy",
+        more="Without --copy, each key is deleted at the source when the target and its replicas have it.",
     ),
     "set-timeout": Command(
         "host:port milliseconds",

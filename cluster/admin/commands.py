@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import os
 import random
 from collections.abc import Callable
 from typing import Final
@@ -128,6 +129,27 @@ def run_del_node(context: Context, arguments: argparse.Namespace) -> bool:
 def run_hand_over(context: Context, arguments: argparse.Namespace) -> bool:
     view = load_view(context, _address(arguments.words[0]))
     return hand_over(context, view, arguments.words[1:], arguments.yes)
+
+
+def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.restore import RestoreOptions, restore  # noqa: PLC0415 - the readers of RDB load slowly.
+
+    first, *paths = arguments.words
+    options = RestoreOptions(arguments.replace, arguments.check, not arguments.no_users)
+    if arguments.check and (os.path.exists(first) or parse_address(first) is None):
+        return restore(context, None, arguments.words, options)
+    if not paths:
+        raise UsageError(f"[ERR] Name a node and a backup. Example: {PROGRAM} restore 127.0.0.1:7000 backups/monday")
+    return restore(context, _address(first), paths, options)
+
+
+def run_import(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin import importing  # noqa: PLC0415 - the readers of RDB load slowly.
+
+    contact = parse_contact(arguments.words)
+    if contact is None:
+        raise UsageError(_INVALID_CONTACT)
+    return importing.import_keys(context, contact, importing.parse_options(arguments, context.credentials))
 
 
 def run_watch(context: Context, arguments: argparse.Namespace) -> bool:

@@ -1,0 +1,164 @@
+"""Reads the keys of an RDB file with their values as bytes, for a program that passes them on to a server.
+
+Invariants  Values of the usual types are skipped, not decoded, so only the file's checksum vouches for them.
+            Memory is needed for one chunk of the file and the keys in it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import BinaryIO, Final, NamedTuple
+
+from cluster.errors import RdbError
+from cluster.native.rdb_strings import StringEncoding
+from cluster.persistence.rdb_cursor import Cursor, ShortRead
+from cluster.persistence.rdb_format import RdbType
+from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink, load_slices
+from cluster.persistence.rdb_values import EmptyValue
+from cluster.persistence.value_reader import read_value
+
+_KEYS_AT_ONCE: Final = 1024
+_ANY_DATABASE: Final = 1 << 31
+_ENCODED: Final = 0xC0
+_COMPRESSED: Final = _ENCODED | StringEncoding.LZF
+_SCORE_BYTES: Final = 8
+
+
+class Entry(NamedTuple):
+    """A key with its value in the layout of an RDB file."""
+
+    database: int
+    key: bytes
+    body: bytes  # The type code and the value: a payload of DUMP without its footer.
+    version: int  # Of the RDB format.
+    expire_ms: int | None
+    size: int  # The bytes of the value without compression.
+    members: int = 0  # The elements that a server stores in a hash table.
+
+
+def _skip_string(cursor: Cursor) -> int:
+    """Skip a string, and return its size without compression."""
+    first = cursor.byte()
+    if first == _COMPRESSED:
+        stored, size = cursor.length(), cursor.length()
+    else:
+        cursor.position -= 1
+        if first >= _ENCODED:
+            return len(cursor.string())
+        stored = size = cursor.length()
+    cursor.position += stored
+    if cursor.position > len(cursor.data):
+        raise ShortRead(cursor.position - len(cursor.data))
+    return size
+
+
+def _count(cursor: Cursor) -> int:
+    count = cursor.length()
+    if not count:
+        raise EmptyValue
+    return count
+
+
+def _skip_blob(cursor: Cursor) -> tuple[int, int]:
+    return _skip_string(cursor), 0
+
+
+def _skip_set(cursor: Cursor) -> tuple[int, int]:
+    count = _count(cursor)
+    return sum(_skip_string(cursor) for _ in range(count)), count
+
+
+def _skip_hash(cursor: Cursor) -> tuple[int, int]:
+    count = _count(cursor)
+    return sum(_skip_string(cursor) for _ in range(2 * count)), count
+
+
+def _skip_sorted_set(cursor: Cursor) -> tuple[int, int]:
+    count = _count(cursor)
+    return sum(_skip_string(cursor) + len(cursor.take(_SCORE_BYTES)) for _ in range(count)), count
+
+
+def _skip_list(cursor: Cursor) -> tuple[int, int]:
+    size = 0
+    for _ in range(_count(cursor)):
+        cursor.length()  # The kind of the node.
+        size += _skip_string(cursor)
+    return size, 0
+
+
+def _skip_module(cursor: Cursor) -> tuple[int, int]:
+    start = cursor.position
+    cursor.length()
+    cursor.skip_module_data()
+    return cursor.position - start, 0
+
+
+_SKIPPERS: Final[dict[int, Callable[[Cursor], tuple[int, int]]]] = {
+    RdbType.STRING: _skip_blob,
+    RdbType.SET: _skip_set,
+    RdbType.HASH: _skip_hash,
+    RdbType.ZSET_2: _skip_sorted_set,
+    RdbType.MODULE_2: _skip_module,
+    RdbType.SET_INTSET: _skip_blob,
+    RdbType.HASH_LISTPACK: _skip_blob,
+    RdbType.ZSET_LISTPACK: _skip_blob,
+    RdbType.LIST_QUICKLIST_2: _skip_list,
+    RdbType.SET_LISTPACK: _skip_blob,
+}
+"""The functions that skip a value. Each returns ``size`` and ``members`` of its Entry."""
+
+
+class _Libraries(RdbSink):
+    def __init__(self) -> None:
+        self.sources: list[bytes] = []
+
+    def function(self, source: bytes) -> None:
+        self.sources.append(source)
+
+
+class EntryParser(RdbParser):
+    """A parser of one file. With ``decodes`` it checks every value, as a file without a checksum needs it."""
+
+    def __init__(self, total_bytes: int, *, decodes: bool = False) -> None:
+        sink = _Libraries()
+        super().__init__(sink, LoadPolicy(database_count=_ANY_DATABASE, total_bytes=total_bytes, accepts_damage=False))
+        self.libraries = sink.sources
+        """The sources of the function libraries that were read."""
+        self._decodes = decodes
+        self._entries: list[Entry] = []
+
+    def portions(self, file: BinaryIO) -> Iterator[list[Entry]]:
+        """Yield the keys of the file in portions. Raises RdbError; a wrong checksum shows only at the end."""
+        for _ in load_slices(self, file, _KEYS_AT_ONCE):
+            if self._entries:
+                portion, self._entries = self._entries, []
+                yield portion
+
+    def _key(self, code: int) -> None:
+        cursor = self._cursor
+        key = cursor.string()
+        start = cursor.position
+        try:
+            size, members = self._pass_value(code)
+        except EmptyValue:
+            pass  # Servers skip such a key too.
+        except RdbError as error:
+            raise RdbError(f"key '{key.decode('utf-8', 'backslashreplace')}': {error}") from error
+        else:
+            body = b"%c%b" % (code, cursor.data[start : cursor.position])
+            self._entries.append(Entry(self._database, key, body, self.version, self._expire_ms, size, members))
+        self._expire_ms = self._idle_s = self._frequency = None
+
+    def _pass_value(self, code: int) -> tuple[int, int]:
+        cursor = self._cursor
+        start, skip = cursor.position, _SKIPPERS.get(code)
+        if skip is None:
+            read_value(code, cursor)
+            return cursor.position - start, 0
+        if self._decodes and code != RdbType.MODULE_2:
+            read_value(code, cursor)
+            cursor.position = start
+        return skip(cursor)
+
+    def _run_of_keys(self, limit: int) -> int:
+        return 0  # The kernel would decode the values.

@@ -1,0 +1,75 @@
+"""``restore`` and ``import`` in the process of the test, which can act right before one of their commands."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable
+from pathlib import Path
+
+import attrs
+
+from cluster.admin.address import Address
+from cluster.admin.cli_context import Context
+from cluster.admin.command_line import parse
+from cluster.admin.commands import runner_of
+from cluster.admin.connection import REPLY_TIMEOUT_S, Argument, Connection, Credentials, Reply, connect
+from cluster.admin.console import Console
+from tests.support.servers import Server
+
+
+@attrs.define
+class Before:
+    """An action that runs once, before the tool sends the command ``name`` with ``word`` for the ``count``-th time."""
+
+    name: bytes | str
+    word: bytes | str
+    action: Callable[[], object]
+    count: int = 1
+
+
+@attrs.define
+class _WatchedLink:
+    address: Address
+    connection: Connection
+    before: Before
+
+    def send(self, *command: Argument) -> None:
+        if command[0] == self.before.name and self.before.word in command:
+            self.before.count -= 1
+            if self.before.count == 0:
+                self.before.action()
+        self.connection.send(*command)
+
+    def receive(self, timeout_s: float = REPLY_TIMEOUT_S) -> Reply:
+        return self.connection.receive(timeout_s)
+
+    def close(self) -> None:
+        self.connection.close()
+
+
+def tool(*words: object, before: Before | None = None, out: io.StringIO | None = None) -> str:
+    """Run a command of the CLI, and return its output. A failure raises AdminError."""
+    out = out or io.StringIO()
+    context = Context(Console(out, out, io.StringIO(), is_terminal=False, has_colours=False, progress_stream=None))
+    if before is not None:
+
+        def open_link(address: Address, credentials: Credentials) -> _WatchedLink:
+            return _WatchedLink(address, connect(address, credentials), before)
+
+        context.open_link = open_link
+    name, arguments = parse([str(word) for word in words])
+    try:
+        assert runner_of(name)(context, arguments), out.getvalue()
+    finally:
+        context.close()
+    assert before is None or before.count <= 0, "the tool has not sent that command"
+    return out.getvalue()
+
+
+def saved(server: Server, path: Path) -> Path:
+    """Save a server's data, and move its RDB file to ``path``."""
+    server.call("SAVE")
+    folder = Path(server.call("CONFIG", "GET", "dir")[1].decode())
+    path.write_bytes((folder / "dump.rdb").read_bytes())
+    (folder / "dump.rdb").unlink()
+    return path
