@@ -11,8 +11,10 @@ from pathlib import Path
 import pytest
 
 from tests.node.config.config_support import with_hidden_passwords
+from tests.support import processes
 from tests.support.sentinels import SENTINELS, OurSentinel, RealSentinel, Sentinel
 from tests.support.servers import REPOSITORY, Kind
+from tests.support.waiting import PATIENCE
 from tests.support.wire import ReplyError
 
 REFUSED = {
@@ -48,7 +50,11 @@ def outcome(command: list[str], directory: Path) -> tuple[int, str]:
     done = subprocess.run(
         command, cwd=directory, env=environment, capture_output=True, text=True, timeout=100, check=False
     )
-    return done.returncode, re.sub(r"^\d+:X .*? ([#*]) ", r"\1 ", done.stdout + done.stderr, flags=re.MULTILINE)
+    return done.returncode, without_prefixes(done.stdout + done.stderr)
+
+
+def without_prefixes(output: str) -> str:
+    return re.sub(r"^\d+:X .*? ([#*]) ", r"\1 ", output, flags=re.MULTILINE)
 
 
 OURS = [sys.executable, "-m", "cluster.node"]
@@ -58,7 +64,9 @@ OURS = [sys.executable, "-m", "cluster.node"]
 @pytest.mark.parametrize("text", REFUSED.values(), ids=REFUSED)
 def test_refusals_are_those_of_redis(tmp_path: Path, text: str) -> None:
     (tmp_path / "x.conf").write_text(text + "\n")
-    ours = outcome([*OURS, "x.conf", "--sentinel"], tmp_path)
+    log = tmp_path / "log.txt"
+    sentinel = processes.spawn([processes.FORKED_NODE, "x.conf", "--sentinel"], cwd=tmp_path, log=log)
+    ours = sentinel.wait(PATIENCE), without_prefixes(log.read_text())
     status, text = outcome(["redis-sentinel", "x.conf"], tmp_path)
     assert ours == (status, with_hidden_passwords(text))
     assert ours[0] == 1
