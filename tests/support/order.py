@@ -16,9 +16,12 @@ from tests.support.tiers import starts_nodes
 
 _FOLDERS_WITH_SERVERS: Final = ("tests/chaos/", "tests/hashslot/", "tests/interop/", "tests/laptop/", "tests/tools/")
 LONG_FILES: Final = (
+    "tests/interop/test_sentinel_failover.py",
     "tests/interop/test_sentinel_mixed_quorum.py",
+    "tests/persistence/test_hostile_bytes.py",
     "tests/sentinel/test_failover_stories.py",
     "tests/simulation/test_cluster_stories.py",
+    "tests/simulation/test_random_faults.py",
 )
 """The files that take half a minute or more, and that the alphabet puts near the end."""
 _SHARE_OF_LONG: Final = 0.4
