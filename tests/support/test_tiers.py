@@ -46,6 +46,7 @@ def run_suite(folder: Path, *words: str, ci: str = "") -> str:
         (folder / name).write_text(text)
     command = [sys.executable, "-P", "-m", "pytest", "-p", "tests.conftest", "-qsrA", "--tb=line", *words]
     environment = os.environ | {"PYTHONPATH": str(REPOSITORY), "CI": ci, "PYTEST_ADDOPTS": ""}
+    environment["HYPOTHESIS_STORAGE_DIRECTORY"] = str(REPOSITORY / ".hypothesis")  # Or it parses all modules anew.
     return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False).stdout
 
 

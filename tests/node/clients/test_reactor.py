@@ -6,6 +6,7 @@ import os
 import select
 import socket
 from collections.abc import Callable
+from random import Random
 
 import pytest
 import trio
@@ -34,7 +35,7 @@ def _put(bench: ServerHarness, key: str, value: bytes) -> None:
 
 def _big_value(size: int) -> bytes:
     """Return a big value without repetitions."""
-    return b"".join(b"%015d\n" % number for number in range(size // 16))
+    return Random(size).randbytes(size)
 
 
 def _read_all(bench: ServerHarness, client: BenchClient, size: int) -> bytes:

@@ -49,7 +49,6 @@ def _without_collector(bench: ServerHarness) -> Iterator[None]:
     gc.disable()
     yield
     gc.enable()
-    gc.unfreeze()
 
 
 def _requests(random: Random) -> Iterator[Request]:
