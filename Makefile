@@ -104,6 +104,7 @@ chaos: $(VENV)/.development redis  ## real clusters while masters are killed, st
 	$(BIN)/python -m benchmarks.durable_chaos $(addprefix --increments ,$(INCREMENTS))
 	$(BIN)/python -m benchmarks.durable_histories --minutes $(MINUTES) --seed $(SEED)
 	$(BIN)/python -m benchmarks.routines --minutes $(MINUTES) --seed $(SEED)
+	$(BIN)/python -m benchmarks.backups
 
 fuzz: $(VENV)/.development  ## damaged input for all parsers for MINUTES=5, or INPUTS=1000000 for each; ONLY="rdb acl": for some
 	$(if $(wildcard $(COMPILED)/.done),PYTHONPATH=$(COMPILED):. $(BIN)/python -P,$(BIN)/python) -m tests.fuzz \

@@ -154,6 +154,11 @@ def _add_node_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--master-id", metavar="NODE", help="add it as a replica of this master: id or host:port")
 
 
+def _backup_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--pause", type=int, metavar="MS", help="longest pause of writes (default 80)")
+    json_option(parser)
+
+
 def _lost_writes_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--write-back", action="store_true", help="write back what is provably safe")
 
@@ -312,6 +317,16 @@ COMMANDS: dict[str, Command] = {
         example="doctor 127.0.0.1:7000",
         more="Reports more than check: masters without replicas, replicas that are behind or on their master's host,\n"
         "suspected nodes, settings that differ.",
+    ),
+    "backup": Command(
+        "host:port DIR",
+        "save one moment of the whole cluster",
+        at_least=2,
+        at_most=2,
+        add_options=_backup_options,
+        example="backup 127.0.0.1:7000 backup-1",
+        more="The new folder gets an RDB file for each shard, functions, users and a manifest. It appears complete or\n"
+        "not at all. The address can also be a single server's.",
     ),
     "lost-writes": Command(
         "host:port [file ...]",

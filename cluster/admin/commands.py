@@ -14,6 +14,7 @@ from typing import Final
 
 from cluster.admin import check, doctor
 from cluster.admin.address import Address, parse_address, parse_contact
+from cluster.admin.backup import back_up
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import Link, call_text, info_field
@@ -211,6 +212,12 @@ def run_set_timeout(context: Context, arguments: argparse.Namespace) -> bool:
 
 def run_doctor(context: Context, arguments: argparse.Namespace) -> bool:
     return doctor.run_doctor(context, _load(context, arguments))
+
+
+def run_backup(context: Context, arguments: argparse.Namespace) -> bool:
+    if arguments.pause is not None and not 10 <= arguments.pause <= 60_000:
+        raise UsageError("[ERR] The pause must be between 10 and 60000 milliseconds.")
+    return back_up(context, _address(arguments.words[0]), arguments.words[1], arguments.pause)
 
 
 def run_lost_writes(context: Context, arguments: argparse.Namespace) -> bool:

@@ -114,6 +114,26 @@ class Connection:
             raise self._lost(str(error)) from None
         return reply
 
+    def receive_bytes(self, timeout_s: float) -> bytes:
+        """Return the next bytes as they are, for an answer that is no ordinary reply."""
+        try:
+            sock = self._open_socket()
+            sock.settimeout(timeout_s)
+            received = sock.recv(1 << 18)
+        except TimeoutError:
+            raise self._lost(f"no answer within {timeout_s:g} seconds") from None
+        except OSError as error:
+            raise self._lost(_reason(error)) from None
+        if not received:
+            raise self._lost("Server closed the connection")
+        return received
+
+    def interrupt(self) -> None:
+        """End the connection, so that another thread that waits for it gets ConnectionLost."""
+        if (sock := self._socket) is not None:
+            with contextlib.suppress(OSError):
+                socket.socket.shutdown(sock, socket.SHUT_RDWR)  # That of SSLSocket would change the reader's state.
+
     def close(self) -> None:
         if self._socket is not None:
             with contextlib.suppress(OSError):

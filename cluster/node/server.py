@@ -41,6 +41,7 @@ from cluster.node.moves.ledger_records import LedgerRecords
 from cluster.node.passes import Passes
 from cluster.node.persistence.aof import ServerAofAdapter
 from cluster.node.persistence.aof_waits import AofWaits
+from cluster.node.persistence.backups import Backups
 from cluster.node.persistence.snapshots import Snapshots
 from cluster.node.process.oom_score import OomScore
 from cluster.node.process.shutdown import Stopping
@@ -171,6 +172,7 @@ class Server:
         # Files
         self.ledger_records: LedgerRecords = LedgerRecords(self)
         self.saving: Snapshots = Snapshots(self)
+        self.backups: Backups = Backups(self)
         self.aof_adapter = ServerAofAdapter(self)
         self.aof: AppendOnlyFile = AppendOnlyFile(self.keyspace, self.settings, self.saving.saver, self.aof_adapter)
         self.aof_waits: AofWaits = AofWaits(self)

@@ -460,6 +460,7 @@ class _SlicedMigration:
         server = self._client.server
         # After a change of the role, the keys belong to another master.
         if not server.replication.state.is_replica:
+            server.backups.fork_now()
             _delete_accepted(self._client, self._migration, self._database, ended)
             server.dispatcher.end_unit()
             self._client.write_offset = server.replication.state.master_repl_offset  # For WAIT.

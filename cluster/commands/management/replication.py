@@ -27,7 +27,7 @@ from cluster.replication.state import FailoverState
 from cluster.resp.encode import OK, array, bulk, integer
 from cluster.resp.parser import split_inline
 from cluster.sessions.arguments import parse_bounded, parse_integer
-from cluster.sessions.blocking import parse_timeout_ms
+from cluster.sessions.blocking import may_block, parse_timeout_ms
 from cluster.sessions.registry import command
 from cluster.sessions.session import BlockedState, Session
 from cluster.settings import decode_text, encode_text
@@ -35,6 +35,7 @@ from cluster.settings import decode_text, encode_text
 if TYPE_CHECKING:
     from cluster.replication.server_facts import ReplicaSession
 
+_BACKUP_PAUSE_MS_MAX = 60_000
 _ANNOUNCED_IP_BYTES_MAX = 256
 _PORT_MAX = 65535
 
@@ -233,11 +234,37 @@ def replconf(client: Session, argv: list[bytes]) -> bytes | None:
         if name == b"getack":
             client.server.replication.perform(client.server.replication.engine.send_ack())
             return None
+        if name in (b"backup", b"backup-begin") and len(argv) == 3 and may_block(client) and client.replica is None:
+            return _backup(client, name, value.lower())
         handler = _REPLCONF_OPTIONS.get(name)
         if handler is None:
             raise CommandError(b"ERR Unrecognized REPLCONF option: " + option.partition(b"\0")[0])
         handler(feed.announcement(client.id), value)
     return OK
+
+
+def _backup(client: Session, name: bytes, value: bytes) -> bytes | None:
+    """Handle the requests of cluster/node/persistence/backups.py. They need the permissions of what they replace."""
+    server = client.server
+    if name == b"backup" and value == b"resume":
+        return server.backups.resume(client)
+    if name == b"backup" and value == b"read":
+        return server.backups.read(client)
+    if name == b"backup" and value != b"supported":
+        raise CommandError(errors.SYNTAX)
+    for words in ([b"psync", b"?", b"-1"], [b"client", b"pause", b"0"]):
+        row = server.commands.resolve(words)
+        if row is None:
+            raise CommandError(b"ERR a backup needs the commands PSYNC and CLIENT PAUSE")
+        if (denial := server.acl.check(client.user, row, words)) is not None:
+            server.access.note_denial(client, denial.reason, denial.subject(words))
+            raise CommandError(denial.reply_text())
+    if name == b"backup":
+        return OK
+    pause_ms = parse_integer(value)
+    if not 0 < pause_ms <= _BACKUP_PAUSE_MS_MAX:
+        raise CommandError(b"ERR timeout is out of range")
+    return server.backups.begin(client, pause_ms)
 
 
 def _acknowledge(client: Session, value: bytes, options: list[bytes]) -> None:

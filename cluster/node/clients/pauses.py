@@ -1,4 +1,4 @@
-"""Pauses of clients' requests: CLIENT PAUSE, a manual failover, a shutdown, MIGRATE, and whole moves of slots.
+"""Pauses of clients' requests: CLIENT PAUSE, a manual failover, a shutdown, a backup, MIGRATE, and whole moves.
 
 The checks block a client whose request must wait as "postponed". The request goes through the checks again when a
 pause may have ended. While writes are paused, no key expires and none is evicted.
@@ -26,6 +26,8 @@ class ClientPauses:
         self._all_until_ms = 0
         self._writes_until_ms = 0
         self._failover_until_ms = 0
+        self._backups_until_ms: dict[int, int] = {}
+        """The end of the pause of each backup, by the id of its client."""
         self._before_shutdown = False
         self._until_exit = False
         self._held_slots: list[set[int]] = []
@@ -61,6 +63,15 @@ class ClientPauses:
             self._server.timers.call_at(until_ms, self.retry_postponed)
         self.retry_postponed()
 
+    def pause_for_backup(self, client_id: int, until_ms: int | None) -> None:
+        """Pause writes for the backup of one client. None ends this pause, and no other."""
+        if until_ms is not None:
+            self._backups_until_ms[client_id] = until_ms
+            self._server.timers.call_at(until_ms, self.retry_postponed)
+            self._server.conditions.refresh()
+        elif self._backups_until_ms.pop(client_id, None) is not None:
+            self.retry_postponed()
+
     def pause_for_shutdown(self, *, paused: bool) -> None:
         """Pause writes while replicas catch up before a shutdown, or end that pause."""
         self._before_shutdown = paused
@@ -75,6 +86,8 @@ class ClientPauses:
         """Return whether a request must wait. ``may_replicate`` is True if it could send something to replicas."""
         if self._before_shutdown:
             return may_replicate or self._until_exit
+        if may_replicate and self._backups_until_ms and clock.monotonic_ms() < max(self._backups_until_ms.values()):
+            return True
         if not (self._all_until_ms or self._writes_until_ms or self._failover_until_ms):
             return False
         now_ms = clock.monotonic_ms()

@@ -70,6 +70,7 @@ class Sessions:
         if client.tracking is not None:
             server.tracking.disable(client)
         server.stopping.forget(client)
+        server.backups.forget(client)
         effects = server.replication.engine.session_closed(client.id, client.replica, clock.monotonic_ms())
         if effects:
             server.replication.perform(effects)

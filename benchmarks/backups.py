@@ -1,0 +1,286 @@
+"""Backups of a real cluster under load, with moves and failovers. Each must be one moment, or fail with its cause.
+
+    python -m benchmarks.backups                                 100 backups
+    python -m benchmarks.backups --durable --keys 1000000        durable shards, and more data
+    python -m benchmarks.backups --kind real                     redis-server
+
+A client writes 1, 2, 3 … to a ring of keys on all shards, each number after the reply for the one before. So at any
+moment the ring has consecutive numbers. All other keys never change, and a backup must have each exactly once.
+The control, ``redis-cli --cluster backup``, shows that this check can fail. Units: seconds.
+"""
+
+from __future__ import annotations
+
+import argparse
+import collections
+import contextlib
+import itertools
+import json
+import random
+import shutil
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Collection, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any, Final
+
+from cluster.admin.backup_manifest import read_manifest, verify
+from cluster.persistence.rdb_reader import RdbParser, RdbSink, load_slices
+from tests.support.clusters import SLOTS, ClusterFixture, key_slot
+from tests.support.servers import Server, hashslot_cli, redis_cli
+from tests.support.waiting import eventually
+from tests.support.wire import RawConnection, ReplyError
+
+TAGS: Final = tuple(b"{%d}" % number for number in range(12))
+"""Each tag has a key of the ring, and TAGGED_KEYS others. Only the slots of these tags move."""
+TAGGED_KEYS: Final = 100
+WAIT_MAX: Final = 0.1
+
+
+class _Values(RdbSink):
+    def __init__(self) -> None:
+        self.values: dict[bytes, Any] = {}
+
+    def key(self, database: int, key: bytes, value: Any, *_details: object) -> None:
+        self.values[key] = value
+
+
+def read_rdb(path: Path) -> dict[bytes, Any]:
+    """Return the keys and values of an RDB file."""
+    sink = _Values()
+    with path.open("rb") as file:
+        collections.deque(load_slices(RdbParser(sink), file, 10_000), maxlen=0)
+    return sink.values
+
+
+def read_backup(folder: Path) -> dict[bytes, Any]:
+    """Return the keys that count according to the manifest, with their values."""
+    manifest = read_manifest(folder)
+    verify(folder, manifest)
+    of_owners: dict[bytes, Any] = {}
+    of_importers: dict[bytes, Any] = {}
+    for shard in manifest.shards:
+        homes = dict.fromkeys(shard.owned_slots, of_owners) | dict.fromkeys(shard.importing, of_importers)
+        for key, value in read_rdb(folder / shard.file.name).items():
+            if (home := homes.get(key_slot(key))) is not None:
+                home[key] = value
+    return of_importers | of_owners
+
+
+def fault_of(values: dict[bytes, Any], constant_keys: Collection[bytes]) -> str:
+    """Return the reason for which these keys are no moment of the cluster, or nothing."""
+    ring = sorted(int(values[tag]) for tag in TAGS if tag in values)
+    if wrong := values.keys() ^ {*constant_keys, *TAGS}:
+        return f"{len(wrong)} keys are missing or unknown, such as {min(wrong)!r}"
+    if ring != list(range(ring[0], ring[0] + len(TAGS))):
+        return f"the ring has never had the numbers {ring}"
+    return ""
+
+
+class Load:
+    """The keys of a cluster, the writer of the ring, and the disturbances."""
+
+    def __init__(self, cluster: ClusterFixture, keys: int = 0) -> None:
+        self._cluster = cluster
+        self._rng = random.Random(1)
+        self._numbers = itertools.count()
+        self._ports = dict.fromkeys(TAGS, cluster.nodes[0].port)
+        self._links: dict[int, RawConnection] = {}
+        self.longest_wait = 0.0
+        self.disturbances: collections.Counter[str] = collections.Counter()
+        self.constant_keys = [b"%b:%d" % (tag, number) for tag in TAGS for number in range(TAGGED_KEYS)]
+        self.constant_keys += [b"{filler%d}:%d" % (number % 3000, number) for number in range(keys)]
+        by_slot = collections.defaultdict(list)
+        for key in self.constant_keys:
+            by_slot[key_slot(key)].append(key)
+        owners = {slot: cluster.by_id(name) for name, _, slots in cluster.slot_map(cluster.nodes[0]) for slot in slots}
+        for slot, names in by_slot.items():
+            owners[slot].call("MSET", *itertools.chain.from_iterable((name, b"v" * 32) for name in names))
+        for _ in TAGS:
+            self.write()
+
+    def close(self) -> None:
+        while self._links:
+            self._links.popitem()[1].close()
+
+    def write(self) -> None:
+        """Write the next number, and repeat that until a master has acknowledged it."""
+        number, began = next(self._numbers), time.monotonic()
+        tag = TAGS[number % len(TAGS)]
+        port, is_asked = self._ports[tag], False
+        while True:
+            try:
+                if port not in self._links:
+                    self._links[port] = next(node for node in self._cluster.nodes if node.port == port).raw()
+                if is_asked:
+                    self._links[port].call("ASKING")
+                self._links[port].call("SET", tag, number)
+                break
+            except (ReplyError, OSError, EOFError) as error:
+                assert time.monotonic() - began < 60, f"no master takes the write: {error}"
+                is_asked = str(error).startswith("ASK")
+                if is_asked or str(error).startswith("MOVED"):
+                    port = int(str(error).rpartition(":")[2])
+                else:
+                    self.close()
+                    time.sleep(0.01)
+                    port = self._rng.choice(self._cluster.nodes).port
+        self._ports[tag] = port
+        self.longest_wait = max(self.longest_wait, time.monotonic() - began)
+
+    def _choose_move(self) -> tuple[int, Server, Server]:
+        cluster, slot = self._cluster, key_slot(self._rng.choice(TAGS))
+        source = cluster.master_of(slot)
+        others = [node for node in cluster.nodes if node is not source and cluster.is_master(node)]
+        return slot, source, self._rng.choice(others)
+
+    def _finish(self, name: str, slot: int, master: Server) -> None:
+        cluster = self._cluster
+        eventually(lambda: all(cluster.master_of(slot, on=node) is master for node in cluster.nodes), timeout=60)
+        self.disturbances[name] += 1
+
+    def move_key_by_key(self) -> None:
+        slot, source, target = self._choose_move()
+        target.call("CLUSTER", "SETSLOT", slot, "IMPORTING", self._cluster.node_id(source))
+        source.call("CLUSTER", "SETSLOT", slot, "MIGRATING", self._cluster.node_id(target))
+        while keys := source.call("CLUSTER", "GETKEYSINSLOT", slot, 2):
+            source.call("MIGRATE", "127.0.0.1", target.port, "", 0, 60_000, "KEYS", *keys)
+        for node in (target, source):
+            node.call("CLUSTER", "SETSLOT", slot, "NODE", self._cluster.node_id(target))
+        self._finish("moves key by key", slot, target)
+
+    def move_whole(self) -> None:
+        slot, source, target = self._choose_move()
+
+        def has_begun() -> bool:
+            with contextlib.suppress(ReplyError):  # The last move of this slot may still delete its keys.
+                source.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", self._cluster.node_id(target))
+                return True
+            return False
+
+        def has_ended(node: Server) -> bool:
+            jobs = node.call("CLUSTER", "GETSLOTMIGRATIONS")
+            return all(job[job.index(b"state") + 1] in (b"success", b"failed") for job in jobs)
+
+        eventually(has_begun)
+        eventually(lambda: has_ended(source) and has_ended(target), timeout=60)
+        self._finish("whole moves", slot, target)
+
+    def fail_over(self) -> None:
+        self._cluster.wait_in_sync()
+        slot = self._rng.randrange(SLOTS)
+        successor = self._cluster.replicas_of(self._cluster.master_of(slot))[0]
+        successor.call("CLUSTER", "FAILOVER")
+        self._finish("planned failovers", slot, successor)
+        self._cluster.wait_in_sync(60)
+
+    def crash(self) -> None:
+        cluster, slot = self._cluster, self._rng.randrange(SLOTS)
+        cluster.wait_in_sync()
+        master = cluster.master_of(slot)
+        with cluster.detecting_failures():
+            master.kill9()
+            eventually(lambda: cluster.master_of(slot) is not master, timeout=60)
+        master.restart()
+        cluster.wait_ok(60)
+        cluster.wait_in_sync(60)
+        self.disturbances["crashes"] += 1
+
+
+@contextlib.contextmanager
+def repeating(*actions: Callable[[], None]) -> Iterator[None]:
+    """Call the actions in turn, in another thread, during the block. Its failure is raised at the end."""
+    stop = threading.Event()
+
+    def repeat() -> None:
+        for action in itertools.cycle(actions):
+            if stop.is_set():
+                return
+            action()
+
+    with ThreadPoolExecutor(1) as pool:
+        result = pool.submit(repeat)
+        try:
+            yield
+        finally:
+            stop.set()
+            result.result()
+
+
+def _back_up(cluster: ClusterFixture, folder: Path) -> str:
+    """Return the cause of a failure, or nothing."""
+    result = hashslot_cli("backup", random.choice(cluster.running).address, str(folder), "--json")
+    cause: str = json.loads(result.stdout).get("error", "")
+    assert (result.returncode == 0) == (not cause) == folder.exists(), result
+    assert "Traceback" not in result.stderr, result.stderr
+    assert not list(folder.parent.glob(".*")), "a failed backup has left files"
+    return cause
+
+
+def _count_faults(cluster: ClusterFixture, load: Load, root: Path, count: int, title: str) -> int:
+    """Take and judge backups. Return the number of wrong ones, or all if most have failed."""
+    outcomes: collections.Counter[str] = collections.Counter()
+    for number in range(count):
+        folder = root / str(number)
+        if cause := _back_up(cluster, folder):
+            print(f"  {number}: failed: {cause}")
+        elif fault := fault_of(read_backup(folder), load.constant_keys):
+            print(f"  {number}: WRONG: {fault}")
+        outcomes["failed" if cause else "wrong" if fault else "right"] += 1
+        shutil.rmtree(folder, ignore_errors=True)
+    print(f"{title}: {outcomes['right']} are one moment, {outcomes['failed']} failed, {outcomes['wrong']} are wrong")
+    return count if outcomes["failed"] > count / 2 else outcomes["wrong"]
+
+
+def _longest_wait(load: Load, action: Callable[[], object]) -> float:
+    load.longest_wait = 0
+    action()
+    return load.longest_wait
+
+
+def _control_is_wrong(cluster: ClusterFixture, load: Load, folder: Path) -> bool:
+    folder.mkdir()
+    redis_cli(cluster.nodes[0].port, "--cluster", "backup", cluster.nodes[0].address, str(folder))
+    values = {key: value for path in folder.glob("*.rdb") for key, value in read_rdb(path).items()}
+    assert len(values) == len(load.constant_keys) + len(TAGS), "redis-cli has failed"
+    return bool(fault_of(values, load.constant_keys))
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--backups", type=int, default=100)
+    parser.add_argument("--keys", type=int, default=30_000)
+    parser.add_argument("--kind", default="ours", choices=("ours", "real", "redis-8.0", "redis-8.8", "valkey-9.1"))
+    parser.add_argument("--durable", action="store_true")
+    options = parser.parse_args(argv)
+    is_ours, few = options.kind == "ours", max(options.backups // 10, 2)
+    with contextlib.ExitStack() as stack:
+        root = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        cluster = stack.enter_context(ClusterFixture(3, 1 + options.durable, options.kind)).calm()
+        cluster.each(lambda node: node.call("CONFIG", "SET", "repl-diskless-sync-delay", 0))
+        if options.durable:
+            masters = cluster.nodes[:3]
+            for master in masters:
+                master.call("CONFIG", "SET", "durable-writes", "yes")
+            eventually(lambda: all(master.cluster_info().get("durable_state") == "ok" for master in masters))
+        load = stack.enter_context(contextlib.closing(Load(cluster, options.keys)))
+        cluster.wait_in_sync(120)
+        stack.enter_context(repeating(load.write))
+        calm = _longest_wait(load, lambda: time.sleep(few))
+        wait = _longest_wait(load, lambda: [_back_up(cluster, root / f"timed-{number}") for number in range(few)])
+        print(f"Longest wait of a write: {wait * 1000:.0f} ms in {few} backups, {calm * 1000:.0f} ms without backups")
+        caught = sum(_control_is_wrong(cluster, load, root / f"control-{number}") for number in range(few))
+        print(f"Control: {caught} of {few} backups of redis-cli are no moment")
+        moves = [load.move_whole] * is_ours + [load.move_key_by_key] * (not options.durable)
+        # In other shards than ours, a crash can lose an acknowledged number, which would count against the backup.
+        with repeating(*moves * 4, load.fail_over, *moves * 4, load.crash if is_ours else load.fail_over):
+            wrong = _count_faults(cluster, load, root, options.backups, f"{options.backups} backups")
+        print("Meanwhile:", ", ".join(f"{count} {name}" for name, count in load.disturbances.items()))
+    return int(bool(wrong or not caught or (is_ours and wait > WAIT_MAX)))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,228 @@
+"""The node's side of ``redis-cluster-cli backup``: a snapshot of a paused moment, for one connection.
+
+Requests    ``REPLCONF BACKUP-BEGIN <ms>`` pauses writes for at most that time. The node replies first and forks then,
+            so that a slow fork prolongs the pause of no other node.
+            ``REPLCONF BACKUP RESUME`` ends the pause. In a durable shard, its reply waits for a majority.
+            ``REPLCONF BACKUP READ`` returns the next bytes of an RDB file, and an empty string at its end.
+Invariants  The file has the data set as it was at BEGIN, or RESUME is refused.
+            The pause is independent of all others. Pause and child end with the connection, or after ``repl-timeout``
+            without a request. The child runs beside other children, and waits while the client does not read.
+Units       Monotonic milliseconds.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from cluster import clock
+from cluster.errors import CommandError
+from cluster.node.process.cpu_affinity import confine
+from cluster.persistence.child import ChildKind, ChildProcess, ChildReporter, fork_child
+from cluster.persistence.snapshot import write_snapshot
+from cluster.resp.encode import OK, bulk, error
+from cluster.sessions.session import BlockedState, Session
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+BACKUPS_MAX: Final = 2
+"""Each child can double the node's memory."""
+READ_BYTES: Final = 256 << 10
+_REPLICA: Final = b"ERR this node is a replica"
+
+
+class Backups:
+    """The running backups of one server."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._by_client: dict[int, _Backup] = {}
+
+    def begin(self, client: Session, pause_ms: int) -> bytes:
+        """Pause writes, and fork after the replies of this pass. Raises CommandError."""
+        server = self._server
+        self.forget(client)
+        if server.replication.state.is_replica:
+            raise CommandError(_REPLICA)
+        if server.saving.is_loading or server.scripting.is_busy:
+            raise CommandError(b"TRYAGAIN this node loads its data, or runs a script")
+        if server.durable is not None and not server.durable.is_outside_of_shards():
+            if not server.durable.admit(client):
+                raise CommandError(b"TRYAGAIN this node has only just become master")
+        if len(self._by_client) >= BACKUPS_MAX:
+            raise CommandError(b"TRYAGAIN %d other backups are running" % BACKUPS_MAX)
+        backup = self._by_client[client.id] = _Backup(server, client)
+        server.pauses.pause_for_backup(client.id, clock.monotonic_ms() + pause_ms)
+        server.reactor.call_soon(backup.fork)
+        return OK
+
+    def fork_now(self) -> None:
+        """Make the forks that are due, because keys are about to change in spite of the pause."""
+        for backup in self._by_client.values():
+            backup.fork()
+
+    def resume(self, client: Session) -> bytes:
+        """End the pause. Raises CommandError if there is no snapshot of its beginning."""
+        server, backup = self._server, self._find(client)
+        backup.fork()
+        server.pauses.pause_for_backup(client.id, None)
+        backup.check()
+        if server.durable is not None and not server.durable.is_outside_of_shards():
+            client.shows_data = client.is_durable_once = True
+        return OK
+
+    def read(self, client: Session) -> bytes | None:
+        """Return the next bytes as a reply, or block the client until the child has some. Raises CommandError."""
+        backup = self._find(client)
+        backup.fork()
+        backup.check()
+        return backup.read()
+
+    def forget(self, client: Session) -> None:
+        """End the client's backup, if it has one."""
+        if (backup := self._by_client.pop(client.id, None)) is not None:
+            backup.close()
+            self._server.pauses.pause_for_backup(client.id, None)
+
+    def _find(self, client: Session) -> _Backup:
+        backup = self._by_client.get(client.id)
+        if backup is None:
+            raise CommandError(b"ERR no backup is running on this connection")
+        return backup
+
+
+class _Backup:
+    """The snapshot for one client: the child, and the socket on which its output arrives."""
+
+    def __init__(self, server: Server, client: Session) -> None:
+        self._server = server
+        self._client = client
+        self._changes = server.keyspace.dirty
+        self._is_due = True
+        self._failure = b""
+        self._child: ChildProcess | None = None
+        self._socket: socket.socket | None = None
+        self._asked_ms = clock.monotonic_ms()
+        self._timer = server.timers.call_at(self._deadline_ms(), self._end_if_abandoned)
+
+    def fork(self) -> None:
+        """Fork the child, unless that was tried. :meth:`check` reports a failure."""
+        server = self._server
+        if not self._is_due:
+            return
+        self._is_due = False
+        if server.keyspace.dirty != self._changes or server.saving.is_loading or server.scripting.is_busy:
+            self._failure = b"TRYAGAIN keys have changed before the snapshot"
+            return
+        try:
+            child = self._child = self._start_child()
+        except OSError as problem:
+            self._failure = b"ERR Can't save in background: fork: " + str(problem.strerror).encode()
+            return
+        server.nursery.start_soon(self._collect, child)
+        server.saving.saver.count_fork(child)
+        server.latency.note(b"fork", child.fork_us)
+        server.oom_score.adjust_child(child.pid)
+        confine(server.settings.bgsave_cpulist, child.pid)
+        server.log.notice(f"Snapshot for a backup by {self._client.address} started by pid {child.pid}")
+
+    def _start_child(self) -> ChildProcess:
+        keyspace, unix_s = self._server.keyspace, clock.unix_ms() // 1000
+        # The file names no position in a stream or a durable shard, because it may be loaded anywhere.
+        options = self._server.saving.saver.options(None, bookmark="")
+        self._socket, other_end = socket.socketpair()
+
+        def work(reporter: ChildReporter) -> bool:
+            try:
+                write_snapshot(keyspace, other_end.sendall, options, unix_s, reporter.progress)
+            except ConnectionError:
+                return False  # The parent is gone, or needs no snapshot.
+            return True
+
+        with other_end:
+            self._socket.setblocking(False)
+            keep = (other_end.fileno(),)
+            return fork_child(ChildKind.BACKUP, work, label="backup", title="redis-rdb-backup", keep_descriptors=keep)
+
+    async def _collect(self, child: ChildProcess) -> None:
+        """Wait for the end of the child. Only this task polls it."""
+        while child.poll() is None:
+            await trio.lowlevel.wait_readable(child.report_fd)
+            await trio.sleep(0.001)  # The descriptor is closed shortly before the process ends.
+        for level, text in child.log_lines():
+            self._server.log.of_child(child.pid, level, text)
+
+    def check(self) -> None:
+        """Note a request of the client. Raises CommandError if the backup has failed."""
+        self._asked_ms = clock.monotonic_ms()
+        if self._server.replication.state.is_replica:
+            raise CommandError(_REPLICA)
+        if self._failure:
+            raise CommandError(self._failure)
+
+    def read(self) -> bytes | None:
+        """Return the next reply, or block the client until there is one."""
+        reply = self._next_reply()
+        if reply is None:
+            blocked = BlockedState("backup", None, lambda: None)
+            self._server.sessions.block(self._client, blocked)
+            self._server.reactor.let_tasks_run()
+            self._server.nursery.start_soon(self._answer, blocked)
+        return reply
+
+    def _next_reply(self) -> bytes | None:
+        assert self._socket is not None and self._child is not None
+        try:
+            data = self._socket.recv(READ_BYTES)
+        except BlockingIOError:
+            return None
+        if not data and self._child.exit is None:
+            return None  # Only its status tells whether the file is complete.
+        if not data and self._child.exit is not None and not self._child.exit.success:
+            return error(b"ERR the process that writes the snapshot has failed or was killed")
+        return bulk(data)
+
+    async def _answer(self, blocked: BlockedState) -> None:
+        assert self._socket is not None
+        server, client = self._server, self._client
+        server.reactor.tasks_at_work += 1
+        try:
+            while client.blocked is blocked:
+                if (reply := self._next_reply()) is not None:
+                    self._asked_ms = clock.monotonic_ms()
+                    server.sessions.unblock(client, reply)
+                    return
+                with contextlib.suppress(trio.ClosedResourceError):
+                    await trio.lowlevel.wait_readable(self._socket)
+        except Exception:
+            server.report_exception()
+            server.sessions.close(client)
+        finally:
+            server.reactor.tasks_at_work -= 1
+
+    def _deadline_ms(self) -> int:
+        return self._asked_ms + self._server.settings.repl_timeout * 1000
+
+    def _end_if_abandoned(self) -> None:
+        server = self._server
+        if self._client.blocked is not None:
+            self._asked_ms = clock.monotonic_ms()
+        if clock.monotonic_ms() < self._deadline_ms():
+            self._timer = server.timers.call_at(self._deadline_ms(), self._end_if_abandoned)
+        else:
+            server.log.warning(f"Ending the backup by {self._client.address}, which has read nothing for repl-timeout.")
+            server.sessions.close(self._client)
+
+    def close(self) -> None:
+        """End the child, and release the socket."""
+        self._is_due = False
+        self._timer.cancel()
+        if self._child is not None:
+            self._child.kill()
+        if self._socket is not None:
+            trio.lowlevel.notify_closing(self._socket)
+            self._socket.close()

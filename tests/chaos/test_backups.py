@@ -1,0 +1,82 @@
+"""Backups of real nodes while a client writes and slots move: a short run of ``benchmarks.backups``."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from benchmarks.backups import TAGS, Load, fault_of, read_backup, repeating
+from cluster.admin.backup_manifest import read_manifest
+from tests.support.certificates import shared_certificates, tls_server
+from tests.support.clusters import ClusterFixture, key_slot
+from tests.support.servers import hashslot_cli
+from tests.support.waiting import eventually
+
+PATIENT = ("--pause", "20000")  # For a busy machine.
+
+
+def test_the_judge_notices_a_later_write_without_an_earlier_one_and_a_lost_key() -> None:
+    ring = {tag: b"%d" % number for number, tag in enumerate(TAGS)}
+
+    assert not fault_of(ring | {TAGS[0]: b"12"}, [])
+    assert "never had" in fault_of(ring | {TAGS[1]: b"13"}, [])
+    assert "missing" in fault_of(ring, [b"k"])
+
+
+def test_a_backup_is_one_moment_or_names_its_cause(tmp_path: Path) -> None:
+    with ClusterFixture(2) as cluster, contextlib.closing(Load(cluster.calm())) as load:
+        first, second = cluster.nodes
+        with repeating(load.write), repeating(load.move_whole, load.move_key_by_key):
+            busy = hashslot_cli("backup", first.address, str(tmp_path / "busy"), *PATIENT)
+        if busy.returncode:  # Each attempt can meet the switch of a slot.
+            assert "slots" in busy.stdout, busy
+        else:
+            assert not fault_of(read_backup(tmp_path / "busy"), load.constant_keys)
+
+        slot = key_slot(TAGS[0])
+        source, target = (first, second) if cluster.master_of(slot) is first else (second, first)
+        target.call("CLUSTER", "SETSLOT", slot, "IMPORTING", cluster.node_id(source))
+        source.call("CLUSTER", "SETSLOT", slot, "MIGRATING", cluster.node_id(target))
+        source.call("MIGRATE", "127.0.0.1", target.port, TAGS[0], 0, 60_000)
+        assert hashslot_cli("backup", first.address, str(tmp_path / "open"), *PATIENT).returncode == 0
+        assert not fault_of(read_backup(tmp_path / "open"), load.constant_keys)
+
+        for node in cluster.nodes:
+            node.call("CONFIG", "SET", "rdb-key-save-delay", 100_000_000)
+        second.call("SET", "{a}", 1)
+        with ThreadPoolExecutor(1) as pool:
+            running = pool.submit(hashslot_cli, "backup", first.address, str(tmp_path / "broken"), *PATIENT)
+            eventually(lambda: len(list(tmp_path.glob(".broken*/*.rdb"))) == 2)
+            second.kill9()
+            broken = running.result()
+        assert broken.returncode == 1
+        assert f"the master {second.address} does not answer" in broken.stdout
+        assert not [name for name in os.listdir(tmp_path) if "broken" in name]
+
+
+@pytest.mark.real_redis
+def test_a_single_redis_server_with_tls_and_users(tmp_path: Path) -> None:
+    with tls_server("real") as (server, port):
+        server.call("ACL", "SETUSER", "saver", "on", ">secret", "+@all")
+        server.call("FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() end)")
+        server.call("SET", "k", large := os.urandom(1 << 20))
+        server.call("CLIENT", "PAUSE", 600_000, "WRITE")
+        login = ("--user", "saver", "-a", "secret", *shared_certificates().options(), *PATIENT)
+        for delay in (5, 0):  # From its disk, and without.
+            server.call("CONFIG", "SET", "repl-diskless-sync-delay", delay)
+            folder = tmp_path / str(delay)
+
+            result = hashslot_cli("backup", f"127.0.0.1:{port}", str(folder), *login)
+
+            assert result.returncode == 0, result
+            assert read_backup(folder) == {b"k": large}
+            assert read_manifest(folder).key_count == 1
+            assert (folder / "functions.dump").read_bytes() == server.call("FUNCTION", "DUMP")
+            assert "user saver on" in (folder / "users.acl").read_text()
+        with server.raw() as writer:
+            writer.send("SET", "k", 1)
+            eventually(lambda: b"flags=b" in server.call("CLIENT", "LIST"))

@@ -1,0 +1,104 @@
+"""The node's side of a backup: its pause, and the snapshot of that moment."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from benchmarks.backups import read_rdb
+from tests.support.servers import OurNode
+from tests.support.waiting import eventually
+from tests.support.wire import RawConnection, ReplyError
+
+BEGIN = ("REPLCONF", "BACKUP-BEGIN", 60_000)
+RESUME = ("REPLCONF", "BACKUP", "RESUME")
+READ = ("REPLCONF", "BACKUP", "READ")
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[OurNode]:
+    with OurNode() as node:
+        yield node
+
+
+def snapshot(tool: RawConnection, folder: Path) -> dict[bytes, Any]:
+    (folder / "b.rdb").write_bytes(b"".join(iter(lambda: tool.call(*READ), b"")))
+    return read_rdb(folder / "b.rdb")
+
+
+def wait_for_one_postponed_client(server: OurNode) -> None:
+    eventually(lambda: b"flags=b" in server.call("CLIENT", "LIST"))
+
+
+def test_writes_wait_until_resume_and_are_not_in_the_snapshot(server: OurNode, tmp_path: Path) -> None:
+    large = os.urandom(1 << 20)
+    server.call("MSET", "k", "before", "large", large)
+    with server.raw() as tool, server.raw() as writer:
+        tool.call(*BEGIN)
+        writer.send("SET", "k", "after")
+        wait_for_one_postponed_client(server)
+        server.call("CLIENT", "UNPAUSE")
+        assert server.call("GET", "k") == b"before"
+
+        tool.call(*RESUME)
+        writer.reply()
+
+        assert snapshot(tool, tmp_path) == {b"k": b"before", b"large": large}
+
+
+def test_the_pause_ends_by_itself_and_with_the_connection(server: OurNode) -> None:
+    with server.raw() as tool:
+        tool.call("REPLCONF", "BACKUP-BEGIN", 10)
+        server.call("SET", "k", 1)
+        tool.call(*BEGIN)
+    server.call("SET", "k", 2)
+
+
+def test_the_pause_of_an_operator_goes_on(server: OurNode) -> None:
+    server.call("CLIENT", "PAUSE", 60_000, "WRITE")
+    with server.raw() as tool, server.raw() as writer:
+        tool.call(*BEGIN)
+        tool.call(*RESUME)
+        writer.send("SET", "k", 3)
+        wait_for_one_postponed_client(server)
+        server.call("CLIENT", "UNPAUSE")
+        writer.reply()
+
+
+def test_a_running_save_does_not_matter_and_a_killed_child_is_an_error(server: OurNode, tmp_path: Path) -> None:
+    server.call("SET", "k", "old")
+    server.call("CONFIG", "SET", "rdb-key-save-delay", 100_000_000)
+    server.call("BGSAVE")
+    with server.raw() as failing, server.raw() as tool, server.raw() as third:
+        failing.call(*BEGIN)
+        failing.call(*RESUME)
+        port = re.findall(r" addr=\S+:(\d+)", failing.call("CLIENT", "INFO").decode())[0]
+        started = eventually(lambda: re.search(rf":{port} started by pid (\d+)", server.log_text()))
+        server.call("CONFIG", "SET", "rdb-key-save-delay", 0)
+        server.call("SET", "k", "new")
+        tool.call(*BEGIN)
+
+        assert snapshot(tool, tmp_path)[b"k"] == b"new"
+        with pytest.raises(ReplyError, match="TRYAGAIN 2 other backups"):
+            third.call(*BEGIN)
+        os.kill(int(started[1]), signal.SIGKILL)
+        with pytest.raises(ReplyError, match="has failed or was killed"):
+            snapshot(failing, tmp_path)
+    server.call("FLUSHALL")  # This ends the BGSAVE.
+
+
+@pytest.mark.parametrize("rule", ["-psync", "-client|pause"])
+def test_replconf_alone_gives_neither_data_nor_a_pause(server: OurNode, rule: str) -> None:
+    server.call("ACL", "SETUSER", "u", "reset", "on", "nopass", "+@all", rule)
+    with server.raw() as tool:
+        tool.call("AUTH", "u", "x")
+        with pytest.raises(ReplyError, match="NOPERM"):
+            tool.call(*BEGIN)
+        with pytest.raises(ReplyError, match="no backup is running"):
+            tool.call(*READ)
