@@ -13,7 +13,7 @@ from hashslot.connection import as_bytes
 from hashslot.directives import word_of
 from hashslot.errors import ReplyError, StartError
 from hashslot.lifecycle import Options
-from hashslot.server import Server, ask_all, fields
+from hashslot.server import Server, ask_all, fields, heirs_among
 from hashslot.server_set import AnyServer, ServerSet
 from hashslot.slot_moves import SlotMove, SlotTraffic
 from hashslot.slots import SLOT_COUNT, key_slot
@@ -159,7 +159,8 @@ class Cluster(ServerSet):
             self.kill(master, noticed=False)
             self.wait_for(is_replaced, what)
         else:
-            self._order(lambda: self.replicas_of(master)[0].call("CLUSTER", "FAILOVER"), is_replaced, what)
+            heir = heirs_among(self.replicas_of(master))[0]
+            self._order(lambda: heir.call("CLUSTER", "FAILOVER"), is_replaced, what)
         self.wait_until_ok()
         return self.master_of(slot)
 

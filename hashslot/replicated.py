@@ -13,7 +13,7 @@ from hashslot.directives import quoted, values_of, word_of
 from hashslot.errors import ReplyError
 from hashslot.libraries import Entrance, sentinel_url
 from hashslot.lifecycle import Options
-from hashslot.server import Server, ask_all, fields
+from hashslot.server import Server, ask_all, fields, heirs_among
 from hashslot.server_set import AnyServer, ServerSet
 from hashslot.snapshots import empty_snapshot
 
@@ -104,7 +104,9 @@ class Replication(ServerSet):
         return self.master
 
     def _replace(self, master: Server) -> None:
-        master.call("FAILOVER")
+        heirs = heirs_among(self.replicas)
+        target = () if len(heirs) == len(self.replicas) else ("TO", heirs[0].host, heirs[0].port)
+        master.call("FAILOVER", *target)
         self.wait_for(lambda: self.master is not master, "the failover")
         successor = self._successor = self.master
         for node in self._data_nodes:
@@ -232,6 +234,7 @@ class Sentinel(Replication):
         return super().fail_over(node)
 
     def _replace(self, master: Server) -> None:
+        heirs_among(self.replicas)
         sentinel = next(node for node in self.sentinels if node.is_reachable)
         self._order(
             lambda: self._order_failover(sentinel),

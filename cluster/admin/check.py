@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Sequence, Set
 
 import attrs
 
-from cluster.admin import durable_shards
+from cluster.admin import durable_shards, failing_replicas
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import raise_error
 from cluster.admin.console import ProgressBar
@@ -49,6 +49,7 @@ def run_check(context: Context, view: ClusterView, search_multiple_owners: bool 
     show_keys(context, view)
     findings = check_cluster(context, view, search_multiple_owners=search_multiple_owners)
     findings.errors += durable_shards.report(context, view)
+    findings.errors += failing_replicas.report(context, view)
     return findings
 
 

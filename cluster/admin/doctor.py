@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 
 import attrs
 
+from cluster.admin import failing_replicas
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import Reply, call_text, info_field, info_fields
 from cluster.admin.databases import total_keys
@@ -222,7 +223,9 @@ def _replicas(facts: Sequence[Facts]) -> Iterator[Finding]:
         master = by_id.get(node.master_id or "")
         if master is not None and master.address.host == node.address.host and len(hosts) > 1:
             yield Finding(Severity.WARNING, f"{node.address} is on the same host as its master {master.address}")
-        if fact.text("master_link_status") != "up":
+        if failure := failing_replicas.failure_of(info_fields(fact.info)):
+            yield Finding(Severity.ERROR, f"{node.address} {failure}", failing_replicas.ADVICE)
+        elif fact.text("master_link_status") != "up":
             yield Finding(
                 Severity.ERROR,
                 f"{node.address} is not connected to its master",

@@ -2,10 +2,12 @@
 
 Role        Moves a cluster from Hashslot to redis-server or back, to a new version, or to new machines.
 Invariants  Every slot has a master at any time, and the old nodes redirect clients until the operator stops them. After
-            an interruption the command can be repeated. It skips the steps that are done.
-Order       1. The new nodes meet the cluster. 2. In each shard, they replicate its master, one of them takes over by a
-            coordinated failover, and the others replicate it. 3. All remaining nodes forget the old ones. This is the
-            last step, because a forgotten node gets no news of other shards and could not redirect clients to them.
+            an interruption the command can be repeated. It skips the steps that are done. If a new node cannot copy its
+            data, the new nodes leave the cluster again, except those of finished shards.
+Order       1. The new nodes meet the cluster. 2. They replicate their masters, shard by shard. 3. In each shard, one of
+            them takes over by a coordinated failover, and the others replicate it. 4. All remaining nodes forget the
+            old ones. This is the last step, because a forgotten node gets no news of other shards and could not
+            redirect clients to them.
 """
 
 from __future__ import annotations
@@ -23,6 +25,7 @@ from cluster.admin.create import connect_empty_node, wait_for_state_ok
 from cluster.admin.databases import require_databases
 from cluster.admin.doctor import node_timeout_ms
 from cluster.admin.errors import Aborted, AdminError, Refused, ReplyError, UsageError
+from cluster.admin.failing_replicas import failure_of
 from cluster.admin.hand_over_plan import (
     Member,
     Newcomer,
@@ -33,10 +36,12 @@ from cluster.admin.hand_over_plan import (
     pair_nodes,
     plan_shards,
 )
+from cluster.admin.hand_over_undo import withdraw
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.join import introduce, wait_for_join
+from cluster.admin.move_checks import require_known_types
 from cluster.admin.node_table import ownership
-from cluster.admin.versions import version_text
+from cluster.admin.versions import is_hashslot, version_text
 from cluster.admin.view import ClusterNode, ClusterView, load_view, read_myself, read_nodes
 
 _POLL_MS = 100
@@ -51,6 +56,10 @@ _NODE_TIMEOUT_MS = 15_000  # Where CONFIG is not allowed.
 _AGREEMENT_TIMEOUT_MS = 60_000
 
 
+class CannotCopy(Refused):
+    """The failure of a new node to get all data of its master."""
+
+
 def hand_over(context: Context, view: ClusterView, words: Sequence[str], accept: bool) -> bool:
     """Replace nodes of the cluster. ``words`` are new nodes for all of its nodes, or pairs ``old=new``."""
     console = context.console
@@ -62,6 +71,7 @@ def hand_over(context: Context, view: ClusterView, words: Sequence[str], accept:
         )
     work = _survey(context, view, words)
     console.info(">>> Nodes and their replacements")
+    asked: set[tuple[str, str, bool]] = set()  # A master's keys are scanned once for each kind of new node.
     for one in work.replacements:
         old, new = work.node(one.old_id), work.node(one.new_id)
         console.line(f"{'M' if old.is_master else 'S'}: {old.address} -> {new.address}")
@@ -73,7 +83,14 @@ def hand_over(context: Context, view: ClusterView, words: Sequence[str], accept:
                 hint="Hand the cluster over to nodes of Hashslot first, and from those to the new nodes.",
             )
         require_databases(old, new)
-        durable_shards.require_eligible(work.node(old.master_id or old.node_id), new)
+        master = work.node(old.master_id or old.node_id)
+        durable_shards.require_eligible(master, new)
+        if (
+            master is not new
+            and (question := (master.node_id, version_text(new_info), is_hashslot(new_info))) not in asked
+        ):
+            asked.add(question)
+            require_known_types(master, new, master.slots)
         for objection in objections(old_info, new_info):
             console.warn(f"   [WARNING] {new.address}: {objection}")
     if not accept and not console.confirm("Can I replace these nodes?"):
@@ -81,7 +98,8 @@ def hand_over(context: Context, view: ClusterView, words: Sequence[str], accept:
     try:
         work.carry_out()
     except AdminError as error:
-        error.hint = "\n".join(filter(None, (error.hint, work.how_to_go_on())))
+        undoes = isinstance(error, CannotCopy) or not (work.has_ordered_failover or isinstance(error, Aborted))
+        error.hint = "\n".join(filter(None, (error.hint, work.undo() if undoes else work.how_to_go_on())))
         raise
     except KeyboardInterrupt:
         raise Aborted("*** Interrupted.", hint=work.how_to_go_on()) from None
@@ -141,7 +159,8 @@ def _survey(context: Context, view: ClusterView, words: Sequence[str]) -> HandOv
             hint="To replace some of them, name both:\n"
             f"  redis-cluster-cli hand-over {view.contact.address} <old host:port>=<new host:port> ...",
         )
-    return HandOver(context, [*view.nodes, *newcomers], newcomers, replacements)
+    unused = [node for node in new if node.is_master and not node.slots]
+    return HandOver(context, [*view.nodes, *newcomers], newcomers, replacements, unused)
 
 
 def _connect_new_node(context: Context, view: ClusterView, text: str) -> ClusterNode:
@@ -173,6 +192,8 @@ class HandOver:
     nodes: list[ClusterNode]  # All nodes, old and new.
     newcomers: list[ClusterNode]  # Those that the cluster does not know yet.
     replacements: list[Replacement]
+    unused: list[ClusterNode]  # The new nodes that had no role at the start, and that no shard needs yet.
+    has_ordered_failover: bool = False
 
     @property
     def remaining(self) -> list[ClusterNode]:
@@ -193,19 +214,30 @@ class HandOver:
             wait_for_join(self.context, self.nodes)
             self.newcomers.clear()
         with StopAtNextStep(console, "shard") as stop:
-            for shard in plan_shards(_members([read_myself(node.link) for node in self.nodes]), self.replacements):
-                if stop.is_requested:
-                    raise Aborted("*** Stopped between two shards. The cluster works.")
-                self._hand_over_shard(shard)
+            shards = plan_shards(_members([read_myself(node.link) for node in self.nodes]), self.replacements)
+            for step in (self._copy_shard, self._switch_shard):
+                for shard in shards:
+                    if stop.is_requested:
+                        raise Aborted("*** Stopped between two shards. The cluster works.")
+                    step(shard)
             if stop.is_requested:
                 raise Aborted("*** Stopped before the old nodes were removed. The cluster works.")
         self._forget_old_nodes()
 
-    def _hand_over_shard(self, shard: ShardHandOver) -> None:
-        console = self.context.console
-        master = self.node(shard.master_id)
-        new_nodes = [self.node(one.new_id) for one in shard.replacements if one.new_id != shard.master_id]
-        console.info(
+    def undo(self) -> str:
+        """Take the unused new nodes out of the cluster again. Return the advice for the operator."""
+        staying = [node for node in self.nodes if node not in self.unused]
+        is_undone = bool(self.unused) and withdraw(self.context, self.unused, staying)
+        if is_undone and len(self.unused) == len(self.replacements) and not self.has_ordered_failover:
+            return "The cluster is as it was, and the new nodes are empty."
+        return self.how_to_go_on()
+
+    def _new_replicas(self, shard: ShardHandOver) -> list[ClusterNode]:
+        return [self.node(one.new_id) for one in shard.replacements if one.new_id != shard.master_id]
+
+    def _copy_shard(self, shard: ShardHandOver) -> None:
+        master, new_nodes = self.node(shard.master_id), self._new_replicas(shard)
+        self.context.console.info(
             f">>> Copying the data of {master.address} to {', '.join(str(node.address) for node in new_nodes)}"
         )
         for node in new_nodes:
@@ -214,12 +246,18 @@ class HandOver:
         self._wait_for_sync(master, new_nodes)
         wait_for_state_ok(self.context, new_nodes)
         durable_shards.wait_for_change(self.context, master, {node.node_id for node in new_nodes}, set())
+
+    def _switch_shard(self, shard: ShardHandOver) -> None:
+        master, new_nodes = self.node(shard.master_id), self._new_replicas(shard)
+        self._wait_for_sync(master, new_nodes)  # A command may have failed while other shards were copied.
         if shard.successor_id is not None:
             successor = self.node(shard.successor_id)
             self._wait_for_voters(successor, master)
             self._fail_over(successor, master)
+            self.unused = [node for node in self.unused if node is not successor]
             self._wait_for_agreement()
             self._wait_for_sync(successor, [node for node in new_nodes if node is not successor])
+        self.unused = [node for node in self.unused if node not in new_nodes]
 
     def _wait_for_sync(self, master: ClusterNode, replicas: Sequence[ClusterNode]) -> None:
         """Wait until each replica has reached the offset that the master had one poll earlier."""
@@ -231,9 +269,12 @@ class HandOver:
                 now_ms = self.context.now_ms()
                 done = 0
                 for node, watch in zip(replicas, watches, strict=True):
-                    done += watch.is_in_sync(_info(node), now_ms)
+                    info = _info(node)
+                    done += watch.is_in_sync(info, now_ms)
+                    if watch.has_given_up or info.get("master_sync_in_progress") != "1":  # A new copy may succeed.
+                        _require_no_failure(node, info)
                     if watch.has_given_up:
-                        raise Refused(
+                        raise CannotCopy(
                             f"[ERR] {node.address} cannot copy the data of {master.address}.",
                             hint="Its log says why. Do masterauth and requirepass match? Can it read this version?",
                         )
@@ -273,6 +314,8 @@ class HandOver:
         pause_ms = 2 * (node_timeout_ms(successor) or _NODE_TIMEOUT_MS)
         for attempt in range(1, _FAILOVER_ATTEMPTS + 1):
             epoch = _current_epoch(successor)
+            _require_no_failure(successor, _info(successor))
+            self.has_ordered_failover = True
             call(successor.link, "CLUSTER", "FAILOVER")
             if self.context.wait_until(has_taken_over, _FAILOVER_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None):
                 return
@@ -350,6 +393,11 @@ class SyncWatch:
         is_idle = self._idle_since_ms is not None and now_ms - self._idle_since_ms >= _IDLE_REPLICA_MS
         self.has_given_up = is_idle or self._failed_copies >= _FAILED_COPIES_MAX
         return False
+
+
+def _require_no_failure(node: ClusterNode, info: dict[str, str]) -> None:
+    if failure := failure_of(info):
+        raise CannotCopy(f"[ERR] {node.address} {failure}.")
 
 
 def _current_epoch(node: ClusterNode) -> str | None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, NamedTuple, TypeVar
 
-from cluster.commands.field_arguments import UNITS, FieldRequest, Grammar, ValkeyGrammar
+from cluster.commands.field_arguments import UNITS, FieldRequest, Grammar, ValkeyGrammar, with_fields_last
 from cluster.commands.keys import expire_condition_holds
 from cluster.dialects.families import Family
 from cluster.errors import CommandError
@@ -74,6 +74,14 @@ def _parse(client: Session, parse: Callable[[Grammar], T], key: bytes | None = N
         if key is not None and rules.checks_type_first:
             client.db.hash_to_change(key)
         raise
+
+
+def _in_usual_order(client: Session, argv: list[bytes], words_per_field: int) -> list[bytes]:
+    """Return a request of a master or a file with its options before its fields, and any other request as it is."""
+    ordered = with_fields_last(argv, words_per_field) if client.is_master_link else argv
+    if ordered is not argv:
+        client.server.replication.note_command_of_redis_8_8(client)
+    return ordered
 
 
 def _time_ms(client: Session, argv: list[bytes], request: FieldRequest) -> int:
@@ -147,7 +155,7 @@ def _persist(client: Session, value: Hash, fields: list[bytes]) -> list[bytes]:
 
 
 def _expire(client: Session, argv: list[bytes], unit: bytes) -> bytes:
-    key = argv[1]
+    key, argv = argv[1], _in_usual_order(client, argv, 1)
     request = _parse(client, lambda grammar: grammar.expire(argv, unit, client.db.keyspace.now_ms), key)
     value = _open(client, key, request.words)
     if not value.size():
@@ -263,7 +271,7 @@ def hgetex(client: Session, argv: list[bytes]) -> bytes:
 
 @command("hsetex")
 def hsetex(client: Session, argv: list[bytes]) -> bytes:
-    key = argv[1]
+    key, argv = argv[1], _in_usual_order(client, argv, 2)
     request = _parse(client, lambda grammar: grammar.setex(argv, client.db.keyspace.now_ms))
     options, fields = request.options, request.words[::2]
     value = _open(client, key, fields)

@@ -14,7 +14,7 @@ from cluster import errors
 from cluster.commands.keys import parse_expire_conditions
 from cluster.errors import CommandError
 from cluster.keyspace.expiring_hashes import LATEST_MS
-from cluster.keyspace.strings import INT64_MAX
+from cluster.keyspace.strings import INT64_MAX, parse_int64
 from cluster.sessions.arguments import parse_bounded, parse_integer
 
 UNITS: Final = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
@@ -133,6 +133,15 @@ class ValkeyGrammar(Grammar):
 
     def setex(self, argv: list[bytes], now_ms: int) -> FieldRequest:
         return _valkey_request(argv, _SET_OPTIONS, 2)
+
+
+def with_fields_last(argv: list[bytes], words_per_field: int) -> list[bytes]:
+    """Move the options behind the fields before them. A master of Redis 8.8 sends its client's order."""
+    for position in range(2, len(argv) - 1):
+        if argv[position].upper() == b"FIELDS":
+            end = position + 2 + words_per_field * (parse_int64(argv[position + 1]) or 0)
+            return [*argv[:position], *argv[end:], *argv[position:end]] if position + 2 < end < len(argv) else argv
+    return argv
 
 
 def _absolute_ms(argv: list[bytes], unit: bytes, number: int, now_ms: int, latest_ms: int) -> int:

@@ -29,6 +29,7 @@ _SUM: Final = 0
 _MIN: Final = 1
 _MAX: Final = 2
 _AGGREGATES: Final = {b"SUM": _SUM, b"MIN": _MIN, b"MAX": _MAX}
+_MEMBERS_PER_ZADD: Final = 512
 
 
 class Source:
@@ -75,6 +76,9 @@ class Request:
             raise CommandError(errors.SYNTAX)
         self._sources = [Source(client.db, key) for key in words[1 : count + 1]]
         self._aggregate = _SUM
+        self._may_count = client.may_use_redis_8_8()
+        self.counts = False
+        """True for AGGREGATE COUNT of Redis 8.8: a sum in which all scores are 1."""
         self._limit = 0
         self.with_scores = False
         index = count + 1
@@ -94,7 +98,9 @@ class Request:
                 source.weight = parse_double(words[index], b"ERR weight value is not a float")
             return len(words)
         if option == b"AGGREGATE" and words and words[0].upper() in _AGGREGATES:
-            self._aggregate = _AGGREGATES[words[0].upper()]
+            self._aggregate, self.counts = _AGGREGATES[words[0].upper()], False
+        elif option == b"AGGREGATE" and words and words[0].upper() == b"COUNT" and self._may_count:
+            self._aggregate, self.counts = _SUM, True
         elif option == b"LIMIT" and words:
             self._limit = parse_bounded(words[0], 0, INT64_MAX, b"ERR LIMIT can't be negative")
         else:
@@ -110,7 +116,7 @@ class Request:
         result: dict[bytes, float] = {}
         for source in sorted(self._sources, key=_size):
             for member, score in source.items():
-                weighted = _or_zero(score * source.weight)
+                weighted = source.weight if self.counts else _or_zero(score * source.weight)
                 total = result.get(member)
                 result[member] = weighted if total is None else self._combined(total, weighted)
         return result
@@ -121,12 +127,12 @@ class Request:
         smallest = others.pop(0)
         result: dict[bytes, float] = {}
         for member, score in smallest.items():
-            total = _or_zero(score * smallest.weight)
+            total = smallest.weight if self.counts else _or_zero(score * smallest.weight)
             for other in others:
                 found = other.score(member)
                 if found is None:
                     break
-                total = self._combined(total, found * other.weight)
+                total = self._combined(total, other.weight if self.counts else found * other.weight)
             else:
                 result[member] = total
                 if len(result) == self._limit:
@@ -152,6 +158,18 @@ def _reply(client: Session, request: Request, result: dict[bytes, float]) -> byt
     return scored_reply(client, members, [result[member] for member in members])
 
 
+def _store(client: Session, key: bytes, request: Request, result: dict[bytes, float], event: bytes) -> bytes:
+    """Store a union or an intersection. Replicas get the result of AGGREGATE COUNT, which older servers lack."""
+    if request.counts:
+        client.server.replication.note_command_of_redis_8_8(client)
+        if client.db.keyspace.collects_effects:
+            words = [word for member, score in result.items() for word in (repr(score).encode(), member)]
+            step = 2 * _MEMBERS_PER_ZADD
+            additions = [[b"ZADD", key, *words[start : start + step]] for start in range(0, len(words), step)]
+            client.propagated_commands = [[b"DEL", key], *additions]
+    return store_result(client, key, result, event)
+
+
 @command("zunion")
 def zunion(client: Session, argv: list[bytes]) -> bytes:
     request = Request(client, b"zunion", argv[1:], [b"WEIGHTS", b"AGGREGATE", b"WITHSCORES"])
@@ -161,7 +179,7 @@ def zunion(client: Session, argv: list[bytes]) -> bytes:
 @command("zunionstore")
 def zunionstore(client: Session, argv: list[bytes]) -> bytes:
     request = Request(client, b"zunionstore", argv[2:], [b"WEIGHTS", b"AGGREGATE"])
-    return store_result(client, argv[1], request.union(), b"zunionstore")
+    return _store(client, argv[1], request, request.union(), b"zunionstore")
 
 
 @command("zinter")
@@ -173,7 +191,7 @@ def zinter(client: Session, argv: list[bytes]) -> bytes:
 @command("zinterstore")
 def zinterstore(client: Session, argv: list[bytes]) -> bytes:
     request = Request(client, b"zinterstore", argv[2:], [b"WEIGHTS", b"AGGREGATE"])
-    return store_result(client, argv[1], request.intersection(), b"zinterstore")
+    return _store(client, argv[1], request, request.intersection(), b"zinterstore")
 
 
 @command("zdiff")

@@ -27,7 +27,7 @@ from cluster.keyspace.strings import (
 from cluster.native.table import PlainText
 from cluster.resp.encode import EMPTY_BULK, OK, ONE, ZERO, array, bulk, integer
 from cluster.sessions.arguments import INT32_MAX, expire_time_ms, parse_bounded, parse_integer
-from cluster.sessions.metadata import Metadata, key_range
+from cluster.sessions.metadata import KEY_ARGUMENT, Metadata, key_range, option
 from cluster.sessions.registry import Positions, command
 from cluster.sessions.session import Session
 
@@ -96,7 +96,7 @@ def _digest_of(value: StringValue) -> bytes:
             "summary": "Return a short hash of a string, for the conditions of SET and DELEX",
             "since": "8.4.0",
             "group": "string",
-            "arguments": [{"name": "key", "type": "key", "key_spec_index": 0}],
+            "arguments": [KEY_ARGUMENT],
         },
     ),
 )
@@ -130,11 +130,16 @@ class _SetOptions:
     """The options of SET, MSETEX and GETEX."""
 
     def __init__(self, argv: list[bytes], first: int, allowed: frozenset[bytes]) -> None:
-        """Parse the words from ``argv[first]`` on. Raises CommandError (syntax)."""
+        """Parse the words from ``argv[first]`` on. Raises CommandError (syntax).
+
+        Redis 8.8 takes a comparison twice, and NX or XX behind it. Valkey takes neither.
+        """
         self.condition = b""
-        """NX, XX or IFEQ."""
+        """NX or XX."""
+        self.comparison = b""
+        """IFEQ, IFNE, IFDEQ or IFDNE."""
         self.expected = b""
-        """The argument of IFEQ."""
+        """The argument of the comparison."""
         self.get = False
         self.expiry = b""
         """KEEPTTL, PERSIST, EX, PX, EXAT or PXAT."""
@@ -142,44 +147,49 @@ class _SetOptions:
         """The argument of EX, PX, EXAT or PXAT."""
         index = first
         while index < len(argv):
-            option = argv[index] if argv[index] in allowed else argv[index].upper()
+            word = argv[index] if argv[index] in allowed else argv[index].upper()
             index += 1
-            if option not in allowed:
+            if word not in allowed:
                 raise CommandError(errors.SYNTAX)
-            if option == b"GET":
+            if word == b"GET":
                 self.get = True
-            elif option in (b"NX", b"XX") and self.condition in (b"", option):
-                self.condition = option
-            elif option == b"IFEQ" and not self.condition and index < len(argv):
-                self.condition, self.expected = option, argv[index]
+            elif word in (b"KEEPTTL", b"PERSIST") and self.expiry in (b"", word):
+                self.expiry = word
+            elif word in (b"EX", b"PX", b"EXAT", b"PXAT") and self.expiry in (b"", word) and index < len(argv):
+                self.expiry, self.time = word, argv[index]
                 index += 1
-            elif option in (b"KEEPTTL", b"PERSIST") and self.expiry in (b"", option):
-                self.expiry = option
-            elif option in (b"EX", b"PX", b"EXAT", b"PXAT") and self.expiry in (b"", option) and index < len(argv):
-                self.expiry, self.time = option, argv[index]
+            elif self.comparison and allowed is _OF_VALKEYS_SET:
+                raise CommandError(errors.SYNTAX)
+            elif word in (b"NX", b"XX") and self.condition in (b"", word):
+                self.condition = word
+            elif word in _COMPARISONS and not self.condition and self.comparison in (b"", word) and index < len(argv):
+                self.comparison, self.expected = word, argv[index]
                 index += 1
             else:
                 raise CommandError(errors.SYNTAX)
 
     def at_ms(self, client: Session, command_name: bytes) -> int | None:
         """Return the expiry time in Unix ms, or None if the options give none. Raises CommandError."""
-        return None if self.time is None else _absolute_expiry(client, self.expiry, self.time, command_name)
+        return None if self.time is None else absolute_expiry(client, self.expiry, self.time, command_name)
 
     def allow(self, found: Value | None) -> bool:
-        """Return whether the condition holds for a key's value. Raises CommandError (WRONGTYPE)."""
-        if self.condition == b"IFEQ":
-            return _equals(found, self.expected)
-        return not self.condition or (found is None) == (self.condition == b"NX")
+        """Return whether the condition holds for a key's value. Raises CommandError."""
+        if self.condition and (found is None) != (self.condition == b"NX"):
+            return False
+        return not self.comparison or _compare(found, self.comparison, self.expected)
 
 
-_TIMES: Final = frozenset({b"EX", b"PX", b"EXAT", b"PXAT"})
-_OF_GETEX: Final = _TIMES | {b"PERSIST"}
-_OF_MSETEX: Final = _TIMES | {b"NX", b"XX", b"KEEPTTL"}
+TIMES: Final = frozenset({b"EX", b"PX", b"EXAT", b"PXAT"})
+_OF_GETEX: Final = TIMES | {b"PERSIST"}
+_OF_MSETEX: Final = TIMES | {b"NX", b"XX", b"KEEPTTL"}
 _OF_SET: Final = _OF_MSETEX | {b"GET"}
-_OF_SET_WITH_IFEQ: Final = _OF_SET | {b"IFEQ"}
+_OF_VALKEYS_SET: Final = _OF_SET | {b"IFEQ"}
+_COMPARISONS: Final = frozenset({b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"})
+_OF_LATER_SET: Final = _OF_SET | _COMPARISONS
+_DIGEST_DIGITS: Final = 16
 
 
-def _absolute_expiry(client: Session, word: bytes, text: bytes, command_name: bytes) -> int:
+def absolute_expiry(client: Session, word: bytes, text: bytes, command_name: bytes) -> int:
     """Convert the argument of EX, PX, EXAT or PXAT to a Unix time in ms. Raises CommandError."""
     amount = parse_integer(text)
     if amount <= 0:
@@ -205,10 +215,13 @@ def set_(client: Session, argv: list[bytes]) -> bytes:
         db.set_string(key, value)
         return OK
     dialect = client.server.settings.dialect
-    options = _SetOptions(argv, 3, _OF_SET_WITH_IFEQ if dialect.has_ifeq or client.is_master_link else _OF_SET)
-    compares, keep_ttl = options.condition == b"IFEQ", options.expiry == b"KEEPTTL"
-    if compares:
+    allowed = _OF_LATER_SET if client.may_use_redis_8_8() else _OF_VALKEYS_SET if dialect.has_ifeq else _OF_SET
+    options = _SetOptions(argv, 3, allowed)
+    compares, keep_ttl = bool(options.comparison), options.expiry == b"KEEPTTL"
+    if options.comparison == b"IFEQ" and not options.condition:
         client.server.replication.note_command_for(Family.VALKEY, client)
+    elif compares:
+        client.server.replication.note_command_of_redis_8_8(client)
     at_ms = options.at_ms(client, b"set")
     reply = _old_value(client, key) if options.get else OK
     found = db.claim(key)
@@ -241,11 +254,19 @@ def _old_value(client: Session, key: bytes) -> bytes:
     return reply
 
 
-def _equals(found: Value | None, expected: bytes) -> bool:
-    """Return whether a key's value is this text. Raises CommandError (WRONGTYPE)."""
-    if found is not None and not is_string(found):
+def _compare(found: Value | None, comparison: bytes, expected: bytes) -> bool:
+    """Return whether one of ``_COMPARISONS`` holds. A missing key equals nothing. Raises CommandError."""
+    if found is None:
+        is_equal = False
+    elif not is_string(found):
         raise CommandError(errors.WRONGTYPE)
-    return found is not None and to_bytes(found) == expected
+    elif comparison in (b"IFEQ", b"IFNE"):
+        is_equal = to_bytes(found) == expected
+    elif len(expected) == _DIGEST_DIGITS:
+        is_equal = _digest_of(found) == expected.lower()
+    else:
+        raise CommandError(b"ERR must be exactly 16 hexadecimal characters")
+    return is_equal == comparison.endswith(b"EQ")
 
 
 def expire_by_command(client: Session, key: bytes) -> None:
@@ -263,9 +284,50 @@ def expire_by_command(client: Session, key: bytes) -> None:
 @command("delifeq")
 def delifeq(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
-    if not _equals(db.claim(key), argv[2]):
+    if not _compare(db.claim(key), b"IFEQ", argv[2]):
         return ZERO
     db.delete(key)
+    db.notify("g", b"del", key)
+    client.propagated_commands = [[b"DEL", key]]
+    return ONE
+
+
+def _delex_keys(argv: list[bytes]) -> Positions:
+    return [(1, ["RW" if len(argv) > 2 else "RM", "delete"])]
+
+
+@command(
+    "delex",
+    find_keys=_delex_keys,
+    metadata=Metadata(
+        -2,
+        "write fast",
+        "string",
+        keys=[key_range("RW", "delete", "variable_flags")],
+        docs={
+            "summary": "Delete a key if a comparison with its value or its digest holds",
+            "since": "8.4.0",
+            "group": "string",
+            "arguments": [KEY_ARGUMENT, option("if", IFEQ="string", IFNE="string", IFDEQ="string", IFDNE="string")],
+        },
+    ),
+)
+def delex(client: Session, argv: list[bytes]) -> bytes:
+    if len(argv) not in (2, 4):
+        raise errors.wrong_arity(b"delex")
+    client.server.replication.note_command_of_redis_8_8(client)
+    db, key = client.db, argv[1]
+    found = db.claim(key)
+    if found is None:
+        return ZERO
+    if len(argv) == 4:
+        if not is_string(found):
+            raise CommandError(b"ERR Key should be of string type if conditions are specified")
+        if argv[2].upper() not in _COMPARISONS:
+            raise CommandError(b"ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")
+        if not _compare(found, argv[2].upper(), argv[3]):
+            return ZERO
+    db.delete(key, lazily=client.server.settings.lazyfree_lazy_user_del)
     db.notify("g", b"del", key)
     client.propagated_commands = [[b"DEL", key]]
     return ONE
@@ -281,12 +343,12 @@ def setnx(client: Session, argv: list[bytes]) -> bytes:
 
 @command("setex")
 def setex(client: Session, argv: list[bytes]) -> bytes:
-    return _set_expiring(client, argv, _absolute_expiry(client, b"EX", argv[2], b"setex"))
+    return _set_expiring(client, argv, absolute_expiry(client, b"EX", argv[2], b"setex"))
 
 
 @command("psetex")
 def psetex(client: Session, argv: list[bytes]) -> bytes:
-    return _set_expiring(client, argv, _absolute_expiry(client, b"PX", argv[2], b"psetex"))
+    return _set_expiring(client, argv, absolute_expiry(client, b"PX", argv[2], b"psetex"))
 
 
 def _set_expiring(client: Session, argv: list[bytes], at_ms: int) -> bytes:
@@ -366,10 +428,11 @@ def msetnx(client: Session, argv: list[bytes]) -> bytes:
 @command("msetex")
 def msetex(client: Session, argv: list[bytes]) -> bytes:
     """Handle MSETEX numkeys key value … [NX|XX] [expiry]. Replicas get one SET for each key, in a transaction."""
-    end = 2 + 2 * parse_bounded(argv[1], 1, INT32_MAX, b"ERR invalid numkeys value or out of range")
+    bad_count, too_few = client.server.settings.dialect.msetex_errors
+    end = 2 + 2 * parse_bounded(argv[1], 1, INT32_MAX, bad_count)
     options = _SetOptions(argv, end, _OF_MSETEX)
     if end > len(argv):
-        raise CommandError(errors.SYNTAX)
+        raise CommandError(too_few)
     client.server.replication.note_command_for(Family.VALKEY, client)
     at_ms, keep_ttl = options.at_ms(client, b"msetex"), options.expiry == b"KEEPTTL"
     for key in argv[2:end:2]:

@@ -51,7 +51,12 @@ class Dialect:
         self.has_shutdown_failover: Final = valkey  # The real server has SHUTDOWN FAILOVER.
 
         # --- Keys and strings
-        self.has_ifeq: Final = valkey  # SET has IFEQ.
+        self.has_ifeq: Final = valkey  # The real server has SET with IFEQ.
+        self.msetex_errors: Final = (  # MSETEX refuses a bad number of keys, and too few keys, with these errors.
+            (b"ERR invalid numkeys value or out of range", b"ERR syntax error")
+            if valkey
+            else (b"ERR invalid numkeys value", b"ERR wrong number of key-value pairs")
+        )
         self.set_skips_expired_value: Final = valkey  # SET with a past time deletes the key at once.
         self.counts_past_time_as_expiry: Final = valkey  # A deletion by a past time counts as an expiry.
         self.getex_checks_time_first: Final = valkey  # GETEX checks its time before the key.

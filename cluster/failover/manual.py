@@ -50,10 +50,10 @@ def check_timeout(ctx: Context) -> None:
 def advance(ctx: Context) -> None:
     """Start the election if the stream is processed up to the offset at which the master paused.
 
-    Called on the replica.
+    Called on the replica. It starts none if a command of the stream has failed, because that write would be lost.
     """
     manual = ctx.state.manual
-    if not manual.end_ms or manual.can_start or manual.master_offset == -1:
+    if not manual.end_ms or manual.can_start or manual.master_offset == -1 or ctx.facts.has_missed_command():
         return
     # Offsets of different replication histories can be equal by chance, and are if both are 0.
     ahead = ctx.facts.replication_offset() - manual.master_offset  # A durable master sends marks during its pause.

@@ -314,6 +314,11 @@ class ClusterOperations:
                 b"ERR My copy of the master's data is not complete. Wait for the synchronization to finish, "
                 b"or use CLUSTER FAILOVER TAKEOVER and lose what is missing"
             )
+        if mode is FailoverMode.NORMAL and ctx.facts.has_missed_command():
+            raise CommandError(
+                b"ERR I could not run a command of my master, see INFO replication. "
+                b"Use CLUSTER FAILOVER FORCE and lose what is missing"
+            )
         manual.start(ctx)
         election.abandon(ctx)  # Votes of an earlier attempt do not count.
         if mode is FailoverMode.TAKEOVER:

@@ -79,6 +79,8 @@ def on_order(ctx: Context, master: Node) -> None:
     is_safe = ctx.state.durable_members or risks.keeps_as_well(risks.my_risk(ctx.settings), master.risk)
     if ctx.state.myself.is_stopping or not (lacks_data or (is_safe and not ctx.state.myself.is_nofailover)):
         return
+    if ctx.facts.has_missed_command() and not lacks_data:
+        return
     reason = "has started without its data" if lacks_data else "is shutting down"
     ctx.log(LogLevel.WARNING, f"Master {master.node_id} {reason} and wants me to replace it.")
     manual.start(ctx)

@@ -42,6 +42,10 @@ class NodeFacts(Protocol):
         """
         ...
 
+    def has_missed_command(self) -> bool:
+        """Return whether a command of the master has failed on this data set. Asked of replicas only."""
+        ...
+
     def has_synchronised(self) -> bool:
         """Return whether a synchronisation with the present master has finished, even if the link is down now."""
         ...

@@ -77,15 +77,31 @@ def invert(content: Bytes) -> bytearray:
 
 
 COMBINATIONS: Final[dict[bytes, Callable[[int, int], int]]] = {b"AND": and_, b"OR": or_, b"XOR": xor}
+FIRST_AGAINST_OTHERS: Final[dict[bytes, Callable[[int, int], int]]] = {
+    b"DIFF": lambda first, others: first & ~others,
+    b"DIFF1": lambda first, others: others & ~first,
+    b"ANDOR": and_,
+}
+"""The operations that combine the first string with the union of the others."""
 
 
 def combine(operation: bytes, contents: list[Bytes]) -> bytearray:
-    """Combine at least one string with BITOP AND, OR or XOR. Shorter strings are extended with zeros."""
-    apply = COMBINATIONS[operation]
+    """Combine at least one string with an operation of BITOP but NOT. Shorter strings are extended with zeros."""
     size = max(map(len, contents))
     result = int.from_bytes(contents[0], "little")
-    for content in contents[1:]:
-        result = apply(result, int.from_bytes(content, "little"))
+    if operation == b"ONE":
+        repeated = 0
+        for content in contents[1:]:
+            number = int.from_bytes(content, "little")
+            repeated |= result & number
+            result |= number
+        result ^= repeated
+    elif operation in FIRST_AGAINST_OTHERS:
+        result = FIRST_AGAINST_OTHERS[operation](result, int.from_bytes(combine(b"OR", contents[1:]), "little"))
+    else:
+        apply = COMBINATIONS[operation]
+        for content in contents[1:]:
+            result = apply(result, int.from_bytes(content, "little"))
     return bytearray(result.to_bytes(size, "little"))
 
 

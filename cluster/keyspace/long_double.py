@@ -11,6 +11,7 @@ take two steps.
 from __future__ import annotations
 
 import re
+from fractions import Fraction
 from typing import Final
 
 from cluster.native import kernel
@@ -27,6 +28,10 @@ TOO_LONG_BYTES: Final = 5 * 1024
 _DIGITS_AT_ONCE: Final = 4000
 _LARGE: Final[int] = pow(10, _DIGITS_AT_ONCE)
 _PRINTED_UNITS: Final = 10**17
+
+INFINITY: Final = Fraction(1 << _MAX_EXPONENT)
+"""The fraction that stands for infinity: the first power of two beyond the range."""
+GREATEST: Final = INFINITY - (1 << _MAX_EXPONENT - _MANTISSA_BITS)
 
 _SHORT_DECIMAL: Final = re.compile(rb"-?\d{1,30}(?:\.\d{0,30})?").fullmatch
 _DECIMAL: Final = re.compile(rb"([+-]?)(\d*)(?:\.(\d*))?(?:[eE]([+-]?)0*(\d+))?\Z")
@@ -64,6 +69,30 @@ def add_in_python(left: bytes, right: bytes) -> bytes | None:
     exponent = min(first[1], second[1])
     total = _nearest((first[0] << first[1] - exponent) + (second[0] << second[1] - exponent), 1, exponent)
     return None if total is None else _format(total)
+
+
+def exact(text: bytes) -> Fraction | None:
+    """Return the long double that a text spells, or None."""
+    if is_infinite(text):
+        return -INFINITY if text.startswith(b"-") else INFINITY
+    number = _parse(text)
+    return None if number is None else _fraction(number)
+
+
+def rounded(value: Fraction) -> Fraction:
+    """Return the nearest long double."""
+    number = _nearest(value.numerator, value.denominator, 0)
+    return _fraction(number) if number is not None else -INFINITY if value < 0 else INFINITY
+
+
+def text_of(value: Fraction) -> bytes:
+    """Format a finite result of :func:`exact` or :func:`rounded` as :func:`add` does."""
+    return _format((value.numerator, 1 - value.denominator.bit_length()))
+
+
+def _fraction(number: Number) -> Fraction:
+    mantissa, exponent = number
+    return Fraction(mantissa << max(exponent, 0), 1 << max(-exponent, 0))
 
 
 def milliseconds(text: bytes) -> int | None:

@@ -25,6 +25,9 @@ from cluster.persistence.rdb_format import (
     REDIS_8_VERSIONS,
     VALKEY_9_VERSION,
     VERSION_WITH_EXPIRING_FIELDS,
+    RdbType,
+    lacking_feature,
+    module_type_name,
 )
 from cluster.persistence.rdb_values import DEFAULTS, EmptyValue
 from cluster.persistence.value_reader import is_value_type, read_value
@@ -108,6 +111,8 @@ def restore(
     called with the description of each repair. ``may_pack``: a small collection may stay packed, as it does in a file.
     """
     verify(payload, check_crc=check_crc)
+    if lacking := lacking_feature(payload[0], version_of(payload)):
+        raise RdbError(f"{BAD_DATA_FORMAT}: Hashslot does not support {lacking} of Redis 8")
     cursor = Cursor(payload, 0, 0, accepts_damage)
     try:
         code = cursor.byte()
@@ -122,8 +127,16 @@ def restore(
         if cursor.position > len(payload) - FOOTER_BYTES:  # Cutting the footer off would copy the payload.
             raise ShortRead(cursor.position - len(payload) + FOOTER_BYTES)
     except (RdbError, ShortRead, EmptyValue) as damage:
-        raise RdbError(BAD_DATA_FORMAT) from damage
+        raise RdbError(BAD_DATA_FORMAT + _about_module(payload)) from damage
     if on_repair is not None and cursor.repairs is not None:
         for what in cursor.repairs:
             on_repair(what)
     return value
+
+
+def _about_module(payload: bytes) -> str:
+    """Return the end of an error that names the module type of a refused payload of Redis 8, or nothing."""
+    if payload[:2] != b"%c\x81" % RdbType.MODULE_2 or version_of(payload) not in REDIS_8_VERSIONS:
+        return ""
+    name = module_type_name(int.from_bytes(payload[2:10], "big"))  # The id is a length of 64 bits.
+    return "" if name in ("vectorset", "hashslotV") else f": Hashslot does not support the module type '{name}'"

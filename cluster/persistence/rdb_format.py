@@ -87,6 +87,8 @@ class ModuleOpcode(enum.IntEnum):
     STRING = 5
 
 
+_LACKING: Final = {28: "an array", Opcode.SLOT_IMPORT: "a module's data about a key"}
+
 _MODULE_NAME_ALPHABET: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 
 
@@ -103,6 +105,11 @@ def module_type_name(module_id: int) -> str:
         letters.append(_MODULE_NAME_ALPHABET[number & 63])
         number >>= 6
     return "".join(reversed(letters))
+
+
+def lacking_feature(code: int, version: int) -> str:
+    """Return the name of what a code of Redis 8.8 holds, if a node cannot hold that; otherwise nothing."""
+    return _LACKING.get(code, "") if REDIS_8_VERSION < version <= REDIS_8_8_VERSION else ""
 
 
 def type_name(code: int) -> str:

@@ -35,6 +35,7 @@ from cluster.persistence.rdb_format import (
     VALKEY_MAGIC,
     ModuleOpcode,
     Opcode,
+    lacking_feature,
     module_type_name,
     rdb_error,
 )
@@ -50,6 +51,7 @@ CHECKSUM_BYTES: Final = 8
 READ_CHUNK_BYTES: Final = 1 << 20
 _VERSIONS: Final = {MAGIC: range(1, REDIS_8_8_VERSION + 1), VALKEY_MAGIC: (VALKEY_9_VERSION,)}
 _EMPTY_KEYS_LOGGED: Final = 10
+_SHOWN_KEY_BYTES: Final = 100
 _KEYS_AT_ONCE: Final = 256
 _REPAIRED_KEYS_LOGGED: Final = 5
 
@@ -269,6 +271,9 @@ class RdbParser:
         if is_value_type(code, self.version):
             self._key(code)
             return True
+        if lacking := lacking_feature(code, self.version):
+            key = "" if code in _OPCODES else f" in the key '{_readable(cursor.string()[:_SHOWN_KEY_BYTES])}'"
+            raise RdbError(f"The RDB file has {lacking} of Redis 8{key}, which Hashslot does not support")
         handler = _OPCODES.get(code)
         if handler is None:
             raise cursor.error(f"Unknown RDB encoding type {code}")

@@ -44,6 +44,9 @@ class ReplicationFacts:
     def is_in_sync(self) -> bool:
         return self._replication.state.link_up
 
+    def has_missed_command(self) -> bool:
+        return bool(self._replication.state.failed_command)
+
     def has_synchronised(self) -> bool:
         return self._replication.state.has_synchronised
 

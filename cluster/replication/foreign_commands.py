@@ -14,14 +14,23 @@ from cluster.replication.replica import Announcement
 
 def note_command_for(replication: Replication, family: Family) -> list[Effect]:
     """Note that only this family can run the master's present command. Call this before it is passed on."""
+    return _keep_from(replication, family.other, family.value)
+
+
+def note_command_of_redis_8_8(replication: Replication) -> list[Effect]:
+    """Do the same for a command of Redis 8.8. Replicas of Redis name no version, so those of 8.8 get a snapshot too."""
+    return [effect for family in Family for effect in _keep_from(replication, family, "Redis 8.8")]
+
+
+def _keep_from(replication: Replication, family: Family, runner: str) -> list[Effect]:
     backlog, master = replication.feed.backlog, replication.state.master
     if backlog is not None and master is not None:
-        backlog.unreadable_until[family.other] = master.read_offset
+        backlog.unreadable_until[family] = master.read_offset
     effects: list[Effect] = []
     for replica in replication.feed.replicas:
-        if replica.announced.family is family.other and replica.cursor is not None and not replica.leaving:
+        if replica.announced.family is family and replica.cursor is not None and not replica.leaving:
             replica.leaving = True
-            text = f"Replica {replica.name} needs a full resync: my master sent a command that only {family.value} runs"
+            text = f"Replica {replica.name} needs a full resync: my master sent a command that only {runner} runs"
             effects += (Log("warning", text), CloseReplica(replica))
     return effects
 

@@ -13,6 +13,7 @@ from cluster.replication.state import LinkState, ReplicationState
 from cluster.settings import Settings
 
 Field = tuple[str, object]
+_SHOWN_CHARACTERS = 300
 
 
 def info_replication(state: ReplicationState, feed: ReplicationFeed, settings: Settings, now_ms: int) -> list[Field]:
@@ -76,7 +77,16 @@ def _as_replica(state: ReplicationState, settings: Settings, now_ms: int) -> lis
         ("slave_read_only", int(settings.replica_read_only)),
         ("replica_announced", int(settings.replica_announced)),
     ]
+    if state.failed_command:
+        fields.append(("replica_failed_command", _in_one_line(state.failed_command.decode("latin-1").lower())))
+    if state.failed_snapshot and not state.link_up:
+        fields.append(("replica_failed_snapshot", _in_one_line(state.failed_snapshot)))
     return fields
+
+
+def _in_one_line(text: str) -> str:
+    """Return printable ASCII without ``=``, by which clients would split the value."""
+    return "".join(char if " " <= char <= "~" and char != "=" else "?" for char in text[:_SHOWN_CHARACTERS])
 
 
 def _replicas(replicas: list[Replica], settings: Settings, now_ms: int) -> list[Field]:

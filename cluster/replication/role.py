@@ -62,6 +62,7 @@ class Role:
         state.accepts_empty_master = True
         state.connects_after_ms = 0
         state.has_synchronised = False
+        state.failed_snapshot = ""
         was_master = not state.is_replica
         has_snapshot = state.transfer is not None and state.transfer.is_received
         state.master_host, state.master_port = host, port
@@ -272,6 +273,7 @@ class Role:
         """Finish a full synchronisation after the snapshot was loaded. If the master has changed, connect to it."""
         state = self.state
         has_moved = state.transfer is not None and state.transfer.master != (state.master_host, state.master_port)
+        state.failed_snapshot = ""
         state.adopt_full_sync(replid, offset, database, now_ms)
         # The backlog is needed even without replicas: after a promotion, other replicas will continue from it.
         self.feed.create_backlog()

@@ -146,7 +146,9 @@ class ReplicationState:
     replicas_needed: int = 0
     """In a durable shard: the number of online replicas below which a full synchronisation begins without a delay."""
     failed_command: bytes = b""
-    """For a replica: the last command that failed on this data set. A durable shard does not accept that data set."""
+    """For a replica: the first command that failed on this data set. A durable shard does not accept that data set."""
+    failed_snapshot: str = ""
+    """For a replica: why the last snapshot of the present master could not be loaded."""
     connects_after_ms: int = 0
     """In a durable shard: the end of the pause after a command of the present master has failed here."""
     awaits_election: bool = False

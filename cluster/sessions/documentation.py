@@ -41,7 +41,7 @@ def docs_of(dialect: str) -> Docs:
     """Return the documentation of commands and subcommands by their full names."""
     recorded = {each: _recorded(each) for each in DIALECTS}
     docs = recorded[REDIS_8_0] | recorded[dialect] if DIALECTS[dialect].borrows_commands else recorded[dialect]
-    docs = {name: doc for name, doc in recorded[VALKEY_9_1].items() if name.startswith("cluster|")} | docs
+    docs = {name: doc for name, doc in recorded[VALKEY_9_1].items() if name.startswith(("cluster|", "msetex"))} | docs
     for name, doc in docs.items():
         for field in [field for field, value in doc.items() if value is None]:
             doc[field] = recorded[_TEXTS_FROM[field]].get(name, {}).get(field)

@@ -14,7 +14,7 @@ Source      setImplicitACLCategories, populateCommandLegacyRangeSpec in server.c
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 from cluster.acl.catalog import CATEGORIES
 
@@ -32,6 +32,17 @@ def key_range(*flags: str, first: int = 1, last: int = 0, step: int = 1) -> KeyS
 def counted_keys(*flags: str, count_at: int = 1) -> KeySpec:
     """Describe keys that follow their number, which is argument ``count_at``."""
     return _spec(flags, count_at, {"type": "keynum", "spec": {"keynumidx": 0, "firstkey": 1, "keystep": 1}})
+
+
+KEY_ARGUMENT: Final = {"name": "key", "type": "key", "key_spec_index": 0}
+"""The first key, as an argument in COMMAND DOCS."""
+
+
+def option(name: str, **types: str) -> dict[str, Any]:
+    """Describe an optional argument for COMMAND DOCS: one of these words, each with the type of its value."""
+    choices = [{"name": word.lower(), "type": kind, "token": word} for word, kind in types.items()]
+    described = choices[0] if len(choices) == 1 else {"name": name, "type": "oneof", "arguments": choices}
+    return {**described, "name": name, "flags": ["optional"]}
 
 
 def _spec(flags: Sequence[str], begin: int, find: dict[str, Any]) -> KeySpec:

@@ -42,7 +42,10 @@ LENT_BY_REDIS_8: Final[dict[str, tuple[str, ...]]] = {
 ACL rules cannot name them: Redis 7.0 could not read such rules.
 """
 LENT_BY_REDIS_8_8: Final[dict[str, tuple[str, ...]]] = {
+    "delex": ("get", "del"),
     "digest": ("get",),
+    "increx": ("incrby", "expire"),
+    "msetex": ("set",),
 }
 """The same for commands of Redis 8.8. That server is not recorded, so each handler declares its metadata."""
 BORROWED_ARITIES: Final = {b"zrank": -3, b"zrevrank": -3}

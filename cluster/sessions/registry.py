@@ -85,6 +85,7 @@ _HANDLER_MODULES: Final = (
     "cluster.commands.management.command_logs",
     "cluster.commands.pubsub",
     "cluster.commands.strings",
+    "cluster.commands.bounded_counters",
     "cluster.commands.bitmaps",
     "cluster.commands.bitfield",
     "cluster.commands.sort",

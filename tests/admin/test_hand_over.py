@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
+from cluster.admin.check import run_check
 from cluster.admin.errors import AdminError, Refused, UsageError
 from cluster.admin.hand_over import SyncWatch, hand_over
 from cluster.admin.hand_over_plan import Member, Newcomer, Replacement, objections, pair_nodes, plan_shards
@@ -146,6 +147,46 @@ def test_a_failover_that_never_comes_is_an_error() -> None:
     with pytest.raises(Refused, match="did not take over") as raised:
         run(cluster, f"{OLD[0]}={NEW[0]}")
     assert f"hand-over {OLD[0]} {OLD[0]}={NEW[0]}" in raised.value.hint
+
+
+def fail(monkeypatch: pytest.MonkeyPatch, failing: ModelNode, field: bytes) -> None:
+    """Add a field to the INFO of a node while it is a replica."""
+    info = ModelNode.do_info
+    monkeypatch.setattr(
+        ModelNode,
+        "do_info",
+        lambda node, command: info(node, command) + (field if node is failing and node.master_id else b""),
+    )
+
+
+@pytest.mark.parametrize(
+    ("field", "cause"),
+    [(b"replica_failed_command:arset", "the command ARSET"), (b"replica_failed_snapshot:an array", "master: an array")],
+)
+def test_a_failed_copy_of_the_last_shard_changes_nothing(
+    monkeypatch: pytest.MonkeyPatch, field: bytes, cause: str
+) -> None:
+    cluster = six_nodes()
+    old, new = cluster.nodes[:6], cluster.nodes[6:]
+    fail(monkeypatch, new[1], field)
+
+    with pytest.raises(Refused, match=cause) as raised:
+        run(cluster, f"{OLD[0]}={NEW[0]}", f"{OLD[2]}={NEW[1]}")
+
+    assert raised.value.hint == "The cluster is as it was, and the new nodes are empty."
+    assert slots_of(old) == 16384
+    assert all(set(node.known) == {one.node_id for one in old} for node in old)
+    assert all(node.master_id is None and len(node.known) == 1 for node in new)
+
+
+def test_check_names_a_replica_that_missed_a_command(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = six_nodes()
+    fail(monkeypatch, cluster.nodes[3], b"replica_failed_command:arset")
+    context = person_at(cluster).context
+
+    findings = run_check(context, load_view(context, cluster.nodes[0].address))
+
+    assert findings.errors == [f"[ERR] The replica {OLD[3]} could not run the command ARSET of its master."]
 
 
 @pytest.mark.parametrize(

@@ -28,7 +28,8 @@ def test_the_default_has_the_options_of_redis_8_but_not_of_valkey() -> None:
         assert decode(client.ask("ZRANK", "z", "a", "WITHSCORE")) == [0, b"5"]
         assert decode(client.ask("HSCAN", "h", 0, "NOVALUES")) == [b"0", [b"f"]]
         assert decode(client.ask("XREAD", "STREAMS", "x", "+")) == [[b"x", [[b"2-0", [b"f", b"new"]]]]]
-        assert client.ask("SET", "k", 1, "IFEQ", 1) == b"-ERR syntax error\r\n"
+        assert client.ask("SET", "k", 1, "IFEQ", 1) == b"$-1\r\n"  # Redis 8.8 has it too.
+        assert client.ask("ZSCAN", "z", 0, "NOSCORES") == b"-ERR syntax error\r\n"
 
 
 def test_the_command_log_has_the_sizes_of_large_requests_and_replies(client: BenchClient) -> None:

@@ -67,6 +67,19 @@ def test_it_waits_until_it_has_processed_what_the_master_had_when_it_paused() ->
     assert request.header.mflags & MessageFlags.FORCEACK
 
 
+def test_a_replica_that_missed_a_command_takes_over_only_by_force() -> None:
+    bench = given_replica()
+    order(bench, NORMAL)
+    bench.data.missed_command = True  # The command was among the last before the master's pause.
+    bench.hear(bench.find("a"), MessageType.PING, mflags=MessageFlags.PAUSED, repl_offset=100)
+    bench.do([])
+    assert not bench.state.manual.can_start
+
+    assert refusal(bench).startswith(b"ERR I could not run a command of my master")
+    order(bench, FORCE)
+    assert bench.state.manual.can_start
+
+
 def test_an_equal_offset_of_another_history_does_not_start_it() -> None:
     """The offset of a disconnected replica can belong to another replication history, or be 0 as a new master's."""
     bench = given_replica()

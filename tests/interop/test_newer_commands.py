@@ -26,7 +26,7 @@ def _requests(topic: str) -> list[list[bytes]]:
 
 @pytest.fixture(scope="module", params=NEWER_KINDS)
 def servers(request: pytest.FixtureRequest) -> Iterator[tuple[Server, Server]]:
-    with OurNode(compatible_with=request.param) as ours, make_server(request.param) as real:
+    with OurNode(compatible_with=request.param, strict_compatibility="yes") as ours, make_server(request.param) as real:
         for server in (ours, real):
             server.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
         yield ours, real

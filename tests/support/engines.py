@@ -47,6 +47,7 @@ class FakeFacts:
     is_link_up: bool = False
     is_complete: bool = True
     is_synchronised: bool = False
+    missed_command: bool = False
 
     def replication_offset(self) -> int:
         return self.offset
@@ -71,6 +72,9 @@ class FakeFacts:
 
     def is_in_sync(self) -> bool:
         return self.is_link_up
+
+    def has_missed_command(self) -> bool:
+        return self.missed_command
 
     def has_synchronised(self) -> bool:
         return self.is_synchronised or self.is_link_up

@@ -424,6 +424,14 @@ VALKEY_DEFAULTS: Final[dict[str, object]] = {
     "syslog_ident": "valkey",
 }
 
+OF_REDIS_8_8: Final = frozenset(
+    b"""aof-load-corrupt-tail-max-size array-slice-size array-sparse-kmax array-sparse-kmin key-memory-histograms
+    cluster-slot-migration-handoff-max-lag-bytes cluster-slot-migration-max-archived-tasks lookahead
+    cluster-slot-migration-sync-buffer-drain-timeout cluster-slot-migration-write-pause-timeout
+    slowlog-entry-max-argc slowlog-entry-max-string-len vset-force-single-threaded-execution""".split()
+)
+"""Directives that only Redis 8.8 has. A file may contain them, with one argument, but they have no effect."""
+
 RETIRED: Final = frozenset(
     (b"list-max-ziplist-entries", b"list-max-ziplist-value", b"lua-replicate-commands", b"events-per-io-thread")
 )

@@ -19,7 +19,16 @@ from cluster.keyspace.glob import compile_glob, is_pattern
 from cluster.node.config import file as config_file
 from cluster.node.config.checks import check_whole
 from cluster.node.config.command_line import LaunchOptions, absolute_path
-from cluster.node.config.directives import BY_NAME, LATER_NAMES, RETIRED, TABLE, VALKEY_DEFAULTS, Directive, Flag
+from cluster.node.config.directives import (
+    BY_NAME,
+    LATER_NAMES,
+    OF_REDIS_8_8,
+    RETIRED,
+    TABLE,
+    VALKEY_DEFAULTS,
+    Directive,
+    Flag,
+)
 from cluster.node.config.file import ConfigLine
 from cluster.node.config.rewrite import ConfText, replace_file
 from cluster.node.config.user_lines import UserLines
@@ -177,7 +186,7 @@ class Config:
                 arguments = split_inline(c_text(arguments[0])) or []
             self._assign(row, arguments)
             self._configured.add(row.attribute)
-        elif name in RETIRED and len(arguments) == 1:
+        elif (name in RETIRED or name in OF_REDIS_8_8) and len(arguments) == 1:
             pass
         elif name in _FILE_DIRECTIVES and len(arguments) in _FILE_DIRECTIVES[name][0]:
             _FILE_DIRECTIVES[name][1](self, arguments)

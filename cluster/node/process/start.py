@@ -140,6 +140,11 @@ async def _serve(server: Server, in_background: bool) -> int:
             "crcmod was installed without its C extension: CRC64 is about 35 times slower than it could be. "
             "Install a C compiler and reinstall crcmod, or install anycrc."
         )
+    for path, *_arguments in server.settings.loadmodule:
+        server.log.warning(
+            f"The module {path.decode('utf-8', 'backslashreplace')} is not loaded: Hashslot has no modules. "
+            "Its commands are unknown, and data with its types is refused."
+        )
     trio.socket.set_custom_hostname_resolver(Resolver())
     cron = Cron(server)
     server.cron = cron

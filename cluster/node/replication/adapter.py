@@ -162,6 +162,11 @@ class ReplicationAdapter:
         if client.is_master_link and self.state.is_replica:
             self.perform(foreign_commands.note_command_for(self.engine, family))
 
+    def note_command_of_redis_8_8(self, client: Session) -> None:
+        """Note that only Redis 8.8 is known to run the present request, in case it comes from the master."""
+        if client.is_master_link and self.state.is_replica:
+            self.perform(foreign_commands.note_command_of_redis_8_8(self.engine))
+
     def _delay_small_packets(self, replica: Replica) -> None:
         try:
             sock = self._server.sessions.by_id[replica.session.id].sock

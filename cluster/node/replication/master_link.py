@@ -361,6 +361,7 @@ class ReplicaLink:
             if self._closed:
                 return
             self._server.log.warning(str(problem))
+            self._server.replication.state.failed_snapshot = str(problem)
             self._abandon_snapshot()
             self._perform_effects(self._replication.retry_link(clock.monotonic_ms()))
 

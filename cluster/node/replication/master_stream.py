@@ -188,7 +188,8 @@ class MasterStream:
     def _note_gap(self, name: bytes) -> None:
         if self._session.closed or not changes_data(name):
             return
-        self._server.replication.state.failed_command = name
+        state = self._server.replication.state
+        state.failed_command = state.failed_command or name
         durable = self._server.durable
         if durable is not None:
             durable.drops_data_with_gap()

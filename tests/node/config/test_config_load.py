@@ -189,6 +189,7 @@ def test_users_are_kept_for_the_acl_and_checked_by_it() -> None:
 
 def test_modules_and_retired_directives_are_noted_and_forgotten() -> None:
     config = loaded("loadmodule /x.so a b\nmod.name 1 2\nlua-replicate-commands yes\nlist-max-ziplist-value 3")
+    assert loaded("array-slice-size 4096\narray-sparse-kmax 10\narray-sparse-kmin 5\nport 1").settings.port == 1
 
     assert config.settings.loadmodule == [[b"/x.so", b"a", b"b"]]
     assert config.module_settings == {"mod.name": "1 2"}

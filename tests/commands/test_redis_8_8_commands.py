@@ -1,0 +1,38 @@
+"""The settings and permissions under which clients have the commands of Redis 8.8."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.dialects.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
+from cluster.sessions.records import LENT_BY_REDIS_8_8, own_records
+from cluster.sessions.registry import load_command_table
+from tests.support.sessions import BenchClient
+
+
+@pytest.mark.parametrize(
+    ("dialect", "is_strict", "is_offered"),
+    [(REDIS_8_0, False, True), (REDIS_7_0, True, False), (VALKEY_9_1, False, False)],
+)
+def test_a_master_has_them_even_if_clients_do_not(dialect: str, is_strict: bool, is_offered: bool) -> None:
+    table = load_command_table(dialect, is_strict=is_strict)
+
+    assert (table.find(b"DELEX") is not None) == is_offered
+    assert all(table.resolve_replicated([name.encode()]) for name in LENT_BY_REDIS_8_8)
+
+
+def test_they_need_the_permissions_of_old_commands(client: BenchClient) -> None:
+    assert {name for needed in LENT_BY_REDIS_8_8.values() for name in needed} <= {
+        row[0] for row in own_records(REDIS_7_0)
+    }
+    client.ask("ACL", "SETUSER", "u", "~*", "+incrby")
+    assert client.ask("ACL", "DRYRUN", "u", "INCREX", "k") != b"+OK\r\n"
+    client.ask("ACL", "SETUSER", "u", "+expire")
+    assert client.ask("ACL", "DRYRUN", "u", "INCREX", "k") == b"+OK\r\n"
+
+
+def test_a_digest_guards_a_counter(client: BenchClient) -> None:
+    assert client.ask("INCREX", "k", "BYINT", 20, "UBOUND", 12, "SATURATE") == b"*2\r\n:12\r\n:12\r\n"
+    assert client.ask("DIGEST", "k") == b"$16\r\n7ecd2e572c949f74\r\n"  # As in Redis 8.8.
+    assert client.ask("SET", "k", 0, "IFDNE", "7ecd2e572c949f74") == b"$-1\r\n"
+    assert client.ask("DELEX", "k", "IFDEQ", "7ecd2e572c949f74") == b":1\r\n"
