@@ -21,9 +21,11 @@ from cluster.gossip import nodes_conf
 from cluster.gossip.effects import CloseLink
 from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
 from cluster.gossip.wire import MAX_PACKET_BYTES, MAX_SHORT_PACKET_BYTES, Discarded, FrameDecoder, encode
+from cluster.history import events, journal
 from cluster.native.rdb_strings import encode_length
 from cluster.node.clients.accepting import refusal_for_too_many
 from cluster.node.config import file as config_file
+from cluster.node.monitoring import event_file
 from cluster.node.sentinel.connections import REPLY_BYTES_MAX as SENTINEL_REPLY_BYTES_MAX
 from cluster.persistence.aof_manifest import ManifestError, parse_manifest
 from cluster.persistence.aof_reader import AofReader, BadFormat, EndOfFile
@@ -467,6 +469,23 @@ def _open_moves() -> None:
     moves = Moves(Settings(), owners, copies, Mock(**{"is_loading.return_value": False}), random.Random(0))
     with pytest.raises(CommandError, match=error_in("open [moves of slots](moving-slots.md) at one master")):
         capped(lambda: moves.start([(1 << slot, "a" * 40) for slot in range(257)], 0))
+
+
+@row("[events](monitoring.md#events) of a node")
+def _events() -> None:
+    kept, node = journal.Journal(), events.Party("a" * 101)
+    for at_ms in range(101):
+        kept.put(events.Event(events.Kind.FAILOVER, at_ms, node, voters=(node,) * 17))
+    oldest, *others = events.decode_all(kept.lines())
+    assert (oldest.at_ms, len(others), len(oldest.voters), len(oldest.node.node_id)) == (1, 99, 16, 100)
+
+
+@row("`nodes.conf.events`")
+def _file_of_events() -> None:
+    line = events.encode(events.Event(events.Kind.STARTED, 1, events.Party("a")))
+    with TemporaryDirectory() as folder:
+        event_file.write_events(f"{folder}/file", [line, bytes(4 * MIB), line])
+        assert len(event_file.read_events(f"{folder}/file")) == 1
 
 
 @raises("`databases`", ConfigError)

@@ -159,6 +159,11 @@ def _backup_options(parser: argparse.ArgumentParser) -> None:
     json_option(parser)
 
 
+def _history_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--failovers", action="store_true", help="list only the failovers")
+    json_option(parser)
+
+
 def _lost_writes_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--write-back", action="store_true", help="write back what is provably safe")
 
@@ -327,6 +332,14 @@ COMMANDS: dict[str, Command] = {
         example="backup 127.0.0.1:7000 backup-1",
         more="The new folder gets an RDB file for each shard, functions, users and a manifest. It appears complete or\n"
         "not at all. The address can also be a single server's.",
+    ),
+    "history": Command(
+        _CONTACT,
+        "list failovers with their causes, moves, and changes of nodes",
+        at_most=2,
+        add_options=_history_options,
+        example="history 127.0.0.1:7000 --failovers",
+        more="Merges the last events of all nodes that answer. Nodes of Redis and Valkey keep none.",
     ),
     "lost-writes": Command(
         "host:port [file ...]",

@@ -23,6 +23,7 @@ from cluster.admin.create import create_cluster
 from cluster.admin.errors import Refused, ReplyError, UsageError
 from cluster.admin.fix import FixOptions, fix_cluster
 from cluster.admin.hand_over import hand_over
+from cluster.admin.history import show_history
 from cluster.admin.live_model import LiveModel
 from cluster.admin.live_sentinels import SentinelModel
 from cluster.admin.lost_writes import list_lost_writes
@@ -218,6 +219,13 @@ def run_backup(context: Context, arguments: argparse.Namespace) -> bool:
     if arguments.pause is not None and not 10 <= arguments.pause <= 60_000:
         raise UsageError("[ERR] The pause must be between 10 and 60000 milliseconds.")
     return back_up(context, _address(arguments.words[0]), arguments.words[1], arguments.pause)
+
+
+def run_history(context: Context, arguments: argparse.Namespace) -> bool:
+    contact = parse_contact(arguments.words)
+    if contact is None:
+        raise UsageError(_INVALID_CONTACT)
+    return show_history(context, contact, only_failovers=arguments.failovers)
 
 
 def run_lost_writes(context: Context, arguments: argparse.Namespace) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 import attrs
 
 from cluster.admin.address import Address
+from cluster.admin.history_merge import Testimony
 from cluster.admin.move_jobs import Job
 from cluster.admin.node_table import NodeRow, parse_nodes
 
@@ -50,6 +51,7 @@ class Answer:
     sentinel_id: str = ""
     monitored: tuple[Monitored, ...] = ()
     jobs: tuple[Job, ...] | None = None  # The whole moves of a master; None: it was not asked.
+    testimony: Testimony | None = None  # None: the node gives no events.
 
     @classmethod
     def parse(cls, texts: Sequence[str], at_ms: int) -> Answer:
@@ -64,7 +66,7 @@ class Answer:
     @property
     def question_count(self) -> int:
         """The number of requests that a master or replica has counted for this answer."""
-        return 3 + (self.jobs is not None) if self.rows else 1
+        return 3 + (self.jobs is not None) + (self.testimony is not None) if self.rows else 1
 
     def number(self, field: str) -> int:
         """Return a numeric field of INFO; 0 if it is missing."""

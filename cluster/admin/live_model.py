@@ -2,6 +2,8 @@
 
 Role        Processes the answers of each round, and names the nodes to ask in the next one. It has no connections and
             no clock.
+Events      Those of ``history``, and what only the rounds show, such as a node that does not answer. If no node
+            gives events, failovers, moves and changes of nodes are derived from the rounds too.
 Invariants  A node is part of the picture while more than half of the answering nodes list it. A node's own description
             overrides that of others. If two nodes claim a slot, the greater config epoch counts.
 Units       *_ms: unix milliseconds; *_bytes; *_per_s.
@@ -17,9 +19,14 @@ import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.databases import total_keys
+from cluster.admin.history_merge import Testimony, merge
 from cluster.admin.live_answers import Answer
 from cluster.admin.move_jobs import Job
 from cluster.admin.node_table import NodeRow
+from cluster.admin.printable import printable_name
+from cluster.causes import Cause
+from cluster.history import events as noted
+from cluster.history import wording
 from cluster.slots.hashing import SLOT_COUNT
 
 EVENTS_KEPT = 500
@@ -191,6 +198,8 @@ class LiveModel:
     _colours: dict[str, int] = attrs.field(factory=dict)
     _claims: object = None
     _growing: tuple[str, str, int] | None = None  # The slots moved by the newest event: from, to, number.
+    _testimonies: dict[str, Testimony] = attrs.field(factory=dict)  # By node id. Those of a silent node stay.
+    _noted: Sequence[Event] = ()  # The merged events of the nodes.
 
     def addresses(self) -> list[Address]:
         """Return the nodes to ask in the next round."""
@@ -200,6 +209,7 @@ class LiveModel:
         """Process the answers of a round, and return the new picture. Nodes missing in ``answers`` did not answer."""
         before = self.picture
         self.picture = self._merge(answers)
+        self._take_testimonies(answers)
         if before.nodes:
             for event in self._differences(before, self.picture, answers, now_ms):
                 self.events.append(event)
@@ -209,7 +219,15 @@ class LiveModel:
         return self.picture
 
     def report(self) -> Report:
-        return Report(self.picture, tuple(self.events), tuple(self._history))
+        events = sorted((*self._noted, *self.events), key=lambda event: event.at_ms) if self._noted else self.events
+        return Report(self.picture, tuple(events)[-EVENTS_KEPT:], tuple(self._history))
+
+    def _take_testimonies(self, answers: Mapping[Address, Answer]) -> None:
+        latest = {one.node.node_id: one for answer in answers.values() if (one := answer.testimony) is not None}
+        kept = {node_id: one for node_id, one in (self._testimonies | latest).items() if node_id in self.picture.nodes}
+        if kept != self._testimonies:
+            self._testimonies = kept
+            self._noted = [_timeline_event(event) for event in merge(list(kept.values()))]
 
     # Merging
 
@@ -359,6 +377,8 @@ class LiveModel:
             yield from self._moved_slots(before, after, now_ms)
 
     def _membership(self, before: Picture, after: Picture) -> Iterator[tuple[Severity, str]]:
+        if self._testimonies:
+            return
         if len(before.nodes) == 1 < len(after.nodes):
             return  # The first round asks only the contact node.
         for node_id in after.nodes.keys() - before.nodes.keys():
@@ -374,14 +394,16 @@ class LiveModel:
             if then.is_answering and not now.is_answering:
                 yield Severity.BAD, f"{now.address} does not answer"
             if now.is_answering and then.run_id and now.run_id != then.run_id:
-                yield Severity.NOTE, f"{now.address} was restarted"
+                if node_id not in self._testimonies:
+                    yield Severity.NOTE, f"{now.address} was restarted"
             elif now.is_answering and not then.is_answering and then.run_id:
                 yield Severity.GOOD, f"{now.address} answers again"
             if now.suspected_by and not then.suspected_by and not now.is_failed:
                 yield Severity.BAD, f"{now.address} is suspected to have failed"
-            if now.is_failed and not then.is_failed:
+            if now.is_failed and not then.is_failed and not self._testimonies:
                 yield Severity.BAD, f"{now.address} has failed"
-            if (then.is_failed or then.suspected_by) and now.is_working and not now.suspected_by:
+            is_noted = then.is_failed and bool(self._testimonies)
+            if (then.is_failed or then.suspected_by) and not is_noted and now.is_working and not now.suspected_by:
                 yield Severity.GOOD, f"{now.address} works again"
             if now.is_answering and then.is_answering and now.master_id and now.master_id == then.master_id:
                 if then.is_link_up and not now.is_link_up:
@@ -395,6 +417,8 @@ class LiveModel:
             if then is None or then.master_id == now.master_id:
                 continue
             if now.master_id is None:
+                if self._testimonies and now.slot_count:
+                    continue
                 old_master = before.nodes.get(then.master_id or "")
                 name = old_master.address if old_master else then.master_id
                 yield Severity.GOOD, f"{now.address} took over from {name}"
@@ -432,7 +456,7 @@ class LiveModel:
         lost = sum(old is not None and new is None for old, new in zip(before.owners, after.owners, strict=True))
         if lost:
             yield Event(now_ms, Severity.BAD, f"{_slots(lost)} without owner")
-        for (old, new), count in moves.items():
+        for (old, new), count in () if self._testimonies else moves.items():
             then = before.nodes.get(new)
             if then is not None and then.master_id == old:
                 continue  # A failover, which has an event of its own.
@@ -448,6 +472,15 @@ class LiveModel:
 
     def _name(self, node_id: str, *pictures: Picture) -> str:
         return next((str(picture.nodes[node_id].address) for picture in pictures if node_id in picture.nodes), node_id)
+
+
+def _timeline_event(event: noted.Event) -> Event:
+    """Return an event of ``history`` as a line of the timeline."""
+    is_bad = event.kind is noted.Kind.FAILED or (event.kind is noted.Kind.STARTED and event.cause is Cause.CRASH)
+    is_good = event.kind in (noted.Kind.FAILOVER, noted.Kind.BACK)
+    facts = "".join(f"; {label}: {text}" for label, text in wording.details(event).items())
+    severity = Severity.BAD if is_bad else Severity.GOOD if is_good else Severity.NOTE
+    return Event(event.at_ms, severity, printable_name(wording.headline(event) + facts))
 
 
 def _follows_takeover(then: NodeState, now: NodeState, before: Picture) -> bool:

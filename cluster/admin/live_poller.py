@@ -15,11 +15,13 @@ import hiredis
 
 from cluster.admin.address import Address
 from cluster.admin.connection import Credentials
+from cluster.admin.history_merge import Testimony, parse_testimony
 from cluster.admin.live_answers import Answer, Instance, Monitored, info_fields
 from cluster.admin.live_model import LiveModel, Report
 from cluster.admin.move_jobs import parse_jobs
 from cluster.admin.tls import make_context
 from cluster.admin.versions import is_hashslot, is_valkey
+from cluster.history.events import Party
 from cluster.resp.replies import INCOMPLETE, ReplyReader
 
 _ROUND_S = 1.0
@@ -51,6 +53,8 @@ class Poller:
     _streams: dict[Address, tuple[asyncio.StreamReader, asyncio.StreamWriter]] = attrs.field(factory=dict)
     _without_jobs: set[Address] = attrs.field(factory=set)
     """The nodes that have refused CLUSTER GETSLOTMIGRATIONS on their present connection."""
+    _testimonies: dict[Address, Testimony | None] = attrs.field(factory=dict)
+    """The last events of each node. None: it has refused CLUSTER EVENTS on its present connection."""
 
     async def ask(self, addresses: Iterable[Address], timeout_s: float) -> dict[Address, Answer]:
         """Ask every node, and return the answers that arrive in time."""
@@ -76,6 +80,7 @@ class Poller:
 
     def _drop(self, address: Address) -> None:
         self._without_jobs.discard(address)
+        self._testimonies.pop(address, None)
         if address in self._streams:
             self._streams.pop(address)[1].close()
 
@@ -111,7 +116,8 @@ class Poller:
         info = info_fields(_text(reply))
         if info.get("cluster_enabled") == "1":
             replies = await self._call(address, ("CLUSTER", "INFO"), ("CLUSTER", "NODES"))
-            return await self._with_jobs(address, Answer.parse([_text(one) for one in (reply, *replies)], at_ms))
+            answer = Answer.parse([_text(one) for one in (reply, *replies)], at_ms)
+            return await self._with_events(address, await self._with_jobs(address, answer))
         if "sentinel_masters" in info:
             own_id, masters = await self._call(address, ("SENTINEL", "MYID"), ("SENTINEL", "MASTERS"))
             monitored = [await self._ask_about(address, _fields(master)) for master in masters]
@@ -127,6 +133,18 @@ class Poller:
             self._without_jobs.add(address)
             return answer
         return attrs.evolve(answer, jobs=tuple(jobs))
+
+    async def _with_events(self, address: Address, answer: Answer) -> Answer:
+        """Add the node's events. The node sends them only if they have changed."""
+        known = self._testimonies.get(address)
+        if not is_hashslot(answer.info) or (known is None and address in self._testimonies):
+            return answer
+        asked_ms = time.time_ns() // 1_000_000
+        (reply,) = await self._call(address, ("CLUSTER", "EVENTS", known.version if known else ""))
+        node = Party(answer.myself.node_id, str(address))
+        latest = parse_testimony(node, reply, asked_ms, time.time_ns() // 1_000_000)
+        self._testimonies[address] = known if known and latest and known.version == latest.version else latest
+        return attrs.evolve(answer, testimony=self._testimonies[address])
 
     async def _ask_about(self, sentinel: Address, master: dict[str, str]) -> Monitored:
         name = master["name"]

@@ -14,13 +14,14 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.causes import Cause, Loss
 from cluster.durability import slots
 from cluster.durability.commits import Commits
 from cluster.durability.records import Kind, Memory, Note
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.failover import manual
-from cluster.gossip import health, outgoing, slot_config
+from cluster.gossip import health, outgoing, promotions, slot_config
 from cluster.gossip.effects import StartReplication, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC
 from cluster.gossip.state import Node
@@ -62,6 +63,7 @@ class Election:
         self._complain_ms = 0
         self._content_ms = shard.ctx.now_ms
         """The last time at which this node needed no election."""
+        self._has_master_stepped_down = False
 
     def misses_master(self) -> bool:
         """Return whether this node knows no master of its term, or that master is silent or has crashed."""
@@ -91,7 +93,7 @@ class Election:
             self._content_ms = ctx.now_ms
         elif shard.charter.members == (shard.my_id,) and self._is_eligible():
             shard.enter_term(shard.term + 1)
-            self._win()
+            self._win([shard.my_id])
         elif ctx.age_ms(self._asked_ms) >= REPEAT_MS:
             self._asked_ms = ctx.now_ms
             self._complain()
@@ -133,7 +135,7 @@ class Election:
             return
         if note.kind is Kind.VOTE:
             if ctx.now_ms >= shard.promised_until_ms or self._has_consent():
-                self._win()
+                self._win([shard.my_id, *self._answers])
         elif self.misses_master() or (ctx.state.manual.can_start and self._is_master_ready()):
             shard.enter_term(shard.term + 1)
             shard.voted_for = shard.my_id
@@ -166,9 +168,10 @@ class Election:
         wait_ms = min(BALLOT_MS * self._attempts, max(BALLOT_MS, ctx.node_timeout_ms))
         self._ballot_until_ms = ctx.now_ms + wait_ms + ctx.rng.randrange(wait_ms)
 
-    def _win(self) -> None:
+    def _win(self, voter_ids: list[str]) -> None:
         shard, ctx, state = self._shard, self._ctx, self._ctx.state
         shard.log(f"I am the master of term {shard.term}.")
+        promotion = promotions.describe(ctx, self._cause(), voter_ids, self._loss(voter_ids), shard.term)
         shard.keep_mode()
         self.lead()
         if state.turn_into_master(state.myself):
@@ -176,11 +179,28 @@ class Election:
         slots.inherit(shard)
         manual.reset(ctx)
         ctx.take_next_epoch()
+        promotions.keep(ctx, promotion)
         for hook in ctx.hooks.on_promotion:
             hook()
         health.trust_configuration(ctx)
         ctx.todo(SAVE_UPDATE_FSYNC)
         outgoing.broadcast_pong(ctx)
+
+    def _cause(self) -> Cause:
+        """Return why the shard needs a master, for the record of the promotion."""
+        shard, master = self._shard, self._ctx.state.myself.master
+        if master is not None and (master.is_stopping or master.refused_since_ms):
+            return promotions.cause_of_absence(master)
+        if not shard.is_welcome:
+            return Cause.RESTART
+        if master is None:
+            return Cause.NO_MAJORITY if shard.has_resigned else Cause.STEPPED_DOWN
+        return Cause.STEPPED_DOWN if self._has_master_stepped_down else Cause.SILENCE
+
+    def _loss(self, voter_ids: list[str]) -> Loss:
+        if not voter_ids:
+            return Loss.POSSIBLE if self._shard.has_data else Loss.INCOMPLETE_COPY
+        return Loss.NONE if self._shard.charter.mode == "yes" else Loss.NONE_DURABLE
 
     def lead(self) -> None:
         """Begin this node's term as master. Its data set is that of the shard from now on."""
@@ -198,7 +218,7 @@ class Election:
         shard.enter_term(term_without_votes(shard))
         shard.charter = shard.charter._replace(members=(shard.my_id,))
         shard.is_new = False
-        self._win()
+        self._win([])
 
     def _complain(self) -> None:
         now_ms = self._ctx.now_ms
@@ -225,6 +245,7 @@ class Election:
         shard, commits = self._shard, self._commits
         if sender is self._ctx.state.myself.master and note.term == shard.term and not note.is_urgent:
             shard.heard_ms = 0  # The master has restarted or resigned.
+            self._has_master_stepped_down = True
         if shard.members_since <= note.position < shard.charter.position:
             shard.send([sender], Note(Kind.MEMBERS, shard.term, shard.charter, shard.members_since))
         if note.is_urgent:
@@ -291,6 +312,7 @@ class Election:
         if myself.is_master and len(note.charter.members) == 1 and master.config_epoch <= myself.config_epoch:
             return
         shard.heard_ms = ctx.now_ms
+        self._has_master_stepped_down = False
         is_new_history = note.replid != stream.required_replid
         stream.required_replid = note.replid
         if stream.master is not None and stream.master.replid == note.replid:

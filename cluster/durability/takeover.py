@@ -85,5 +85,5 @@ class Takeover:
         if master is None:
             manual.reset(ctx)
         else:
-            manual.start(ctx)
+            manual.start(ctx, ctx.state.manual.motive)
             manual.ask_master_to_pause(ctx, master)

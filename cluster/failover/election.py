@@ -26,8 +26,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.causes import Cause, Loss, Motive
 from cluster.failover import manual, refusals
-from cluster.gossip import health, outgoing
+from cluster.gossip import health, outgoing, promotions
 from cluster.gossip.effects import LogLevel, StartReplication, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detector import ANSWER_MS, is_answering, is_down
@@ -119,9 +120,9 @@ def abandon(ctx: Context) -> None:
     ctx.state.election = ElectionState(epoch=ctx.state.election.epoch)
 
 
-def force(ctx: Context) -> None:
+def force(ctx: Context, cause: Cause) -> None:
     """Start a new election although the master is up, as CLUSTER FAILOVER FORCE does."""
-    manual.start(ctx)
+    manual.start(ctx, Motive(cause))
     abandon(ctx)
     ctx.state.manual.can_start = True
     ctx.todo(Todo.HANDLE_FAILOVER)
@@ -132,6 +133,9 @@ def replace_my_master(ctx: Context) -> None:
     state, myself, old_master = ctx.state, ctx.state.myself, ctx.state.myself.master
     if myself.is_master or old_master is None:
         return
+    loss = Loss.POSSIBLE if has_data_of_shard(ctx) else Loss.INCOMPLETE_COPY
+    voter_ids = [voter.node_id for voter in state.election.voters]
+    promotions.keep(ctx, promotions.describe(ctx, promotions.cause_of_failure(ctx, old_master), voter_ids, loss))
     state.turn_into_master(myself)
     if state.backup is not Backup.NONE:
         # The end of replication begins a new history. Without it, replicas could continue that of the backup.

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.causes import Cause
 from cluster.failover import election, manual
 from cluster.gossip import health, risks
 from cluster.gossip.effects import LogLevel, OrderByCommand
@@ -70,7 +71,7 @@ class EmptyForeignMaster:
             ctx.emit(OrderByCommand(master.node_id))
         elif health.has_heard_majority(ctx):
             self._next_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(RETRY_MS)
-            election.force(ctx)
+            election.force(ctx, Cause.EMPTY_MASTER)
 
     def _reset(self) -> None:
         if self._has_keys is False:

@@ -13,6 +13,7 @@ import ipaddress
 from collections.abc import Iterable
 from typing import Final
 
+from cluster.causes import Cause, Motive
 from cluster.errors import CommandError
 from cluster.failover import durable_slots, election, epochs, manual
 from cluster.gossip import membership, open_slots, outgoing, slot_config
@@ -23,6 +24,7 @@ from cluster.gossip.state import BUS_PORT_INCREMENT, Condition, Node, Todo, new_
 from cluster.slots.hashing import SLOT_COUNT
 
 PORT_MAX: Final = 65535
+_BY_COMMAND: Final = Motive(Cause.COMMAND)
 
 
 class FailoverMode(enum.Enum):
@@ -282,7 +284,7 @@ class ClusterOperations:
         ctx.emit(EmptyDatabase())
         return True
 
-    def failover(self, mode: FailoverMode, now_ms: int) -> list[LocalEffect]:
+    def failover(self, mode: FailoverMode, now_ms: int, motive: Motive = _BY_COMMAND) -> list[LocalEffect]:
         """Execute CLUSTER FAILOVER [FORCE|TAKEOVER].
 
         A replica without complete data is refused while its master is up, except with TAKEOVER. In Redis every form can
@@ -293,7 +295,7 @@ class ClusterOperations:
         master = myself.master
         if ctx.state.durable_members and mode is FailoverMode.TAKEOVER:
             # The former master may need this too: after a restart it serves only when it is elected.
-            manual.start(ctx)
+            manual.start(ctx, motive)
             ctx.state.manual.can_start = ctx.state.manual.accepts_loss = True
             ctx.todo(Todo.HANDLE_FAILOVER)
             return ctx.take_local()
@@ -319,7 +321,7 @@ class ClusterOperations:
                 b"ERR I could not run a command of my master, see INFO replication. "
                 b"Use CLUSTER FAILOVER FORCE and lose what is missing"
             )
-        manual.start(ctx)
+        manual.start(ctx, motive)
         election.abandon(ctx)  # Votes of an earlier attempt do not count.
         if mode is FailoverMode.TAKEOVER:
             ctx.log(LogLevel.WARNING, "Taking over the master (user request).")

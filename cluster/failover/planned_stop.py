@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.causes import Cause, Motive
 from cluster.failover import election, manual
 from cluster.gossip import outgoing, risks
 from cluster.gossip.effects import LogLevel
@@ -83,7 +84,7 @@ def on_order(ctx: Context, master: Node) -> None:
         return
     reason = "has started without its data" if lacks_data else "is shutting down"
     ctx.log(LogLevel.WARNING, f"Master {master.node_id} {reason} and wants me to replace it.")
-    manual.start(ctx)
+    manual.start(ctx, Motive(Cause.EMPTY_MASTER if lacks_data else Cause.PLANNED_STOP))
     election.abandon(ctx)
     manual.ask_master_to_pause(ctx, master)
 

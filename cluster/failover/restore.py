@@ -20,6 +20,7 @@ from typing import Final
 
 import attrs
 
+from cluster.causes import Cause
 from cluster.failover import election, manual
 from cluster.gossip import health, risks
 from cluster.gossip.effects import LogLevel, SaveDroppedBackup, StartReplication
@@ -171,7 +172,7 @@ class Restore:
                 "the other nodes of this shard will replace their data with mine.",
             )
         self._next_election_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(2 * RETRY_MS)
-        election.force(ctx)
+        election.force(ctx, Cause.RESTORE)
         ctx.todo(Todo.UPDATE_STATE)
 
     def _replicate(self, master: Node) -> None:

@@ -157,6 +157,8 @@ class ClusterBus:
         """The bus ports to which connections fail, as behind a firewall (DEBUG FAULT)."""
         self.on_input: Callable[[], None] | None = None
         """Called after messages were processed."""
+        self.on_save: Callable[[], None] | None = None
+        """Called when the state may have changed in a way that nodes.conf shows, even if it cannot be saved."""
 
     # -- the node's side ------------------------------------------------------------------------------------------
 
@@ -281,6 +283,8 @@ class ClusterBus:
 
     def _save_news(self, *, fsync: bool) -> None:
         """Save the state, unless the file holds it already. Raises OSError."""
+        if self.on_save is not None:
+            self.on_save()
         # The same change often arrives twice, by command and by gossip, and all clients wait during an fsync.
         content = persistent_fields(self._engine.state, self._settings)
         if content != (self._durable if fsync else self._written):

@@ -18,6 +18,7 @@ from typing import Final
 
 import attrs
 
+from cluster.causes import NO_MOTIVE, Motive, Promotion
 from cluster.gossip.pong_table import PongTable, members_of
 from cluster.gossip.profiles import NO_PROFILE, Profile
 from cluster.slots.hashing import SLOT_COUNT
@@ -354,6 +355,9 @@ class ManualFailoverState:
     """On the replica: the operator orders it to become master without complete data."""
     can_start: bool = False
     """On the replica: all of the master's stream is processed, and votes may be requested."""
+    motive: Motive = NO_MOTIVE
+    """On the replica: the reason for this failover. Only its record uses it (promotions.py)."""
+    began_ms: int = 0
 
 
 @attrs.define
@@ -430,6 +434,8 @@ class ClusterState:
     again."""
     election: ElectionState = attrs.field(factory=ElectionState)
     manual: ManualFailoverState = attrs.field(factory=ManualFailoverState)
+    promotions: tuple[Promotion, ...] = ()
+    """The last failovers that this process has won (promotions.py)."""
     has_foreign_data: bool = False
     """True while this replica still has the data of the shard it came from. It is saved in nodes.conf.
     A synchronisation clears it only with the next input, so rules ask ``Context.has_foreign_data``."""

@@ -26,6 +26,7 @@ from cluster.gossip.sockets import listen_everywhere
 from cluster.gossip.state import BUS_PORT_INCREMENT, new_state
 from cluster.keyspace.effects import Housekeeping
 from cluster.node.durable.adapter import DurableMode
+from cluster.node.monitoring.event_log import EventLog
 from cluster.node.moves.adapter import MoveAdapter
 from cluster.node.persistence.file_digests import left_files, loaded_files
 from cluster.node.process.system_checks import warn_of_open_bus
@@ -144,6 +145,8 @@ class ClusterAdapter(ReplicationFacts):
 
     def refuse_replicas(self, everyone: bool, addresses: frozenset[tuple[str, int]]) -> None:
         self._server.replication.engine.refuse_replicas(everyone, addresses)
+        if self._server.events is not None:
+            self._server.events.look_soon()  # This master has begun or ended to wait for its data.
 
     def order_by_command(self, node_id: str) -> None:
         assert self._server.cluster is not None
@@ -161,7 +164,8 @@ class ClusterAdapter(ReplicationFacts):
 async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
     """Start cluster mode. Raises ConfigError, with Redis's text, if nodes.conf or the bus port is not available."""
     settings = server.settings
-    nodes_conf = NodesConfFile(os.path.join(settings.dir, settings.cluster_config_file))
+    path = os.path.join(settings.dir, settings.cluster_config_file)
+    nodes_conf = NodesConfFile(path)
     nodes_conf.lock()
     now_ms = clock.monotonic_ms()
     loaded = nodes_conf.load(now_ms)
@@ -187,6 +191,11 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
             server.bus.save_config(fsync=True)
         except OSError as failure:
             raise ConfigError(f"Fatal: can't update cluster config file: {failure.strerror}") from None
+    server.events = EventLog(server, host.durable.engine.shard, os.path.abspath(path), is_new_node=loaded is None)
+    server.bus.on_save = server.events.look_soon
+    server.events.start(nursery)
+    if not settings.strict_compatibility:
+        server.commands.offer(b"cluster|events")
     host.refuse_replicas(True, frozenset())  # Clients can be served between the end of the load and join_cluster.
     await nursery.start(server.bus.run)
 
@@ -212,6 +221,8 @@ def leave_cluster(server: Server) -> None:
         if server.bus.has_started:
             server.engine.note_exit(left_files(server, has_saved=server.stopping.has_saved), clock.monotonic_ms())
             server.bus.before_sleep()
+        if server.events is not None:
+            server.events.close()
         server.bus.close()
 
 

@@ -67,6 +67,7 @@ if TYPE_CHECKING:
     from cluster.node.clients.migrate_connections import MigrateConnections
     from cluster.node.config.live import Config
     from cluster.node.durable.adapter import DurableMode
+    from cluster.node.monitoring.event_log import EventLog
     from cluster.node.monitoring.log import Log
     from cluster.node.moves.adapter import MoveAdapter
 
@@ -137,6 +138,8 @@ class Server:
         """The adapter for durable writes; None while they are off."""
         self.moves: MoveAdapter | None = None
         """The adapter for whole moves of slots; None when cluster mode is off."""
+        self.events: EventLog | None = None
+        """The last failovers, moves and changes of nodes; None when cluster mode is off."""
         self.replication: ReplicationAdapter = ReplicationAdapter(self)
         self.faults = Faults(self)
         self.sentinel: Any = None

@@ -7,6 +7,7 @@ import re
 import pytest
 
 from tests.support.clusters import ClusterFixture, key_slot, nodes_seen_by
+from tests.support.history import assert_failover
 from tests.support.sentinels import NAME, SentinelGroup
 from tests.support.servers import Kind, Server
 from tests.support.waiting import eventually
@@ -43,6 +44,7 @@ def test_writes_go_on_before_the_node_timeout_after_a_master_was_killed() -> Non
             master.kill9()
             writer.wait_for_writes(200)
         assert cluster.is_master(cluster.nodes[MASTERS])
+        assert_failover(cluster.nodes[MASTERS].port, cause="crash", lost_writes=None)
 
 
 @pytest.mark.real_redis
@@ -56,6 +58,7 @@ def test_a_replica_of_redis_replaces_a_killed_master_long_before_the_node_timeou
         eventually(lambda: has_reported_for_replicas(master), message=master.log_text)
         master.kill9()
         eventually(lambda: cluster.is_master(replica), message=cluster.describe)
+        assert_failover(replica.port, cause="crash", from_new_master=False)
 
 
 def test_sentinels_replace_a_killed_master_before_it_counts_as_silent() -> None:

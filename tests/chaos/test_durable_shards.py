@@ -12,6 +12,7 @@ import pytest
 from tests.support.certificates import shared_certificates
 from tests.support.clusters import NOT_YET, ClusterFixture, key_slot
 from tests.support.durable import SETTLE_SECONDS, DurableCluster
+from tests.support.history import assert_failover, last_failover
 from tests.support.servers import OurNode, Server, hashslot_cli
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError, encode
@@ -164,12 +165,15 @@ def test_a_shard_without_files_survives_its_masters_but_not_the_loss_of_a_majori
         second = cluster.elected()
         assert second is not first
         assert second.call("INCR", "k") == 2
+        # The election begins before or after the return of the master.
+        eventually(lambda: last_failover(second.port)["cause"] in ("crash", "restart"))
 
         cluster.wait_in_sync()
         cluster.wait_agreement(SETTLE_SECONDS)
         second.stop()
         third = cluster.elected()
         assert third.call("INCR", "k") == 3
+        assert_failover(third.port, cause="planned-stop", lost_writes=0)
 
         (survivor,) = set(cluster.running) - {third}
         third.kill9()
@@ -181,6 +185,7 @@ def test_a_shard_without_files_survives_its_masters_but_not_the_loss_of_a_majori
         cluster.wait_in_sync()
         assert survivor.call("INCR", "k") == 4
         assert "lacks all writes after position" in survivor.log_text()
+        assert_failover(survivor.port, cause="command", command="CLUSTER FAILOVER TAKEOVER", votes=0, loss="possible")
 
 
 def test_a_script_whose_master_is_replaced_meanwhile_is_not_acknowledged() -> None:
@@ -216,6 +221,7 @@ def test_a_majority_returns_from_its_append_only_files() -> None:
             node.restart()
         assert cluster.elected() is witness
         assert witness.call("GET", "k") == b"kept"
+        assert_failover(witness.port, cause="crash", votes=2)
 
 
 def test_a_shard_returns_from_the_snapshots_of_its_shutdown() -> None:
@@ -226,6 +232,7 @@ def test_a_shard_returns_from_the_snapshots_of_its_shutdown() -> None:
         for node in cluster.nodes:
             node.restart()
         assert cluster.elected().call("GET", "k") == b"kept"
+        assert_failover(cluster.elected().port, cause="restart")
 
 
 @pytest.mark.slow

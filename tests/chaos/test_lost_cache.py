@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.support.clusters import ClusterFixture
+from tests.support.history import assert_failover
 from tests.support.waiting import eventually
 
 
@@ -33,6 +34,7 @@ def test_an_empty_replica_becomes_master_after_four_node_timeouts(cluster: Clust
 
     assert replica.call("SET", "{06S}", "new") == b"OK"
     assert "What is missing here is lost" in replica.log_text()
+    assert_failover(replica.port, cause="crash", loss="incomplete-copy", without_master_ms=None)
     cluster.nodes[0].restart()
     eventually(lambda: cluster.replicas_of(replica) == [cluster.nodes[0]])
 
@@ -46,3 +48,4 @@ def test_an_operator_need_not_wait(cluster: ClusterFixture) -> None:
 
     eventually(lambda: cluster.is_master(replica))  # This wait is shorter than four calm node timeouts.
     assert "Forced failover user request accepted." in replica.log_text()
+    assert_failover(replica.port, cause="command", command="CLUSTER FAILOVER FORCE", loss="incomplete-copy")

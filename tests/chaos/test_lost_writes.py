@@ -20,6 +20,7 @@ from cluster.replication.lost_writes import LostStream
 from hashslot import Cluster
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.people import person_at
+from tests.support.history import assert_failover
 from tests.support.sentinels import NAME, SentinelGroup
 from tests.support.servers import KINDS, Kind, OurNode, Server, hashslot_cli
 from tests.support.waiting import eventually
@@ -233,6 +234,7 @@ def test_a_master_that_was_cut_off_counts_all_that_it_has_accepted() -> None:
         assert {key.name.decode() for key in parse(path.read_bytes()).keys} == set(names)
 
         eventually(lambda: parse(path.read_bytes()).is_intact)
+        assert_failover(cluster.master_of(tag).port, cause="silence", lost_writes=len(names))
         done = hashslot_cli("lost-writes", cluster.master_of(tag).address, "--write-back")
         assert "500 writes written back, 0 left out" in done.stdout
 

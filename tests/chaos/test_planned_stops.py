@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.support.clusters import CALM_NODE_TIMEOUT, ClusterFixture, key_slot, slot_ranges
+from tests.support.history import assert_failover
 from tests.support.servers import Server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
@@ -70,16 +71,20 @@ def test_a_stopped_master_that_starts_with_a_backup_restores_it_and_one_that_sta
         master.call("SET", "key", "accident")
         assert master.stop() == 0
         assert cluster.is_master(replica)
+        assert_failover(replica.port, cause="planned-stop", lost_writes=0)
 
         snapshot.write_bytes(backup)
         master.start()
         eventually(lambda: master.call("GET", "key") == b"backup", ignore=(ReplyError,))
+        assert_failover(master.port, cause="restore", loss="since-backup")
+        assert_failover(replica.port, cause="planned-stop", command="SIGTERM")  # From the former master's file.
         cluster.wait_in_sync()
 
         master.kill9()
         snapshot.unlink()
         master.restart()
         eventually(lambda: replica.call("GET", "key") == b"backup", ignore=(ReplyError,))
+        assert_failover(replica.port, cause="empty-master")
 
 
 @pytest.mark.slow

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.support.clusters import SLOTS, ClusterFixture, key_slot, nodes_seen_by
+from tests.support.history import assert_failover
 from tests.support.servers import Kind, Server
 from tests.support.waiting import PATIENCE, eventually
 from tests.support.wire import ReplyError
@@ -57,6 +58,12 @@ def wait_replica_of(cluster: ClusterFixture, node: Server, master: Server) -> No
     cluster.wait_in_sync(FAILOVER)
 
 
+def assert_cause(kind: Kind, new_master: Server, **expected: object) -> None:
+    """Check what ``history`` says of the last failover. Nodes of Redis keep no events."""
+    if kind == "ours":
+        assert_failover(new_master.port, **expected)
+
+
 def roles(cluster: ClusterFixture) -> list[tuple[bool, str | None]]:
     """Return (is a master, its master's id) of each node, as the node itself reports it."""
     views = [cluster.view_of(node, on=node) for node in cluster.nodes]
@@ -75,7 +82,7 @@ def dump(node: Server, keys: list[str]) -> dict[str, bytes | None]:
 
 
 @pytest.mark.story
-def test_kill_9_of_a_master(cluster: ClusterFixture) -> None:
+def test_kill_9_of_a_master(cluster: ClusterFixture, kind: Kind) -> None:
     """A replica takes over the slots. The old master returns as a replica and resynchronises."""
     master, replica = cluster.calm().nodes[0], cluster.nodes[3]
     slots = cluster.view_of(master, on=master).slots
@@ -111,6 +118,7 @@ def test_kill_9_of_a_master(cluster: ClusterFixture) -> None:
     master.restart()
     wait_replica_of(cluster, master, replica)
     assert cluster.replicas_of(replica) == [master]
+    assert_cause(kind, replica, cause="crash", votes=2, slot_count=len(slots))
     assert dump(master, keys) == {key: replica.call("GET", key) for key in keys}
     assert dump(master, keys)[keys[151]] == b"after"
     assert master.call("DBSIZE") == replica.call("DBSIZE") == 199
@@ -120,7 +128,7 @@ def test_kill_9_of_a_master(cluster: ClusterFixture) -> None:
     eventually(lambda: not any(view.failed for view in nodes_seen_by(cluster.nodes[1]).values()), FAILOVER)
 
 
-def test_sigstop_of_a_master(cluster: ClusterFixture) -> None:
+def test_sigstop_of_a_master(cluster: ClusterFixture, kind: Kind) -> None:
     """A master that was paused for longer than the node timeout steps down. Its late writes are not served."""
     master, replica = cluster.calm().nodes[1], cluster.nodes[4]
     slots = cluster.view_of(master, on=master).slots
@@ -143,6 +151,7 @@ def test_sigstop_of_a_master(cluster: ClusterFixture) -> None:
     # The node may have accepted the writes (OK) or refused them. In both cases:
     assert all(answer == b"OK" or isinstance(answer, ReplyError) for answer in answers), answers
     wait_replica_of(cluster, master, replica)
+    assert_cause(kind, replica, cause="silence", votes=2)
     expected = {kept: b"kept", contested: b"by the new master", only_old: None}
     assert dump(master, list(expected)) == expected
     assert dump(replica, list(expected)) == expected
@@ -186,7 +195,7 @@ def test_a_replica_that_dies_and_returns_resynchronises(cluster: ClusterFixture)
     assert dump(replica, keys) == dict.fromkeys(keys, b"while away")
 
 
-def test_manual_failover_loses_nothing(cluster: ClusterFixture) -> None:
+def test_manual_failover_loses_nothing(cluster: ClusterFixture, kind: Kind) -> None:
     """During writes, CLUSTER FAILOVER swaps the roles without losing an acknowledged write."""
     master, replica = cluster.calm().nodes[0], cluster.nodes[3]
     keys = keys_in(cluster.view_of(master, on=master).slots, 100)
@@ -198,6 +207,7 @@ def test_manual_failover_loses_nothing(cluster: ClusterFixture) -> None:
         writer.wait_for_writes(200)
         account = writer.stop()
     assert account.failures == []
+    assert_cause(kind, replica, cause="command", command="CLUSTER FAILOVER", user="default", lost_writes=0)
     assert {key: replica.call("GET", key).decode() for key in account.acknowledged} == account.acknowledged
 
 

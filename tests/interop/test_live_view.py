@@ -37,8 +37,8 @@ def test_a_failover_is_seen(servers: Kind) -> None:
             asked = False
             poller = Poller(Credentials())
             deadline = time.monotonic() + PATIENCE
-            while not any(text in event.text for event in model.events):
-                assert time.monotonic() < deadline, (text, model.events)
+            while not any(text in event.text for event in model.report().events):
+                assert time.monotonic() < deadline, (text, model.report().events)
                 model.update(await poller.ask(model.addresses(), 5.0), time.time_ns() // 1_000_000)
                 if len(model.picture.nodes) == 6 and not asked:
                     asked = new.call("CLUSTER", "FAILOVER", "TAKEOVER") == b"OK"  # Needs no votes.

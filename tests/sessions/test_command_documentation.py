@@ -40,7 +40,7 @@ TITLES = {
 }
 """The heading for each group of COMMAND DOCS."""
 
-OFFERED = (b"client|durable",)
+OFFERED = (b"client|durable", b"cluster|events")
 """The subcommands that a cluster node adds to its table."""
 
 ALWAYS_FAILING = {"module|load", "module|loadex", "module|unload"}

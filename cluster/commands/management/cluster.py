@@ -15,6 +15,7 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
+from cluster.causes import Cause, Motive
 from cluster.commands.management.cluster_reports import Reporter, replicas_of, topology
 from cluster.commands.management.cluster_shared import (
     carry_out,
@@ -326,7 +327,9 @@ def cluster_failover(client: Session, argv: list[bytes]) -> bytes:
     if not words <= {b"force", b"takeover"}:
         raise CommandError(errors.SYNTAX)
     mode = FailoverMode.TAKEOVER if b"takeover" in words else FailoverMode.FORCE if words else FailoverMode.NORMAL
-    return carry_out(client, lambda: operations.failover(mode, clock.monotonic_ms()))
+    name = "CLUSTER FAILOVER" if mode is FailoverMode.NORMAL else f"CLUSTER FAILOVER {mode.name}"
+    motive = Motive(Cause.PLANNED_STOP) if client.is_master_link else client.motive(Cause.COMMAND, name)
+    return carry_out(client, lambda: operations.failover(mode, clock.monotonic_ms(), motive))
 
 
 @command("cluster|reset")
@@ -345,6 +348,8 @@ def cluster_reset(client: Session, argv: list[bytes]) -> bytes:
     refuse_during_move(client)
     carry_out(client, lambda: operations.reset(hard, clock.monotonic_ms()))
     client.server.ledger_records.shard_left()
+    if client.server.events is not None:
+        client.server.events.clear()
     return OK
 
 

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from cluster import clock
+from cluster.causes import Cause, Motive
 from cluster.errors import CommandError
 from cluster.node.process.succession import Succession
 from cluster.persistence.aof_adapter import AofState
@@ -90,6 +91,9 @@ class Stopping:
             options = attrs.evolve(options, save=False)
         self._options = options
         server.log.warning("User requested shutdown...")
+        if server.events is not None:
+            by_signal = Motive(Cause.SHUTDOWN, self._signal or "")
+            server.events.note_shutdown(by_signal if client is None else client.motive(Cause.SHUTDOWN, "SHUTDOWN"))
         server.supervisor.tell("STOPPING=1\n")
         wait_ms = 0 if options.now else server.settings.shutdown_timeout * 1000
         if server.engine is not None and server.bus is not None:
@@ -220,6 +224,9 @@ class Stopping:
         server.log.warning("Restarting because of DEBUG RESTART")
         server.watchdog.stop()
         server.reactor.close()
+        if server.events is not None:
+            server.events.note_shutdown(Motive(Cause.SHUTDOWN, "DEBUG RESTART"))
+            server.events.close()
         if server.bus is not None:
             server.bus.close()
         time.sleep(delay_ms / 1000)

@@ -110,6 +110,8 @@ class LostWrites:
                 self._server.log.notice(f"Cannot ask the new master about lost writes: {reason_of(failure)}")
         if lost is None:
             lost, counts = await in_thread(lambda: self._examine(master.first_lost))
+        if lost is not None and self._server.events is not None:
+            self._server.events.note_lost_writes(lost.writes, has_more=bool(lost.missing_bytes))
         if lost is not None and lost.writes:
             self._report(lost, counts)
             if self._server.settings.save_lost_writes:

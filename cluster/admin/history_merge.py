@@ -1,0 +1,145 @@
+"""The events of all nodes, merged into one list with one entry for each happening. ``history`` and ``watch`` share it.
+
+Failovers   The views of a failover are matched by the new master and its config epoch, and never by the time. The new
+            master's account counts. The former master adds what only it knows. Without an account, the first witnesses
+            count, because a node that was away has seen the result and not the cause.
+Moves       One node speaks for each pair of masters: the target, or else the node that has seen most slots move.
+Clocks      The times of a node whose clock is off by SKEW_MS or more are shifted to the clock of this machine.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+import attrs
+
+from cluster.causes import Cause
+from cluster.history.events import Event, Kind, Party, decode_all
+
+SKEW_MS: Final = 1000
+TIMELY_MS: Final = 5000
+"""A witness that notes a failover this long after the first one was away at the time."""
+_OPPOSITES: Final = {Kind.JOINED: Kind.LEFT, Kind.LEFT: Kind.JOINED, Kind.FAILED: Kind.BACK, Kind.BACK: Kind.FAILED}
+
+
+@attrs.frozen
+class Testimony:
+    """The events of one node."""
+
+    node: Party
+    events: tuple[Event, ...]
+    ahead_ms: int = 0
+    """The lead of its clock over that of this machine."""
+    version: str = ""
+
+
+class _Seen(NamedTuple):
+    event: Event
+    witness_id: str
+
+
+def parse_testimony(node: Party, reply: object, asked_ms: int, answered_ms: int) -> Testimony | None:
+    """Read the reply to CLUSTER EVENTS; None for any other reply. The times are this machine's Unix time."""
+    match reply:
+        case [int(clock_ms), bytes(version), list(lines)] if 0 <= clock_ms < 1 << 45:
+            ahead_ms = clock_ms - min(max(clock_ms, asked_ms), answered_ms)
+            ahead_ms = ahead_ms if abs(ahead_ms) >= SKEW_MS else 0
+            return Testimony(node, tuple(decode_all(lines)), ahead_ms, version.decode("ascii", "replace"))
+    return None
+
+
+def merge(testimonies: Sequence[Testimony]) -> list[Event]:
+    """Return one event for each happening, the oldest first."""
+    seen = [_Seen(_located(event, one), one.node.node_id) for one in testimonies for event in one.events]
+    seen.sort(key=lambda one: one.event.at_ms)
+    events = [
+        *(one.event for one in seen if one.event.kind in (Kind.STARTED, Kind.STOPPED)),
+        *_changes_of_nodes([one for one in seen if one.event.kind in _OPPOSITES]),
+        *map(_failover, _views_by_failover([one for one in seen if one.event.kind is Kind.FAILOVER])),
+        *_moves(seen),
+    ]
+    return sorted(events, key=lambda event: (event.at_ms, event.kind is Kind.STOPPED))
+
+
+def _located(event: Event, testimony: Testimony) -> Event:
+    """Return an event on this machine's clock, and with the address that its node did not know yet."""
+    if not event.node.address and event.node.node_id == testimony.node.node_id:
+        event = attrs.evolve(event, node=testimony.node)
+    if not testimony.ahead_ms:
+        return event
+    at_ms, until_ms = (max(each - testimony.ahead_ms, 0) if each else 0 for each in (event.at_ms, event.until_ms))
+    return attrs.evolve(event, at_ms=at_ms, until_ms=until_ms)
+
+
+def _changes_of_nodes(seen: list[_Seen]) -> Iterator[Event]:
+    """Yield the first report of each change. A change is over when its opposite follows, or a witness repeats it."""
+    witnesses: dict[tuple[str, Kind], set[str]] = {}
+    for event, witness_id in seen:
+        key = event.node.node_id, event.kind
+        if key not in witnesses or witness_id in witnesses[key]:
+            witnesses[key] = set()
+            witnesses.pop((event.node.node_id, _OPPOSITES[event.kind]), None)
+            yield event
+        witnesses[key].add(witness_id)
+
+
+def _views_by_failover(seen: list[_Seen]) -> list[list[_Seen]]:
+    """Group the views. A late witness names a greater epoch, so a view belongs to its master's latest failover."""
+    groups: list[list[_Seen]] = []
+    reigns: dict[str, list[_Seen]] = {}
+    for one in sorted(seen, key=lambda one: (one.event.epoch, not one.event.is_account, one.event.at_ms)):
+        event = one.event
+        group = reigns.get(event.node.node_id)
+        if group is None or event.is_account or any(other.witness_id == one.witness_id for other in group):
+            group = reigns[event.node.node_id] = []
+            groups.append(group)
+            if event.former is not None:
+                reigns.pop(event.former.node_id, None)
+        group.append(one)
+    return groups
+
+
+def _failover(views: list[_Seen]) -> Event:
+    """Merge the views of one failover."""
+    event = views[0].event if views[0].event.is_account else _from_witnesses(views)
+    former_id = event.former.node_id if event.former else ""
+    own = next((one.event for one in views if one.witness_id == former_id), None)
+    if own is None:
+        return event
+    if event.cause is Cause.STEPPED_DOWN and own.cause in (Cause.RESTART, Cause.NO_MAJORITY):
+        event = attrs.evolve(event, cause=own.cause)
+    if event.cause is own.cause is Cause.PLANNED_STOP:
+        event = attrs.evolve(event, command=own.command, user=own.user, client=own.client)
+    return attrs.evolve(event, lost_writes=own.lost_writes, has_more_lost=own.has_more_lost)
+
+
+def _from_witnesses(views: list[_Seen]) -> Event:
+    first = min((one.event for one in views), key=lambda event: event.at_ms)
+    timely = [one.event for one in views if one.event.at_ms - first.at_ms < TIMELY_MS]
+    causes = Counter(event.cause for event in timely if event.cause is not Cause.UNKNOWN)
+    voters = tuple(dict.fromkeys(voter for one in views for voter in one.event.voters))
+    return attrs.evolve(
+        first,
+        cause=causes.most_common(1)[0][0] if causes else Cause.UNKNOWN,
+        voters=voters,
+        votes=len(voters),
+        outage_ms=min((event.outage_ms for event in timely if event.outage_ms is not None), default=None),
+    )
+
+
+def _moves(seen: list[_Seen]) -> Iterator[Event]:
+    """Yield the moves of slots. A node that was away sees moves that never happened, such as two as one."""
+    since_ms = {one.witness_id: one.event.at_ms for one in reversed(seen)}
+    reports: defaultdict[tuple[str, str], defaultdict[str, list[Event]]] = defaultdict(lambda: defaultdict(list))
+    for event, witness_id in seen:
+        if event.kind is not Kind.SLOTS:
+            continue
+        target_id = event.node.node_id
+        if witness_id == target_id:
+            yield event
+        elif target_id not in since_ms or event.at_ms < since_ms[target_id] - SKEW_MS:
+            reports[event.former.node_id if event.former else "", target_id][witness_id].append(event)
+    for by_witness in reports.values():
+        yield from max(by_witness.values(), key=lambda events: sum(event.slot_count for event in events))

@@ -1,0 +1,61 @@
+"""The causes of a failover or of a stop, as values. The engines name them, and cluster/history/ keeps them."""
+
+from __future__ import annotations
+
+import enum
+from typing import Final, NamedTuple
+
+
+class Cause(enum.Enum):
+    """The reason why a master was replaced or a node was away. Files and replies have the values."""
+
+    UNKNOWN = "unknown"
+    CRASH = "crash"
+    SILENCE = "silence"
+    PLANNED_STOP = "planned-stop"
+    SHUTDOWN = "shutdown"  # A stop without a successor.
+    COMMAND = "command"
+    EMPTY_MASTER = "empty-master"
+    RESTORE = "restore"
+    RESTART = "restart"
+    NO_MAJORITY = "no-majority"
+    STEPPED_DOWN = "stepped-down"  # RESTART or NO_MAJORITY. Only the former master knows which.
+
+
+class Motive(NamedTuple):
+    """A cause, with the command or the signal behind it."""
+
+    cause: Cause = Cause.UNKNOWN
+    command: str = ""
+    user: str = ""
+    client: str = ""
+    """The address from which the command came."""
+
+
+NO_MOTIVE: Final = Motive()
+
+
+class Loss(enum.Enum):
+    """The writes that a failover can have lost, as far as the new master knows."""
+
+    POSSIBLE = "possible"
+    NONE = "none"
+    NONE_DURABLE = "none-durable"  # With ``durable-writes on-request``.
+    INCOMPLETE_COPY = "incomplete-copy"
+    SINCE_BACKUP = "since-backup"
+
+
+class Promotion(NamedTuple):
+    """The facts of one failover, as the new master had them when it won."""
+
+    at_ms: int
+    """Monotonic."""
+    motive: Motive
+    former_id: str
+    """Empty if the master of a durable shard was elected again."""
+    voter_ids: tuple[str, ...]
+    outage_ms: int | None
+    """The longest time for which the slots can have been without a master. None: not known."""
+    loss: Loss
+    term: int = 0
+    epoch: int = 0

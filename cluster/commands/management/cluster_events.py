@@ -1,0 +1,42 @@
+"""CLUSTER EVENTS: the last events of this node, for ``redis-cluster-cli history`` and ``watch``."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster import clock, errors
+from cluster.commands.management.cluster_shared import subcommand_syntax_error
+from cluster.errors import CommandError
+from cluster.resp.encode import array, bulk, bulk_array, integer
+from cluster.sessions.metadata import Metadata
+from cluster.sessions.registry import command
+from cluster.sessions.session import Session
+
+_EVENTS: Final = Metadata(
+    -2,
+    "admin noscript loading stale",
+    docs={
+        "summary": "Returns the last failovers, moves of slots and changes of nodes that this node has seen.",
+        "since": "7.0.0",
+        "group": "cluster",
+        "complexity": "O(N) where N is the number of events",
+    },
+    permissions=["cluster|nodes", "client|list"],  # The events name users and the addresses of clients.
+)
+
+
+@command("cluster|events", metadata=_EVENTS)
+def cluster_events(client: Session, argv: list[bytes]) -> bytes:
+    """Handle CLUSTER EVENTS [version]: reply with the Unix time in ms, the version of the events, and their lines.
+
+    If the client names the present version, the reply has no lines.
+    """
+    server = client.server
+    if server.events is None:
+        raise CommandError(errors.CLUSTER_DISABLED)
+    if len(argv) > 3:
+        raise subcommand_syntax_error(argv)
+    server.events.look()
+    version = f"{server.run_id}-{server.events.journal.revision}".encode()
+    lines = [] if argv[2:] == [version] else server.events.journal.lines()
+    return array([integer(clock.system_unix_ms()), bulk(version), bulk_array(lines)])

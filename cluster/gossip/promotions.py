@@ -1,0 +1,71 @@
+"""The record that a node makes of its own promotion: cause, voters and outage. No decision depends on it.
+
+The record is a part of the state, and no effect. So an order that cannot be saved is undone together with its record.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from cluster.causes import Cause, Loss, Motive, Promotion
+from cluster.gossip.engine_context import Context
+from cluster.gossip.state import Node
+
+KEPT: Final = 8
+"""The records that the state keeps. The node reads them after each save (cluster/history/observer.py)."""
+
+
+def cause_of_absence(node: Node) -> Cause:
+    """Return why ``node`` does not answer, according to the signs that this node has."""
+    if node.is_stopping:
+        return Cause.SHUTDOWN
+    return Cause.CRASH if node.refused_since_ms else Cause.SILENCE
+
+
+def cause_of_failure(ctx: Context, master: Node) -> Cause:
+    """Return why ``master`` was marked as FAIL. It may have restarted since, and not serve yet."""
+    is_back = master.data_received_ms > master.fail_since_ms > 0
+    has_crashed = master.crashed_ms > max(master.fail_since_ms - 2 * ctx.node_timeout_ms, 0)
+    return Cause.CRASH if is_back and has_crashed else cause_of_absence(master)
+
+
+def describe(ctx: Context, cause: Cause, voter_ids: Iterable[str], loss: Loss, term: int = 0) -> Promotion:
+    """Describe the promotion that begins now. ``cause`` counts unless the failover was ordered."""
+    manual, master = ctx.state.manual, ctx.state.myself.master
+    voters = tuple(sorted(voter_ids))
+    is_ordered = manual.can_start or not voters  # Only TAKEOVER needs no votes.
+    motive = manual.motive if is_ordered else Motive(cause)
+    has_whole_stream = manual.can_start and manual.master_offset >= 0 and motive.cause is not Cause.EMPTY_MASTER
+    if motive.cause is Cause.RESTORE:
+        loss = Loss.SINCE_BACKUP
+    elif has_whole_stream and loss is not Loss.INCOMPLETE_COPY:
+        loss = Loss.NONE
+    began_ms = 0 if master is None else _outage_began_ms(ctx, master, motive.cause, is_ordered=is_ordered)
+    outage_ms = ctx.now_ms - began_ms if began_ms > 0 else None
+    former_id = "" if master is None else master.node_id
+    return Promotion(ctx.now_ms, motive, former_id, voters, outage_ms, loss, term)
+
+
+def keep(ctx: Context, promotion: Promotion) -> None:
+    """Store the record, when this node has its new config epoch."""
+    state = ctx.state
+    state.promotions = (*state.promotions[1 - KEPT :], promotion._replace(epoch=state.myself.config_epoch))
+
+
+def _outage_began_ms(ctx: Context, master: Node, cause: Cause, *, is_ordered: bool) -> int:
+    """Return the earliest time at which ``master`` can have stopped serving; 0 or less if that is not known."""
+    manual = ctx.state.manual
+    if not master.data_received_ms:
+        return 0  # This process has never heard it.
+    if master.refused_since_ms or cause is Cause.CRASH:
+        return master.crashed_ms
+    if cause is Cause.EMPTY_MASTER:
+        return ctx.facts.master_link_lost_ms() if ctx.facts.has_synchronised() else 0
+    if manual.can_start and manual.master_offset >= 0:
+        return manual.began_ms
+    if is_ordered and not master.is_suspected:
+        return ctx.now_ms  # It serves until it hears of its successor.
+    streamed_ms = ctx.now_ms - ctx.facts.master_link_age_ms(ctx.now_ms)
+    is_silent = ctx.age_ms(master.data_received_ms) >= ctx.node_timeout_ms
+    return max(streamed_ms, master.data_received_ms) if is_silent else streamed_ms

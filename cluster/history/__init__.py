@@ -1,0 +1,1 @@
+"""The history of a cluster: the events that each node notes, and their words."""

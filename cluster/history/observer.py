@@ -1,0 +1,256 @@
+"""The events that one node derives from its view of the cluster, by comparing the view with the one before.
+
+Role        Reads the state and changes nothing. It uses no clock, socket or file, so it also runs beside the simulator.
+Failovers   The new master has the account (gossip/promotions.py). Every other node notes what it has seen. That serves
+            if the new master is gone, or runs another server.
+Moves       The slots that go from one master to another are one event, until none has moved for SAME_MOVE_MS.
+Units       ``now_ms`` is monotonic. Events have Unix time.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import attrs
+
+from cluster.causes import NO_MOTIVE, Cause, Motive, Promotion
+from cluster.gossip.promotions import cause_of_absence
+from cluster.gossip.state import ClusterState, Condition, Node
+from cluster.history.events import VOTERS_MAX, Event, Kind, Party, shorten
+from cluster.history.journal import Journal
+from cluster.slots.ranges import bits_to_ranges
+
+if TYPE_CHECKING:
+    from cluster.durability.shard import Shard
+
+SAME_MOVE_MS: Final = 60_000
+NEWCOMER_MS: Final = 30_000
+"""For this time after it has joined, a node takes the nodes that it finds for old members."""
+
+
+class _Member(NamedTuple):
+    party: Party
+    is_failed: bool
+    is_replica: bool
+    shard_id: str
+
+
+class _Owner(NamedTuple):
+    """A master as it was when it last had slots. A slot without an owner still counts for its last one."""
+
+    node: Node
+    bits: int
+    epoch: int
+    shard_id: str
+
+
+class Observer:
+    """The comparison of one node's views. It adds its findings to ``journal``."""
+
+    def __init__(self, state: ClusterState, journal: Journal, shard: Shard | None = None) -> None:
+        self._state = state
+        self._journal = journal
+        self._shard = shard
+        self.stop_motive = NO_MOTIVE
+        """The command or the signal of the latest shutdown."""
+        self._members = self._read_members()
+        self._owners = {node.node_id: _owner(node, node.slot_bits) for node in state.nodes.values() if node.slot_count}
+        self._slots_version = state.routing_version
+        self._promotions = state.promotions
+        self._moves: dict[tuple[Party | None, Party], tuple[Event, int]] = {}
+        """The events of the moves that can still grow, with their slots."""
+        self._joined_ms: int | None = None
+        self._lacked_data = self._has_led = False
+        self._replacement: Event | None = None
+        """The failover that has replaced this node, until its lost writes are counted."""
+
+    def look(self, now_ms: int) -> list[Event]:
+        """Note what has changed since the last call. Return the new failovers."""
+        state, members = self._state, self._read_members()
+        self._compare_members(members, now_ms)
+        failovers = [self._account(each) for each in state.promotions if each not in self._promotions]
+        for event in failovers:
+            self._journal.put(event)
+        if state.routing_version != self._slots_version:
+            failovers += self._compare_slots(now_ms)
+        self._members, self._promotions, self._lacked_data = members, state.promotions, state.lacks_data
+        self._has_led |= self._shard is not None and self._shard.leads
+        return failovers
+
+    def note_start(self, now_ms: int) -> None:
+        """Note the start of this process, and whether the one before it has ended without a shutdown."""
+        kinds = [event.kind for event in self._journal.events() if event.kind in (Kind.STARTED, Kind.STOPPED)]
+        cause = Cause.CRASH if kinds[-1:] == [Kind.STARTED] else Cause.UNKNOWN
+        self._note(Kind.STARTED, now_ms, party_of(self._state.myself), Motive(cause))
+
+    def note_stop(self, now_ms: int) -> None:
+        """Note the end of a shutdown."""
+        self._note(Kind.STOPPED, now_ms, party_of(self._state.myself), self.stop_motive)
+
+    def note_lost_writes(self, count: int, *, has_more: bool) -> None:
+        """Add the writes that this node has lost to the failover that has replaced it."""
+        if self._replacement is not None:
+            self._journal.put(attrs.evolve(self._replacement, lost_writes=count, has_more_lost=has_more))
+            self._replacement = None
+
+    def _note(self, kind: Kind, now_ms: int, party: Party, motive: Motive = NO_MOTIVE) -> None:
+        self._journal.put(_with_motive(Event(kind, self._state.to_unix_ms(now_ms), party), motive))
+
+    # -- nodes ----------------------------------------------------------------------------------------
+
+    def _read_members(self) -> dict[str, _Member]:
+        return {
+            node.node_id: _Member(party_of(node), node.is_fail, node.is_replica, node.shard_id)
+            for node in self._state.nodes.values()
+            if not node.in_handshake
+        }
+
+    def _compare_members(self, members: dict[str, _Member], now_ms: int) -> None:
+        if len(self._members) == 1 < len(members):
+            self._joined_ms = now_ms
+            self._note(Kind.JOINED, now_ms, party_of(self._state.myself))
+        is_newcomer = self._joined_ms is not None and now_ms - self._joined_ms < NEWCOMER_MS
+        for node_id, member in members.items():
+            before = self._members.get(node_id)
+            if before is None:
+                if not is_newcomer:
+                    self._note(Kind.JOINED, now_ms, member.party)
+                continue
+            if not member.party.address:
+                members[node_id] = member = member._replace(party=before.party)
+            if member.is_failed and not before.is_failed:
+                self._note(Kind.FAILED, now_ms, member.party, Motive(cause_of_absence(self._state.nodes[node_id])))
+            elif before.is_failed and not member.is_failed:
+                self._note(Kind.BACK, now_ms, member.party)
+        for node_id, before in self._members.items():
+            if node_id not in members:
+                self._note(Kind.LEFT, now_ms, before.party)
+
+    def _party(self, node_id: str) -> Party:
+        """Return a node with its present address, or with its last one."""
+        node, before = self._state.find(node_id), self._members.get(node_id)
+        party = Party(node_id) if node is None else party_of(node)
+        return party if party.address or before is None else before.party
+
+    # -- slots ----------------------------------------------------------------------------------------
+
+    def _compare_slots(self, now_ms: int) -> list[Event]:
+        """Note the slots with a new owner as moves or as failovers. Return the failovers."""
+        state, owners = self._state, self._owners
+        self._slots_version = state.routing_version
+        failovers: list[Event] = []
+        for node in [node for node in state.nodes.values() if node.slot_count]:
+            held = owners[node.node_id].bits if node.node_id in owners else 0
+            gained = node.slot_bits & ~held
+            sources = [owner for owner in owners.values() if owner.bits & gained] if gained else []
+            replaced = next((owner for owner in sources if not held and self._has_replaced(node, owner)), None)
+            if replaced is not None and not node.is_myself:
+                if node.config_epoch <= replaced.epoch:
+                    self._slots_version = -1  # In a durable shard, the slots can arrive before the epoch.
+                    continue
+                failovers.append(self._witness(node, replaced, now_ms))
+            for source in sources:
+                if replaced is None:
+                    self._note_move(self._party(source.node.node_id), node, source.bits & gained, now_ms)
+                owners[source.node.node_id] = source._replace(bits=source.bits & ~gained)
+            if gained and not sources and node.is_myself:
+                self._note_move(None, node, gained, now_ms)
+            owners[node.node_id] = _owner(node, held | gained)
+        self._owners = {node_id: owner for node_id, owner in owners.items() if owner.bits}
+        return failovers
+
+    def _has_replaced(self, node: Node, owner: _Owner) -> bool:
+        """Return whether ``node`` has got its first slots from ``owner`` in a failover, and not in a move."""
+        if node.is_myself:
+            return self._state.promotions != self._promotions
+        before = self._members.get(node.node_id)
+        if before is not None and before.is_replica and before.shard_id == owner.shard_id:
+            return True
+        return node.shard_id == owner.shard_id and not owner.node.slot_count
+
+    def _note_move(self, source: Party | None, target: Node, bits: int, now_ms: int) -> None:
+        unix_ms, party = self._state.to_unix_ms(now_ms), party_of(target)
+        self._moves = {ends: move for ends, move in self._moves.items() if unix_ms - move[0].until_ms < SAME_MOVE_MS}
+        event, earlier = self._moves.get((source, party)) or (Event(Kind.SLOTS, unix_ms, party, source), 0)
+        event = _with_slots(attrs.evolve(event, until_ms=unix_ms), earlier | bits)
+        self._moves[source, party] = event, earlier | bits
+        self._journal.put(event)
+
+    # -- failovers ------------------------------------------------------------------------------------
+
+    def _account(self, promotion: Promotion) -> Event:
+        state = self._state
+        event = Event(
+            Kind.FAILOVER,
+            state.to_unix_ms(promotion.at_ms),
+            party_of(state.myself),
+            self._party(promotion.former_id) if promotion.former_id else None,
+            epoch=promotion.epoch,
+            term=promotion.term,
+            is_account=True,
+            voters=tuple(map(self._party, promotion.voter_ids[:VOTERS_MAX])),
+            votes=len(promotion.voter_ids),
+            outage_ms=promotion.outage_ms,
+            loss=promotion.loss,
+        )
+        return _with_slots(_with_motive(event, promotion.motive), state.myself.slot_bits)
+
+    def _witness(self, winner: Node, replaced: _Owner, now_ms: int) -> Event:
+        """Note the failover of another node."""
+        state, former = self._state, replaced.node
+        has_voted = former.voted_for == winner.node_id and state.last_vote_epoch == winner.config_epoch
+        has_crashed = former.refused_since_ms and former.data_received_ms and former.crashed_ms
+        is_silent = former.is_fail and former.data_received_ms and former.data_received_ms < former.fail_since_ms
+        began_ms = former.crashed_ms if has_crashed else former.data_received_ms if is_silent else 0
+        event = Event(
+            Kind.FAILOVER,
+            state.to_unix_ms(now_ms),
+            party_of(winner),
+            self._party(former.node_id),
+            epoch=winner.config_epoch,
+            voters=(party_of(state.myself),) if has_voted else (),
+            outage_ms=now_ms - began_ms if began_ms else None,
+        )
+        motive = self._own_motive() if former.is_myself else Motive(_cause_in_view(former))
+        event = _with_slots(_with_motive(event, motive), winner.slot_bits)
+        self._journal.put(event)
+        if former.is_myself:
+            self._replacement = event
+        return event
+
+    def _own_motive(self) -> Motive:
+        """Return what this node knows of the cause of its replacement."""
+        state, shard = self._state, self._shard
+        if state.myself.is_stopping:
+            return self.stop_motive._replace(cause=Cause.PLANNED_STOP)
+        if self._lacked_data:
+            return Motive(Cause.EMPTY_MASTER)
+        if shard is not None and shard.is_active and (shard.has_resigned or not self._has_led):
+            return Motive(Cause.NO_MAJORITY if shard.has_resigned else Cause.RESTART)
+        return NO_MOTIVE
+
+
+def party_of(node: Node) -> Party:
+    """Return a node with its address. A node that knows no other one does not know its own address."""
+    return Party(node.node_id, shorten(f"{node.ip}:{node.port}") if node.ip and node.port else "")
+
+
+def _cause_in_view(former: Node) -> Cause:
+    if former.is_stopping and not former.is_fail:
+        return Cause.PLANNED_STOP
+    if former.is_suspected or former.refused_since_ms:
+        return cause_of_absence(former)
+    return Cause.EMPTY_MASTER if Condition.LACKS_DATA in former.condition else Cause.UNKNOWN
+
+
+def _owner(node: Node, bits: int) -> _Owner:
+    return _Owner(node, bits, node.config_epoch, node.shard_id)
+
+
+def _with_motive(event: Event, motive: Motive) -> Event:
+    command, user, client = map(shorten, (motive.command, motive.user, motive.client))
+    return attrs.evolve(event, cause=motive.cause, command=command, user=user, client=client)
+
+
+def _with_slots(event: Event, bits: int) -> Event:
+    return attrs.evolve(event, slots=shorten(",".join(map(str, bits_to_ranges(bits)))), slot_count=bits.bit_count())

@@ -1,0 +1,113 @@
+"""The sentences for events, which the node's log, ``history`` and ``watch`` share. Callers escape them."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.causes import Cause, Loss
+from cluster.history.events import Event, Kind
+
+CAUSES: Final = {
+    Cause.UNKNOWN: "not known (no node that answers saw the master fail or stop, which suggests a command)",
+    Cause.CRASH: "crash (the master's port refused connections)",
+    Cause.SILENCE: "silence (the master hung, or was cut off)",
+    Cause.PLANNED_STOP: "planned stop (the master passed its role on)",
+    Cause.SHUTDOWN: "shutdown (the master stopped without passing its role on)",
+    Cause.COMMAND: "command",
+    Cause.EMPTY_MASTER: "empty master (it restarted without its data)",
+    Cause.RESTORE: "restore (a former master started with a backup, and took its role back)",
+    Cause.RESTART: "restart (a durable shard elects its master anew after one)",
+    Cause.NO_MAJORITY: "no majority (the master reached too few members of its durable shard)",
+    Cause.STEPPED_DOWN: "the master stepped down (it restarted, or reached no majority of its durable shard)",
+}
+_ABSENCES: Final = {
+    Cause.CRASH: "its port refuses connections",
+    Cause.SILENCE: "it is silent",
+    Cause.SHUTDOWN: "it was shut down",
+}
+_LOSSES: Final = {
+    Loss.POSSIBLE: "not known (only a former master that returns without a restart can count them)",
+    Loss.NONE_DURABLE: "none of the clients with CLIENT DURABLE ON",
+    Loss.INCOMPLETE_COPY: "all that the new master lacked, whose copy was not complete",
+    Loss.SINCE_BACKUP: "all since the backup",
+}
+_VERBS: Final = {
+    Kind.JOINED: "joined",
+    Kind.LEFT: "left",
+    Kind.FAILED: "has failed",
+    Kind.BACK: "works again",
+    Kind.STARTED: "started",
+    Kind.STOPPED: "stopped",
+}
+
+
+def headline(event: Event) -> str:
+    """Return what has happened, in one line."""
+    if event.kind is Kind.FAILOVER:
+        return f"{event.node} took over from {event.former}" if event.former else f"{event.node} was elected again"
+    if event.kind is Kind.SLOTS:
+        move = f"moved from {event.former}" if event.former else "assigned"
+        return f"{_counted(event.slot_count, 'slot')} {move} to {event.node}: {event.slots}"
+    text = f"{event.node} {_VERBS[event.kind]}"
+    if event.kind is Kind.STARTED and event.cause is Cause.CRASH:
+        return f"{text} after a crash"
+    reason = _ABSENCES.get(event.cause, "") if event.kind is Kind.FAILED else _order(event)
+    return f"{text}: {reason}" if reason else text
+
+
+def summary(event: Event) -> str:
+    """Return the headline, and for a failover its cause."""
+    return f"{headline(event)}. Cause: {_cause(event)}" if event.kind is Kind.FAILOVER else headline(event)
+
+
+def sighting(event: Event) -> str:
+    """Return the failover of another node, with the signs of its cause if there are any."""
+    if event.cause is Cause.UNKNOWN:
+        return f"{headline(event)} in epoch {event.epoch}"
+    return f"{headline(event)} in epoch {event.epoch}. Cause, as seen from here: {_cause(event)}"
+
+
+def details(event: Event) -> dict[str, str]:
+    """Return the facts of a failover by their labels. Other events have none."""
+    if event.kind is not Kind.FAILOVER:
+        return {}
+    term = f", term {event.term}" if event.term else ""
+    outage = "not known" if event.outage_ms is None else f"at most {event.outage_ms / 1000:.3f} s"
+    return {
+        "shard": f"slots {event.slots or 'none'} ({event.slot_count}), epoch {event.epoch}{term}",
+        "cause": _cause(event),
+        "voters": _voters(event),
+        "without a master": outage,
+        "writes lost": _lost_writes(event),
+    }
+
+
+def _cause(event: Event) -> str:
+    order = _order(event)
+    return f"{CAUSES[event.cause]}: {order}" if order else CAUSES[event.cause]
+
+
+def _order(event: Event) -> str:
+    user = f" by user {event.user}" if event.user else ""
+    return f"{event.command}{user}{f' from {event.client}' if event.client else ''}"
+
+
+def _voters(event: Event) -> str:
+    names = ", ".join(map(str, event.voters))
+    if not event.is_account:
+        return f"{names}, and perhaps others" if names else "not known"
+    unnamed = event.votes - len(event.voters)
+    return f"{names} and {unnamed} more" if unnamed > 0 else names or "none"
+
+
+def _lost_writes(event: Event) -> str:
+    count = event.known_lost_writes
+    if count is None:
+        return _LOSSES[event.loss]
+    if not count and not event.has_more_lost:
+        return "none"
+    return f"{'more than ' if event.has_more_lost else ''}{count} (see lost-writes)"
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count} {noun}{'' if count == 1 else 's'}"

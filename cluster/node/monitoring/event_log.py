@@ -1,0 +1,132 @@
+"""The events of a node in cluster mode: connects the observer (cluster/history/) with the bus, the log and the file.
+
+All that becomes an event is also saved in nodes.conf. So the observer looks after each save, in a task of its own, when
+the messages of that pass have left. A thread writes the file. A failure to read or write it costs only events.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from cluster import clock
+from cluster.causes import Motive
+from cluster.errors import reason_of
+from cluster.history import wording
+from cluster.history.journal import Journal
+from cluster.history.observer import Observer
+from cluster.housekeeping import attempt
+from cluster.node.execution.threads import in_thread
+from cluster.node.monitoring.event_file import SUFFIX, read_events, write_events
+
+if TYPE_CHECKING:
+    from cluster.durability.shard import Shard
+    from cluster.node.server import Server
+
+LOOK_PAUSE_S: Final = 0.1
+"""The least time between two looks, because a resharding saves nodes.conf for every slot."""
+WRITE_PAUSE_S: Final = 0.2
+RETRY_S: Final = 5.0
+
+
+class EventLog:
+    """The journal of one node, with its file."""
+
+    def __init__(self, server: Server, shard: Shard, nodes_conf_path: str, *, is_new_node: bool) -> None:
+        """Load the file. A new node ignores it, because it is that of a node whose nodes.conf was deleted."""
+        self._server = server
+        self._shard = shard
+        self._path = nodes_conf_path + SUFFIX
+        self.journal = Journal()
+        try:
+            for event in () if is_new_node else read_events(self._path):
+                self.journal.put(event)
+        except FileNotFoundError:
+            pass
+        except OSError as failure:
+            server.log.warning(f"Cannot read the earlier events in {self._path}: {reason_of(failure)}")
+        self._observer = Observer(shard.ctx.state, self.journal, shard)
+        self._observer.note_start(clock.monotonic_ms())
+        self._written_revision = -1
+        self._is_failing = False
+        self._must_look, self._must_write = trio.Event(), trio.Event()
+
+    def start(self, nursery: trio.Nursery) -> None:
+        """Start the tasks."""
+        nursery.start_soon(self._look_forever)
+        nursery.start_soon(self._write_forever)
+
+    def look_soon(self) -> None:
+        """Let the observer look when the present pass has ended."""
+        self._must_look.set()
+
+    def look(self) -> None:
+        """Bring the journal up to date, and log the failovers in it."""
+        for event in attempt(self._server.report_exception, self._observer.look, clock.monotonic_ms()) or ():
+            if event.is_account:
+                facts = "; ".join(f"{label}: {text}" for label, text in wording.details(event).items())
+                self._server.log.warning(_escaped(f"Failover: {wording.headline(event)}; {facts}."))
+            else:
+                self._server.log.notice(_escaped(f"Failover: {wording.sighting(event)}."))
+        if self.journal.revision != self._written_revision:
+            self._must_write.set()
+
+    def note_shutdown(self, motive: Motive) -> None:
+        """Note the command or the signal with which a shutdown begins."""
+        self._observer.stop_motive = motive
+
+    def note_lost_writes(self, count: int, *, has_more: bool) -> None:
+        """Note how many of its writes this former master has lost."""
+        self.look()
+        self._observer.note_lost_writes(count, has_more=has_more)
+        self._must_write.set()
+
+    def clear(self) -> None:
+        """Forget all events after CLUSTER RESET, because they are those of another cluster."""
+        self.journal.clear()
+        self._observer = Observer(self._shard.ctx.state, self.journal, self._shard)
+        self._must_write.set()
+
+    def close(self) -> None:
+        """Note the stop, and write the file at once."""
+        self.look()
+        self._observer.note_stop(clock.monotonic_ms())
+        try:
+            write_events(self._path, self.journal.lines())
+        except OSError as failure:
+            self._note_failure(failure)
+
+    async def _look_forever(self) -> None:
+        while True:
+            self.look()
+            await trio.sleep(LOOK_PAUSE_S)
+            await self._must_look.wait()
+            self._must_look = trio.Event()
+
+    async def _write_forever(self) -> None:
+        while True:
+            await self._must_write.wait()
+            self._must_write = trio.Event()
+            await self._write()
+            await trio.sleep(RETRY_S if self._is_failing else WRITE_PAUSE_S)
+
+    async def _write(self) -> None:
+        self._written_revision, lines = self.journal.revision, self.journal.lines()
+        try:
+            await in_thread(lambda: write_events(self._path, lines))
+        except OSError as failure:
+            self._note_failure(failure)
+            self._must_write.set()
+        else:
+            self._is_failing = False
+
+    def _note_failure(self, failure: OSError) -> None:
+        if not self._is_failing:
+            self._server.log.warning(f"Cannot save the last events to {self._path}: {reason_of(failure)}")
+        self._is_failing = True
+
+
+def _escaped(text: str) -> str:
+    """Return a text in printable ASCII. Names of users and addresses of peers may have any bytes."""
+    return text.encode("unicode_escape").decode()

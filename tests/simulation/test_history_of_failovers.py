@@ -1,0 +1,135 @@
+"""The events that the nodes of a simulated cluster derive, merged as ``redis-cluster-cli history`` does."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from cluster.admin import history_merge
+from cluster.causes import Cause, Loss
+from cluster.failover.operations import FailoverMode
+from cluster.gossip.state import ClusterState
+from cluster.history.events import Event, Kind, decode_all
+from cluster.history.journal import Journal
+from cluster.history.observer import Observer, party_of
+from cluster.simulation.durable_node import DurableNode
+from cluster.simulation.durable_world import DurableWorld
+from cluster.simulation.node import SimulatedNode
+from cluster.simulation.stopping import Shutdown
+from cluster.simulation.world import World
+
+
+class Observed:
+    """A cluster whose nodes have journals that outlast their processes."""
+
+    def __init__(self, world: World, masters: int, replicas: int) -> None:
+        self.world = world
+        world.start_cluster(masters, replicas)
+        self._journals = {node: Journal() for node in world.nodes}
+        self._observers: dict[ClusterState, Observer] = {}
+        world.run(500)
+        self._look()
+
+    def _look(self) -> None:
+        for node, journal in self._journals.items():
+            if node.is_awake:
+                if node.state not in self._observers:
+                    shard = node.shard if isinstance(node, DurableNode) else None
+                    self._observers[node.state] = Observer(node.state, journal, shard)
+                self._observers[node.state].look(node.now_ms)
+
+    def run_until(self, condition: Callable[[], object]) -> None:
+        def look_and_ask() -> bool:
+            self._look()
+            return bool(condition())
+
+        self.world.run_until(look_and_ask, 30_000)
+
+    def events(self, kind: Kind, *, without: SimulatedNode | None = None) -> list[Event]:
+        testimonies = [
+            history_merge.Testimony(party_of(node.state.myself), tuple(decode_all(journal.lines())))
+            for node, journal in self._journals.items()
+            if node.is_awake and node is not without
+        ]
+        return [event for event in history_merge.merge(testimonies) if event.kind is kind]
+
+    def causes(self) -> list[Cause]:
+        return [event.cause for event in self.events(Kind.FAILOVER)]
+
+    def wait_for_master(self, node: SimulatedNode) -> None:
+        self.run_until(lambda: node.state.myself.slot_count and self.world.is_healed())
+
+
+def test_each_failover_of_a_shard_is_listed_once_with_its_cause_also_without_the_new_master() -> None:
+    cluster = Observed(World(1, 0), 3, 1)
+    first, *voters, second = cluster.world.nodes[:4]
+    killed_ms = cluster.world.now_ms
+    first.kill()
+    cluster.run_until(lambda: second.state.myself.is_master)
+    outage_ms = cluster.world.now_ms - killed_ms
+    first.start()
+    cluster.wait_for_master(second)
+
+    (crash,) = cluster.events(Kind.FAILOVER)
+    (seen,) = cluster.events(Kind.FAILOVER, without=second)
+    assert crash.is_account and not seen.is_account
+    for event in crash, seen:
+        assert (event.cause, event.former, event.slots) == (Cause.CRASH, party_of(first.state.myself), "0-5460")
+        assert set(event.voters) == {party_of(node.state.myself) for node in voters}
+        assert event.outage_ms is not None and abs(event.outage_ms - outage_ms) <= 200
+    assert [len(cluster.events(kind)) for kind in (Kind.FAILED, Kind.BACK, Kind.SLOTS)] == [1, 1, 0]
+
+    def stop() -> None:
+        Shutdown(first).begin()
+
+    for fault, mend, successor in ((second.stop, second.resume, first), (stop, first.start, second)):
+        cluster.run_until(cluster.world.history.copies_are_equal)
+        cluster.run_until(successor.engine.context.facts.is_in_sync)
+        fault()
+        cluster.run_until(lambda node=successor: node.state.myself.is_master)  # type: ignore[misc]
+        cluster.run_until(lambda: not (first.is_awake and second.is_awake))
+        mend()
+        cluster.wait_for_master(successor)
+    cluster.run_until(first.engine.context.facts.is_in_sync)
+    first.fail_over(FailoverMode.TAKEOVER)
+    cluster.wait_for_master(first)
+    cluster.run_until(second.engine.context.facts.is_in_sync)
+    Shutdown(first, now=True).begin()
+    cluster.wait_for_master(second)
+    first.start()
+    cluster.wait_for_master(second)
+
+    assert cluster.causes() == [Cause.CRASH, Cause.SILENCE, Cause.PLANNED_STOP, Cause.COMMAND, Cause.SHUTDOWN]
+    facts = [(event.votes > 0, event.loss) for event in cluster.events(Kind.FAILOVER)]
+    assert facts[:4] == [(True, Loss.POSSIBLE), (True, Loss.POSSIBLE), (True, Loss.NONE), (False, Loss.POSSIBLE)]
+
+
+def test_a_durable_shard_tells_silence_from_a_restart_and_from_a_master_without_a_majority() -> None:
+    world = DurableWorld(1, 0)
+    cluster = Observed(world, 1, 2)
+
+    def master() -> DurableNode:
+        cluster.run_until(lambda: world.is_healed() and all(node.admits_clients() for node in world.durable_nodes))
+        return next(node for node in world.durable_nodes if node.shard.leads)
+
+    def wait_for_successor(former: DurableNode) -> None:
+        cluster.run_until(lambda: any(node.shard.leads for node in world.durable_nodes if node is not former))
+
+    silent = master()
+    silent.stop()
+    wait_for_successor(silent)
+    silent.resume()
+
+    restarted = master()
+    restarted.kill()
+    restarted.start()
+    wait_for_successor(restarted)
+
+    lonely = master()
+    lonely.replication.refuse_replicas(True, frozenset())  # The members still hear it on the bus.
+    lonely.disconnect_replicas()
+    wait_for_successor(lonely)
+    lonely.replication.refuse_replicas(False, frozenset())
+    master()
+
+    assert cluster.causes() == [Cause.SILENCE, Cause.RESTART, Cause.NO_MAJORITY]
+    assert all(event.term and event.votes == 2 and event.loss is Loss.NONE for event in cluster.events(Kind.FAILOVER))
