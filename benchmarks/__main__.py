@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 from benchmarks import (
     availability,
+    backup_speed,
     cache,
     commands,
     durable,
@@ -96,6 +97,7 @@ def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
         "whole-moves": lambda progress: resharding.measure_whole_moves(1 if quick else 3, scale, progress),
         "setslot": lambda progress: setslot.measure(few, scale, progress),
         "large-hash": lambda progress: resharding.measure_large_hash(1 if quick else 3, scale, progress),
+        "backup-speed": lambda progress: backup_speed.measure(1 if quick else 3, scale, progress),
         "test-servers": lambda progress: servers_for_tests.measure(few, progress),
     }
 

@@ -50,6 +50,12 @@ SHOWN: Final = (
     ("whole move of ten times the keys; longest wait {wait ms} ms", "whole-moves", "2,000,000 keys"),
     ("`CLUSTER SETSLOT`, processor time", "setslot", "2,000 empty slots"),
     ("wait of others while a hash of 1,000,000 fields moves", "large-hash", "p99 wait at the giving node"),
+    ("`backup` of 100,000 keys; the tool needs {peak MB} MB", "backup-speed", "backup, 100,000 keys"),
+    ("`backup` of ten times the keys; {peak MB} MB", "backup-speed", "backup, 1,000,000 keys"),
+    ("`restore` of 100,000 keys, beside redis-cli's import; {peak MB} MB", "backup-speed", "restore, 100,000 keys"),
+    ("`restore` of ten times the keys; {peak MB} MB", "backup-speed", "restore, 1,000,000 keys"),
+    ("`import` of 100,000 keys; {peak MB} MB", "backup-speed", "import, 100,000 keys"),
+    ("`import` of ten times the keys; {peak MB} MB", "backup-speed", "import, 1,000,000 keys"),
     ("six nodes for a test, the first time", "test-servers", "six nodes, the first of a process"),
     ("six nodes for a test, again", "test-servers", "six nodes, the next"),
 )

@@ -87,8 +87,12 @@ class Connection:
 
     def send_all(self, commands: Sequence[Sequence[Argument]]) -> None:
         """Send several commands in one write, so that the node runs them one right after the other."""
+        self.send_bytes([tuple(map(_as_bytes, command)) for command in commands])
+
+    def send_bytes(self, commands: Sequence[tuple[bytes, ...]]) -> None:
+        """Do the same as ``send_all`` for commands whose words are bytes."""
         # The stub describes a tuple of one element; it takes any number.
-        packed = b"".join(hiredis.pack_command(tuple(map(_as_bytes, command))) for command in commands)  # type: ignore[arg-type]
+        packed = b"".join(map(hiredis.pack_command, commands))  # type: ignore[arg-type]
         try:
             self._open_socket().sendall(packed)
         except OSError as error:
@@ -133,6 +137,14 @@ class Connection:
         if (sock := self._socket) is not None:
             with contextlib.suppress(OSError):
                 socket.socket.shutdown(sock, socket.SHUT_RDWR)  # That of SSLSocket would change the reader's state.
+
+    def receive_many(self, count: int, timeout_s: float = REPLY_TIMEOUT_S) -> list[Reply]:
+        """Return the next ``count`` replies. The time limit applies to each."""
+        replies: list[Reply] = []
+        while len(replies) < count:
+            replies.append(self.receive(timeout_s))
+            replies += self._reader.gets_usual(count - len(replies))
+        return replies
 
     def close(self) -> None:
         if self._socket is not None:

@@ -68,7 +68,7 @@ class _Read(NamedTuple):
     """A key as it was read at the source."""
 
     entry: Entry
-    digest: str  # Of the reply to DUMP.
+    digest: bytes  # Of the reply to DUMP.
     time: int  # The reply to PEXPIRETIME or PTTL.
 
 
@@ -281,7 +281,8 @@ class _Import:
             except CannotHold as kind:
                 self._warn("left_out", entry, f"is left out: the target cannot hold {kind}")
             else:
-                reads.append(_Read(entry, "" if self._options.copy else hashlib.sha1(payload).hexdigest(), time))
+                digest = b"" if self._options.copy else hashlib.sha1(payload).hexdigest().encode()
+                reads.append(_Read(entry, digest, time))
         return reads
 
     def _write(self, entries: list[Entry], written: set[bytes]) -> list[Entry]:
@@ -324,7 +325,8 @@ class _Import:
         entry, lowest = read.entry, read.time
         if entry.expire_ms is not None and not self._has_exact_times:
             lowest = max(entry.expire_ms - now_ms - _TTL_ERROR_MS, 0)
-        return b"EVAL", _DELETE_IF_SAME, b"1", entry.key, read.digest, self._time_command, lowest, read.time
+        expected = read.digest, self._time_command, b"%d" % lowest, b"%d" % read.time
+        return b"EVAL", _DELETE_IF_SAME, b"1", entry.key, *expected
 
     def _ask(self, database: int, requests: Sequence[Request]) -> list[Reply]:
         replies = self._source.run(database, requests)

@@ -82,6 +82,8 @@ class KeyLoader:
 
     def check(self, entry: Entry) -> None:
         """Raise CannotHold unless the target can store a value."""
+        if self.format.is_surely_held(entry):
+            return
         self.format.check(entry)
         module = module_of(entry)
         if module is None:
@@ -128,18 +130,18 @@ class KeyLoader:
     def _write_in_pieces(self, entry: Entry) -> None:
         """Build a value with one command after the other. A lost connection may repeat one, so begin again then."""
         key, router = entry.key, self.router
-        last = (b"PERSIST", key) if entry.expire_ms is None else (b"PEXPIREAT", key, entry.expire_ms)
+        last = (b"PERSIST", key) if entry.expire_ms is None else (b"PEXPIREAT", key, b"%d" % entry.expire_ms)
         while True:
             self._run_one(entry, (b"UNLINK", key))
             losses = router.losses
             for number, command in enumerate(self.format.pieces(entry)):
-                (reply,) = router.run(entry.database, [(key, command)])
+                (reply,) = router.run(entry.database, [(key, tuple(command))])
                 if router.losses != losses:
                     break
                 if isinstance(reply, ErrorReply):
                     raise self._refusal(entry, reply)
                 if number == 0:
-                    self._run_one(entry, (b"PEXPIREAT", key, UNFINISHED_MS))
+                    self._run_one(entry, (b"PEXPIREAT", key, b"%d" % UNFINISHED_MS))
             else:
                 self._run_one(entry, last)
                 return

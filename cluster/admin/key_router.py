@@ -8,6 +8,7 @@ Invariants  A command runs twice only if its connection was lost, which ``losses
 
 from __future__ import annotations
 
+import itertools
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final, TypeAlias
@@ -16,7 +17,6 @@ from cluster.admin.address import Address, parse_port
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import (
     REPLY_TIMEOUT_S,
-    Argument,
     Connection,
     Credentials,
     ErrorReply,
@@ -31,7 +31,7 @@ from cluster.admin.node_table import NodeRow
 from cluster.admin.view import read_nodes
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 
-Command: TypeAlias = Sequence[Argument]
+Command: TypeAlias = tuple[bytes, ...]
 Request: TypeAlias = tuple[bytes, Command]
 """A key, and a command for the master of that key."""
 
@@ -62,6 +62,7 @@ class KeyRouter:
         self._settled_losses = 0
         self._owners: list[Address | None] = [contact] * SLOT_COUNT
         self._contact_id = ""
+        self._turns = itertools.count()
         try:
             self.is_cluster = self.info(contact).get("cluster_enabled") == "1"
             if self.is_cluster:
@@ -177,8 +178,11 @@ class KeyRouter:
         """Send each waiting command once. Return those to send again, and a cause."""
         groups: dict[Address | None, list[int]] = defaultdict(list)
         owners = self._owners
-        for index, asked in waiting.items():
-            groups[asked or owners[key_slot(requests[index][0])]].append(index)
+        if self.is_cluster:
+            for index, asked in waiting.items():
+                groups[asked or owners[key_slot(requests[index][0])]].append(index)
+        else:
+            groups[self.contact] = list(waiting)
         again: dict[int, Address | None] = dict.fromkeys(groups.pop(None, ()))
         cause, is_stale, informant = "Its slot has no master.", bool(again), None
         sent: list[tuple[Link, list[int]]] = []
@@ -187,7 +191,7 @@ class KeyRouter:
             commands: list[Command] = []
             for index in indexes:
                 if waiting[index] is not None:
-                    commands.append(("ASKING",))
+                    commands.append((b"ASKING",))
                 commands.append(requests[index][1])
             try:
                 link = self.link(address, database)
@@ -213,11 +217,16 @@ class KeyRouter:
                 if word == "ASK" or word in _PASSING:
                     again[index] = self._asked_node(link.address, rest) if word == "ASK" else None
                     cause = f"{link.address} answers: {replies[index]}"
-                    if word != "ASK":
-                        is_stale, informant = True, link.address
+                    is_stale |= word != "ASK"
+                    informant = link.address if word == "MOVED" else informant
         if is_stale:
-            self.refresh(informant)
+            self.refresh(informant or self._next_node())
         return again, cause
+
+    def _next_node(self) -> Address:
+        """Return the nodes in turn, because a node that is cut off never hears of its successor."""
+        nodes = self.nodes or [self.contact]
+        return nodes[next(self._turns) % len(nodes)]
 
     def _asked_node(self, asker: Address, words: list[str]) -> Address | None:
         """Return the node of an ASK. An empty host is that of the node that has answered."""
@@ -236,6 +245,8 @@ class KeyRouter:
 
     def _is_replicated(self, address: Address) -> bool:
         """Wait for the replicas of a master. Return False if the node is gone, or is no master now."""
+        if address in self.rows and "fail" in self.rows[address].flags:
+            return False
         deadline_ms = self.context.now_ms() + PATIENCE_MS
         try:
             while True:
@@ -265,7 +276,7 @@ def _has_failed(row: NodeRow) -> bool:
 
 def _send(link: Link, commands: Sequence[Command]) -> None:
     if isinstance(link, Connection):
-        link.send_all(commands)
+        link.send_bytes(commands)
     else:
         for command in commands:
             link.send(*command)
@@ -274,6 +285,10 @@ def _send(link: Link, commands: Sequence[Command]) -> None:
 def _receive(
     link: Link, indexes: list[int], asked: dict[int, Address | None], replies: list[Reply], timeout_s: float
 ) -> None:
+    if isinstance(link, Connection) and not any(map(asked.get, indexes)):
+        for index, reply in zip(indexes, link.receive_many(len(indexes), timeout_s), strict=True):
+            replies[index] = reply
+        return
     for index in indexes:
         if asked[index] is not None:
             link.receive(timeout_s)  # The reply to ASKING.

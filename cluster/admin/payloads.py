@@ -20,7 +20,8 @@ from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.vector_sets import VectorSetValue
 from cluster.persistence.aof_base_writer import commands_of
-from cluster.persistence.dump_payload import FOOTER_BYTES, checksum, dump, restore, version_of
+from cluster.persistence.crc64 import crc64
+from cluster.persistence.dump_payload import FOOTER_BYTES, dump, restore, version_of
 from cluster.persistence.rdb_cursor import Cursor
 from cluster.persistence.rdb_entries import Entry
 from cluster.persistence.rdb_format import RDB_VERSION, REDIS_8_VERSION, VALKEY_9_VERSION, RdbType, module_type_name
@@ -36,6 +37,9 @@ _FIRST_VERSIONS: Final[dict[int, int]] = {
     RdbType.HASH_LISTPACK_EX: REDIS_8_VERSION,
 }
 """The lowest version, from that of Redis 7.0 on, that has a type. Other types keep the version of their source."""
+_USUAL_TYPES: Final = frozenset(range(RdbType.SET_LISTPACK + 1)) - {RdbType.MODULE, RdbType.MODULE_2}
+_SMALL_BYTES: Final = 1 << 18
+"""A size that fits the lowest limits of requests, also after a conversion."""
 _REDIS_VERSIONS: Final = {(7, 0): 10, (7, 2): 11, (7, 4): 12, (8, 6): 13, (8, 8): 14}
 """The releases of Redis with a new version of the format."""
 _REQUEST_ROOM: Final = 1 << 16
@@ -82,20 +86,21 @@ class Format:
             raise CannotHold("a hash with expiring fields")
         return dump(value, family=Family.REDIS if REDIS_8_VERSION in self.versions else Family.VALKEY)
 
+    def is_surely_held(self, entry: Entry) -> bool:
+        """Return whether a value has a usual type and size. Only the others need ``check``."""
+        return entry.body[0] in _USUAL_TYPES and len(entry.key) + len(entry.body) + entry.size < _SMALL_BYTES
+
     def check(self, entry: Entry) -> None:
         """Raise CannotHold unless the target can store the value. Only the target knows whether it has a module."""
         if self.is_hashslot and entry.body[0] == RdbType.MODULE_2:
             _decoded(entry)
-        is_usual = _FIRST_VERSIONS.get(entry.body[0]) == RDB_VERSION or entry.body[0] == RdbType.SET_LISTPACK
-        if is_usual and self.fits(entry.key, 2 * entry.size + len(entry.body) + FOOTER_BYTES):
-            return
         if not self.fits(entry.key, len(self.payload(entry))):
             for _ in self.pieces(entry):
                 pass
 
     def fits(self, key: bytes, payload_bytes: int) -> bool:
         """Return whether one RESTORE can carry a payload."""
-        return max(len(key), payload_bytes) <= self.bulk_bytes and len(key) + payload_bytes <= self.request_bytes
+        return payload_bytes <= self.bulk_bytes >= len(key) and len(key) + payload_bytes <= self.request_bytes
 
     def pieces(self, entry: Entry) -> Iterator[Sequence[bytes]]:
         """Yield commands that build a large value at an unused key, without its expiry time. Raises CannotHold."""
@@ -130,7 +135,7 @@ def _versions_read_by(info: Mapping[str, str]) -> frozenset[int]:
 def sealed(body: bytes, version: int = RDB_VERSION) -> bytes:
     """Return a payload: the body with its footer."""
     body += version.to_bytes(2, "little")
-    return body + checksum(body).to_bytes(8, "little")
+    return body + crc64(body).to_bytes(8, "little")
 
 
 def entry_of(database: int, key: bytes, payload: bytes, expire_ms: int | None) -> Entry:

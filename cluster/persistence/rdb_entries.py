@@ -19,6 +19,7 @@ from cluster.persistence.value_reader import read_value
 
 _KEYS_AT_ONCE: Final = 1024
 _ANY_DATABASE: Final = 1 << 31
+_SHORT: Final = 0x40
 _ENCODED: Final = 0xC0
 _COMPRESSED: Final = _ENCODED | StringEncoding.LZF
 _SCORE_BYTES: Final = 8
@@ -39,7 +40,9 @@ class Entry(NamedTuple):
 def _skip_string(cursor: Cursor) -> int:
     """Skip a string, and return its size without compression."""
     first = cursor.byte()
-    if first == _COMPRESSED:
+    if first < _SHORT:
+        stored = size = first
+    elif first == _COMPRESSED:
         stored, size = cursor.length(), cursor.length()
     else:
         cursor.position -= 1

@@ -41,6 +41,7 @@ _HEADER_READ: Final = _Mark()
 _INT64_MAX: Final = (1 << 63) - 1
 _is_number: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}").fullmatch
 _match_string_header: Final = re.compile(rb"\$(0|[1-9][0-9]{0,8})\r\n").match
+_match_usual: Final = re.compile(rb"(?:\+OK|:(0|-?[1-9][0-9]{0,17})|\$(0|[1-9][0-9]{0,4}))\r\n").match
 _KINDS: Final = (b"+", b"-", b":", b"$", b"*", b"%", b"")
 """The first bytes of all replies, and the empty string for a reply that has not begun to arrive."""
 
@@ -111,6 +112,30 @@ class ReplyReader:
             else:
                 self._reply_bytes = self._element_count = 0
                 return value
+
+    def gets_usual(self, most: int) -> list[Any]:
+        """Return up to ``most`` next replies, as long as they are complete and OK, an integer or a short string.
+
+        This is faster than ``gets`` for the replies to a long pipeline. ``gets`` reads all others.
+        """
+        replies: list[Any] = []
+        if self._arrays or self._string_bytes is not None:
+            return replies
+        buffer, position = self._buffer, self._position
+        while len(replies) < most and (found := _match_usual(buffer, position)) is not None:
+            end = found.end()
+            if found.lastindex is None:
+                replies.append(b"OK")
+            elif found.lastindex == 1:
+                replies.append(int(found[1]))
+            else:
+                start, end = end, end + int(found[2]) + 2
+                if end - position > self._reply_bytes_max or not buffer.startswith(b"\r\n", end - 2):
+                    break
+                replies.append(bytes(buffer[start : end - 2]))
+            position = end
+        self._position = position
+        return replies
 
     def _read_line(self) -> Any:
         """Read a line: a short value, or the header of a string or an array."""

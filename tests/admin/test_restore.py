@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from cluster.admin import key_router
+from cluster.admin import importing, key_router
 from cluster.admin.backup_manifest import File, Manifest, ShardFile, manifest_text
 from cluster.admin.errors import AdminError, Refused
 from tests.support.clusters import ClusterFixture, key_slot
@@ -242,6 +242,16 @@ def test_a_write_at_the_source_before_the_deletion_arrives(servers: Servers, wri
     expected = (b"later", -1) if write[0] == "SET" else (b"first", FAR_MS)
     assert (target.call("GET", "a"), target.call("PEXPIRETIME", "a")) == expected
     assert source.call("DBSIZE") == 0
+
+
+def test_import_from_a_server_that_tells_only_the_time_left(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
+    source, target, _ = servers
+    monkeypatch.setattr(importing, "release", lambda _info: (6, 2))
+    source.call("SET", "a", 1, "PXAT", FAR_MS)
+    shorten = Before(b"EVAL", b"PTTL", lambda: source.call("PEXPIREAT", "a", FAR_MS // 2))
+    tool("import", target.address, "--from", source.address, before=shorten)
+    assert source.call("DBSIZE") == 0
+    assert target.call("PEXPIRETIME", "a") == pytest.approx(FAR_MS // 2, abs=60_000)
 
 
 def test_import_names_what_else_happens_at_the_source(servers: Servers) -> None:

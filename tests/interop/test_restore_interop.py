@@ -89,7 +89,8 @@ def test_from_three_shards(three: ClusterFixture, singles: dict[Kind, Server], t
     empty(*three.nodes)
     tool("import", contact.address, "--from", singles["real"].address)
     assert data(three.nodes) == expected
-    ours = theirs = tmp_path / "theirs"
+    ours, theirs = tmp_path / "ours", tmp_path / "theirs"
+    tool("backup", contact.address, ours, "--pause", 20_000)
     theirs.mkdir()
     assert redis_cli(contact.port, "--cluster", "backup", contact.address, str(theirs)).returncode == 0
     with ClusterFixture(masters=5) as five:
@@ -142,7 +143,7 @@ def test_types_that_only_some_servers_hold(singles: dict[Kind, Server], tmp_path
 def test_restore_follows_a_failover(singles: dict[Kind, Server], tmp_path: Path) -> None:
     expected = fill(singles["ours"], [("SET", f"key:{number}", number) for number in range(1500)])
     file = saved(singles["ours"], tmp_path / "strings.rdb")
-    with ClusterFixture(masters=1, replicas=1, kind="real", repl_diskless_sync_delay=0) as cluster:
+    with ClusterFixture(masters=1, replicas=1, repl_diskless_sync_delay=0) as cluster:
         master, replica = cluster.nodes
 
         def fail_over() -> None:

@@ -42,6 +42,18 @@ def test_replies_in_any_pieces_are_those_of_hiredis(size: int) -> None:
     assert replies_to(*(DATA[start : start + size] for start in range(0, len(DATA), size))) == expected
 
 
+@pytest.mark.parametrize("size", [1, 2, 3, 7, len(DATA)])
+def test_the_quick_way_gives_the_same_replies(size: int) -> None:
+    reader, replies = ReplyReader(error_type=hiredis.ReplyError), []
+    for start in range(0, len(DATA), size):
+        reader.feed(DATA[start : start + size])
+        replies += reader.gets_usual(2)
+        while (reply := reader.gets()) is not INCOMPLETE:
+            replies += [reply, *reader.gets_usual(2)]
+
+    assert list(map(repr, replies)) == replies_to(DATA)
+
+
 @pytest.mark.parametrize(
     "data",
     [
