@@ -58,6 +58,7 @@ class KeyRouter:
         self._credentials = credentials
         self._links: dict[Address, Link] = {}
         self._selected: dict[Address, int] = {}
+        self._silent: set[Address] = set()  # The cluster may not know yet that these nodes have failed.
         self._unsettled: set[Address] = set()
         self._settled_losses = 0
         self._owners: list[Address | None] = [contact] * SLOT_COUNT
@@ -80,8 +81,10 @@ class KeyRouter:
     @property
     def nodes(self) -> list[Address]:
         """The masters and replicas that are not known to have failed."""
-        working = (address for address, row in self.rows.items() if row.slot_ranges or not _has_failed(row))
-        return list(working) if self.is_cluster else [self.contact]
+        if not self.is_cluster:
+            return [self.contact]
+        failed = self._silent | {address for address, row in self.rows.items() if _has_failed(row)}
+        return [address for address, row in self.rows.items() if row.slot_ranges or address not in failed]
 
     @property
     def masters(self) -> list[Address]:
@@ -104,6 +107,7 @@ class KeyRouter:
         if link is None:
             link = self._links[address] = self.context.open_link(address, self._credentials)
             self._selected[address] = 0
+            self._silent.discard(address)
         if database is not None and database != self._selected[address]:
             call(link, "SELECT", database)
             self._selected[address] = database
@@ -143,6 +147,7 @@ class KeyRouter:
                 self._owners[first : last + 1] = [address] * (last + 1 - first)
 
     def _drop(self, address: Address) -> None:
+        self._silent.add(address)
         link = self._links.pop(address, None)
         if link is not None:
             link.close()

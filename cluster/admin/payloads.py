@@ -21,7 +21,7 @@ from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.vector_sets import VectorSetValue
 from cluster.persistence.aof_base_writer import commands_of
 from cluster.persistence.crc64 import crc64
-from cluster.persistence.dump_payload import FOOTER_BYTES, dump, restore, version_of
+from cluster.persistence.dump_payload import BAD_DATA_FORMAT, FOOTER_BYTES, dump, restore, version_of
 from cluster.persistence.rdb_cursor import Cursor
 from cluster.persistence.rdb_entries import Entry
 from cluster.persistence.rdb_format import RDB_VERSION, REDIS_8_VERSION, VALKEY_9_VERSION, RdbType, module_type_name
@@ -152,7 +152,7 @@ def _decoded(entry: Entry) -> Any:
     try:
         return restore(sealed(entry.body, entry.version), check_crc=False)
     except RdbError as error:
-        cause = str(error.__cause__ or error).rpartition(" -> ")[2]
+        cause = str(error.__cause__ or error).rpartition(" -> ")[2].removeprefix(f"{BAD_DATA_FORMAT}: ")
         raise CannotHold(f"a value of type {entry.body[0]} in RDB version {entry.version} ({cause})") from None
 
 

@@ -134,7 +134,7 @@ def test_types_that_only_some_servers_hold(singles: dict[Kind, Server], tmp_path
     tool("restore", ours.address, file)
     assert ours.call("VCARD", "vectors") == 1
     source.call("ARSET", "array", 0, "a")
-    with pytest.raises(Refused, match="type 28"):
+    with pytest.raises(Refused, match="an array of Redis 8 in the key 'array'"):
         tool("restore", ours.address, saved(source, file), "--replace")
     with pytest.raises(Refused, match="left out: 1"):
         tool("import", ours.address, "--from", source.address, "--copy")
