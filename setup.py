@@ -72,8 +72,15 @@ COMPILED = {
     ],
 }
 """The files by library. The folders of requests are compiled whole. The libraries are compiled at the same time."""
-UNCOMPILED = ("__init__.py", "keyspace/effects.py", "clients/listening.py", "execution/threads.py")
-"""The classes of the last three inherit from built-in or foreign classes, which mypyc cannot compile."""
+UNCOMPILED = (
+    "__init__.py",
+    "keyspace/producers.py",
+    "keyspace/effects.py",
+    "clients/listening.py",
+    "execution/threads.py",
+)
+"""The classes of the last three inherit from built-in or foreign classes, which mypyc cannot compile. producers.py
+deletes from an OrderedDict, which mypyc would treat as a plain dict."""
 KERNEL = Extension(
     "cluster.native.kernel",
     sorted(glob("cluster/native/*.c")),

@@ -363,6 +363,8 @@ class Settings:
     hll_sparse_max_bytes: int = 3000  # bytes of a sparse HyperLogLog
     stream_node_max_bytes: int = 4096  # bytes of a stream node; 0: no limit
     stream_node_max_entries: int = 100  # entries of a stream node; 0: no limit
+    stream_idmp_duration: int = 100  # seconds for which `XADD … IDMP` knows a message; as in Redis 8.8
+    stream_idmp_maxsize: int = 100  # messages of one producer that `XADD … IDMP` knows; as in Redis 8.8
 
     # --- Scheduling
     hz: int = 10  # housekeeping rounds per second, 1 to 500

@@ -6,7 +6,7 @@ streamReplyWithRange in t_stream.c of Redis 7.0.15; string2ull in util.c.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from cluster import errors
 from cluster.errors import CommandError
@@ -15,11 +15,43 @@ from cluster.keyspace.streams import StreamValue, Trim
 from cluster.native.kernel import id_text
 from cluster.resp.encode import bulk
 from cluster.sessions.arguments import parse_integer
+from cluster.sessions.metadata import KEY_ARGUMENT, Metadata, key_range, option
 from cluster.sessions.session import Session
 
 _INVALID_ID: Final = b"ERR Invalid stream ID specified as stream command argument"
 _ID_TEXT_BYTES_MAX: Final = 127
 _SPACES: Final = b" \t\n\v\f\r"
+
+KEEPREF: Final = b"KEEPREF"
+DELREF: Final = b"DELREF"
+ACKED: Final = b"ACKED"
+POLICIES: Final = (KEEPREF, DELREF, ACKED)
+"""The rules for entries to which groups refer (stream_references.py)."""
+_LATER_OPTIONS: Final = frozenset({*POLICIES, b"IDMP", b"IDMPAUTO"})
+
+
+# Redis 8.8 ------------------------------------------------------------------------------------------------------
+
+
+GROUP_ARGUMENT: Final[dict[str, Any]] = {"name": "group", "type": "string"}
+POLICY_ARGUMENT: Final = option("policy", KEEPREF="pure-token", DELREF="pure-token", ACKED="pure-token")
+IDS_ARGUMENTS: Final[list[dict[str, Any]]] = [
+    {"name": "numids", "type": "integer", "token": "IDS"},
+    {"name": "id", "type": "string", "flags": ["multiple"]},
+]
+
+
+def later_metadata(
+    arity: int, since: str, summary: str, key_flags: str, arguments: list[dict[str, Any]], *, needs_memory: bool = False
+) -> Metadata:
+    """Describe a stream command of Redis 8.8, which changes its only key. ``arguments`` follow the key."""
+    return Metadata(
+        arity,
+        "write denyoom fast" if needs_memory else "write fast",
+        "stream",
+        keys=[key_range("RW", *key_flags.split())],
+        docs={"summary": summary, "since": since, "group": "stream", "arguments": [KEY_ARGUMENT, *arguments]},
+    )
 
 
 # Ids ------------------------------------------------------------------------------------------------------------
@@ -106,7 +138,17 @@ def parse_end(text: bytes) -> StreamId:
 class TrimOptions:
     """The options of XTRIM after the key, or of XADD between the key and the id."""
 
-    __slots__ = ("creates", "id_place", "new_id", "says_sequence", "threshold_place", "trim")
+    __slots__ = (
+        "creates",
+        "id_place",
+        "message",
+        "new_id",
+        "policy",
+        "producer",
+        "says_sequence",
+        "threshold_place",
+        "trim",
+    )
 
     def __init__(self, id_place: int = 0) -> None:
         self.trim: Trim | None = None
@@ -119,6 +161,12 @@ class TrimOptions:
         self.new_id: StreamId | None = None
         """XADD: the id, with sequence 0 for ``ms-*``; None for ``*``."""
         self.says_sequence = False
+        self.policy = b""
+        """One of POLICIES if the request has any option of Redis 8.8, else empty."""
+        self.producer = b""
+        """XADD: the producer of IDMP or IDMPAUTO, or empty."""
+        self.message = b""
+        """XADD: the producer's name for the message; empty for IDMPAUTO."""
 
 
 def parse_trim_options(client: Session, argv: list[bytes], *, is_xadd: bool) -> TrimOptions:
@@ -149,6 +197,8 @@ def parse_trim_options(client: Session, argv: list[bytes], *, is_xadd: bool) -> 
                 raise CommandError(b"ERR The LIMIT argument must be >= 0.")
         elif is_xadd and word == b"NOMKSTREAM":
             options.creates = False
+        elif word in _LATER_OPTIONS and (words := _parse_later_option(client, options, argv, place, is_xadd=is_xadd)):
+            place += words - 1
         elif is_xadd:
             break
         else:
@@ -157,8 +207,38 @@ def parse_trim_options(client: Session, argv: list[bytes], *, is_xadd: bool) -> 
     options.id_place = place
     if is_xadd and place <= last:  # Redis reports an invalid id before it reports options that do not fit together.
         options.new_id, options.says_sequence = _parse_new_id(argv[place])
+    if options.producer:
+        if options.new_id is not None and not client.is_master_link:
+            raise CommandError(b"ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs")
+        options.policy = options.policy or KEEPREF
     _check_limit(client, options, limit, is_xadd=is_xadd)
     return options
+
+
+def _parse_later_option(client: Session, options: TrimOptions, argv: list[bytes], place: int, *, is_xadd: bool) -> int:
+    """Parse an option of Redis 8.8. Return its number of words, or 0 if it is no option here. Raises CommandError."""
+    if not client.may_use_redis_8_8():
+        return 0
+    client.server.replication.note_command_of_redis_8_8(client)
+    word = argv[place].upper()
+    if word in POLICIES:
+        if options.policy:
+            return 0
+        options.policy = word
+        return 1
+    words = 3 if word == b"IDMP" else 2
+    if not is_xadd or place + words > len(argv):
+        return 0
+    if options.producer:
+        raise CommandError(b"ERR syntax error, IDMP/IDMPAUTO specified multiple times")
+    options.producer = argv[place + 1]
+    if not options.producer:
+        raise CommandError(b"ERR syntax error, %b requires a non-empty producer ID" % word)
+    if word == b"IDMP":
+        options.message = argv[place + 2]
+        if not options.message:
+            raise CommandError(b"ERR syntax error, IDMP requires a non-empty idempotent ID")
+    return words
 
 
 def _parse_new_id(text: bytes) -> tuple[StreamId | None, bool]:

@@ -17,7 +17,7 @@ from cluster.commands.stream_arguments import (
     parse_start,
     read_id,
 )
-from cluster.commands.stream_reading import claim_effect, create_consumer, position_effect
+from cluster.commands.stream_reading import claim_effect, create_consumer, notify_of_group, position_effect
 from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, RELEASED, Consumer, Group, Pending
 from cluster.keyspace.stream_ids import StreamId
@@ -118,7 +118,7 @@ def xgroup_create(client: Session, argv: list[bytes]) -> bytes:
     else:
         db.count_changes()
     stream.groups[name] = Group(last_id, options.entries_read)
-    db.notify("t", b"xgroup-create", key)
+    notify_of_group(db, b"xgroup-create", key, name)
     return OK
 
 
@@ -142,7 +142,7 @@ def xgroup_destroy(client: Session, argv: list[bytes]) -> bytes:
     if _stream_of(client, key).groups.pop(argv[3], None) is None:
         return ZERO
     client.db.count_changes()
-    client.db.notify("t", b"xgroup-destroy", key)
+    notify_of_group(client.db, b"xgroup-destroy", key, argv[3])
     client.server.blocking.key_changed(client.db, key)  # Ends XREADGROUP of clients blocked on this group.
     return ONE
 
@@ -152,7 +152,7 @@ def xgroup_createconsumer(client: Session, argv: list[bytes]) -> bytes:
     group = _group_of(client, argv)
     if argv[4] in group.consumers:
         return ZERO
-    create_consumer(client.db, argv[2], group, argv[4])
+    create_consumer(client.db, argv[2], argv[3], group, argv[4])
     return ONE
 
 
@@ -164,7 +164,7 @@ def xgroup_delconsumer(client: Session, argv: list[bytes]) -> bytes:
         return ZERO
     pending = group.remove_consumer(consumer)
     client.db.count_changes()
-    client.db.notify("t", b"xgroup-delconsumer", argv[2])
+    notify_of_group(client.db, b"xgroup-delconsumer", argv[2], argv[3])
     return integer(pending)
 
 
@@ -214,7 +214,7 @@ def xack(client: Session, argv: list[bytes]) -> bytes:
 def xpending(client: Session, argv: list[bytes]) -> bytes:
     """Handle XPENDING key group [[IDLE min-idle-time] start end count [consumer]]."""
     if len(argv) == 3:
-        return _pending_summary(client, _claimed_from(client.db.stream_to_read(argv[1]), argv)[1])
+        return _pending_summary(client, claimed_from(client.db.stream_to_read(argv[1]), argv)[1])
     if not 6 <= len(argv) <= 9:
         raise CommandError(errors.SYNTAX)
     place, least_idle_ms = 3, 0
@@ -225,7 +225,7 @@ def xpending(client: Session, argv: list[bytes]) -> bytes:
         place = 5
     count = parse_integer(argv[place + 2])
     start, end = parse_start(argv[place]), parse_end(argv[place + 1])
-    _stream, group = _claimed_from(client.db.stream_to_read(argv[1]), argv)
+    _stream, group = claimed_from(client.db.stream_to_read(argv[1]), argv)
     owner = group.consumers.get(argv[place + 3]) if place + 3 < len(argv) else group
     if owner is None or count <= 0:
         return EMPTY_ARRAY
@@ -247,8 +247,8 @@ def owner_reply(pending: Pending) -> bytes:
     return bulk(b"" if pending.owner == RELEASED else pending.owner)
 
 
-def _claimed_from(stream: StreamValue | None, argv: list[bytes]) -> tuple[StreamValue, Group]:
-    """Return the stream and group that XPENDING, XCLAIM or XAUTOCLAIM names. Raises CommandError."""
+def claimed_from(stream: StreamValue | None, argv: list[bytes]) -> tuple[StreamValue, Group]:
+    """Return the stream and group that XPENDING, XCLAIM, XAUTOCLAIM or XNACK names. Raises CommandError."""
     group = None if stream is None else stream.groups.get(argv[2])
     if stream is None or group is None:
         raise CommandError(
@@ -311,11 +311,11 @@ class _Claims:
             pending = group.deliver(entry_id, consumer, delivered_ms)
         else:
             group.hand_over(pending, consumer)
-        pending.delivered_ms = delivered_ms
+        group.set_time(pending, delivered_ms)
         if delivery_count is not None:
             pending.delivery_count = delivery_count
         elif not self._just_ids:
-            pending.delivery_count += 1
+            group.count_delivery(pending)
         node, position = place
         self.claimed.append(id_reply(entry_id) if self._just_ids else node.encode([position])[0])
         self._note_change(id_argument, pending)
@@ -325,7 +325,7 @@ class _Claims:
             client, group = self._client, self._group
             consumer = group.consumers.get(self._consumer_name)
             if consumer is None:
-                consumer = create_consumer(client.db, self._key, group, self._consumer_name)
+                consumer = create_consumer(client.db, self._key, self._group_name, group, self._consumer_name)
             consumer.seen_ms = client.db.keyspace.now_ms
             self._consumer = consumer
         return self._consumer
@@ -387,7 +387,7 @@ def xclaim(client: Session, argv: list[bytes]) -> bytes:
 
     They are [IDLE ms] [TIME ms] [RETRYCOUNT n] [FORCE] [JUSTID] [LASTID id].
     """
-    stream, group = _claimed_from(client.db.stream_to_read(argv[1]), argv)
+    stream, group = claimed_from(client.db.stream_to_read(argv[1]), argv)
     least_idle_ms = _parse_least_idle(argv[4], b"XCLAIM")
     now_ms = client.db.keyspace.now_ms
     ids: list[StreamId] = []
@@ -408,7 +408,7 @@ def xclaim(client: Session, argv: list[bytes]) -> bytes:
         if place is None:
             if pending is not None:
                 claims.drop(pending, text)
-        elif options.forces if pending is None else now_ms - pending.delivered_ms >= least_idle_ms or not least_idle_ms:
+        elif options.forces if pending is None else pending.is_idle(least_idle_ms, now_ms):
             claims.claim(entry_id, place, text, options.delivered_ms, options.delivery_count)
     if moves_on and not claims.changes:
         claims.effects.append(position_effect(argv[1], argv[2], group))
@@ -423,7 +423,7 @@ def xautoclaim(client: Session, argv: list[bytes]) -> bytes:
     least_idle_ms = _parse_least_idle(argv[4], b"XAUTOCLAIM")
     start = parse_start(argv[5])
     count, just_ids = _parse_autoclaim_options(argv[6:])
-    stream, group = _claimed_from(checked_stream(value), argv)
+    stream, group = claimed_from(checked_stream(value), argv)
     if count * 16 >= _ADDRESSABLE_BYTES:
         raise CommandError(b"ERR Insufficient memory, failed allocating transient memory, COUNT too high.")
     now_ms = client.db.keyspace.now_ms
@@ -443,7 +443,7 @@ def xautoclaim(client: Session, argv: list[bytes]) -> bytes:
             claims.drop(pending, id_text(entry_id))
             deleted.append(id_reply(entry_id))
             count -= 1
-        elif not least_idle_ms or now_ms - pending.delivered_ms >= least_idle_ms:
+        elif pending.is_idle(least_idle_ms, now_ms):
             claims.claim(entry_id, place, id_text(entry_id), now_ms)
             count -= 1
     return array([id_reply(next_id), array(claims.claimed), array(deleted)])

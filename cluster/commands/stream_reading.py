@@ -2,6 +2,9 @@
 
 A group read is replicated as the changes it made: one XCLAIM per entry, or XGROUP SETID with NOACK. Blocked clients are
 served when entries were added, or when another stream replaced the key.
+
+With CLAIM (Redis 8.8), a read of ``>`` first takes the pending entries that have been idle for long enough. A blocked
+client is also served when an entry becomes that idle.
 """
 
 from __future__ import annotations
@@ -16,14 +19,15 @@ from cluster.commands.stream_arguments import (
     parse_id,
 )
 from cluster.errors import CommandError
-from cluster.keyspace.consumer_groups import Consumer, Group, Pending
+from cluster.keyspace.consumer_groups import RELEASED, Consumer, Group, Pending
 from cluster.keyspace.database import Database
 from cluster.keyspace.group_progress import read_with
+from cluster.keyspace.producers import PRODUCERS_GROUP
 from cluster.keyspace.stream_ids import MAX_ID, StreamId
 from cluster.keyspace.streams import StreamValue
-from cluster.keyspace.strings import as_int64
+from cluster.keyspace.strings import INT64_MAX, as_int64
 from cluster.native.kernel import id_text
-from cluster.resp.encode import array, bulk
+from cluster.resp.encode import array, bulk, integer
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.blocking import KeyWaiter, may_block, parse_timeout_ms
 from cluster.sessions.registry import command
@@ -33,8 +37,11 @@ _BLOCKED_COUNT: Final = 1000
 """Number of entries for a blocked client without COUNT (XREAD_BLOCKED_DEFAULT_COUNT)."""
 _NEW: Final = MAX_ID
 """Value that stands for the id ``>``."""
-_OPTION_WORDS: Final = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
+_OPTION_WORDS: Final = {b"BLOCK": 2, b"CLAIM": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
 """The number of words of each option, with its name."""
+_NO_CLAIM: Final = -1
+_RETRY_MS: Final = 100
+"""The time until a blocked client with CLAIM looks again, while no entry is pending."""
 
 
 class ReadRequest:
@@ -52,6 +59,8 @@ class ReadRequest:
         self.consumer = b""
         self.has_group = False
         self.no_ack = False
+        self.least_idle_ms: int = _NO_CLAIM
+        """The argument of CLAIM."""
         self.effects: list[list[bytes]] = []
         """The commands that repeat the read on replicas."""
 
@@ -87,6 +96,12 @@ def _parse(client: Session, argv: list[bytes], *, is_group_read: bool) -> ReadRe
         elif word == b"NOACK":
             _check_group_read(word, is_group_read=is_group_read)
             request.no_ack = True
+        elif word == b"CLAIM" and place < last and client.may_use_redis_8_8():
+            _check_group_read(word, is_group_read=is_group_read)
+            place += 1
+            request.least_idle_ms = parse_integer(argv[place], b"ERR min-idle-time is not an integer or out of range")
+            if request.least_idle_ms < 0:
+                raise CommandError(b"ERR min-idle-time must be a positive integer")
         else:
             raise CommandError(errors.SYNTAX)
         place += 1
@@ -168,7 +183,7 @@ def _last_known_id(client: Session, key: bytes, text: bytes) -> StreamId:
 
 @command("xreadgroup", find_routing_keys=_stream_keys)
 def xreadgroup(client: Session, argv: list[bytes]) -> bytes | None:
-    """Handle XREADGROUP GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key [key ...] id [id ...]."""
+    """Handle XREADGROUP GROUP group consumer [COUNT count] [BLOCK ms] [CLAIM ms] [NOACK] STREAMS key ... id ...."""
     request = _parse(client, argv, is_group_read=True)
     client.propagated_commands = request.effects
     found = _read_in_group(client, request)
@@ -185,6 +200,12 @@ def _read_in_group(client: Session, request: ReadRequest) -> list[bytes]:
         if stream is None:
             continue
         group = stream.groups[request.group]
+        if request.least_idle_ms != _NO_CLAIM and last_id == _NEW:
+            entries = _claim_and_deliver(client, key, request, stream, group)
+            if entries:
+                found += [bulk(key), array(entries)]
+                db.count_changes()
+            continue
         if last_id == _NEW and not (stream.length and stream.greatest_id() > group.last_id):
             if client.server.settings.dialect.notes_every_read_attempt:
                 _consumer(db, key, request, group)
@@ -193,7 +214,7 @@ def _read_in_group(client: Session, request: ReadRequest) -> list[bytes]:
         if last_id == _NEW:
             entries = _deliver(client, key, request, stream, group, consumer, request.count)
         else:
-            entries = _history(client, stream, consumer, last_id + 1, request.count)
+            entries = _history(client, stream, group, consumer, last_id + 1, request.count)
         found += [bulk(key), array(entries)]
         if last_id == _NEW or client.server.settings.dialect.counts_history_as_change:
             db.count_changes()
@@ -237,18 +258,55 @@ def _consumer(db: Database, key: bytes, request: ReadRequest, group: Group) -> C
     if consumer is not None:
         consumer.seen_ms = now_ms
         return consumer
-    consumer = create_consumer(db, key, group, request.consumer)
-    if request.no_ack:  # Otherwise the XCLAIM commands create it on replicas.
+    consumer = create_consumer(db, key, request.group, group, request.consumer)
+    if request.no_ack or request.least_idle_ms != _NO_CLAIM:  # Otherwise the XCLAIM commands create it on replicas.
         request.effects.append([b"XGROUP", b"CREATECONSUMER", key, request.group, request.consumer])
     return consumer
 
 
-def create_consumer(db: Database, key: bytes, group: Group, name: bytes) -> Consumer:
+def create_consumer(db: Database, key: bytes, group_name: bytes, group: Group, name: bytes) -> Consumer:
     """Add a consumer to a group. This counts as a change for snapshots."""
     consumer = group.add_consumer(name, db.keyspace.now_ms)
     db.count_changes()
-    db.notify("t", b"xgroup-createconsumer", key)
+    if name != RELEASED:
+        notify_of_group(db, b"xgroup-createconsumer", key, group_name)
     return consumer
+
+
+def notify_of_group(db: Database, event: bytes, key: bytes, group_name: bytes) -> None:
+    """Send a keyspace event about a group, unless clients do not see that group."""
+    if group_name != PRODUCERS_GROUP:
+        db.notify("t", event, key)
+
+
+def _claim_and_deliver(
+    client: Session, key: bytes, request: ReadRequest, stream: StreamValue, group: Group
+) -> list[bytes]:
+    """Deliver idle entries, then new ones. Encode each with its idle time and the number of its earlier deliveries."""
+    keyspace = client.db.keyspace
+    now_ms = keyspace.now_ms
+    consumer = _consumer(client.db, key, request, group)
+    encoded: list[bytes] = []
+    latest_ms = now_ms - request.least_idle_ms if request.least_idle_ms else INT64_MAX
+    for pending in group.take_idle(stream.contains, latest_ms, request.count):
+        entry = encode_entry(stream, pending.entry_id)
+        assert entry is not None
+        idle_ms = now_ms if pending.owner == RELEASED else max(as_int64(now_ms - pending.delivered_ms), 0)
+        encoded.append(_with_numbers(entry, idle_ms, as_int64(pending.delivery_count)))
+        group.hand_over(pending, consumer)
+        group.set_time(pending, now_ms)
+        group.count_delivery(pending)
+        consumer.active_ms = now_ms
+        if keyspace.collects_effects:
+            request.effects.append(claim_effect(key, request.group, group, id_text(pending.entry_id), pending))
+    if not request.count or len(encoded) < request.count:
+        most = max(request.count - len(encoded), 0)
+        encoded += [_with_numbers(each, 0, 0) for each in _deliver(client, key, request, stream, group, consumer, most)]
+    return encoded
+
+
+def _with_numbers(entry: bytes, idle_ms: int, delivery_count: int) -> bytes:
+    return b"".join([b"*4\r\n", entry.removeprefix(b"*2\r\n"), integer(idle_ms), integer(delivery_count)])
 
 
 def _deliver(
@@ -296,7 +354,9 @@ def position_effect(key: bytes, group_name: bytes, group: Group) -> list[bytes]:
     return [b"XGROUP", b"SETID", key, group_name, id_text(group.last_id), b"ENTRIESREAD", read]
 
 
-def _history(client: Session, stream: StreamValue, consumer: Consumer, start: StreamId, most: int) -> list[bytes]:
+def _history(
+    client: Session, stream: StreamValue, group: Group, consumer: Consumer, start: StreamId, most: int
+) -> list[bytes]:
     """Encode the entries that the consumer has not acknowledged, from ``start`` on.
 
     For entries that no longer exist only the id is returned.
@@ -308,8 +368,8 @@ def _history(client: Session, stream: StreamValue, consumer: Consumer, start: St
         if entry is None:
             entry = b"*2\r\n" + id_reply(pending.entry_id) + client.encoder.null_array
         else:
-            pending.delivered_ms = now_ms
-            pending.delivery_count += 1
+            group.set_time(pending, now_ms)
+            group.count_delivery(pending)
         encoded.append(entry)
         if len(encoded) == most:
             break
@@ -327,31 +387,46 @@ def _wait(client: Session, request: ReadRequest) -> bytes | None:
     db = client.db
     request.effects = []  # The command that blocks keeps its own.
     reader = _BlockedReader(db, request, dict(zip(reversed(request.keys), reversed(request.after), strict=True)))
+    claims = request.least_idle_ms != _NO_CLAIM
+    retries = claims or client.server.settings.dialect.retries_blocked_read
 
     def serve(key: bytes, stream: StreamValue) -> bytes | None:
-        if client.server.settings.dialect.retries_blocked_read:
+        if claims and not client.server.blocking.may_write(key):
+            return None
+        if retries:
             return _read_again(client, request)
         return reader.serve(client, key, stream)
 
     def if_gone(key: bytes, exists: bool) -> bytes:
-        if not client.server.settings.dialect.retries_blocked_read:
+        if not retries:
             return b"UNBLOCKED the stream key no longer exists"
         return errors.WRONGTYPE if exists else _no_group(request, key)
 
-    client.server.blocking.wait(
-        KeyWaiter(
-            client,
-            db,
-            "stream",
-            tuple(dict.fromkeys(request.keys)),
-            StreamValue,
-            serve,
-            is_write=request.has_group,
-            if_gone=if_gone if request.has_group else None,
-        ),
-        clock.monotonic_ms() + timeout_ms if timeout_ms else None,
+    waiter = KeyWaiter(
+        client,
+        db,
+        "stream",
+        tuple(dict.fromkeys(request.keys)),
+        StreamValue,
+        serve,
+        is_write=request.has_group,
+        if_gone=if_gone if request.has_group else None,
     )
+    client.server.blocking.wait(waiter, clock.monotonic_ms() + timeout_ms if timeout_ms else None)
+    if claims:
+        client.server.blocking.wake_in_time(waiter, lambda key: _time_until_idle(db, key, request))
     return None
+
+
+def _time_until_idle(db: Database, key: bytes, request: ReadRequest) -> int:
+    """Return the milliseconds until a blocked client with CLAIM may find something to take."""
+    stream = db.unpacked_value(key)
+    if not isinstance(stream, StreamValue) or request.group not in stream.groups:
+        return 0
+    oldest = stream.groups[request.group].oldest(stream.contains)
+    if oldest is None:
+        return max(request.least_idle_ms, _RETRY_MS)
+    return oldest.delivered_ms + request.least_idle_ms - clock.unix_ms()
 
 
 def _read_again(client: Session, request: ReadRequest) -> bytes | None:

@@ -4,7 +4,7 @@ For ``*`` the new id is the current Unix time in ms and sequence 0 (``_next_id``
 nodes only: a node that still has entries to keep stays complete.
 
 Replicas get the id that the entry received. For ``~`` they get the exact length or smallest id that was left, because
-their nodes may be divided differently.
+their nodes may be divided differently. They get the options of Redis 8.8 as further commands of Redis 7.0.
 """
 
 from __future__ import annotations
@@ -21,6 +21,8 @@ from cluster.commands.stream_arguments import (
     parse_start,
     parse_trim_options,
 )
+from cluster.commands.stream_producers import add_record, find_record, message_of, record_effect
+from cluster.commands.stream_references import trim_by_policy
 from cluster.errors import CommandError
 from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId
 from cluster.keyspace.streams import StreamValue
@@ -41,7 +43,10 @@ _ID_TOO_SMALL: Final = b"ERR The ID specified in XADD is equal or smaller than t
 
 @command("xadd")
 def xadd(client: Session, argv: list[bytes]) -> bytes:
-    """Handle XADD key [NOMKSTREAM] [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value [field value ...]."""
+    """Handle XADD key [NOMKSTREAM] [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value [field value ...].
+
+    Redis 8.8 adds [KEEPREF|DELREF|ACKED] [IDMP producer message|IDMPAUTO producer].
+    """
     options = _BY_THE_CLOCK if argv[2] == b"*" else parse_trim_options(client, argv, is_xadd=True)
     id_place = options.id_place
     pairs = argv[id_place + 1 :]
@@ -58,6 +63,11 @@ def xadd(client: Session, argv: list[bytes]) -> bytes:
             return client.encoder.null
         stream = StreamValue()
     keyspace = db.keyspace
+    is_later = options is not _BY_THE_CLOCK and len(options.policy) > 0
+    if is_later and options.producer:
+        options.message = options.message or message_of(pairs)
+        if (reply := _reply_to_duplicate(client, key, stream, options)) is not None:
+            return reply
     if not options.says_sequence:
         entry_id = _next_id(stream.last_id, entry_id, keyspace.now_ms)
     elif entry_id is None or entry_id <= stream.last_id:
@@ -73,6 +83,8 @@ def xadd(client: Session, argv: list[bytes]) -> bytes:
         db.changed(key)
     if keyspace.notifier is not None:
         db.notify("t", b"xadd", key)
+    if is_later:
+        return _finish_later_add(client, [b"XADD", key, id_text(entry_id), *pairs], stream, options)
     propagated = argv
     if options.trim is not None:
         if stream.trim(options.trim):
@@ -85,6 +97,34 @@ def xadd(client: Session, argv: list[bytes]) -> bytes:
     if propagated is not argv:
         client.propagated_commands = [propagated]
     return bulk(entry_text)
+
+
+def _reply_to_duplicate(client: Session, key: bytes, stream: StreamValue, options: TrimOptions) -> bytes | None:
+    """Return the id of the entry that a producer's message became earlier, or None if the message is new."""
+    if client.is_master_link:
+        # Redis 8.8 has decided already: it passes on a new message with its id, and a duplicate with ``*``.
+        return None if options.says_sequence else client.encoder.null
+    record = find_record(client, stream, options.producer, options.message)
+    if record is None:
+        return None
+    # This effect changes nothing. It lets WAIT and a durable shard wait for the first attempt.
+    client.propagated_commands = [record_effect(key, record.name)]
+    client.db.count_changes()
+    return bulk(id_text(record.entry_id))
+
+
+def _finish_later_add(client: Session, added: list[bytes], stream: StreamValue, options: TrimOptions) -> bytes:
+    """Apply the options of Redis 8.8 after the plain XADD ``added``, and return the reply."""
+    key, effects = added[1], [added]
+    if options.producer:
+        effects += add_record(client, key, stream, options.producer, options.message, stream.last_id)
+    if options.trim is not None:
+        deleted, trimming = trim_by_policy(client, key, stream, options.trim, options.policy)
+        effects += trimming
+        if deleted:
+            client.db.notify("t", b"xtrim", key)
+    client.propagated_commands = effects
+    return bulk(added[2])
 
 
 def _next_id(last_id: StreamId, asked: StreamId | None, now_ms: int) -> StreamId:
@@ -201,17 +241,20 @@ def xdel(client: Session, argv: list[bytes]) -> bytes:
 
 @command("xtrim")
 def xtrim(client: Session, argv: list[bytes]) -> bytes:
-    """Handle XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count]."""
+    """Handle XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED]."""
     options = parse_trim_options(client, argv, is_xadd=False)
     assert options.trim is not None
     db, key = client.db, argv[1]
     stream = db.stream_to_change(key)
     if stream is None:
         return ZERO
-    deleted = stream.trim(options.trim)
+    if options.policy:
+        deleted, client.propagated_commands = trim_by_policy(client, key, stream, options.trim, options.policy)
+    else:
+        deleted = stream.trim(options.trim)
     if deleted:
         db.notify("t", b"xtrim", key)
-        if options.trim.is_approximate and db.keyspace.collects_effects:
+        if options.trim.is_approximate and db.keyspace.collects_effects and not options.policy:
             client.propagated_commands = [exact_trim(argv, options, stream)]
         db.changed(key, deleted)
     return integer(deleted)

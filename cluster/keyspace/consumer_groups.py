@@ -15,13 +15,15 @@ Units       ``*_ms``: Unix milliseconds.
 
 from __future__ import annotations
 
+import heapq
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from operator import attrgetter
 from typing import Final
 
 from cluster.keyspace.reclaim import LARGE, RECLAIMER
 from cluster.keyspace.stream_ids import MAX_ID, StreamId
+from cluster.keyspace.strings import INT64_MAX
 
 ENTRIES_READ_UNKNOWN: Final = -1
 """SCG_INVALID_ENTRIES_READ."""
@@ -33,6 +35,7 @@ _entry_id: Final = attrgetter("entry_id")
 _GAPS_ALWAYS_ALLOWED: Final = 64
 _GROUP_BYTES: Final = 450
 _CONSUMER_BYTES: Final = 350
+_AGE_BYTES: Final = 64
 _PENDING_BYTES: Final = 165
 """The memory of each, with its places in dicts and lists, on average."""
 
@@ -48,6 +51,10 @@ class Pending:
         """The consumer's name."""
         self.delivered_ms = delivered_ms
         self.delivery_count = delivery_count
+
+    def is_idle(self, least_idle_ms: int, now_ms: int) -> bool:
+        """Return whether XCLAIM may take the entry."""
+        return not least_idle_ms or now_ms - self.delivered_ms >= least_idle_ms or self.owner == RELEASED
 
 
 class PendingList:
@@ -181,6 +188,10 @@ class Group:
         self.consumer_changes = 0
         """Number of consumers that were added or removed."""
         self._name_bytes = 0
+        self._by_age: list[tuple[int, StreamId]] | None = None
+        """A heap of delivery times and ids, which may be outdated. None until :meth:`oldest` needs it."""
+        self._next_rank = -1
+        """The rank of the next released entry; -1 if it is unknown."""
 
     def add_consumer(self, name: bytes, now_ms: int) -> Consumer:
         """Create a consumer and return it."""
@@ -209,6 +220,67 @@ class Group:
             pending.delivered_ms = now_ms
             pending.delivery_count = 1
             self.hand_over(pending, consumer)
+        if self._by_age is not None:
+            self.set_time(pending, now_ms)
+        return pending
+
+    def set_time(self, pending: Pending, delivered_ms: int) -> None:
+        """Set the delivery time of a pending entry."""
+        pending.delivered_ms = delivered_ms
+        if self._next_rank >= 0 and pending.owner == RELEASED:
+            self._next_rank = max(self._next_rank, delivered_ms + 1)
+        by_age = self._by_age
+        if by_age is not None:
+            heapq.heappush(by_age, (delivered_ms, pending.entry_id))
+            if len(by_age) > 2 * len(self.pending) + _GAPS_ALWAYS_ALLOWED:
+                self._by_age = None
+
+    def count_delivery(self, pending: Pending) -> None:
+        """Count a further delivery. The greatest count stays in a group that uses XNACK, which marks entries so."""
+        if RELEASED not in self.consumers or pending.delivery_count != INT64_MAX:
+            pending.delivery_count += 1
+
+    def oldest(self, exists: Callable[[StreamId], bool]) -> Pending | None:
+        """Return the pending entry with the earliest delivery, among those that exist in the stream."""
+        by_age = self._by_age
+        if by_age is None:
+            by_age = self._by_age = [(each.delivered_ms, each.entry_id) for each in self.pending.ascending()]
+            heapq.heapify(by_age)
+        while by_age:
+            delivered_ms, entry_id = by_age[0]
+            pending = self.pending.get(entry_id)
+            if pending is not None and pending.delivered_ms == delivered_ms and exists(entry_id):
+                return pending
+            heapq.heappop(by_age)
+        return None
+
+    def take_idle(self, exists: Callable[[StreamId], bool], latest_ms: int, most: int) -> list[Pending]:
+        """Return at most ``most`` (0: all) entries that were delivered until ``latest_ms``, the oldest first.
+
+        The caller must then call :meth:`set_time` for each of them.
+        """
+        found: list[Pending] = []
+        while not most or len(found) < most:
+            pending = self.oldest(exists)
+            if pending is None or pending.delivered_ms > latest_ms:
+                break
+            assert self._by_age is not None
+            heapq.heappop(self._by_age)
+            if not found or found[-1] is not pending:  # Two deliveries in one millisecond leave equal items.
+                found.append(pending)
+        return found
+
+    def release(self, entry_id: StreamId, delivery_count: int) -> Pending:
+        """Make an entry the last of the released ones, whether it was pending or not."""
+        released = self.consumers.get(RELEASED)
+        if released is None:
+            released = self.add_consumer(RELEASED, 0)
+        if self._next_rank < 0:
+            self._next_rank = max([each.delivered_ms + 1 for each in released.pending.ascending()], default=0)
+        rank = self._next_rank
+        pending = self.deliver(entry_id, released, rank)
+        pending.delivery_count = delivery_count
+        self._next_rank = rank + 1
         return pending
 
     def hand_over(self, pending: Pending, consumer: Consumer) -> None:
@@ -241,4 +313,5 @@ class Group:
     def memory_bytes(self) -> int:
         """Return the memory that the group needs."""
         consumers = _CONSUMER_BYTES * len(self.consumers) + self._name_bytes
-        return _GROUP_BYTES + consumers + _PENDING_BYTES * len(self.pending)
+        ages = 0 if self._by_age is None else _AGE_BYTES * len(self._by_age)
+        return _GROUP_BYTES + consumers + ages + _PENDING_BYTES * len(self.pending)

@@ -21,9 +21,13 @@ PRODUCERS_GROUP: Final = b"hashslot:producers"
 Limits = tuple[int, int]
 """For how many seconds a record counts, and how many records a producer may have."""
 DEFAULT_LIMITS: Final[Limits] = (100, 100)
+MOST_SECONDS: Final = 86_400
+MOST_RECORDS: Final = 10_000
 
 _RECORD: Final = re.compile(rb"(\d{1,20})-(\d{1,20}) (\d{1,10}) ").match
 _LIMITS: Final = re.compile(rb"limits ([1-9]\d{0,19}) ([1-9]\d{0,19})").fullmatch
+_RECORD_BYTES: Final = 400
+"""The memory of a record in the index, on average."""
 _EXPIRED_AT_ONCE: Final = 16
 """One new record removes at most so many expired ones, so that no command takes long."""
 
@@ -117,6 +121,10 @@ class Producers:
         self._index(Record(name, producer, message, entry_id))
         self._seen_changes = self._group.consumer_changes
         return removed
+
+    def memory_bytes(self) -> int:
+        """Return the memory that the index needs beside the group."""
+        return _RECORD_BYTES * len(self._records)
 
     def _index(self, record: Record) -> None:
         self._records[record.name] = record

@@ -21,6 +21,7 @@ from typing import ClassVar, Final
 from cluster.errors import WRONGTYPE, CommandError
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Group
 from cluster.keyspace.digest import mix
+from cluster.keyspace.producers import PRODUCERS_GROUP, Producers
 from cluster.keyspace.reclaim import LARGE, LAZY_EFFORT, RECLAIMER
 from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId
 from cluster.keyspace.strings import as_int64
@@ -64,6 +65,7 @@ class StreamValue:
         "_counted_groups",
         "_group_samples",
         "_groups_bytes",
+        "_producers",
         "_tree_nodes",
         "appended",
         "entries_added",
@@ -90,6 +92,7 @@ class StreamValue:
         self.appended = 0
         """Number of calls of :meth:`append`. It shows whether there are new entries, even if XSETID changed the ids."""
         self.groups: dict[bytes, Group] = {}
+        self._producers: Producers | None = None
         self._counted_groups = 0
         self._groups_bytes = 0
         """The memory of the groups at their last count."""
@@ -178,6 +181,10 @@ class StreamValue:
             return node, positions[0]
         return None
 
+    def contains(self, entry_id: StreamId) -> bool:
+        """Return whether a live entry has this id."""
+        return self.find(entry_id) is not None
+
     def entries(self) -> Iterator[tuple[StreamId, Sequence[bytes]]]:
         """Yield the id of every live entry, and its fields and values, alternating."""
         for node in self.nodes:
@@ -202,6 +209,15 @@ class StreamValue:
         for node, positions in self.spans(most=1):
             return node.id_at(positions[0])
         return 0
+
+    def producers(self) -> Producers | None:
+        """Return the records of idempotent producers, or None if the stream never had any."""
+        group = self.groups.get(PRODUCERS_GROUP)
+        if group is None:
+            self._producers = None
+        elif self._producers is None or not self._producers.describes(group):
+            self._producers = Producers(group)
+        return self._producers
 
     # Deleting -------------------------------------------------------------------------------------------------
 
@@ -330,6 +346,8 @@ class StreamValue:
         if self._group_samples >= len(groups):
             self._group_samples, self._counted_groups = 0, len(groups)
             self._groups_bytes = sum([len(name) + group.memory_bytes() for name, group in groups.items()])
+            if self._producers is not None:
+                self._groups_bytes += self._producers.memory_bytes()
         return self._nodes_bytes() + self._groups_bytes
 
     def _nodes_bytes(self) -> int:

@@ -32,9 +32,13 @@ from cluster.slots.routing import Ask, Moved, Refusal, Request, RoutingPolicy, S
 
 if TYPE_CHECKING:
     from cluster.gossip.state import ClusterState, Node
+    from cluster.node.clients.timers import Timer
     from cluster.node.server import Server
 
 _BAD_TIMEOUT: Final = b"ERR timeout is not a float or out of range"
+_LONGEST_SLEEP_MS: Final = 1000
+"""A client that waits for a time looks at least so often, because commands and the clock can change that time."""
+_RETRY_MS: Final = 100
 
 
 class KeyWaiter:
@@ -70,6 +74,8 @@ class KeyWaiter:
         """Returns the error when a key no longer has ``value_type``, given whether it exists. None: wait on."""
         self.destination = destination
         """A further key to which ``serve`` writes."""
+        self.timer: Timer | None = None
+        """The timer of :meth:`BlockingTable.wake_in_time`."""
 
 
 class Pop(ABC):
@@ -128,7 +134,32 @@ class BlockingTable:
             ),
         )
 
+    def wake_in_time(self, waiter: KeyWaiter, time_left_ms: Callable[[bytes], int]) -> None:
+        """Serve a blocked client also without a change, as soon as one of its keys has no time left."""
+        sleep_ms: int = _LONGEST_SLEEP_MS
+        for key in waiter.keys:
+            left_ms = time_left_ms(key)
+            if left_ms <= 0:
+                self.key_changed(waiter.database, key)
+                self._server.reactor.request_flush()
+            sleep_ms = min(sleep_ms, left_ms if left_ms > 0 else _RETRY_MS)
+        at_ms = clock.monotonic_ms() + sleep_ms
+        waiter.timer = self._server.timers.call_at(at_ms, lambda: self.wake_in_time(waiter, time_left_ms))
+
+    def may_write(self, key: bytes) -> bool:
+        """Return whether a client that a timer has woken may change a key. Its request passed the checks earlier."""
+        server = self._server
+        cluster, slot = server.cluster, key_slot(key)
+        return not (
+            server.pauses.holds_writes()
+            or server.pauses.closed_slots >> slot & 1
+            or server.saving.is_loading
+            or server.replication.state.awaits_election
+        ) and (cluster is None or route_blocked(cluster, key, is_readonly_session=False, is_write=True) is None)
+
     def _remove(self, waiter: KeyWaiter) -> None:
+        if waiter.timer is not None:
+            waiter.timer.cancel()
         for key in waiter.keys:
             place = (waiter.database.index, key)
             queue = self.waiters.get(place)

@@ -46,6 +46,11 @@ LENT_BY_REDIS_8_8: Final[dict[str, tuple[str, ...]]] = {
     "digest": ("get",),
     "increx": ("incrby", "expire"),
     "msetex": ("set",),
+    "xackdel": ("xack", "xdel"),
+    "xcfgset": ("xadd",),
+    "xdelex": ("xdel",),
+    "xidmprecord": ("xadd",),
+    "xnack": ("xclaim",),
 }
 """The same for commands of Redis 8.8. That server is not recorded, so each handler declares its metadata."""
 BORROWED_ARITIES: Final = {b"zrank": -3, b"zrevrank": -3}

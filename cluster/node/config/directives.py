@@ -385,6 +385,8 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("hll-sparse-max-bytes", _SIZE_BYTES),
     _row("stream-node-max-bytes", _SIZE_BYTES),
     _row("stream-node-max-entries", _LONG),
+    _row("stream-idmp-duration", Number(1, 86_400), HIDDEN | Flag.OWN),
+    _row("stream-idmp-maxsize", Number(1, 10_000), HIDDEN | Flag.OWN),
     # Scheduling
     _row("hz", Number(0, INT_MAX, clamp=(1, 500))),
     _row("dynamic-hz", _SWITCH, NONE, REMEMBERED, known=IN_REDIS),
