@@ -133,7 +133,7 @@ def replace_my_master(ctx: Context) -> None:
     state, myself, old_master = ctx.state, ctx.state.myself, ctx.state.myself.master
     if myself.is_master or old_master is None:
         return
-    loss = Loss.POSSIBLE if has_data_of_shard(ctx) else Loss.INCOMPLETE_COPY
+    loss = Loss.POSSIBLE if has_data_of_shard(ctx) and not ctx.facts.has_missed_command() else Loss.INCOMPLETE_COPY
     voter_ids = [voter.node_id for voter in state.election.voters]
     promotions.keep(ctx, promotions.describe(ctx, promotions.cause_of_failure(ctx, old_master), voter_ids, loss))
     state.turn_into_master(myself)

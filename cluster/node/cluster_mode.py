@@ -209,6 +209,8 @@ def join_cluster(server: Server) -> None:
         server.replication.engine.refuse_replicas(False, frozenset())
         server.saving.saver.note_own_file()
         server.engine.loaded_files = loaded_files(server)
+        if server.events is not None:
+            server.events.note_start()
         server.bus.data_loaded()
         if server.moves is not None and server.moves.engine.is_busy:
             server.moves.advance()  # No request may see the keys of an open move.

@@ -14,6 +14,7 @@ from cluster import clock
 from cluster.causes import Motive
 from cluster.errors import reason_of
 from cluster.history import wording
+from cluster.history.events import Kind
 from cluster.history.journal import Journal
 from cluster.history.observer import Observer
 from cluster.housekeeping import attempt
@@ -34,20 +35,21 @@ class EventLog:
     """The journal of one node, with its file."""
 
     def __init__(self, server: Server, shard: Shard, nodes_conf_path: str, *, is_new_node: bool) -> None:
-        """Load the file. A new node ignores it, because it is that of a node whose nodes.conf was deleted."""
+        """Load the file, unless it is that of another node, whose nodes.conf was deleted or replaced."""
         self._server = server
         self._shard = shard
         self._path = nodes_conf_path + SUFFIX
         self.journal = Journal()
         try:
-            for event in () if is_new_node else read_events(self._path):
-                self.journal.put(event)
+            earlier = [] if is_new_node else read_events(self._path)
+            if all(event.node.node_id == shard.my_id for event in earlier if event.kind is Kind.STARTED):
+                for event in earlier:
+                    self.journal.put(event)
         except FileNotFoundError:
             pass
         except OSError as failure:
             server.log.warning(f"Cannot read the earlier events in {self._path}: {reason_of(failure)}")
         self._observer = Observer(shard.ctx.state, self.journal, shard)
-        self._observer.note_start(clock.monotonic_ms())
         self._written_revision = -1
         self._is_failing = False
         self._must_look, self._must_write = trio.Event(), trio.Event()
@@ -71,6 +73,11 @@ class EventLog:
                 self._server.log.notice(_escaped(f"Failover: {wording.sighting(event)}."))
         if self.journal.revision != self._written_revision:
             self._must_write.set()
+
+    def note_start(self) -> None:
+        """Note that the data is loaded. A start that fails before that is no event, and no crash."""
+        self._observer.note_start(clock.monotonic_ms())
+        self.look_soon()
 
     def note_shutdown(self, motive: Motive) -> None:
         """Note the command or the signal with which a shutdown begins."""
