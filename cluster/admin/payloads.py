@@ -21,10 +21,17 @@ from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.vector_sets import VectorSetValue
 from cluster.persistence.aof_base_writer import commands_of
 from cluster.persistence.crc64 import crc64
-from cluster.persistence.dump_payload import BAD_DATA_FORMAT, FOOTER_BYTES, dump, restore, version_of
+from cluster.persistence.dump_payload import FOOTER_BYTES, dump, restore, version_of
 from cluster.persistence.rdb_cursor import Cursor
 from cluster.persistence.rdb_entries import Entry
-from cluster.persistence.rdb_format import RDB_VERSION, REDIS_8_VERSION, VALKEY_9_VERSION, RdbType, module_type_name
+from cluster.persistence.rdb_format import (
+    RDB_VERSION,
+    REDIS_8_VERSION,
+    VALKEY_9_VERSION,
+    RdbType,
+    lacking_feature,
+    module_type_name,
+)
 
 __all__ = ["CannotHold", "Entry", "Format", "entry_of", "is_same_value", "module_of", "sealed"]
 
@@ -149,10 +156,12 @@ def module_of(entry: Entry) -> str | None:
 
 
 def _decoded(entry: Entry) -> Any:
+    if lacking := lacking_feature(entry.body[0], entry.version):
+        raise CannotHold(f"{lacking} of Redis 8")
     try:
         return restore(sealed(entry.body, entry.version), check_crc=False)
     except RdbError as error:
-        cause = str(error.__cause__ or error).rpartition(" -> ")[2].removeprefix(f"{BAD_DATA_FORMAT}: ")
+        cause = str(error.__cause__ or error).rpartition(" -> ")[2]
         raise CannotHold(f"a value of type {entry.body[0]} in RDB version {entry.version} ({cause})") from None
 
 

@@ -19,6 +19,7 @@ from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.every_type import FAR_MS, LIBRARIES, functions, run
 from tests.support.loading import Before, saved, tool
 from tests.support.servers import OurNode, Server
+from tests.support.waiting import eventually
 
 DEFAULTS = ("maxmemory", 0, "maxmemory-policy", "noeviction", "proto-max-bulk-len", "512mb")
 
@@ -198,6 +199,17 @@ def test_restore_follows_ask_and_moved(servers: Servers, file: Path) -> None:
     tool("restore", first.address, file, before=Before(b"DUMP", b"b", give_back))
     assert first.call("GET", "b") == b"2"
     cluster.wait_agreement()
+
+
+def test_a_restore_fails_if_the_target_evicts(servers: Servers, file: Path) -> None:
+    target = servers.target
+
+    def evict() -> None:
+        target.call("CONFIG", "SET", "maxmemory-policy", "allkeys-random", "maxmemory", 1)
+        eventually(lambda: target.call("DBSIZE") == 0)
+
+    with pytest.raises(Refused, match="has evicted 4 keys"):
+        tool("restore", target.address, file, before=Before("INFO", "replication", evict))
 
 
 def test_a_target_that_stays_away_is_named(servers: Servers, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
