@@ -29,11 +29,12 @@ from typing import Final
 from cluster.causes import Cause, Loss, Motive
 from cluster.failover import manual, refusals
 from cluster.gossip import health, outgoing, promotions
-from cluster.gossip.effects import LogLevel, StartReplication, StopReplication
+from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detector import ANSWER_MS, is_answering, is_down
 from cluster.gossip.messages import EMPTY, NO_MESSAGE_FLAGS, Message, MessageFlags, MessageType
 from cluster.gossip.state import Backup, CantFailover, Condition, ElectionState, Link, Node, Todo
+from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bitmap_to_slots
 
 FIXED_DELAY_MS: Final = 500
@@ -136,6 +137,7 @@ def replace_my_master(ctx: Context) -> None:
     loss = Loss.POSSIBLE if has_data_of_shard(ctx) and not ctx.facts.has_missed_command() else Loss.INCOMPLETE_COPY
     voter_ids = [voter.node_id for voter in state.election.voters]
     promotions.keep(ctx, promotions.describe(ctx, promotions.cause_of_failure(ctx, old_master), voter_ids, loss))
+    has_foreign_data = ctx.has_foreign_data()
     state.turn_into_master(myself)
     if state.backup is not Backup.NONE:
         # The end of replication begins a new history. Without it, replicas could continue that of the backup.
@@ -144,6 +146,8 @@ def replace_my_master(ctx: Context) -> None:
     if not ctx.hand_over_slots(old_master, myself):
         for slot in bitmap_to_slots(old_master.slots):
             ctx.assign_slot(slot, myself)
+    if has_foreign_data:
+        _drop_foreign_keys(ctx)
     for hook in ctx.hooks.on_promotion:
         hook()
     # The election, or the operator, is proof enough that this node may serve now; see health.py.
@@ -153,6 +157,13 @@ def replace_my_master(ctx: Context) -> None:
     outgoing.broadcast_pong(ctx)
     manual.reset(ctx)
     abandon(ctx)
+
+
+def _drop_foreign_keys(ctx: Context) -> None:
+    """Delete the keys of this node's former shard. Redis keeps them, and serves them if their slots move here."""
+    myself = ctx.state.myself
+    if slots := tuple(slot for slot in range(SLOT_COUNT) if not myself.owns(slot) and ctx.facts.keys_in_slot(slot)):
+        ctx.emit(DeleteKeysInSlots(slots))
 
 
 def has_data_of_shard(ctx: Context) -> bool:
