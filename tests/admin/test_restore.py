@@ -32,7 +32,7 @@ class Servers(NamedTuple):
 
 @pytest.fixture(scope="module")
 def running() -> Iterator[Servers]:
-    with OurNode() as source, OurNode() as target, ClusterFixture(masters=2) as cluster:
+    with OurNode(rdbcompression="no") as source, OurNode() as target, ClusterFixture(masters=2) as cluster:
         yield Servers(source, target, cluster.calm())
 
 
@@ -112,7 +112,7 @@ def test_all_checks_come_before_the_first_write(servers: Servers, file: Path, tm
     (tmp_path / "flipped.rdb").write_bytes(content.replace(b"first", b"fixst"))
     run(source, [("FLUSHALL",), ("SELECT", 3), ("SET", "a", 1)])
     saved(source, tmp_path / "database.rdb")
-    file_with(source, tmp_path / "large.rdb", b=random.Random(1).randbytes(1_500_000))
+    file_with(source, tmp_path / "large.rdb", b=bytes(6_000_000))
     used = int(master.info("memory")["used_memory"])
     master.call("CONFIG", "SET", "maxmemory", used + 1_000_000, "maxmemory-policy", "allkeys-lru")
     causes = {"cut": "EOF", "flipped": "CRC", "absent": "No such", "database": "database 3", "large": "would evict"}
@@ -162,9 +162,7 @@ def test_a_value_above_the_limit_of_a_request_goes_in_pieces(servers: Servers, t
     source, target, rng = servers.source, servers.target, random.Random(1)
     run(source, [("RPUSH", "list", *(rng.randbytes(9000) for _ in range(130))), ("PEXPIREAT", "list", FAR_MS)])
     source.call("SET", "text", rng.randbytes(1 << 20))
-    source.call("CONFIG", "SET", "rdbcompression", "no")
     file = saved(source, tmp_path / "large.rdb")
-    source.call("CONFIG", "SET", "rdbcompression", "yes")
     target.call("CONFIG", "SET", "proto-max-bulk-len", "1mb")
     with pytest.raises(KeyboardInterrupt):
         tool("restore", target.address, file, before=Before(b"RPUSH", b"list", interrupt, count=2))
@@ -290,7 +288,7 @@ def test_import_overwrites_only_with_replace(servers: Servers) -> None:
 
 def test_import_logs_in_and_keeps_keys_that_the_target_would_evict(servers: Servers) -> None:
     source, target, _ = servers
-    run(source, [("SELECT", 2), ("SET", "a", random.Random(1).randbytes(600_000))])
+    run(source, [("SELECT", 2), ("SET", "a", bytes(3_000_000))])
     source.call("ACL", "SETUSER", "app", "on", ">word", "~*", "+@all")
     with pytest.raises(AdminError, match="WRONGPASS"):
         tool("import", target.address, "--from", source.address, "--from-user", "app", "--from-pass", "wrong")
@@ -300,4 +298,4 @@ def test_import_logs_in_and_keeps_keys_that_the_target_would_evict(servers: Serv
         tool("import", target.address, "--from", url)
     target.call("CONFIG", "SET", "maxmemory", 0)
     tool("import", target.address, "--from", url)
-    assert target.call("STRLEN", "a") == 600_000
+    assert target.call("STRLEN", "a") == 3_000_000
