@@ -6,7 +6,14 @@ import pytest
 
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
-from cluster.gossip.effects import OpenLink, PauseClients, SaveConfig, StopReplication, UnpauseClients
+from cluster.gossip.effects import (
+    DeleteKeysInSlots,
+    OpenLink,
+    PauseClients,
+    SaveConfig,
+    StopReplication,
+    UnpauseClients,
+)
 from cluster.gossip.messages import EMPTY, MessageFlags, MessageType
 from cluster.gossip.state import NodeFlags
 from tests.support.engines import TIMEOUT_MS, EngineHarness, logged, of_kind, receivers, sent, third
@@ -111,6 +118,14 @@ def test_a_replica_without_its_masters_data_replaces_a_working_master_only_by_ta
 
     assert bench.myself.is_master
     assert any("What is missing here is lost" in line for line in logged(effects))
+
+
+def test_a_taker_deletes_the_keys_of_its_former_shard() -> None:
+    bench = given_replica()
+    bench.data.is_link_up, bench.state.has_foreign_data = False, True
+    bench.data.slots_with_keys = {0, 16000}
+
+    assert of_kind(order(bench, TAKEOVER), DeleteKeysInSlots) == [DeleteKeysInSlots((16000,))]
 
 
 def test_by_force_a_replica_without_data_replaces_a_failed_master_at_once() -> None:
