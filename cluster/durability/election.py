@@ -6,6 +6,7 @@ Invariants  A member votes once in a term, for a candidate whose position and ch
 Exception   If all members vote, positions from files that were not synced count too. The winner then has all that is
             left in the shard.
             No node without complete data is a candidate, also not the only member. takeover.py has the operator's way.
+Roles       After a shutdown of the whole shard, the replicas leave the first election to their master for a while.
 Spec        Raft (Ongaro and Ousterhout) with PreVote. Charters spread and are compared as in "Design and Analysis of a
             Logless Dynamic Reconfiguration Protocol" (Schultz and others).
 """
@@ -64,6 +65,8 @@ class Election:
         self._content_ms = shard.ctx.now_ms
         """The last time at which this node needed no election."""
         self._has_master_stepped_down = False
+        self._electable_ms = 0
+        """The first time since a shutdown at which this node had enough support."""
 
     def misses_master(self) -> bool:
         """Return whether this node knows no master of its term, or that master is silent or has crashed."""
@@ -136,13 +139,26 @@ class Election:
         if note.kind is Kind.VOTE:
             if ctx.now_ms >= shard.promised_until_ms or self._has_consent():
                 self._win([shard.my_id, *self._answers])
-        elif self.misses_master() or (ctx.state.manual.can_start and self._is_master_ready()):
+        elif (self.misses_master() and not self._awaits_master()) or (
+            ctx.state.manual.can_start and self._is_master_ready()
+        ):
             shard.enter_term(shard.term + 1)
             shard.voted_for = shard.my_id
             shard.log(f"asking for votes in term {shard.term}.")
             self._collect(Kind.VOTE)
             self._await_outcome()
             self._request_votes()
+
+    def _awaits_master(self) -> bool:
+        """Return whether this replica has returned from a shutdown, and its master may still do so and be elected.
+
+        The master has the node timeout to start. It also has a head start from the moment at which enough members run.
+        """
+        shard, ctx = self._shard, self._ctx
+        if not shard.returned_ms or ctx.state.myself.is_master or ctx.state.manual.can_start:
+            return False
+        self._electable_ms = self._electable_ms or ctx.now_ms
+        return ctx.age_ms(shard.returned_ms) < ctx.node_timeout_ms or ctx.age_ms(self._electable_ms) < PRECEDENCE_MS
 
     def _is_master_ready(self) -> bool:
         """Return whether a master that has paused for a manual failover has sent its last replies."""
@@ -206,7 +222,7 @@ class Election:
         """Begin this node's term as master. Its data set is that of the shard from now on."""
         shard = self._shard
         shard.leads, shard.voted_for, shard.term_began_ms = True, shard.my_id, self._ctx.now_ms
-        shard.has_resigned = False
+        shard.has_resigned, shard.returned_ms = False, 0
         shard.confirm_data()
         shard.save()
         self._commits.begin_term()
@@ -246,6 +262,8 @@ class Election:
         if sender is self._ctx.state.myself.master and note.term == shard.term and not note.is_urgent:
             shard.heard_ms = 0  # The master has restarted or resigned.
             self._has_master_stepped_down = True
+            if note.position < shard.position:
+                shard.returned_ms = 0  # That master cannot be elected.
         if shard.members_since <= note.position < shard.charter.position:
             shard.send([sender], Note(Kind.MEMBERS, shard.term, shard.charter, shard.members_since))
         if note.is_urgent:
@@ -272,6 +290,8 @@ class Election:
         """
         shard = self._shard
         is_early = self._ctx.age_ms(self._content_ms) < PRECEDENCE_MS
+        if shard.returned_ms and rival is self._ctx.state.myself.master:
+            return False
         if not is_early or note.position != shard.position or not self._is_eligible():
             return False
         return (self._ctx.facts.replication_offset(), shard.my_id) > (rival.repl_offset, rival.node_id)
@@ -311,7 +331,7 @@ class Election:
         myself = ctx.state.myself
         if myself.is_master and len(note.charter.members) == 1 and master.config_epoch <= myself.config_epoch:
             return
-        shard.heard_ms = ctx.now_ms
+        shard.heard_ms, shard.returned_ms = ctx.now_ms, 0
         self._has_master_stepped_down = False
         is_new_history = note.replid != stream.required_replid
         stream.required_replid = note.replid

@@ -101,6 +101,7 @@ class Files:
             bookmark, storage = last_bookmark, Memory.WRITTEN
         elif snapshot_name:
             storage = Memory.LOST
+        shard.returned_ms = now_ms if shard.farewell else 0
         shard.farewell = ""  # The snapshot is outdated with the next acknowledgement.
         shard.save()
         if (found := self._parse(bookmark.partition(" ")[0])) is None:

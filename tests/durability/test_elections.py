@@ -453,3 +453,33 @@ def test_a_new_shard_yields_to_a_successor_also_after_a_restart() -> None:
     shard.mend()
     shard.until(lambda: former.state.myself.is_replica)
     assert successor.state.myself.is_master
+
+
+def _shut_down_together(harness: ShardHarness) -> None:
+    for node in harness.nodes:
+        node.save_and_exit(save=True)
+
+
+@pytest.mark.parametrize(
+    ("appendfsync", "order", "gap_ms"),
+    [("always", (2, 1, 0), 700), ("everysec", (0, 1, 2), 2500), ("everysec", (2, 1, 0), 2500)],
+)
+def test_the_master_is_elected_again_after_a_shutdown_of_the_shard(
+    appendfsync: str, order: tuple[int, ...], gap_ms: int
+) -> None:
+    harness = ShardHarness(appendonly=True, appendfsync=appendfsync, cluster_node_timeout=2 * TIMEOUT_MS)
+    _shut_down_together(harness)
+    for index in order:
+        harness.run(gap_ms)
+        harness.nodes[index].start()
+
+    assert harness.elected(harness.nodes) is harness.nodes[0]
+
+
+def test_a_master_that_does_not_return_from_a_shutdown_is_replaced() -> None:
+    harness = ShardHarness(appendonly=True, appendfsync="always")
+    _shut_down_together(harness)
+    for node in harness.nodes[1:]:
+        node.start()
+
+    assert harness.elected(harness.nodes) is not harness.nodes[0]
