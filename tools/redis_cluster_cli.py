@@ -32,14 +32,14 @@ if TYPE_CHECKING:
     from cluster.admin.errors import AdminError
     from cluster.admin.tls import TlsOptions
 
-_PASSWORD_WARNING = "Warning: Using a password with '-a' option on the command line interface may not be safe."
+_PASSWORD_WARNING = "Warning: Using a password with {} option on the command line interface may not be safe."
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the tool and return its exit status."""
     words = list(sys.argv[1:] if argv is None else argv)
     if argv is None and any(
-        word == "call" or word.startswith(("-a", "--pass", "--set", "--sentinel-pass")) for word in words
+        word == "call" or "://" in word or "-pass" in word or word.startswith(("-a", "-u", "--set")) for word in words
     ):
         from cluster.admin.passwords import hide_arguments
 
@@ -65,8 +65,9 @@ def main(argv: Sequence[str] | None = None) -> int:
 def _print_error(text: str) -> None:
     """Print to standard error, if it can be written."""
     from cluster.admin.console import Console
+    from cluster.admin.passwords import without_logins
 
-    Console.from_process(os.environ).complain(text)
+    Console.from_process(os.environ).complain(without_logins(text))
 
 
 def _open_missing_streams() -> None:
@@ -125,8 +126,7 @@ def run_command(name: str, arguments: argparse.Namespace) -> int:
     try:
         is_ok = runner_of(name)(context, arguments)
     except AdminError as error:
-        _report(console, error)
-        failure = str(error).removeprefix("[ERR] ").removeprefix("*** ")
+        failure = _report(console, error).removeprefix("[ERR] ").removeprefix("*** ")
     except (KeyboardInterrupt, OSError) as error:
         failure = str(error) or "Interrupted."
         raise
@@ -142,7 +142,7 @@ def _credentials(console: Console, arguments: argparse.Namespace) -> Credentials
 
     password: str | None = getattr(arguments, "password", None)
     if password is not None and not getattr(arguments, "no_auth_warning", False):
-        console.complain(_PASSWORD_WARNING)
+        console.complain(_PASSWORD_WARNING.format("'-a' or '-u'" if hasattr(arguments, "url") else "'-a'"))
     if getattr(arguments, "askpass", False):
         try:
             password = getpass.getpass("Please input password: ")
@@ -180,14 +180,18 @@ def _login_options(arguments: argparse.Namespace) -> str:
     return "".join(f" {shlex.quote(word)}" for word in words)
 
 
-def _report(console: Console, error: AdminError) -> None:
-    """Print a failure on the same stream as redis-cli, and advice on standard error."""
+def _report(console: Console, error: AdminError) -> str:
+    """Print a failure on the same stream as redis-cli, and advice on standard error. Return the failure's text."""
+    from cluster.admin.passwords import without_logins
+
+    text = without_logins(str(error))
     if error.is_diagnostic:
-        console.complain(str(error))
+        console.complain(text)
     else:
-        console.error(str(error))
+        console.error(text)
     if error.hint:
         console.complain(console.suggestion(error.hint))
+    return text
 
 
 if __name__ == "__main__":

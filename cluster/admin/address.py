@@ -58,7 +58,7 @@ def parse_url(text: str) -> Url:
         place += ":6379"
     address = parse_address("127.0.0.1" + place if place.rfind(":") == 0 else place)
     if address is None:
-        raise UsageError("[ERR] Invalid host or port in the URL. Example: redis://user:password@127.0.0.1:7000")
+        raise UsageError("[ERR] Invalid host or port in the URL. Example: redis://127.0.0.1:7000")
     if database and not (database.isascii() and database.isdecimal() and len(database) < 10):
         raise UsageError("[ERR] Invalid database number in the URL.")
     return Url(address, _decoded(user), _decoded(password), int(database or 0), _IS_TLS_BY_SCHEME[scheme.lower()])
@@ -74,6 +74,8 @@ def parse_address(text: str) -> Address | None:
     The host can be a name, an IPv4 or an IPv6 address (``[::1]:7000``). The last colon separates the port, so that an
     IPv6 address needs no brackets.
     """
+    if is_url(text):
+        return None
     text, _, _bus_port = text.partition("@")
     host, colon, port_text = text.rpartition(":")
     if host.startswith("[") and host.endswith("]"):

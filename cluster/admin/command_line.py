@@ -69,6 +69,8 @@ def parse(argv: Sequence[str]) -> tuple[str, argparse.Namespace]:
     for option, value in vars(before).items():
         if option != "words" and getattr(arguments, option, None) is None:
             setattr(arguments, option, value)
+    if hasattr(arguments, "url") and not arguments.words and not COMMANDS[name].is_local:
+        arguments.words = [str(arguments.url.address)]
     _check_word_count(name, len(arguments.words))
     return name, arguments
 
@@ -92,7 +94,9 @@ def _without_node_options(argv: Sequence[str]) -> list[str]:
         if word in ("-h", "-p"):
             if next(words, None) is None:
                 raise CommandLineError(f"[ERR] Argument {word}: expected one argument.")
-        elif word in ("-a", "--pass", "--user", *TLS_VALUES):
+        elif word in ("-a", "--pass"):  # The password can look like an option.
+            kept += [f"--pass={password}" for password in itertools.islice(words, 1)] or [word]
+        elif word in ("-u", "--user", *TLS_VALUES):
             kept += [word, *itertools.islice(words, 1)]
         elif word != "-c":
             kept.append(word)

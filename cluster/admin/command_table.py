@@ -53,6 +53,22 @@ class Command:
 # The options of the commands
 
 
+class _UrlAction(argparse.Action):
+    """The option ``-u``. As in redis-cli, it sets user, password and TLS, and a later option overrides these."""
+
+    def __call__(self, parser: argparse.ArgumentParser, namespace: argparse.Namespace, text: Any, *_: Any) -> None:
+        from cluster.admin.address import parse_url  # noqa: PLC0415 - The help does not need it.
+        from cluster.admin.errors import UsageError  # noqa: PLC0415
+
+        try:
+            namespace.url = url = parse_url(text)
+        except UsageError as error:
+            parser.error(str(error).removeprefix("[ERR] ").removesuffix("."))
+        for name, value in (("user", url.user), ("password", url.password), ("tls", url.is_tls)):
+            if value:
+                setattr(namespace, name, value)
+
+
 def common_options(*, connects: bool = True) -> argparse.ArgumentParser:
     """Return a parser for the options of all commands, which can stand before or after the command's name.
 
@@ -67,6 +83,10 @@ def common_options(*, connects: bool = True) -> argparse.ArgumentParser:
 
     add("-a", "--pass", dest="password", metavar="PASSWORD", help="password (or set REDISCLI_AUTH)")
     add("--user", metavar="NAME", help="ACL user to log in as; needs a password")
+    if connects:
+        add(
+            "-u", action=_UrlAction, dest="url", metavar="URL", help="redis://user:password@host:port; rediss:// is TLS"
+        )
     add("--askpass", action="store_true", help="ask for the password")
     add("--no-auth-warning", action="store_true", help="no warning about -a")
     add("--tls", action="store_true", help="connect to all nodes with TLS")
@@ -76,6 +96,8 @@ def common_options(*, connects: bool = True) -> argparse.ArgumentParser:
     parser.add_argument("--no-hints", action="store_true", help="print no advice on what to do next")
     parser.add_argument("--yes", action="store_true", help="accept the plan without asking (REDISCLI_CLUSTER_YES=1)")
     parser.add_argument("--verbose", action="store_true", help="print details")
+    for flag in ("-e", "--raw", "--no-raw"):
+        parser.add_argument(flag, action="store_true", help="no effect, as with redis-cli --cluster")
     return parser
 
 
@@ -162,6 +184,18 @@ def _backup_options(parser: argparse.ArgumentParser) -> None:
 def _history_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--failovers", action="store_true", help="list only the failovers")
     json_option(parser)
+
+
+def _shutdown_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--wait", type=int, default=60, metavar="SECONDS", help="wait so long for moves and replicas (default 60)"
+    )
+    json_option(parser)
+
+
+def _copy_config_options(parser: argparse.ArgumentParser) -> None:
+    for flag, what in (("--setting", "directive"), ("--acl-user", "user"), ("--library", "function library")):
+        parser.add_argument(flag, action="append", default=[], metavar="NAME", help=f"a {what} to copy; repeatable")
 
 
 def _lost_writes_options(parser: argparse.ArgumentParser) -> None:
@@ -319,9 +353,27 @@ COMMANDS: dict[str, Command] = {
         _CONTACT,
         "look for problems on every node, with advice",
         at_most=2,
+        add_options=json_option,
         example="doctor 127.0.0.1:7000",
         more="Reports more than check: masters without replicas, replicas that are behind or on their master's host,\n"
-        "suspected nodes, settings that differ.",
+        "suspected nodes, and settings, users, functions and versions that differ.",
+    ),
+    "copy-config": Command(
+        "source_host:port target_host:port ...",
+        "copy settings, users or functions to other nodes",
+        at_least=2,
+        add_options=_copy_config_options,
+        example="copy-config 127.0.0.1:7000 127.0.0.1:7006 --acl-user app",
+        more="The targets write the changes to their files. No password is shown.",
+    ),
+    "shutdown": Command(
+        _CONTACT,
+        "stop all nodes with their roles and data",
+        at_most=2,
+        add_options=_shutdown_options,
+        example="shutdown 127.0.0.1:7000 --yes",
+        more="A plain start of the nodes brings back the same cluster. If a node does not answer, cannot save or\n"
+        "refuses the command, no node is stopped.",
     ),
     "backup": Command(
         "host:port DIR",

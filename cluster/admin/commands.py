@@ -19,6 +19,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import Link, call_text, info_field
 from cluster.admin.console import Console
+from cluster.admin.copy_config import copy_config
 from cluster.admin.create import create_cluster
 from cluster.admin.errors import Refused, ReplyError, UsageError
 from cluster.admin.fix import FixOptions, fix_cluster
@@ -32,6 +33,7 @@ from cluster.admin.overview import call_everywhere, set_node_timeout, show_keys
 from cluster.admin.rebalance import RebalanceOptions, parse_weights, rebalance
 from cluster.admin.removal import delete_node
 from cluster.admin.reshard import ReshardRequest, reshard
+from cluster.admin.shutdown import shut_down
 from cluster.admin.slot_move import MoveOptions
 from cluster.admin.view import ClusterView, load_view, require_cluster_mode
 
@@ -226,6 +228,17 @@ def run_history(context: Context, arguments: argparse.Namespace) -> bool:
     if contact is None:
         raise UsageError(_INVALID_CONTACT)
     return show_history(context, contact, only_failovers=arguments.failovers)
+
+
+def run_copy_config(context: Context, arguments: argparse.Namespace) -> bool:
+    source, *targets = [_address(word) for word in arguments.words]
+    return copy_config(context, source, targets, arguments.setting, arguments.acl_user, arguments.library)
+
+
+def run_shutdown(context: Context, arguments: argparse.Namespace) -> bool:
+    if not 0 <= arguments.wait < 10**9:
+        raise UsageError(f"[ERR] Not a number of seconds to wait: {arguments.wait}")
+    return shut_down(context, _load(context, arguments), arguments.yes, arguments.wait * 1000)
 
 
 def run_lost_writes(context: Context, arguments: argparse.Namespace) -> bool:

@@ -1,116 +1,35 @@
 """``doctor``: find present and future problems of a cluster, and advise what to do.
 
 The command changes nothing. Every examination is a function from facts to findings; only ``gather`` connects to nodes.
+The comparisons between nodes are in doctor_differences.py.
 A finding states a problem, usually with advice. An ERROR makes the command fail, a WARNING does not.
 """
 
 from __future__ import annotations
 
-import enum
 import importlib
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-import attrs
-
 from cluster.admin import failing_replicas
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import Reply, call_text, info_field, info_fields
+from cluster.admin.connection import info_fields
 from cluster.admin.databases import total_keys
+from cluster.admin.doctor_differences import differences
+from cluster.admin.doctor_facts import Facts, Finding, Severity, gather
 from cluster.admin.durable_shards import NO_MAJORITY_ADVICE, silent_member_advice
-from cluster.admin.errors import NodeError
-from cluster.admin.node_table import ALL_SLOTS, NodeRow, ownership, slots_text
-from cluster.admin.open_moves import moves_of, slots_in
+from cluster.admin.node_config import read_setting
+from cluster.admin.node_table import ALL_SLOTS, NodeRow, ownership, slot_ranges, slots_text
 from cluster.admin.versions import version_text
-from cluster.admin.view import ClusterNode, ClusterView, read_nodes
+from cluster.admin.view import ClusterNode, ClusterView
 
 _LAG_REPORTED_BYTES = 10 * 1024 * 1024
 _MEMORY_NEARLY_FULL = 0.9
-_LOOPBACK = ("::1", "localhost")
-
-
-class Severity(enum.Enum):
-    """The severity of a finding."""
-
-    ERROR = "ERR"
-    WARNING = "WARNING"
-
-
-@attrs.frozen
-class Finding:
-    """A problem, with advice."""
-
-    severity: Severity
-    text: str
-    advice: str = ""
-
-
-@attrs.frozen
-class Facts:
-    """The information that one node gives about itself and about other nodes."""
-
-    node: ClusterNode
-    info: str
-    cluster_info: str
-    rows: tuple[NodeRow, ...]
-    node_timeout_ms: int | None  # None where CONFIG is not allowed.
-    has_open_bus: bool = False  # The bus accepts connections from other machines, without a certificate.
-    moving: frozenset[int] = frozenset()  # The slots of its open whole moves.
-
-    def text(self, field: str) -> str:
-        """Return a field of INFO or CLUSTER INFO; empty if the node has no such field."""
-        return info_field(self.info, field) or info_field(self.cluster_info, field) or ""
-
-    def number(self, field: str) -> int:
-        """Return a numeric field; 0 if it is missing or no number."""
-        text = self.text(field)
-        return int(text) if text.lstrip("-").isdecimal() else 0
-
-
-def gather(context: Context, view: ClusterView) -> list[Facts]:
-    """Ask every node for its facts. A node that fails is reported and left out."""
-    facts: list[Facts] = []
-    with context.console.progress("Asking the nodes", len(view.nodes)) as bar:
-        for index, node in enumerate(view.nodes):
-            bar.show(index, str(node.address))
-            try:
-                facts.append(
-                    Facts(
-                        node,
-                        info=call_text(node.link, "INFO"),
-                        cluster_info=call_text(node.link, "CLUSTER", "INFO"),
-                        rows=tuple(read_nodes(node.link)),
-                        node_timeout_ms=node_timeout_ms(node),
-                        has_open_bus=has_open_bus(node),
-                        moving=slots_in(moves_of(view, node)),
-                    )
-                )
-            except NodeError as error:
-                context.console.complain(str(error))
-    return facts
 
 
 def node_timeout_ms(node: ClusterNode) -> int | None:
-    text = _setting(node, "cluster-node-timeout")
+    text = read_setting(node.link, "cluster-node-timeout")
     return int(text) if text is not None and text.isdecimal() else None
-
-
-def has_open_bus(node: ClusterNode) -> bool:
-    """Return whether the node's settings let other machines connect to its bus. False where CONFIG is not allowed."""
-    bind = _setting(node, "bind")
-    if bind is None or _setting(node, "tls-cluster") == "yes":
-        return False
-    addresses = [address.removeprefix("-") for address in bind.split()]
-    return not addresses or not all(address.startswith("127.") or address in _LOOPBACK for address in addresses)
-
-
-def _setting(node: ClusterNode, name: str) -> str | None:
-    """Return a directive's value, or None if the node does not tell it."""
-    node.link.send("CONFIG", "GET", name)
-    reply: Reply = node.link.receive()
-    if isinstance(reply, list) and len(reply) == 2 and isinstance(reply[1], bytes):
-        return reply[1].decode("utf-8", "replace")
-    return None
 
 
 # Examinations
@@ -243,20 +162,12 @@ def _lag(facts: Sequence[Facts]) -> Iterator[Finding]:
                 yield Finding(Severity.WARNING, f"{fact.node.address} is {lag_bytes >> 20} MB behind its master")
 
 
-def _configuration(facts: Sequence[Facts]) -> Iterator[Finding]:
-    timeouts = Counter(fact.node_timeout_ms for fact in facts if fact.node_timeout_ms is not None)
-    if len(timeouts) > 1:
-        listed = ", ".join(f"{timeout} ms on {count}" for timeout, count in sorted(timeouts.items()))
-        usual = timeouts.most_common(1)[0][0]
-        yield Finding(
-            Severity.WARNING,
-            f"cluster-node-timeout differs: {listed} nodes",
-            f"set-timeout {facts[0].node.address} {usual}",
-        )
-    versions = Counter(version_text(info_fields(fact.info)) for fact in facts)
-    if len(versions) > 1:
-        listed = ", ".join(f"{version or 'unknown'} on {count}" for version, count in sorted(versions.items()))
-        yield Finding(Severity.WARNING, f"the nodes run different versions: {listed} nodes")
+def _unexamined(facts: Sequence[Facts]) -> Iterator[Finding]:
+    """Find replicas that work for the cluster, but do not answer this tool. Such masters are counted elsewhere."""
+    examined = {fact.node.node_id for fact in facts}
+    for row in facts[0].rows if facts else ():
+        if row.is_replica and row.node_id not in examined and not {"fail", "fail?"} & set(row.flags):
+            yield Finding(Severity.WARNING, f"{_name(row)} was not examined", "does it run, with the same password?")
 
 
 def _bus(facts: Sequence[Facts]) -> Iterator[Finding]:
@@ -301,7 +212,8 @@ _EXAMINATIONS = (
     _links,
     _epochs,
     _lag,
-    _configuration,
+    _unexamined,
+    differences,
     _bus,
     _resources,
 )
@@ -369,17 +281,51 @@ def run_doctor(context: Context, view: ClusterView) -> bool:
     for finding in findings:
         show = console.error if finding.severity is Severity.ERROR else console.warn
         show(f"[{finding.severity.value}] {finding.text}")
-        if finding.advice:
-            console.line(f"      -> {console.suggestion(_as_command(finding.advice, view))}")
+        for advice in filter(None, (_as_command(finding.advice, view), *finding.commands)):
+            console.line(f"      -> {console.suggestion(advice)}")
+    console.result(
+        {
+            "nodes": [_node_as_json(fact) for fact in facts],
+            "findings": [_finding_as_json(context, view, finding) for finding in findings],
+        }
+    )
     if not findings:
         console.ok("[OK] No problems found.")
     return not any(finding.severity is Severity.ERROR for finding in findings)
+
+
+def _node_as_json(fact: Facts) -> dict[str, object]:
+    node, info = fact.node, info_fields(fact.info)
+    return {
+        "address": str(node.address),
+        "id": node.node_id,
+        "role": "master" if node.is_master else "replica",
+        "master_id": node.master_id,
+        "state": fact.text("cluster_state"),
+        "slots": slot_ranges(node.slots),
+        "keys": total_keys(info),
+        "used_memory": fact.number("used_memory"),
+        "version": version_text(info),
+        "hashslot_version": fact.text("hashslot_version") or None,
+    }
+
+
+def _finding_as_json(context: Context, view: ClusterView, finding: Finding) -> dict[str, object]:
+    advice = _as_command(finding.advice, view)
+    commands = [advice] if finding.advice == "fix" else finding.commands
+    return {
+        "severity": finding.severity.name.lower(),
+        "text": finding.text,
+        "advice": context.console.suggestion(advice) or None,
+        "commands": [context.console.suggestion(command) for command in commands],
+        "nodes": [str(address) for address in finding.nodes],
+    }
 
 
 def _as_command(advice: str, view: ClusterView) -> str:
     """Complete advice that is a command of this tool, so that it can be typed."""
     if advice == "fix":
         return f"redis-cluster-cli fix {view.contact.address}"
-    if advice.startswith(("set-timeout ", "add-node ")):
+    if advice.startswith("add-node "):
         return f"redis-cluster-cli {advice}"
     return advice

@@ -6,16 +6,19 @@ Source      clusterManagerCommandAddNode in redis-cli.c, which has no meet or re
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Callable, Sequence
 
 from cluster.admin.address import Address
 from cluster.admin.check import check_cluster
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import call, call_text, info_field
+from cluster.admin.connection import Link, call, call_text, info_field
+from cluster.admin.copy_config import copy_command
 from cluster.admin.create import connect_empty_node, wait_for_state_ok
 from cluster.admin.durable_shards import require_eligible
-from cluster.admin.errors import CannotConnect, Refused, ReplyError
+from cluster.admin.errors import CannotConnect, NodeError, Refused, ReplyError
 from cluster.admin.join import introduce, meet_command, wait_for_join
+from cluster.admin.node_config import read_libraries, read_users
 from cluster.admin.view import ClusterNode, ClusterView, load_view, read_myself, read_nodes, require_cluster_mode
 
 _ROLE_TIMEOUT_MS = 10_000
@@ -97,7 +100,7 @@ def add_node(context: Context, newcomer: Address, contact: Address, as_replica: 
         console.complain(str(error))
         raise Refused(f"[ERR] Sorry, can't connect to node {newcomer}") from None
     if master is None:
-        _bring_functions(context, view.contact, node)
+        _bring_functions(context, view, node)
     else:
         require_eligible(master, node)
     console.info(f">>> Send CLUSTER MEET to node {newcomer} to make it join the cluster.")
@@ -107,6 +110,7 @@ def add_node(context: Context, newcomer: Address, contact: Address, as_replica: 
         configure_replica(context, node, master)
     # A node that has just joined refuses commands for a moment. Without this wait, a rebalance directly after fails.
     wait_for_state_ok(context, [node])
+    _name_missing_users(context, view, node)
     console.ok("[OK] New node added correctly.")
     return True
 
@@ -122,12 +126,12 @@ def _choose_master(context: Context, view: ClusterView, name: str | None) -> Clu
     return named
 
 
-def _bring_functions(context: Context, donor: ClusterNode, node: ClusterNode) -> None:
+def _bring_functions(context: Context, view: ClusterView, node: ClusterNode) -> None:
     """Copy the cluster's functions to a new master. A replica gets them from its master."""
     console = context.console
     console.info(">>> Getting functions from cluster")
     try:
-        functions = call(donor.link, "FUNCTION", "DUMP")
+        functions = call(view.contact.link, "FUNCTION", "DUMP")
     except ReplyError as error:
         console.info(
             ">>> Failed retrieving Functions from the cluster, skip this step as Redis version do not support function "
@@ -141,4 +145,34 @@ def _bring_functions(context: Context, donor: ClusterNode, node: ClusterNode) ->
             "again."
         )
     console.info(f">>> Send FUNCTION RESTORE to {node.address}")
-    call(node.link, "FUNCTION", "RESTORE", functions)
+    try:
+        call(node.link, "FUNCTION", "RESTORE", functions)
+    except ReplyError as error:
+        if "payload" not in error.text:  # A server refuses the dump of a newer one, but can load its code.
+            raise
+    # The contact may lack libraries, or have an unusual version of one.
+    libraries = [_if_told(read_libraries, master) for master in view.masters if master.slots]
+    loaded = read_libraries(node.link)
+    for name in sorted({name for each in libraries for name in each}):
+        ((code, _),) = Counter(each[name] for each in libraries if name in each).most_common(1)
+        if loaded.get(name) != code:
+            console.verbose(f"Loading the library {name}")
+            call(node.link, "FUNCTION", "LOAD", "REPLACE", code)
+
+
+def _name_missing_users(context: Context, view: ClusterView, node: ClusterNode) -> None:
+    """Warn of the cluster's users that the new node lacks. Users are not replicated, so a replica lacks them too."""
+    known = set(_if_told(read_users, node))
+    for donor in view.nodes if known else ():
+        if missing := sorted(set(_if_told(read_users, donor)) - known):
+            known.update(missing)
+            command = copy_command(donor.address, [node.address], "--acl-user", missing)
+            context.console.warn(f"*** WARNING: {node.address} lacks the users {', '.join(missing)}. To copy them:")
+            context.console.line(f"      {context.console.suggestion(command)}")
+
+
+def _if_told(read: Callable[[Link], dict[str, str]], node: ClusterNode) -> dict[str, str]:
+    try:
+        return read(node.link)
+    except NodeError:
+        return {}

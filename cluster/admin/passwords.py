@@ -6,6 +6,7 @@ Limits      The passwords are visible for the first moments of the process. Outs
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -13,6 +14,9 @@ from cluster import system
 
 HIDDEN: Final = "*"
 _WITH_PASSWORDS: Final = ("ACL", "AUTH", "CONFIG", "HELLO", "MIGRATE", "SENTINEL")
+_PASSWORD_OPTIONS: Final = ("--pass", "--password", "--sentinel-password", "--from-pass", "--cluster-from-pass")
+_LOGIN_OF_URL: Final = re.compile(r"(?<=://).+@", re.DOTALL)
+_HASH: Final = re.compile(r"#[0-9a-f]{64}")
 
 
 def hide_arguments(arguments: Sequence[str]) -> None:
@@ -27,21 +31,31 @@ def shown_arguments(arguments: Sequence[str]) -> Iterator[str]:
     previous = ""
     words = iter(arguments)
     for word in words:
-        if previous in ("-a", "--pass", "--password", "--sentinel-password"):
+        if previous in ("-a", "-u", *_PASSWORD_OPTIONS):
             yield HIDDEN[: len(word)]
         elif previous == "--set":
             name, equals, value = word.partition("=")
             yield f"{name}{equals}{HIDDEN[: len(value)]}"
-        elif word.startswith(("--pass=", "--password=", "--sentinel-password=", "--set=")):
+        elif word.startswith(tuple(f"{option}=" for option in (*_PASSWORD_OPTIONS, "--set"))):
             yield word[: word.index("=") + 1] + HIDDEN
-        elif word.startswith("-a") and word != "-a":
-            yield f"-a{HIDDEN}"
+        elif word.startswith(("-a", "-u")) and len(word) > 2:
+            yield f"{word[:2]}{HIDDEN}"
         elif word == "call":
             yield word
-            yield from shown_command(list(words))
+            yield from shown_command(list(shown_arguments(list(words))))
         else:
-            yield word
+            yield without_logins(word)
         previous = word
+
+
+def without_logins(text: str) -> str:
+    """Return a text without the user and the password of a URL in it."""
+    return _LOGIN_OF_URL.sub(f"{HIDDEN}@", text)
+
+
+def without_hashes(text: str) -> str:
+    """Return a text without the hashes of passwords, as ACL rules have them."""
+    return _HASH.sub(f"#{HIDDEN}", text)
 
 
 def shown_command(words: Sequence[str]) -> list[str]:

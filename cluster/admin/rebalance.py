@@ -133,6 +133,7 @@ def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, mo
         console.warn("*** No move improves the balance: single slots cost too much, and a slot cannot be split.")
         return True
     console.info(f">>> Rebalancing across {len(slots_of)} nodes. Total weight = {total_weight:.2f}")
+    _show_balances(context, view, slots_of, plan)
     carry_out(context, view, plan, move_options, simulate=options.simulate)
     return True
 
@@ -157,6 +158,17 @@ def lowest_slots(slots_of: Mapping[str, Set[int]], transfers: Sequence[Transfer]
         plan[transfer.source_id, transfer.target_id] = left[transfer.source_id][: transfer.slot_count]
         del left[transfer.source_id][: transfer.slot_count]
     return plan
+
+
+def _show_balances(context: Context, view: ClusterView, slots_of: Mapping[str, Set[int]], plan: Plan) -> None:
+    """Print how many slots each master has too many, with --verbose."""
+    balances = dict.fromkeys(slots_of, 0)
+    for (source_id, target_id), slots in plan.items():
+        balances[source_id] += len(slots)
+        balances[target_id] -= len(slots)
+    addresses = {node.node_id: node.address for node in view.nodes}
+    for node_id in sorted(balances, key=lambda node_id: balances[node_id]):
+        context.console.verbose(f"{addresses[node_id]} balance is {balances[node_id]} slots")
 
 
 def _show_costs(

@@ -7,8 +7,9 @@ from collections.abc import Callable, Sequence
 import attrs
 import pytest
 
-from cluster.admin.connection import Reply
-from cluster.admin.doctor import Facts, Finding, Severity, examine, examine_installation, gather, run_doctor, table
+from cluster.admin.connection import ErrorReply, Reply
+from cluster.admin.doctor import examine, examine_installation, run_doctor, table
+from cluster.admin.doctor_facts import Facts, Finding, Severity, gather
 from cluster.admin.view import load_view
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.people import person_at
@@ -153,12 +154,12 @@ def test_a_replica_without_its_master_is_an_error() -> None:
     assert texts(examine(facts)) == ["ERR: 10.0.0.1:7001 is not connected to its master"]
 
 
-def test_time_outs_that_differ() -> None:
-    first, *others = [attrs.evolve(fact, node_timeout_ms=15000) for fact in facts_of(healthy())]
-    finding = examine([attrs.evolve(first, node_timeout_ms=2000), *others])[0]
+def test_a_node_that_refuses_config_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = healthy()
+    refusing = cluster.nodes[1]
+    monkeypatch.setattr(ModelNode, "do_config", lambda node, _: ErrorReply("NOPERM") if node is refusing else [])
 
-    assert finding.text == "cluster-node-timeout differs: 2000 ms on 1, 15000 ms on 5 nodes"
-    assert finding.advice == "set-timeout 10.0.0.1:7000 15000"
+    assert texts(examine(facts_of(cluster))) == ["WARNING: the settings of 10.0.0.2:7000 are not compared: NOPERM"]
 
 
 def test_a_cluster_bus_that_everybody_can_reach() -> None:
@@ -185,8 +186,7 @@ def test_the_bus_is_open_beyond_loopback_addresses_without_tls(
     settings: dict[str, str], is_open: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def config(_node: ModelNode, command: Sequence[bytes]) -> Reply:
-        name = command[2].decode()
-        return [command[2], settings[name].encode()] if name in settings else []
+        return [word.encode() for pair in settings.items() for word in pair if command[2] == b"*"]
 
     monkeypatch.setattr(ModelNode, "do_config", config)
     assert facts_of(healthy())[0].has_open_bus == is_open

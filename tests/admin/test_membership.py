@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.admin.address import Address
-from cluster.admin.connection import Credentials, Link
+from cluster.admin.connection import Credentials, ErrorReply, Link, Reply
 from cluster.admin.errors import Refused
 from cluster.admin.membership import add_node, meet, replicate
 from cluster.admin.removal import delete_node
@@ -90,6 +90,34 @@ def test_a_new_master_gets_the_functions_of_the_cluster() -> None:
         f">>> Send CLUSTER MEET to node {NEW} to make it join the cluster.\n"
         "Waiting for the cluster to join\n\n"
         "[OK] New node added correctly.\n"
+    )
+
+
+def test_a_new_master_gets_libraries_that_the_contact_lacks_and_hears_of_missing_users(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    cluster = three_masters()
+    libraries = {B: b"code"}
+
+    def function(node: ModelNode, command: list[bytes]) -> Reply:
+        if command[1] == b"LOAD":
+            libraries[node.address] = command[-1]
+        if command[1] == b"LIST":
+            return [[b"library_name", b"lib", b"library_code", b"code"]] if node.address in libraries else []
+        return ErrorReply("ERR DUMP payload version or checksum are wrong") if command[1] == b"RESTORE" else b""
+
+    def acl(node: ModelNode, _command: list[bytes]) -> Reply:
+        return [b"user default on", *([] if node.address == NEW else [b"user app on #abcdef"])]
+
+    monkeypatch.setattr(ModelNode, "do_function", function)
+    monkeypatch.setattr(ModelNode, "do_acl", acl, raising=False)
+    person = person_at(cluster)
+
+    assert add_node(person.context, NEW, A, as_replica=False, master_name=None)
+    assert libraries[NEW] == b"code"
+    assert (
+        f"lacks the users app. To copy them:\n      redis-cluster-cli copy-config {A} {NEW} --acl-user=app\n"
+        in person.seen
     )
 
 

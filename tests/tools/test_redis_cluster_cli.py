@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
@@ -10,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from cluster import __version__
+from cluster.admin.passwords import shown_arguments
 from tests.support.servers import REPOSITORY, hashslot_cli
 from tools import redis_cluster_cli as cli
 
@@ -177,6 +179,43 @@ def test_call_passes_on_what_looks_like_an_option(words: list[str]) -> None:
         True,
         False,
     )
+
+
+@pytest.mark.parametrize(
+    ("words", "expected"),
+    [
+        (["-u", "rediss://a%20b:p%40%2F@[::1]:7000/0", "check"], ("a b", "p@/", True, ["::1:7000"])),
+        (["-e", "--raw", "-u", "valkey://pw@other", "--cluster", "check", "a:1"], (None, "pw", None, ["a:1"])),
+        (["check", "a:1", "-u", "redis://:pw@h", "-a", "-e x", "--no-raw", "--verbose"], (None, "-e x", None, ["a:1"])),
+        (["-a", "pw", "-u", "redis://h", "call", "a:1", "ECHO", "-e"], (None, "pw", None, ["a:1", "ECHO", "-e"])),
+    ],
+)
+def test_the_general_options_of_redis_cli(words: list[str], expected: tuple[object, ...]) -> None:
+    _, arguments = cli.parse(words)
+
+    assert tuple(getattr(arguments, name, None) for name in ("user", "password", "tls", "words")) == expected
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["-u", "http://:secret@h", "check", "a:1"],
+        ["-u", "redis://:secret@h:port", "check"],
+        ["-uredis://secret@h/db", "check"],
+        ["create", "redis://:secret@h:1", "redis://secret:1@h"],
+        ["redis://:secret@h:1"],
+        ["import", "nowhere", "--cluster-from-pass", "secret", "--from-pass=secret"],
+        ["call", "-a", "secret", "nowhere", "PING"],
+    ],
+)
+def test_a_password_is_in_no_message_and_not_in_ps(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+    assert cli.main(words) == 1
+    assert "secret" not in "".join([*capsys.readouterr(), *shown_arguments(words)])
+
+
+def test_a_failure_is_one_json_document_too(capsys: pytest.CaptureFixture[str]) -> None:
+    assert cli.main(["shutdown", "--json", "--wait", "-1", "a:1"]) == 1
+    assert json.loads(capsys.readouterr().out) == {"ok": False, "error": "Not a number of seconds to wait: -1"}
 
 
 def test_reshard_options() -> None:

@@ -1,0 +1,75 @@
+"""``copy-config``: give nodes the settings, users or function libraries of another node, without showing them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from cluster.admin.address import Address
+from cluster.admin.cli_context import Context
+from cluster.admin.command_table import PROGRAM
+from cluster.admin.connection import Link, call, call_text, info_field
+from cluster.admin.errors import NodeError, Refused, ReplyError, UsageError
+from cluster.admin.node_config import read_libraries, read_setting, read_settings, read_users, shell_line
+from cluster.admin.passwords import without_hashes
+from cluster.admin.user_rules import portable_rules
+
+
+def copy_command(source: Address, targets: Iterable[Address], option: str, names: Iterable[str]) -> str:
+    """Return the shell command that copies the named things of one kind, such as ``--acl-user``."""
+    return shell_line((PROGRAM, "copy-config", *map(str, (source, *targets)), *(f"{option}={name}" for name in names)))
+
+
+def copy_config(
+    context: Context,
+    source: Address,
+    targets: Sequence[Address],
+    settings: Sequence[str],
+    users: Sequence[str],
+    libraries: Sequence[str],
+) -> bool:
+    """Run the command ``copy-config``. Return False if a target has refused."""
+    if not (settings or users or libraries):
+        raise UsageError("[ERR] Name what to copy, with --setting, --acl-user or --library.")
+    link = context.connect(source)
+    commands: list[tuple[str, ...]] = []
+    for name, value in _chosen(source, "setting", settings, read_settings(link) if settings else {}):
+        commands.append(("CONFIG", "SET", name, value))
+    for _, code in _chosen(source, "library", libraries, read_libraries(link) if libraries else {}):
+        commands.append(("FUNCTION", "LOAD", "REPLACE", code))
+    for name, rules in _chosen(source, "user", users, read_users(link) if users else {}):
+        commands.append(("ACL", "SETUSER", name, "reset", *portable_rules(rules)))
+    all_well = True
+    for address in targets:
+        try:
+            target = context.connect(address)
+            for command in commands:
+                call(target, *command)
+            is_kept = _keep(target, has_settings=bool(settings), has_users=bool(users))
+        except NodeError as error:
+            reason = f"{address} refuses: {error.text}" if isinstance(error, ReplyError) else str(error)
+            context.console.error(f"[ERR] {without_hashes(reason)}")
+            all_well = False
+        else:
+            context.console.ok(f"[OK] Copied from {source} to {address}.")
+            if not is_kept:
+                context.console.warn(f"*** {address} has no configuration file, so a restart undoes the change.")
+    return all_well
+
+
+def _chosen(source: Address, kind: str, names: Sequence[str], values: Mapping[str, str]) -> list[tuple[str, str]]:
+    for name in names:
+        if name not in values:
+            raise Refused(f"[ERR] {source} has no {kind} {name}.")
+    return [(name, values[name]) for name in names]
+
+
+def _keep(link: Link, *, has_settings: bool, has_users: bool) -> bool:
+    """Write the changes to the node's files. Return False if it has none."""
+    if has_users and read_setting(link, "aclfile"):
+        call(link, "ACL", "SAVE")
+        has_users = False
+    if has_settings or has_users:
+        if not info_field(call_text(link, "INFO", "server"), "config_file"):
+            return False
+        call(link, "CONFIG", "REWRITE")
+    return True

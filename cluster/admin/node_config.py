@@ -1,0 +1,76 @@
+"""The settings, users and function libraries of a node as values, and commands that a user can paste into a shell."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable
+from typing import Final
+
+from cluster.admin.address import Address
+from cluster.admin.connection import Link, Reply, call, call_each, call_keys
+from cluster.admin.printable import printable_name
+
+_OWN_DIRECTIVES: Final = ("cluster-crash-timeout", "save-lost-writes")  # CONFIG GET * leaves them out.
+
+
+def read_setting(link: Link, name: str) -> str | None:
+    """Return a directive's value, or None if the node does not tell it."""
+    link.send("CONFIG", "GET", name)
+    return _text_pairs(link.receive()).get(name)
+
+
+def read_settings(link: Link) -> dict[str, str]:
+    """Return all directives with their values, passwords included. Raises ReplyError."""
+    settings = _text_pairs(call(link, "CONFIG", "GET", "*"))
+    for name in _OWN_DIRECTIVES:
+        settings |= _text_pairs(call(link, "CONFIG", "GET", name))
+    return settings
+
+
+def read_users(link: Link) -> dict[str, str]:
+    """Return the rules of each user, with the hashes of its passwords. Raises ReplyError."""
+    lines = [_text(line).removeprefix("user ").partition(" ") for line in call_keys(link, "ACL", "LIST")]
+    return {name: rules for name, _, rules in lines}
+
+
+def read_categories(link: Link) -> dict[str, frozenset[str]]:
+    """Return the commands of each ACL category. Raises ReplyError."""
+    names = call_keys(link, "ACL", "CAT")
+    replies = call_each(link, [("ACL", "CAT", name) for name in names])
+    return {
+        _text(name): frozenset(map(_text, reply))
+        for name, reply in zip(names, replies, strict=True)
+        if isinstance(reply, list)
+    }
+
+
+def read_libraries(link: Link) -> dict[str, str]:
+    """Return the code of each function library. Raises ReplyError."""
+    reply = call(link, "FUNCTION", "LIST", "WITHCODE")
+    libraries = map(_text_pairs, reply if isinstance(reply, list) else ())
+    return {library.get("library_name", ""): library.get("library_code", "") for library in libraries}
+
+
+def redis_cli(address: Address, *command: str) -> str:
+    """Return the shell command that sends ``command`` to one node."""
+    return shell_line(("redis-cli", "-h", address.host, "-p", str(address.port), *command))
+
+
+def shell_line(words: Iterable[str]) -> str:
+    """Join words with quotes for the shell. A word with control characters gets the form ``$'\\x1b'``."""
+    return " ".join(
+        shlex.quote(word)
+        if printable_name(word) == word
+        else "$'" + printable_name(word.replace("\\", "\\\\").replace("'", "\\'")) + "'"
+        for word in words
+    )
+
+
+def _text_pairs(reply: Reply) -> dict[str, str]:
+    """Return the names and the texts of a flat list of pairs. Any other reply has none."""
+    pairs = zip(reply[::2], reply[1::2], strict=False) if isinstance(reply, list) else ()
+    return {_text(name): _text(value) for name, value in pairs if isinstance(name, bytes) and isinstance(value, bytes)}
+
+
+def _text(word: bytes) -> str:
+    return word.decode("utf-8", "surrogateescape")
