@@ -29,9 +29,9 @@ _DIGITS_AT_ONCE: Final = 4000
 _LARGE: Final[int] = pow(10, _DIGITS_AT_ONCE)
 _PRINTED_UNITS: Final = 10**17
 
-INFINITY: Final = Fraction(1 << _MAX_EXPONENT)
+INFINITY: Final = Fraction(pow(2, _MAX_EXPONENT))
 """The fraction that stands for infinity: the first power of two beyond the range."""
-GREATEST: Final = INFINITY - (1 << _MAX_EXPONENT - _MANTISSA_BITS)
+GREATEST: Final = INFINITY - INFINITY / (1 << _MANTISSA_BITS)
 
 _SHORT_DECIMAL: Final = re.compile(rb"-?\d{1,30}(?:\.\d{0,30})?").fullmatch
 _DECIMAL: Final = re.compile(rb"([+-]?)(\d*)(?:\.(\d*))?(?:[eE]([+-]?)0*(\d+))?\Z")

@@ -53,6 +53,8 @@ LENT_BY_REDIS_8_8: Final[dict[str, tuple[str, ...]]] = {
     "xnack": ("xclaim",),
 }
 """The same for commands of Redis 8.8. That server is not recorded, so each handler declares its metadata."""
+ONLY_REPLICATED: Final = ("trimslots",)
+"""The commands of Redis 8.8 that only a master or a file may use."""
 BORROWED_ARITIES: Final = {b"zrank": -3, b"zrevrank": -3}
 """Commands that take more arguments than their record says, because they have an option of Redis 8.0."""
 

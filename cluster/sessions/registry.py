@@ -466,20 +466,21 @@ def recorded_names() -> Iterator[bytes]:
 
 def read_records(dialect: str) -> list[list[Any]]:
     """Return the commands, each with its subcommands, that ACL rules may name."""
+    later = {*recorded.LENT_BY_REDIS_8_8, *recorded.ONLY_REPLICATED}
     declared = [
         each.metadata.record(name)
         for name, each in _declarations.items()
-        if each.metadata is not None and not each.metadata.permissions and name not in recorded.LENT_BY_REDIS_8_8
+        if each.metadata is not None and not each.metadata.permissions and name not in later
     ]
     return recorded.with_additions(recorded.own_records(dialect), declared)
 
 
-def _records_of_redis_8_8() -> list[list[Any]]:
+def _records_of_redis_8_8(names: Iterable[str]) -> list[list[Any]]:
     """Return the metadata that the handlers declare, or else Valkey's record of the same command."""
     of_valkey = {record[0]: record for record in recorded.changed_records(VALKEY_9_1)}
     return [
         of_valkey[name] if (metadata := _declarations[name].metadata) is None else metadata.record(name)
-        for name in recorded.LENT_BY_REDIS_8_8
+        for name in names
     ]
 
 
@@ -490,7 +491,7 @@ def load_command_table(dialect: str, *, is_strict: bool = False) -> CommandTable
     declared = dict(_declarations)
     borrows = DIALECTS[dialect].borrows_commands and not is_strict
     records = recorded.with_additions(read_records(dialect), recorded.borrowed_records() if borrows else [])
-    later = _records_of_redis_8_8()
+    later = _records_of_redis_8_8(recorded.LENT_BY_REDIS_8_8)
     borrows_later = DIALECTS[dialect].borrows_from_redis_8_8 and not is_strict
     records = recorded.with_additions(records, later if borrows_later else [])
     table = CommandTable([row for record in records if (row := _build_row(record, declared)) is not None])
@@ -501,7 +502,7 @@ def load_command_table(dialect: str, *, is_strict: bool = False) -> CommandTable
         each.arity = arities.get(each.name, each.arity)
         if needed := permissions.get(each.name.decode()):
             each.acl_names = tuple(name.encode() for name in needed)
-    for others in (*map(recorded.changed_records, DIALECTS), later):
+    for others in (*map(recorded.changed_records, DIALECTS), later, _records_of_redis_8_8(recorded.ONLY_REPLICATED)):
         for record in recorded.flatten(others):
             if (declaration := declared.pop(record[0].lower(), None)) is not None:
                 foreign = Command(record, declaration.handler, declaration)

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from cluster.dialects.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
 from cluster.sessions.records import LENT_BY_REDIS_8_8, own_records
 from cluster.sessions.registry import load_command_table
+from tests.support.servers import OurNode
 from tests.support.sessions import BenchClient
+from tests.support.wire import encode
 
 
 @pytest.mark.parametrize(
@@ -36,3 +40,13 @@ def test_a_digest_guards_a_counter(client: BenchClient) -> None:
     assert client.ask("DIGEST", "k") == b"$16\r\n7ecd2e572c949f74\r\n"  # As in Redis 8.8.
     assert client.ask("SET", "k", 0, "IFDNE", "7ecd2e572c949f74") == b"$-1\r\n"
     assert client.ask("DELEX", "k", "IFDEQ", "7ecd2e572c949f74") == b":1\r\n"
+
+
+def test_only_a_file_or_a_master_may_trim_slots(tmp_path: Path) -> None:
+    trim = (b"TRIMSLOTS", b"RANGES", b"2", b"0", b"9", b"3299", b"3300")
+    writes = [encode(b"SET", key, b"1") for key in (b"b", b"f")]  # In the slots 3300 and 3168.
+    (tmp_path / "appendonly.aof").write_bytes(b"".join((*writes, encode(*trim))))
+
+    with OurNode(cluster=True, appendonly="yes", dir=str(tmp_path)) as node, node.raw() as client:
+        assert client.call("KEYS", "*") == [b"f"]
+        assert str(client.ask(*trim)).startswith("ERR unknown command")

@@ -36,6 +36,7 @@ from cluster.keyspace.strings import atoll
 from cluster.resp.encode import OK, array, bulk, bulk_array, integer, simple
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.help import help_reply
+from cluster.sessions.metadata import Metadata
 from cluster.sessions.redirections import as_told_to
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
@@ -266,6 +267,26 @@ def cluster_flushslot(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(errors.SYNTAX)
     refuse_during_move(client, [(slot, slot)])
     lazily = modes == [b"async"] if modes else client.server.settings.lazyfree_lazy_user_flush
+    _delete_keys(client, slot, lazily)
+    return OK
+
+
+@command("trimslots", metadata=Metadata(-5, "write", "keyspace dangerous"))
+def trimslots(client: Session, argv: list[bytes]) -> bytes:
+    """Handle TRIMSLOTS RANGES <count> <first> <last> …, which a master of Redis 8.8 sends after a move of slots."""
+    cluster_state(client)
+    if argv[1].upper() != b"RANGES" or 2 * parse_integer(argv[2]) != len(argv) - 3:
+        raise CommandError(errors.SYNTAX)
+    bounds = [parse_slot(word) for word in argv[3:]]
+    client.server.replication.note_command_of_redis_8_8(client)
+    for first, last in zip(bounds[::2], bounds[1::2], strict=True):
+        for slot in range(first, last + 1):
+            _delete_keys(client, slot, lazily=True)
+    return OK
+
+
+def _delete_keys(client: Session, slot: int, lazily: bool) -> None:
+    """Delete the keys of a slot in all databases, and propagate UNLINK instead of the request."""
     keyspace = client.server.keyspace
     for database in keyspace.databases:
         for key in database.slot_keys(slot):
@@ -273,7 +294,6 @@ def cluster_flushslot(client: Session, argv: list[bytes]) -> bytes:
             database.delete(key, lazily=lazily)
             database.notify("g", b"del", key)
     client.propagated_commands = []
-    return OK
 
 
 # --- nodes -----------------------------------------------------------------------------------------------------------
