@@ -73,6 +73,8 @@ def test_a_replica_follows_under_any_setting_and_names_what_it_cannot_hold(real:
                 writer.ask(*request)
             catch_up(real)
             assert data(ours, (0,)) == data(real, (0,))
+        real.call("DEBUG", "REPLICATE", "CLUSTER", "SETSLOT", 1, "STABLE")  # It fails here, but changes no data.
+        catch_up(real)
         assert "replica_failed_command" not in replication(ours)
 
         for request in (["MULTI"], ["ARSET", "rows", 0, "x"], ["SET", "k", 1], ["EXEC"]):

@@ -26,6 +26,8 @@ _LOOK_AT_CLOCK_EVERY = 16
 _BATCH_MAX = 64
 """The most commands that run between two looks at the clock."""
 _SHOWN_STREAM_BYTES = 256
+_ONLY_ABOUT_ROLES = (b"cluster setslot", b"cluster failover")
+"""Orders of a master of Valkey that change no data. A replica refuses them if it does not know a node yet."""
 
 
 class MasterStream:
@@ -183,7 +185,8 @@ class MasterStream:
             # The operator prefers no replica to one whose data differs.
             text = f"This replica panicked sending an error to its master after processing the command '{name}'"
             panic(self._server.log, text)
-        self._note_gap(argv[0])
+        if b" ".join(argv[:2]).lower() not in _ONLY_ABOUT_ROLES:
+            self._note_gap(argv[0])
 
     def _note_gap(self, name: bytes) -> None:
         if self._session.closed or not changes_data(name):
