@@ -31,7 +31,7 @@ from cluster.admin.backup_manifest import read_manifest, verify
 from cluster.persistence.rdb_reader import RdbParser, RdbSink, load_slices
 from tests.support.clusters import SLOTS, ClusterFixture, key_slot
 from tests.support.servers import Server, hashslot_cli, redis_cli
-from tests.support.waiting import eventually
+from tests.support.waiting import Timeout, eventually
 from tests.support.wire import RawConnection, ReplyError
 
 TAGS: Final = tuple(b"{%d}" % number for number in range(12))
@@ -173,7 +173,18 @@ class Load:
         self._cluster.wait_in_sync()
         slot = self._rng.randrange(SLOTS)
         successor = self._cluster.replicas_of(self._cluster.master_of(slot))[0]
-        successor.call("CLUSTER", "FAILOVER")
+
+        def has_taken_over() -> bool:
+            if not self._cluster.is_master(successor):
+                with contextlib.suppress(ReplyError):  # It has just become master.
+                    successor.call("CLUSTER", "FAILOVER")
+                with contextlib.suppress(Timeout):
+                    eventually(lambda: self._cluster.is_master(successor), timeout=6)
+            return self._cluster.is_master(successor)
+
+        # Redis votes for the replicas of one master only once in two node timeouts.
+        with self._cluster.detecting_failures():
+            eventually(has_taken_over, timeout=60)
         self._finish("planned failovers", slot, successor)
         self._cluster.wait_in_sync(60)
 

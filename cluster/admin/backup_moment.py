@@ -20,9 +20,9 @@ from cluster.admin.address import Address
 from cluster.admin.backup_plan import NoMoment, ShardPlan, plan_shards
 from cluster.admin.backup_sources import ANSWER_TIMEOUT_S, Source, TooSlow, open_source
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import call_text, info_fields
+from cluster.admin.connection import Link, call_text, info_fields
 from cluster.admin.errors import AdminError, CannotConnect, ConnectionLost, Refused, ReplyError
-from cluster.admin.node_table import slots_text
+from cluster.admin.node_table import NodeRow, slots_text
 from cluster.admin.view import read_nodes
 
 ATTEMPTS: Final = 12
@@ -75,7 +75,7 @@ def cause_of(failure: AdminError) -> str:
 
 
 def _open_sources(context: Context, contact: Address) -> list[Source]:
-    """Connect to the masters that the contact names. One without slots may be missing."""
+    """Connect to the masters that the contact names."""
     link = context.connect(contact)
     info = info_fields(call_text(link, "INFO", timeout_s=ANSWER_TIMEOUT_S))
     if info.get("cluster_enabled") != "1":
@@ -84,23 +84,32 @@ def _open_sources(context: Context, contact: Address) -> list[Source]:
             raise Refused(f"[ERR] {contact} is no master. Name the master.{master}")
         sources = [open_source(context, link)]
     else:
-        sources = []
-        for row in read_nodes(link):
-            if row.is_replica or not (row.slot_ranges or row.is_myself or row.is_connected) or row.is_in_handshake:
-                continue
-            try:
-                sources.append(
-                    open_source(context, link if row.is_myself else context.connect(Address(row.host, row.port)))
-                )
-            except (CannotConnect, ConnectionLost) as failure:
-                if row.slot_ranges:
-                    cause = cause_of(failure)
-                    raise NoMoment(f"the shard with the slots {slots_text(row.slots)} is missing: {cause}") from None
+        opened = (_open_master(context, link, row) for row in read_nodes(link) if _may_have_keys(row))
+        sources = [source for source in opened if source is not None]
     if not sources:
         raise NoMoment(f"{contact} knows no master")
     for source in sources:
         source.prepare(context)
     return sources
+
+
+def _may_have_keys(row: NodeRow) -> bool:
+    return not (row.is_replica or row.is_in_handshake) and bool(row.slot_ranges or row.is_myself or row.is_connected)
+
+
+def _open_master(context: Context, contact: Link, row: NodeRow) -> Source | None:
+    """Return the source for a master. None: it has no slots, and is gone or has become a replica."""
+    try:
+        source = open_source(context, contact if row.is_myself else context.connect(Address(row.host, row.port)))
+    except (CannotConnect, ConnectionLost) as failure:
+        if not row.slot_ranges:
+            return None
+        raise NoMoment(f"the shard with the slots {slots_text(row.slots)} is missing: {cause_of(failure)}") from None
+    if source.info.get("role") == "master":
+        return source
+    if row.slot_ranges:
+        raise NoMoment(f"{source.address} has become a replica in a failover")
+    return None  # The contact can list a former master as a master until their next ping.
 
 
 def _attempt(context: Context, sources: Sequence[Source], pause_ms: int) -> Moment:

@@ -18,6 +18,7 @@ from cluster.admin.connection import Argument, Connection, ErrorReply, Link, cal
 from cluster.admin.errors import ReplyError, UnexpectedReply
 from cluster.admin.node_table import parse_nodes
 from cluster.admin.versions import is_hashslot, is_valkey
+from cluster.admin.view import read_myself
 
 PAUSE_MS: Final = 80
 """The time in which all masters must confirm their pause. The rest of 100 ms is for a late timer."""
@@ -148,6 +149,10 @@ class SyncSource(Source):
                 check_position(state, replid, int(offset), has_started_in_pause=has_started_in_pause)
             case _:
                 raise UnexpectedReply(self.address, "PSYNC")
+        # A master deletes the keys of slots that it loses. Without a backlog, its offset does not show that.
+        if state.rows and state.info.get("repl_backlog_active") != "1":
+            if not state.myself.slots <= read_myself(self.link).slots:
+                raise NoMoment(f"{self.address} has given slots away during the pause")
 
     def chunks(self) -> Iterator[bytes]:
         header = self._line(SILENCE_TIMEOUT_S)

@@ -105,3 +105,17 @@ def test_a_master_that_confirms_after_the_first_pause_has_ended_gives_no_backup(
         backup_moment.catch_moment(context, states[0].address, 80)
 
     assert len(backup_moment.catch_moment(context, states[0].address, 90).shards) == 2
+
+
+def test_a_former_master_that_the_contact_still_lists_is_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    state = master(A, "0-16383", knows=(B, ""))
+    successor = Mock(Source, address=state.address, info=state.info, **{"parse_state.return_value": state})
+    former = Mock(Source, address=Address("h", PORTS[B]), info={"role": "slave"})
+    monkeypatch.setattr(backup_moment, "call_text", Mock(return_value="cluster_enabled:1"))
+    monkeypatch.setattr(backup_moment, "read_nodes", Mock(return_value=state.rows))
+    monkeypatch.setattr(backup_moment, "open_source", Mock(side_effect=[successor, former]))
+
+    moment = backup_moment.catch_moment(Context(Mock(), open_link=Mock(), now_ms=lambda: 0), state.address, 80)
+
+    assert [source for _, source in moment.shards] == [successor]
+    former.pause.assert_not_called()

@@ -20,6 +20,7 @@ import trio
 
 from cluster import clock
 from cluster.errors import CommandError
+from cluster.housekeeping import attempt
 from cluster.node.process.cpu_affinity import confine
 from cluster.persistence.child import ChildKind, ChildProcess, ChildReporter, fork_child
 from cluster.persistence.snapshot import write_snapshot
@@ -57,7 +58,7 @@ class Backups:
             raise CommandError(b"TRYAGAIN %d other backups are running" % BACKUPS_MAX)
         backup = self._by_client[client.id] = _Backup(server, client)
         server.pauses.pause_for_backup(client.id, clock.monotonic_ms() + pause_ms)
-        server.reactor.call_soon(backup.fork)
+        server.reactor.call_soon(lambda: attempt(server.report_exception, backup.fork))
         return OK
 
     def fork_now(self) -> None:
@@ -103,6 +104,7 @@ class _Backup:
         self._client = client
         self._changes = server.keyspace.dirty
         self._is_due = True
+        self._is_read = False
         self._failure = b""
         self._child: ChildProcess | None = None
         self._socket: socket.socket | None = None
@@ -138,6 +140,7 @@ class _Backup:
 
         def work(reporter: ChildReporter) -> bool:
             try:
+                other_end.recv(1)  # Other nodes of this machine may still need the processors for their forks.
                 write_snapshot(keyspace, other_end.sendall, options, unix_s, reporter.progress)
             except ConnectionError:
                 return False  # The parent is gone, or needs no snapshot.
@@ -165,7 +168,12 @@ class _Backup:
             raise CommandError(self._failure)
 
     def read(self) -> bytes | None:
-        """Return the next reply, or block the client until there is one."""
+        """Return the next reply, or block the client until there is one. The first call lets the child begin."""
+        assert self._socket is not None
+        if not self._is_read:
+            self._is_read = True
+            with contextlib.suppress(OSError):  # The child has ended, which the reply reports.
+                self._socket.send(b"!")
         reply = self._next_reply()
         if reply is None:
             blocked = BlockedState("backup", None, lambda: None)
@@ -180,6 +188,8 @@ class _Backup:
             data = self._socket.recv(READ_BYTES)
         except BlockingIOError:
             return None
+        except ConnectionError:
+            data = b""
         if not data and self._child.exit is None:
             return None  # Only its status tells whether the file is complete.
         if not data and self._child.exit is not None and not self._child.exit.success:
