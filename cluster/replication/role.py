@@ -61,8 +61,8 @@ class Role:
         state.started_empty = state.is_yielding = False
         state.accepts_empty_master = True
         state.connects_after_ms = 0
-        state.has_synchronised = False
         state.failed_snapshot = ""
+        state.has_synchronised = False
         was_master = not state.is_replica
         has_snapshot = state.transfer is not None and state.transfer.is_received
         state.master_host, state.master_port = host, port
