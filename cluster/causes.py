@@ -5,6 +5,9 @@ from __future__ import annotations
 import enum
 from typing import Final, NamedTuple
 
+CLUSTER_STOPPER: Final = "redis-cluster-cli:shutdown"
+"""The name of a client whose SHUTDOWN is a part of a stop of the whole cluster."""
+
 
 class Cause(enum.Enum):
     """The reason why a master was replaced or a node was away. Files and replies have the values."""

@@ -23,6 +23,7 @@ from cluster.admin.node_config import read_setting, redis_cli
 from cluster.admin.open_moves import moves_of, slots_in
 from cluster.admin.shutdown_plan import FILE_SETTINGS, Obstacle, Report, obstacles, roles
 from cluster.admin.view import ClusterNode, ClusterView, read_nodes
+from cluster.causes import CLUSTER_STOPPER
 
 _POLL_MS: Final = 50
 _OBSTACLE_POLL_MS: Final = 250
@@ -199,6 +200,9 @@ def _bring_in_step(context: Context, stops: Sequence[_Stop]) -> None:
     """Pause writes, and wait until every replica has all of its master's. Raises Refused."""
     context.console.info(">>> Pausing writes until the replicas have them all")
     for stop in stops:
+        if "durable_state" in stop.report.fields:  # After its start, such a replica leaves the election to its master.
+            with contextlib.suppress(ReplyError):
+                call(stop.node.link, "CLIENT", "SETNAME", CLUSTER_STOPPER)
         if not stop.report.myself.is_replica and stop.report.can_pause_writes:
             stop.is_paused = True
             try:

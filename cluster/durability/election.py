@@ -6,7 +6,7 @@ Invariants  A member votes once in a term, for a candidate whose position and ch
 Exception   If all members vote, positions from files that were not synced count too. The winner then has all that is
             left in the shard.
             No node without complete data is a candidate, also not the only member. takeover.py has the operator's way.
-Roles       After a shutdown of the whole shard, the replicas leave the first election to their master for a while.
+Roles       After a stop of the whole cluster, the replicas leave the first election to their master for a while.
 Spec        Raft (Ongaro and Ousterhout) with PreVote. Charters spread and are compared as in "Design and Analysis of a
             Logless Dynamic Reconfiguration Protocol" (Schultz and others).
 """
@@ -66,7 +66,7 @@ class Election:
         """The last time at which this node needed no election."""
         self._has_master_stepped_down = False
         self._electable_ms = 0
-        """The first time since a shutdown at which this node had enough support."""
+        """The first time since a stop of the cluster at which this node had enough support."""
 
     def misses_master(self) -> bool:
         """Return whether this node knows no master of its term, or that master is silent or has crashed."""
@@ -150,7 +150,7 @@ class Election:
             self._request_votes()
 
     def _awaits_master(self) -> bool:
-        """Return whether this replica has returned from a shutdown, and its master may still do so and be elected.
+        """Return whether this replica has stopped with the whole cluster, and its master may still be elected.
 
         The master has the node timeout to start. It also has a head start from the moment at which enough members run.
         """

@@ -20,6 +20,8 @@ from cluster.replication.places import Place
 _NUMBER: Final = r"(\d{1,18})"
 _PLACE: Final = rf"([0-9a-f]{{40}}):{_NUMBER}"
 _BOOKMARK: Final = re.compile(rf"(\w+):{_NUMBER}:{_NUMBER}:([012])(?::{_PLACE}:{_PLACE}:{_NUMBER})?", re.ASCII)
+_WITH_CLUSTER: Final = "all:"
+"""The beginning of a farewell, if the whole cluster has stopped."""
 
 
 class Files:
@@ -69,13 +71,14 @@ class Files:
         replid, offset, database = stream.places.later(info.offset) or present
         return f"{head}:{first.replid}:{first.offset}:{replid}:{offset}:{database}"
 
-    def process_ends(self, name: str) -> None:
+    def process_ends(self, name: str, *, with_cluster: bool = False) -> None:
         """Note the position of the files with which this process ends, so that the next start recognises a backup.
 
         ``name`` is the history and the offset of the last snapshot, or empty without one.
+        ``with_cluster``: all other nodes stop too.
         """
         if self._shard.has_data:
-            self._shard.farewell = f"{name}={self._format(Memory.WRITTEN)}"
+            self._shard.farewell = f"{_WITH_CLUSTER if with_cluster else ''}{name}={self._format(Memory.WRITTEN)}"
             self._shard.save()
 
     @property
@@ -96,12 +99,12 @@ class Files:
         shard, storage = self._shard, self._shard.storage
         if not shard.is_active:
             return
-        name, _, last_bookmark = shard.farewell.partition("=")
+        name, _, last_bookmark = shard.farewell.removeprefix(_WITH_CLUSTER).partition("=")
         if snapshot_name and name == snapshot_name:
             bookmark, storage = last_bookmark, Memory.WRITTEN
         elif snapshot_name:
             storage = Memory.LOST
-        shard.returned_ms = now_ms if shard.farewell else 0
+        shard.returned_ms = now_ms if shard.farewell.startswith(_WITH_CLUSTER) else 0
         shard.farewell = ""  # The snapshot is outdated with the next acknowledgement.
         shard.save()
         if (found := self._parse(bookmark.partition(" ")[0])) is None:

@@ -63,7 +63,7 @@ class Shard:
         self.farewell = ""
         """After a shutdown: the name of the last snapshot, if any, and the position of the files."""
         self.returned_ms = 0
-        """The time of a start after a shutdown, until the shard has a master again; otherwise 0."""
+        """The time of a start after a stop of the whole cluster, until the shard has a master again; otherwise 0."""
         self.position: Position = NOWHERE
         self.memory = Memory.LOST
         self.data_set = _NO_DATA_SET

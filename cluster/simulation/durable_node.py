@@ -26,6 +26,8 @@ class DurableNode(SimulatedNode):
     """True if the next start finds a part of a command at the end of the append-only file."""
     sends_position = True
     """False for a master of an earlier release, whose snapshots have no bookmark."""
+    stops_with_cluster = False
+    """True if the next shutdown is a part of a stop of the whole cluster."""
 
     def _new_durability(self, engine: ClusterEngine) -> Durability:
         self.durability = Durability(engine.context, self.replication, f"{self.index}x{self.incarnation}")
@@ -117,7 +119,9 @@ class DurableNode(SimulatedNode):
     def note_exit(self, *, has_saved: bool) -> None:
         snapshot = self.disk.snapshot if has_saved else None
         if not self.disk.is_failing and (snapshot is not None or self._state_of_file() is Memory.INTACT):
-            self.durability.files.process_ends("" if snapshot is None else f"{snapshot.replid}@{snapshot.offset}")
+            name = "" if snapshot is None else f"{snapshot.replid}@{snapshot.offset}"
+            self.durability.files.process_ends(name, with_cluster=self.stops_with_cluster)
+        self.stops_with_cluster = False
         super().note_exit(has_saved=has_saved)
 
     def save_and_exit(self, save: bool | None) -> None:

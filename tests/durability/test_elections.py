@@ -457,12 +457,27 @@ def test_a_new_shard_yields_to_a_successor_also_after_a_restart() -> None:
 
 def _shut_down_together(harness: ShardHarness) -> None:
     for node in harness.nodes:
+        node.stops_with_cluster = True
         node.save_and_exit(save=True)
+
+
+def _writes_within_a_second(harness: ShardHarness, node: DurableNode | None = None) -> None:
+    began_ms = harness.world.now_ms
+    harness.until(lambda: any(one.shard.leads and one.admits_clients() for one in harness.nodes), 1000)
+    master = harness.elected(harness.nodes)
+    assert node in (None, master)
+    reply = harness.write(master, 1)
+    harness.until(lambda: reply.has_left, 1000 - (harness.world.now_ms - began_ms))
 
 
 @pytest.mark.parametrize(
     ("appendfsync", "order", "gap_ms"),
-    [("always", (2, 1, 0), 700), ("everysec", (0, 1, 2), 2500), ("everysec", (2, 1, 0), 2500)],
+    [
+        ("always", (2, 1, 0), 700),
+        ("always", (1, 0, 2), 0),
+        ("everysec", (0, 1, 2), 2500),
+        ("everysec", (2, 1, 0), 2500),
+    ],
 )
 def test_the_master_is_elected_again_after_a_shutdown_of_the_shard(
     appendfsync: str, order: tuple[int, ...], gap_ms: int
@@ -473,7 +488,20 @@ def test_the_master_is_elected_again_after_a_shutdown_of_the_shard(
         harness.run(gap_ms)
         harness.nodes[index].start()
 
-    assert harness.elected(harness.nodes) is harness.nodes[0]
+    _writes_within_a_second(harness, harness.nodes[0])
+
+
+def test_replicas_that_have_stopped_alone_do_not_wait_for_their_master() -> None:
+    harness = ShardHarness(appendonly=True, appendfsync="always", cluster_node_timeout=2 * TIMEOUT_MS)
+    master, *replicas = harness.nodes
+    for node in replicas:
+        node.save_and_exit(save=True)
+    master.kill()
+    harness.run(3 * TIMEOUT_MS)
+    for node in replicas:
+        node.start()
+
+    _writes_within_a_second(harness)
 
 
 def test_a_master_that_does_not_return_from_a_shutdown_is_replaced() -> None:

@@ -357,7 +357,7 @@ class DurableMode:
         self._refresh(clock.monotonic_ms())
         self.wake()
 
-    def process_ends(self, *, has_saved: bool) -> None:
+    def process_ends(self, *, has_saved: bool, with_cluster: bool) -> None:
         """Save the position of the files with which this process ends. Nothing is acknowledged afterwards."""
         stream, bus, aof = self._server.replication.state, self._server.bus, self._server.aof
         assert bus is not None
@@ -365,5 +365,6 @@ class DurableMode:
             self._write_file()
             aof.make_durable()
         if has_saved or (aof.state is AofState.ON and aof.last_write_ok):
-            self.engine.files.process_ends(f"{stream.replid}@{stream.master_repl_offset}" if has_saved else "")
+            name = f"{stream.replid}@{stream.master_repl_offset}" if has_saved else ""
+            self.engine.files.process_ends(name, with_cluster=with_cluster)
         bus.before_sleep()

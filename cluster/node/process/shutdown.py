@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from cluster import clock
-from cluster.causes import Cause, Motive
+from cluster.causes import CLUSTER_STOPPER, Cause, Motive
 from cluster.errors import CommandError
 from cluster.node.process.succession import Succession
 from cluster.persistence.aof_adapter import AofState
@@ -44,6 +44,8 @@ class ShutdownOptions:
     """True: let a replica take over even if the node is not to wait. Without ``now``, this is the default."""
     safe: bool = False
     """True: fail if the node is still a master with slots at the end."""
+    with_cluster: bool = False
+    """True: the request comes from a client that stops all nodes."""
 
 
 class Stopping:
@@ -117,7 +119,8 @@ class Stopping:
         self, client: Session, *, save: bool | None, now: bool, force: bool, failover: bool, safe: bool
     ) -> bool:
         """Run SHUTDOWN; return True if the process ends, False if the client has to wait. Raises CommandError."""
-        return self.begin(ShutdownOptions(save, now, force, failover, safe), client)
+        with_cluster = client.name == CLUSTER_STOPPER.encode()
+        return self.begin(ShutdownOptions(save, now, force, failover, safe, with_cluster), client)
 
     def abort(self) -> bool:
         """Cancel the shutdown (SHUTDOWN ABORT); return False if there is none."""
@@ -267,7 +270,7 @@ class Stopping:
                     return False
                 server.log.warning("Error trying to save the DB. Exit anyway.")
         if server.durable is not None:
-            server.durable.process_ends(has_saved=self.has_saved)
+            server.durable.process_ends(has_saved=self.has_saved, with_cluster=self._options.with_cluster)
         self.remove_pid_file()
         return True
 
