@@ -211,7 +211,11 @@ class Election:
             return Cause.RESTART
         if master is None:
             return Cause.NO_MAJORITY if shard.has_resigned else Cause.STEPPED_DOWN
-        return Cause.STEPPED_DOWN if self._has_master_stepped_down else Cause.SILENCE
+        if self._has_master_stepped_down:
+            return Cause.STEPPED_DOWN
+        # A restart of the master ends its refusals, but not the election.
+        has_crashed = master.crashed_ms > max(self._content_ms - self._ctx.node_timeout_ms, 0)
+        return Cause.CRASH if has_crashed else Cause.SILENCE
 
     def _loss(self, voter_ids: list[str]) -> Loss:
         if not voter_ids:

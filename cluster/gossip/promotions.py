@@ -17,10 +17,14 @@ KEPT: Final = 8
 
 
 def cause_of_absence(node: Node) -> Cause:
-    """Return why ``node`` does not answer, according to the signs that this node has."""
+    """Return why ``node`` does not answer, according to the signs that this node has.
+
+    A node that has restarted accepts connections while it loads its data, and sends nothing.
+    """
     if node.is_stopping:
         return Cause.SHUTDOWN
-    return Cause.CRASH if node.refused_since_ms else Cause.SILENCE
+    is_unheard_since_crash = node.crashed_ms >= max(node.data_received_ms, 1)
+    return Cause.CRASH if node.refused_since_ms or is_unheard_since_crash else Cause.SILENCE
 
 
 def cause_of_failure(ctx: Context, master: Node) -> Cause:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import pytest
+
 from cluster.admin import history_merge
 from cluster.causes import Cause, Loss
 from cluster.failover.operations import FailoverMode
@@ -101,6 +103,40 @@ def test_each_failover_of_a_shard_is_listed_once_with_its_cause_also_without_the
     assert cluster.causes() == [Cause.CRASH, Cause.SILENCE, Cause.PLANNED_STOP, Cause.COMMAND, Cause.SHUTDOWN]
     facts = [(event.votes > 0, event.loss) for event in cluster.events(Kind.FAILOVER)]
     assert facts[:4] == [(True, Loss.POSSIBLE), (True, Loss.POSSIBLE), (True, Loss.NONE), (False, Loss.POSSIBLE)]
+
+
+@pytest.mark.parametrize(("make_world", "masters", "replicas"), [(World, 3, 1), (DurableWorld, 1, 2)])
+def test_a_master_that_still_loads_its_data_after_a_crash_is_not_called_silent(
+    make_world: type[World], masters: int, replicas: int
+) -> None:
+    cluster = Observed(make_world(1, 0), masters, replicas)
+    master, successor = cluster.world.nodes[0], cluster.world.nodes[masters]
+    seen = successor.state.nodes[master.state.myself.node_id]
+    master.kill()
+    cluster.run_until(lambda: all(node.state.nodes[seen.node_id].refused_since_ms for node in cluster.world.nodes[1:]))
+    master.start()
+    master.stop()  # As during a load, its port accepts connections, and the bus does not answer.
+    cluster.run_until(lambda: not seen.refused_since_ms)
+    cluster.run_until(cluster.causes)
+
+    assert cluster.causes() == [Cause.CRASH]
+    assert all(event.cause is Cause.CRASH for event in cluster.events(Kind.FAILED))
+
+
+def test_a_durable_master_that_returns_during_the_vote_is_not_called_silent() -> None:
+    world = DurableWorld(1, 0)
+    cluster = Observed(world, 1, 2)
+    master, *members = world.durable_nodes
+    term = master.shard.term
+    master.kill()
+    for _ in range(30_000):
+        if any(node.shard.term > term for node in members):
+            break
+        world.run(1)
+    master.start()
+    cluster.run_until(cluster.causes)
+
+    assert cluster.causes() == [Cause.CRASH]
 
 
 def test_a_durable_shard_tells_silence_from_a_restart_and_from_a_master_without_a_majority() -> None:
