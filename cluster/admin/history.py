@@ -48,7 +48,7 @@ def show_history(context: Context, contact: Address, *, only_failovers: bool) ->
     events = [event for event in merge(testimonies) if event.kind is Kind.FAILOVER or not only_failovers]
     for event in events:
         _show(console, event)
-    if not events:
+    if testimonies and not events:
         console.line("No node knows of a failover." if only_failovers else "No node knows of an event.")
     for remark in _remarks(testimonies, gaps):
         console.warn(printable_name(remark))
@@ -75,7 +75,7 @@ def _ask(node: ClusterNode) -> Testimony | Gap:
     except AdminError:
         return Gap(party, "does not answer")
     if is_hashslot(info):
-        product = "an earlier Hashslot, or one with strict-compatibility,"
+        product = "an earlier Hashslot, or has strict-compatibility yes,"
     else:
         product = version_text(info) if is_valkey(info) else f"Redis {version_text(info)}"
     return Gap(party, f"runs {product} and gives no events. It started {info.get('uptime_in_seconds', '?')} s ago")
@@ -89,8 +89,8 @@ def _remarks(testimonies: list[Testimony], gaps: list[Gap]) -> Iterator[str]:
     for gap in gaps:
         yield f"{gap.node} {gap.reason}."
     if gaps and testimonies:
-        yield "Only a new master knows all voters and the user of a command, and only a former one its lost writes."
-    elif gaps:
+        yield "Only the new master knows all voters and a command's user, and only the former master the lost writes."
+    elif gaps and not any(gap.is_refusal for gap in gaps):
         yield "Failovers and moves of this cluster are only in the logs of its nodes."
 
 
@@ -102,7 +102,7 @@ def _show(console: Console, event: Event) -> None:
     for label, text in wording.details(event).items():
         console.line(printable_name(f"    {label + ':':18}{text}"))
     if event.kind is Kind.FAILOVER and not event.is_account:
-        console.line(f"    {'source:':18}other nodes, because the new master gives no account")
+        console.line(f"    {'source:':18}other nodes, because the new master gives no events for it")
 
 
 def _local_time(unix_ms: int) -> str:

@@ -14,14 +14,14 @@ CAUSES: Final = {
     Cause.PLANNED_STOP: "planned stop (the master passed its role on)",
     Cause.SHUTDOWN: "shutdown (the master stopped without passing its role on)",
     Cause.COMMAND: "command",
-    Cause.EMPTY_MASTER: "empty master (it restarted without its data)",
+    Cause.EMPTY_MASTER: "empty master (the master restarted without its data)",
     Cause.RESTORE: "restore (a former master started with a backup, and took its role back)",
-    Cause.RESTART: "restart (a durable shard elects its master anew after one)",
+    Cause.RESTART: "restart (the master of a durable shard restarted)",
     Cause.NO_MAJORITY: "no majority (the master reached too few members of its durable shard)",
     Cause.STEPPED_DOWN: "the master stepped down (it restarted, or reached no majority of its durable shard)",
 }
 _ABSENCES: Final = {
-    Cause.CRASH: "its port refuses connections",
+    Cause.CRASH: "its port refused connections",
     Cause.SILENCE: "it is silent",
     Cause.SHUTDOWN: "it was shut down",
 }

@@ -101,8 +101,9 @@ def test_a_node_keeps_its_events_over_restarts_and_no_name_controls_the_terminal
             operator.call("AUTH", b"eve\x1b[2J\xff", "secret")
             with pytest.raises(ReplyError, match="NOPERM"):
                 operator.call("CLUSTER", "EVENTS")
-            document, _ = history(node.port, Credentials("secret", "eve\x1b[2J\udcff"))
+            document, lines = history(node.port, Credentials("secret", "eve\x1b[2J\udcff"))
             assert not document["ok"] and not document["events"]
+            assert lines == f"{node.address} refuses its events to a user without CLUSTER NODES and CLIENT LIST.\n"
             operator.send("SHUTDOWN", "NOSAVE")
             eventually(lambda: not node.running)
         path.write_bytes(b"\0half a li\n" + path.read_bytes() + path.read_bytes()[:30])
