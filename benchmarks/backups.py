@@ -172,7 +172,8 @@ class Load:
     def fail_over(self) -> None:
         self._cluster.wait_in_sync()
         slot = self._rng.randrange(SLOTS)
-        successor = self._cluster.replicas_of(self._cluster.master_of(slot))[0]
+        master = self._cluster.master_of(slot)
+        successor = eventually(lambda: self._cluster.replicas_of(master, on=master), timeout=60)[0]
 
         def has_taken_over() -> bool:
             if not self._cluster.is_master(successor):
