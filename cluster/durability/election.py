@@ -22,6 +22,7 @@ from cluster.durability.records import Kind, Memory, Note
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.failover import manual
+from cluster.failover.election import drop_foreign_keys
 from cluster.gossip import health, outgoing, promotions, slot_config
 from cluster.gossip.effects import StartReplication, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC
@@ -238,7 +239,10 @@ class Election:
         shard.enter_term(term_without_votes(shard))
         shard.charter = shard.charter._replace(members=(shard.my_id,))
         shard.is_new = False
+        has_foreign_data = self._ctx.has_foreign_data()
         self._win([])
+        if has_foreign_data:
+            drop_foreign_keys(self._ctx)
 
     def _complain(self) -> None:
         now_ms = self._ctx.now_ms

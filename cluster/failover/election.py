@@ -147,7 +147,7 @@ def replace_my_master(ctx: Context) -> None:
         for slot in bitmap_to_slots(old_master.slots):
             ctx.assign_slot(slot, myself)
     if has_foreign_data:
-        _drop_foreign_keys(ctx)
+        drop_foreign_keys(ctx)
     for hook in ctx.hooks.on_promotion:
         hook()
     # The election, or the operator, is proof enough that this node may serve now; see health.py.
@@ -159,10 +159,12 @@ def replace_my_master(ctx: Context) -> None:
     abandon(ctx)
 
 
-def _drop_foreign_keys(ctx: Context) -> None:
+def drop_foreign_keys(ctx: Context) -> None:
     """Delete the keys of this node's former shard. Redis keeps them, and serves them if their slots move here."""
-    myself = ctx.state.myself
-    if slots := tuple(slot for slot in range(SLOT_COUNT) if not myself.owns(slot) and ctx.facts.keys_in_slot(slot)):
+    state = ctx.state
+    kept = state.myself.slot_bits | state.moving
+    foreign = (slot for slot in range(SLOT_COUNT) if not kept >> slot & 1 and slot not in state.importing)
+    if slots := tuple(filter(ctx.facts.keys_in_slot, foreign)):
         ctx.emit(DeleteKeysInSlots(slots))
 
 

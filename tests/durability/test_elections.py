@@ -141,6 +141,17 @@ def test_a_new_replica_takes_over_before_it_is_in_the_shard_only_if_all_members_
     assert taker.state.myself.is_master
 
 
+def test_a_node_that_takes_over_alone_deletes_the_keys_of_its_former_shard() -> None:
+    shard = ShardHarness(shards=2)
+    taker = next(node for node in shard.nodes if node.state.myself.master is node.state.owners[0])
+    shard.cut(taker)
+    taker.data.writes[16000] = [1]
+    taker.replication.state.has_synchronised, taker.state.has_foreign_data = False, True
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.until(lambda: taker.shard.leads)
+    assert 16000 not in taker.data.writes
+
+
 def test_a_node_takes_over_alone_when_no_majority_answers() -> None:
     shard = ShardHarness()
     taker = shard.nodes[1]

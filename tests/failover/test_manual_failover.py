@@ -123,7 +123,8 @@ def test_a_replica_without_its_masters_data_replaces_a_working_master_only_by_ta
 def test_a_taker_deletes_the_keys_of_its_former_shard() -> None:
     bench = given_replica()
     bench.data.is_link_up, bench.state.has_foreign_data = False, True
-    bench.data.slots_with_keys = {0, 16000}
+    bench.data.slots_with_keys = {0, 9000, 16000}
+    bench.state.set_importing(9000, bench.find("b"))
 
     assert of_kind(order(bench, TAKEOVER), DeleteKeysInSlots) == [DeleteKeysInSlots((16000,))]
 
