@@ -159,8 +159,7 @@ def _tls_options(arguments: argparse.Namespace) -> TlsOptions | None:
         return None
     from cluster.admin.tls import TlsOptions
 
-    names = [option.removeprefix("--").replace("-", "_") for option in (*TLS_VALUES, "--insecure")]
-    return TlsOptions(**{name: getattr(arguments, name) for name in names if hasattr(arguments, name)})
+    return TlsOptions.of(arguments)
 
 
 def _login_options(arguments: argparse.Namespace) -> str:

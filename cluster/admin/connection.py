@@ -26,6 +26,7 @@ CONNECT_TIMEOUT_S = 5.0
 # A running node answers an administrative command at once, unless other clients keep it busy.
 REPLY_TIMEOUT_S = 15.0
 KEEPALIVE_INTERVAL_S = 15  # As in redis-cli. It reveals a dead peer while a long command runs.
+_SEND_BYTES = 1 << 20  # The time limit applies to each piece, so that a large value passes a slow network.
 _PIPELINE = 128  # More commands at once would let the node's other clients wait.
 
 Argument: TypeAlias = str | bytes | int
@@ -94,7 +95,9 @@ class Connection:
         # The stub describes a tuple of one element; it takes any number.
         packed = b"".join(map(hiredis.pack_command, commands))  # type: ignore[arg-type]
         try:
-            self._open_socket().sendall(packed)
+            sock, view = self._open_socket(), memoryview(packed)
+            for start in range(0, len(view), _SEND_BYTES):
+                sock.sendall(view[start : start + _SEND_BYTES])
         except OSError as error:
             raise self._lost(self._refusal(error) or _reason(error)) from None
 

@@ -73,7 +73,7 @@ class _Read(NamedTuple):
 
 
 def parse_options(arguments: argparse.Namespace, target: Credentials) -> ImportOptions:
-    """Return the options. The source has a login of its own, and the target's TLS unless a URL decides."""
+    """Return the options. The source has its own login. A URL decides on TLS, or else --tls."""
     if arguments.from_ is None:
         raise UsageError("[ERR] Option '--cluster-from' is required for subcommand 'import'.")
     if arguments.timeout < 1:
@@ -90,7 +90,7 @@ def parse_options(arguments: argparse.Namespace, target: Credentials) -> ImportO
             password = getpass.getpass("Please input import source node password: ")
         except EOFError:
             raise UsageError("[ERR] No password was entered.") from None
-    tls = (target.tls or TlsOptions()) if url.is_tls else None
+    tls = TlsOptions.of(arguments) if url.is_tls else None
     login = Credentials(password, arguments.from_user or url.user, tls)
     return ImportOptions(url.address, login, url.database, arguments.copy, arguments.replace, arguments.timeout)
 
@@ -146,9 +146,14 @@ class _Import:
     def _check(self) -> None:
         """Raise Refused if the import cannot work."""
         targets = {info.get("run_id") for info in self._loader.infos.values()}
+        histories = {info.get("master_replid") for info in self._loader.infos.values()}
         for address, info in self._infos.items():
             if info.get("run_id", "") in targets:
                 raise Refused(f"[ERR] {address} belongs to the source and to the target.")
+            if info.get("role") == "slave" and info.get("master_replid", "") in histories:
+                raise Refused(f"[ERR] The source {address} is a replica of the target.")
+            if info.get("master_link_status") == "down":
+                self._console.warn(f"*** WARNING: {address} has no link to its master, so keys may be old or missing.")
             if self._options.copy:
                 continue
             if info.get("role") != "master":
@@ -288,7 +293,7 @@ class _Import:
     def _write(self, entries: list[Entry], written: set[bytes]) -> list[Entry]:
         """Write keys, and add them to ``written``. Return those for which the target has another value."""
         loader, replace = self._loader, self._options.replace
-        if self._evicts and not self._options.copy:
+        if self._evicts:
             self._require_room(entries)
         overwriting = [entry for entry in entries if replace or entry.key in written]
         busy = loader.write([entry for entry in entries if not (replace or entry.key in written)], replace=False)
@@ -301,7 +306,7 @@ class _Import:
         return conflicts
 
     def _require_room(self, entries: Sequence[Entry]) -> None:
-        """Raise Refused before the target evicts keys, which the source may not have any longer."""
+        """Raise Refused before the target evicts keys: its own, or those that have left the source."""
         target = self._loader.router
         needs: Counter[Address | None] = Counter()
         for entry in entries:

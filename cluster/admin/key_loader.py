@@ -6,6 +6,7 @@ Invariants  Expiry times are absolute. A value that arrives in pieces has the ex
 
 from __future__ import annotations
 
+import contextlib
 import enum
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -19,6 +20,7 @@ from cluster.admin.payloads import CannotHold, Entry, Format, entry_of, is_same_
 from cluster.admin.printable import printable_name
 from cluster.admin.versions import release, version_text
 from cluster.clock import unix_ms
+from cluster.slots.hashing import SLOT_COUNT, key_slot
 
 T = TypeVar("T")
 
@@ -59,6 +61,7 @@ class KeyLoader:
         limits = (min(self._limit(address, name) for address in self.infos) for name in _LIMITS)
         self.format = Format.of(list(self.infos.values()), *limits)
         self._modules: dict[str, bool] = {}
+        self._changes: set[str] = set()
 
     def _limit(self, address: Address, name: str) -> int:
         link = self.router.link(address)
@@ -81,27 +84,42 @@ class KeyLoader:
                 ) from None
 
     def check(self, entry: Entry) -> None:
-        """Raise CannotHold unless the target can store a value."""
+        """Raise CannotHold unless the target can store a value. Warn once of each kind of change."""
         if self.format.is_surely_held(entry):
             return
         self.format.check(entry)
+        for change in self.format.changes(entry):
+            if change not in self._changes:
+                self._changes.add(change)
+                self.router.context.console.warn(f"*** WARNING: Streams such as {key_text(entry)} {change}.")
         module = module_of(entry)
         if module is None:
             return
         if module not in self._modules:
-            self._modules[module] = not str(self._try_value(entry.body)).startswith("ERR")
+            self._modules[module] = not str(self._try_value(entry.body, _unused_key())).startswith("ERR")
         if not self._modules[module]:
             raise CannotHold(_MODULE_TYPES.get(module, f"a value of the module type {module}"))
 
     def require_writable(self) -> None:
-        """Raise Refused if the target takes no keys, for another reason than its memory."""
-        reply = self._try_value(_EMPTY_STRING)
-        if isinstance(reply, ErrorReply) and not str(reply).startswith("OOM"):
-            raise Refused(f"[ERR] The target refuses RESTORE: {reply}")
+        """Raise Refused if a master takes no keys, for another reason than its memory."""
+        owners = set(map(self.router.owner, range(SLOT_COUNT)))
+        while owners:
+            key = _unused_key()
+            if (owner := self.router.owner(key_slot(key))) in owners:
+                _require_accepted(owner, "RESTORE", self._try_value(_EMPTY_STRING, key))
+                owners = (owners - {owner}) & set(map(self.router.owner, range(SLOT_COUNT)))  # Slots may have moved.
 
-    def _try_value(self, body: bytes) -> Reply:
+    def require_flushable(self) -> None:
+        """Raise Refused if a master would refuse ``flush``. The command is queued, and never executed."""
+        for address in self.router.masters:
+            with contextlib.closing(self.router.new_link(address)) as link:
+                link.send("MULTI")
+                if link.receive() == b"OK":
+                    link.send("FLUSHALL", "SYNC")
+                    _require_accepted(address, "FLUSHALL", link.receive())
+
+    def _try_value(self, body: bytes, key: bytes) -> Reply:
         """Send a value whose time has passed. A server decodes such a value, and stores nothing."""
-        key = os.urandom(16).hex().encode()
         return self.router.run(0, [(key, (b"RESTORE", key, b"1", sealed(body), b"ABSTTL"))])[0]
 
     def write(self, entries: Sequence[Entry], *, replace: bool) -> list[Entry]:
@@ -192,6 +210,15 @@ class KeyLoader:
 
     def _refusal(self, entry: Entry, reply: Reply) -> Refused:
         return Refused(f"[ERR] The target refuses the key {key_text(entry)}: {reply}")
+
+
+def _unused_key() -> bytes:
+    return os.urandom(16).hex().encode()
+
+
+def _require_accepted(address: Address | None, name: str, reply: Reply) -> None:
+    if isinstance(reply, ErrorReply) and not str(reply).startswith("OOM"):
+        raise Refused(f"[ERR] {address} refuses {name}: {reply}", "Nothing was changed.")
 
 
 def _evicted(info: Mapping[str, str]) -> int:

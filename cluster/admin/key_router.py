@@ -105,13 +105,17 @@ class KeyRouter:
         """Return the connection to a node, with a database selected if one is given."""
         link = self._links.get(address)
         if link is None:
-            link = self._links[address] = self.context.open_link(address, self._credentials)
+            link = self._links[address] = self.new_link(address)
             self._selected[address] = 0
             self._silent.discard(address)
         if database is not None and database != self._selected[address]:
             call(link, "SELECT", database)
             self._selected[address] = database
         return link
+
+    def new_link(self, address: Address) -> Link:
+        """Return a further connection to a node, which the caller closes."""
+        return self.context.open_link(address, self._credentials)
 
     def info(self, address: Address, *sections: str) -> dict[str, str]:
         return info_fields(call_text(self.link(address), "INFO", *sections))

@@ -1,7 +1,7 @@
 """Values in the form that a target reads: as the payload of RESTORE, or as commands if they are too large for that.
 
 Invariants  A value's bytes pass unchanged if the target reads their layout. Other values are decoded and written anew.
-            A value that the target cannot hold raises CannotHold. No value loses a part silently.
+            A value that the target cannot hold raises CannotHold. ``Format.changes`` names what a stream loses.
 """
 
 from __future__ import annotations
@@ -14,10 +14,13 @@ import attrs
 from cluster.admin.versions import is_hashslot, is_valkey, release
 from cluster.dialects.families import Family
 from cluster.errors import RdbError
+from cluster.keyspace.consumer_groups import RELEASED
 from cluster.keyspace.expiring_hashes import ExpiringHash, has_times
 from cluster.keyspace.hashes import HashValue
+from cluster.keyspace.producers import PRODUCERS_GROUP
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
+from cluster.keyspace.streams import StreamValue
 from cluster.keyspace.vector_sets import VectorSetValue
 from cluster.persistence.aof_base_writer import commands_of
 from cluster.persistence.crc64 import crc64
@@ -79,6 +82,8 @@ class Format:
         """Return the payload for RESTORE. Raises CannotHold."""
         code = entry.body[0]
         version = _FIRST_VERSIONS.get(code, entry.version)
+        if self._has_reserved_names(entry):
+            return dump(self._value(entry))
         if version == RDB_VERSION:
             return sealed(entry.body, version)
         if self.is_hashslot:
@@ -88,14 +93,36 @@ class Format:
                 _decoded(entry)
         if version in self.versions:
             return sealed(entry.body, version)
-        value = _decoded(entry)
+        value = self._value(entry)
         if has_times(value) and self.versions.isdisjoint((REDIS_8_VERSION, VALKEY_9_VERSION)):
             raise CannotHold("a hash with expiring fields")
         return dump(value, family=Family.REDIS if REDIS_8_VERSION in self.versions else Family.VALKEY)
 
+    def _has_reserved_names(self, entry: Entry) -> bool:
+        """Return whether a stream of Hashslot may have a group or a consumer that the target would not hide."""
+        is_stream = entry.body[0] == RdbType.STREAM_LISTPACKS_2
+        return is_stream and not self.is_hashslot and (PRODUCERS_GROUP in entry.body or RELEASED in entry.body)
+
+    def _value(self, entry: Entry) -> Any:
+        value = _decoded(entry)
+        return value if self.is_hashslot else _without_records(value)
+
+    def changes(self, entry: Entry) -> Iterator[str]:
+        """Yield the differences that clients of the target see in a value, as the ends of sentences."""
+        is_converted = entry.body[0] not in _FIRST_VERSIONS and entry.version not in self.versions
+        if self.is_hashslot or not (is_converted or self._has_reserved_names(entry)) or module_of(entry):
+            return
+        value = _decoded(entry)
+        groups = value.groups if isinstance(value, StreamValue) else {}
+        if PRODUCERS_GROUP in groups:
+            yield "lose the records of their idempotent producers"
+        if any(RELEASED in group.consumers and len(group.consumers[RELEASED].pending) for group in groups.values()):
+            yield f"get the consumer {RELEASED.decode()} for their released entries"
+
     def is_surely_held(self, entry: Entry) -> bool:
         """Return whether a value has a usual type and size. Only the others need ``check``."""
-        return entry.body[0] in _USUAL_TYPES and len(entry.key) + len(entry.body) + entry.size < _SMALL_BYTES
+        is_small = len(entry.key) + len(entry.body) + entry.size < _SMALL_BYTES
+        return is_small and entry.body[0] in _USUAL_TYPES and not self._has_reserved_names(entry)
 
     def check(self, entry: Entry) -> None:
         """Raise CannotHold unless the target can store the value. Only the target knows whether it has a module."""
@@ -111,7 +138,7 @@ class Format:
 
     def pieces(self, entry: Entry) -> Iterator[Sequence[bytes]]:
         """Yield commands that build a large value at an unused key, without its expiry time. Raises CannotHold."""
-        for command in self._small_commands(entry.key, _decoded(entry)):
+        for command in self._small_commands(entry.key, self._value(entry)):
             if max(map(len, command)) > self.bulk_bytes or sum(map(len, command)) > self.request_bytes:
                 raise CannotHold("a value with a part above proto-max-bulk-len or client-query-buffer-limit")
             yield command
@@ -165,6 +192,16 @@ def _decoded(entry: Entry) -> Any:
         raise CannotHold(f"a value of type {entry.body[0]} in RDB version {entry.version} ({cause})") from None
 
 
+def _without_records(value: Any) -> Any:
+    """Remove what only Hashslot hides in a stream. Released entries keep their consumer, so that they stay pending."""
+    if isinstance(value, StreamValue):
+        value.groups.pop(PRODUCERS_GROUP, None)
+        for group in value.groups.values():
+            if RELEASED in group.consumers and not len(group.consumers[RELEASED].pending):
+                del group.consumers[RELEASED]
+    return value
+
+
 def is_same_value(first: Entry, second: Entry, now_ms: int) -> bool:
     """Return whether clients see no difference between two values, whatever their encodings."""
     try:
@@ -184,4 +221,4 @@ def _content(value: Any, now_ms: int) -> object:
         return "zset", dict(value.scores.items())
     if isinstance(value, VectorSetValue):
         return value.shape, dict(value.items())
-    return list(commands_of(b"", value, None))
+    return list(commands_of(b"", _without_records(value), None))

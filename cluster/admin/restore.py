@@ -26,7 +26,7 @@ from cluster.admin.errors import AdminError, Refused
 from cluster.admin.key_loader import KeyLoader, Presence, bounded, key_text
 from cluster.admin.key_router import KeyRouter
 from cluster.admin.payloads import CannotHold, Entry
-from cluster.admin.restore_extras import create_users, load_libraries, missing_libraries
+from cluster.admin.restore_extras import NoMemory, create_users, load_libraries, missing_libraries
 from cluster.admin.restore_files import Files, find_files
 from cluster.admin.restore_room import memory_of, require_room
 from cluster.clock import unix_ms
@@ -77,7 +77,6 @@ def restore(context: Context, contact: Address | None, paths: Sequence[str], opt
         if loader is None or options.only_checks:
             console.ok("[OK] The files are intact" + (f", and can be restored to {contact}." if contact else "."))
             return True
-        loader.require_writable()
         try:
             _load(console, files, loader, options.replace)
         except AdminError as error:
@@ -140,7 +139,10 @@ def _check_target(console: Console, files: Files, plan: Plan, loader: KeyLoader,
     if plan.databases:
         loader.require_database(max(plan.databases))
     require_room(loader, plan.bytes_by_slot)
-    if not replace:
+    loader.require_writable()
+    if replace:
+        loader.require_flushable()
+    else:
         missing_libraries(loader.router, files.libraries)
         _require_no_foreign_keys(console, files, loader)
 
@@ -152,7 +154,8 @@ def _require_no_foreign_keys(console: Console, files: Files, loader: KeyLoader) 
         return
     refusal = f"[ERR] The target is not empty (keys: {lasting + expiring})"
     own_lasting = own_expiring = 0
-    for batch in _batches(console, "Comparing (KB)", files):
+    # A server counts an expired key until a command asks for that key.
+    for batch in _batches(console, "Comparing (KB)", files, with_expired=True):
         for entry, state in zip(batch, loader.compare(batch), strict=True):
             if state is Presence.DIFFERENT:
                 raise Refused(f"{refusal}, and its key {key_text(entry)} differs from the backup.", _REPLACE_HINT)
@@ -173,14 +176,29 @@ def _count_keys(router: KeyRouter) -> tuple[int, int]:
     return sum(keys - expiring for keys, expiring in rows), sum(expiring for _, expiring in rows)
 
 
-def _batches(console: Console, label: str, files: Files) -> Iterator[list[Entry]]:
-    """Yield the keys that have not expired, in batches of one database, and show the progress."""
+def _batches(console: Console, label: str, files: Files, *, with_expired: bool = False) -> Iterator[list[Entry]]:
+    """Yield the keys in batches of one database, and show the progress."""
     now_ms = unix_ms()
     with console.progress(label, files.total_bytes // _KB) as bar:
         entries = (entry for _, entry in files.entries(lambda done: bar.show(done // _KB)))
         for _, group in groupby(entries, lambda entry: entry.database):
-            alive = (entry for entry in group if not _has_expired(entry, now_ms))
+            alive = (entry for entry in group if with_expired or not _has_expired(entry, now_ms))
             yield from bounded(alive, lambda entry: entry.size + len(entry.key))
+
+
+def _clear(console: Console, files: Files, loader: KeyLoader) -> None:
+    """Replace the functions, and delete the keys. If the target refuses the functions, it still has its keys."""
+    router = loader.router
+    sources = dict.fromkeys(router.masters, tuple(files.libraries.values()))
+    full = {}  # These masters take functions only after the deletion.
+    for address, own in sources.items():
+        try:
+            load_libraries(router, {address: own}, "FLUSH")
+        except NoMemory:
+            full[address] = own
+    console.info(f">>> Deleting the {sum(_count_keys(router))} keys of the target")
+    loader.flush()
+    load_libraries(router, full, "FLUSH")
 
 
 def _load(console: Console, files: Files, loader: KeyLoader, replace: bool) -> None:
@@ -188,10 +206,7 @@ def _load(console: Console, files: Files, loader: KeyLoader, replace: bool) -> N
     router = loader.router
     for _ in range(_ROUNDS):
         if replace:
-            # The functions come first: if the target refuses them, it still has its keys.
-            load_libraries(router, dict.fromkeys(router.masters, tuple(files.libraries.values())), "FLUSH")
-            console.info(f">>> Deleting the {sum(_count_keys(router))} keys of the target")
-            loader.flush()
+            _clear(console, files, loader)
         else:
             load_libraries(router, missing_libraries(router, files.libraries), "APPEND")
         console.info(f">>> Restoring to {len(router.masters)} masters")

@@ -15,6 +15,10 @@ from cluster.admin.printable import printable_name
 from cluster.admin.restore_files import dump_libraries
 
 
+class NoMemory(Refused):
+    """The refusal of function libraries by a master that is above its maxmemory."""
+
+
 def read_libraries(link: Link) -> dict[bytes, bytes]:
     """Return the sources of a node's function libraries by their names."""
     rows = (dict(zip(row[::2], row[1::2], strict=True)) for row in call(link, "FUNCTION", "LIST", "WITHCODE"))
@@ -45,7 +49,8 @@ def load_libraries(router: KeyRouter, sources: Mapping[Address, Sequence[bytes]]
             elif policy == "FLUSH":
                 call(router.link(address), "FUNCTION", "FLUSH")
         except ReplyError as error:
-            raise Refused(f"[ERR] {address} refuses the function libraries: {error.text}") from None
+            kind = NoMemory if error.text.startswith("OOM") else Refused
+            raise kind(f"[ERR] {address} refuses the function libraries: {error.text}") from None
 
 
 def create_users(router: KeyRouter, lines: Sequence[bytes]) -> dict[str, list[str]]:

@@ -127,6 +127,8 @@ class Files:
         for index, file in enumerate(self.files):
             with _reading(file.path), open(file.path, "rb") as stream:
                 size = stream.seek(0, os.SEEK_END)
+                if not size:
+                    raise Refused(f"[ERR] {file.path} is empty.")
                 stream.seek(max(size - _CHECKSUM_BYTES, 0))
                 has_checksum = any(stream.read()) or self.manifest is not None
                 stream.seek(0)
@@ -195,6 +197,11 @@ def find_files(paths: Sequence[str]) -> Files:
             for shard in manifest.shards
         ]
         return Files(files, folder, manifest)
+    if any(name.endswith(".incr.aof") for name in names):
+        raise Refused(
+            f"[ERR] {folder} has an append-only file, whose RDB part lacks the later writes.",
+            hint="Start a server on it, and use backup or import.",
+        )
     names_of_files = [name for name in names if name.endswith(".rdb")]
     if not names_of_files:
         raise Refused(f"[ERR] {folder} has neither {MANIFEST_NAME} nor files whose names end with .rdb.")

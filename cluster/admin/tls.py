@@ -9,6 +9,7 @@ Source      cliSecureConnection in cli_common.c.
 
 from __future__ import annotations
 
+import argparse
 import functools
 import socket
 import ssl
@@ -31,6 +32,11 @@ class TlsOptions:
     tls_ciphers: str | None = None
     tls_ciphersuites: str | None = None
     insecure: bool = False
+
+    @classmethod
+    def of(cls, arguments: argparse.Namespace) -> TlsOptions:
+        """Return the options that a command line has."""
+        return cls(**{name: getattr(arguments, name) for name in attrs.fields_dict(cls) if hasattr(arguments, name)})
 
     def secure(self, sock: socket.socket) -> ssl.SSLSocket:
         """Negotiate TLS on a connected socket.

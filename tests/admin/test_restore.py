@@ -14,7 +14,10 @@ import pytest
 
 from cluster.admin import importing, key_router
 from cluster.admin.backup_manifest import File, Manifest, ShardFile, manifest_text
+from cluster.admin.command_line import parse
+from cluster.admin.connection import Credentials
 from cluster.admin.errors import AdminError, Refused
+from cluster.admin.tls import TlsOptions
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.every_type import FAR_MS, LIBRARIES, functions, run
 from tests.support.loading import Before, saved, tool
@@ -123,6 +126,52 @@ def test_all_checks_come_before_the_first_write(servers: Servers, file: Path, tm
     with pytest.raises(Refused, match="'b' is a string above proto-max-bulk-len"):
         tool("restore", master.address, tmp_path / "large.rdb", "--replace")
     assert strings(*servers.cluster.nodes) == {"b": "old"}
+
+
+def test_replace_changes_nothing_if_a_master_would_refuse_it(servers: Servers, file: Path) -> None:
+    first, second = servers.cluster.nodes
+    first.call("SET", "b", "old")
+    for rule in ("restore", "flushall"):
+        second.call("ACL", "SETUSER", "default", f"-{rule}")
+        try:
+            for words in ((), ("--check",)):
+                with pytest.raises(Refused, match=f"{second.address} refuses {rule.upper()}"):
+                    tool("restore", first.address, file, "--replace", *words)
+        finally:
+            second.call("ACL", "SETUSER", "default", "+@all")
+    tool("restore", first.address, file, "--replace", "--check")
+    assert (strings(first, second), first.call("FUNCTION", "LIST")) == ({"b": "old"}, [])
+
+
+def test_replace_works_on_a_target_above_its_maxmemory(servers: Servers, file: Path) -> None:
+    target = servers.target
+    used = int(target.info("memory")["used_memory"])
+    run(target, [("SETRANGE", "old", 8_000_000, "x"), ("CONFIG", "SET", "maxmemory", used + 4_000_000)])
+    tool("restore", target.address, file, "--replace")
+    assert functions(target) == functions(servers.source)
+
+
+def test_an_empty_file_and_the_folder_of_an_append_only_file_are_refused(file: Path) -> None:
+    increment = file.with_name("appendonly.aof.1.incr.aof")
+    increment.touch()
+    for path, cause in ((file.parent, "has an append-only file"), (increment, "is empty")):
+        with pytest.raises(Refused, match=cause):
+            tool("restore", "--check", path)
+
+
+def test_expired_keys_that_the_target_still_counts_allow_a_repeat(servers: Servers, tmp_path: Path) -> None:
+    source, target, _ = servers
+    source.call("SET", "a", 1, "PXAT", FAR_MS)
+    file = saved(source, tmp_path / "expired.rdb")
+    content = file.read_bytes().replace(FAR_MS.to_bytes(8, "little"), (1).to_bytes(8, "little"))
+    file.write_bytes(content[:-8] + bytes(8))  # Without a checksum.
+    run(target, [("DEBUG", "SET-ACTIVE-EXPIRE", 0), ("SET", "a", 1, "PX", 1)])
+    try:
+        eventually(lambda: target.call("KEYS", "*") == [])
+        assert target.call("DBSIZE") == 1
+        assert "Restored 0 keys" in tool("restore", target.address, file)
+    finally:
+        target.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
 
 
 def test_the_manifest_decides_on_keys_and_existing_users_stay(servers: Servers, tmp_path: Path) -> None:
@@ -286,6 +335,11 @@ def test_import_overwrites_only_with_replace(servers: Servers) -> None:
         tool("import", target.address, "--from", f"localhost:{target.port}", "--replace")
 
 
+def test_a_source_with_tls_gets_the_certificates_although_the_target_has_no_tls() -> None:
+    _, arguments = parse(["import", "127.0.0.1:1", "--from", "rediss://127.0.0.1:2", "--cacert", "ca.pem"])
+    assert importing.parse_options(arguments, Credentials()).credentials.tls == TlsOptions(cacert="ca.pem")
+
+
 def test_import_logs_in_and_keeps_keys_that_the_target_would_evict(servers: Servers) -> None:
     source, target, _ = servers
     run(source, [("SELECT", 2), ("SET", "a", bytes(3_000_000))])
@@ -294,8 +348,9 @@ def test_import_logs_in_and_keeps_keys_that_the_target_would_evict(servers: Serv
         tool("import", target.address, "--from", source.address, "--from-user", "app", "--from-pass", "wrong")
     url, used = f"redis://app:word@{source.address}/2", int(target.info("memory")["used_memory"])
     target.call("CONFIG", "SET", "maxmemory", used + 500_000, "maxmemory-policy", "allkeys-lru")
-    with pytest.raises(Refused, match="would evict"):
-        tool("import", target.address, "--from", url)
+    for words in ((), ("--copy",)):
+        with pytest.raises(Refused, match="would evict"):
+            tool("import", target.address, "--from", url, *words)
     target.call("CONFIG", "SET", "maxmemory", 0)
     tool("import", target.address, "--from", url)
     assert target.call("STRLEN", "a") == 3_000_000

@@ -14,6 +14,7 @@ from tests.support.clusters import ClusterFixture
 from tests.support.every_type import FAR_MS, Command, every_type, functions, run
 from tests.support.loading import Before, saved, tool
 from tests.support.servers import Kind, Server, make_server, redis_cli
+from tests.support.waiting import eventually
 from tests.support.wire import encode
 
 pytestmark = [pytest.mark.real_redis, pytest.mark.newer_servers]
@@ -84,6 +85,7 @@ def empty(*servers: Server) -> None:
         run(server, [("FLUSHALL",), ("FUNCTION", "FLUSH")])
 
 
+@pytest.mark.slow
 def test_from_three_shards(three: ClusterFixture, singles: dict[Kind, Server], tmp_path: Path) -> None:
     expected, contact = fill(singles["real"], all_data()), three.nodes[0]
     empty(*three.nodes)
@@ -138,6 +140,39 @@ def test_types_that_only_some_servers_hold(singles: dict[Kind, Server], tmp_path
         tool("restore", ours.address, saved(source, file), "--replace")
     with pytest.raises(Refused, match="left out: 1"):
         tool("import", ours.address, "--from", source.address, "--copy")
+
+
+@pytest.mark.parametrize("origin", ["redis-8.8", "ours"])
+def test_other_servers_get_no_group_for_idempotent_producers(
+    singles: dict[Kind, Server], tmp_path: Path, origin: Kind
+) -> None:
+    source, target = singles[origin], singles["real"]
+    empty(source, target)
+    source.call("XADD", "s", "IDMP", "producer", "message", "*", "field", 1)
+    (entry, _), *_ = source.call("XRANGE", "s", "-", "+")
+    run(source, [("XGROUP", "CREATE", "s", "g", 0), ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")])
+    source.call("XNACK", "s", "g", "FAIL", "IDS", 1, entry)
+    file = saved(source, tmp_path / "stream.rdb")
+    for words in (("restore", target.address, file),) * 2 + (("import", target.address, "--from", source.address),):
+        output = tool(*words)
+        assert "'s' lose the records" in output
+        assert "'s' get the consumer hashslot:released" in output
+        assert [row[1] for row in target.call("XINFO", "GROUPS", "s")] == [b"g"]
+        assert target.call("XPENDING", "s", "g")[0] == 1
+
+
+def test_a_replica_of_the_target_is_no_source(singles: dict[Kind, Server]) -> None:
+    master, replica = singles["real"], singles["valkey-9.1"]
+    master.call("CONFIG", "SET", "repl-diskless-sync-delay", 0)
+    replica.call("REPLICAOF", "127.0.0.1", master.port)
+    try:
+        eventually(lambda: replica.info("replication")["master_link_status"] == "up")
+        with pytest.raises(Refused, match="is a replica of the target"):
+            tool("import", master.address, "--from", replica.address, "--copy", "--replace")
+        with pytest.raises(Refused, match="is not a master"):
+            tool("import", replica.address, "--from", master.address)
+    finally:
+        replica.call("REPLICAOF", "NO", "ONE")
 
 
 def test_restore_follows_a_failover(singles: dict[Kind, Server], tmp_path: Path) -> None:
