@@ -19,7 +19,7 @@ from cluster.commands.stream_arguments import (
 )
 from cluster.commands.stream_reading import claim_effect, create_consumer, notify_of_group, position_effect
 from cluster.errors import CommandError
-from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, RELEASED, Consumer, Group, Pending
+from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Consumer, Group, Pending
 from cluster.keyspace.stream_ids import StreamId
 from cluster.keyspace.streams import StreamValue, checked_stream
 from cluster.keyspace.strings import as_int64
@@ -117,8 +117,8 @@ def xgroup_create(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(b"BUSYGROUP Consumer Group name already exists")
     else:
         db.count_changes()
-    stream.groups[name] = Group(last_id, options.entries_read)
-    notify_of_group(db, b"xgroup-create", key, name)
+    group = stream.groups[name] = Group(last_id, options.entries_read)
+    notify_of_group(db, b"xgroup-create", key, name, group)
     return OK
 
 
@@ -139,10 +139,11 @@ def xgroup_setid(client: Session, argv: list[bytes]) -> bytes:
 @command("xgroup|destroy")
 def xgroup_destroy(client: Session, argv: list[bytes]) -> bytes:
     key = argv[2]
-    if _stream_of(client, key).groups.pop(argv[3], None) is None:
+    group = _stream_of(client, key).groups.pop(argv[3], None)
+    if group is None:
         return ZERO
     client.db.count_changes()
-    notify_of_group(client.db, b"xgroup-destroy", key, argv[3])
+    notify_of_group(client.db, b"xgroup-destroy", key, argv[3], group)
     client.server.blocking.key_changed(client.db, key)  # Ends XREADGROUP of clients blocked on this group.
     return ONE
 
@@ -164,7 +165,7 @@ def xgroup_delconsumer(client: Session, argv: list[bytes]) -> bytes:
         return ZERO
     pending = group.remove_consumer(consumer)
     client.db.count_changes()
-    notify_of_group(client.db, b"xgroup-delconsumer", argv[2], argv[3])
+    notify_of_group(client.db, b"xgroup-delconsumer", argv[2], argv[3], group)
     return integer(pending)
 
 
@@ -233,7 +234,7 @@ def xpending(client: Session, argv: list[bytes]) -> bytes:
     found: list[bytes] = []
     for pending in owner.pending.ascending(start, end):
         idle_ms = as_int64(now_ms - pending.delivered_ms)
-        is_released = pending.owner == RELEASED
+        is_released = pending.is_released()
         if not least_idle_ms or idle_ms >= least_idle_ms or is_released:
             numbers = integer(-1 if is_released else max(idle_ms, 0)) + integer(as_int64(pending.delivery_count))
             found.append(b"".join([b"*4\r\n", id_reply(pending.entry_id), owner_reply(pending), numbers]))
@@ -244,7 +245,7 @@ def xpending(client: Session, argv: list[bytes]) -> bytes:
 
 def owner_reply(pending: Pending) -> bytes:
     """Encode the name of an entry's consumer, which is empty for a released entry."""
-    return bulk(b"" if pending.owner == RELEASED else pending.owner)
+    return bulk(b"" if pending.is_released() else pending.owner)
 
 
 def claimed_from(stream: StreamValue | None, argv: list[bytes]) -> tuple[StreamValue, Group]:
@@ -265,7 +266,7 @@ def _pending_summary(client: Session, group: Group) -> bytes:
     owners = [
         b"*2\r\n" + bulk(name) + bulk(b"%d" % len(consumer.pending))
         for name, consumer in sorted(group.consumers.items())
-        if len(consumer.pending) and name != RELEASED
+        if len(consumer.pending) and not consumer.is_hidden()
     ]
     return array([integer(len(pending)), id_reply(pending.first()), id_reply(pending.last()), array(owners)])
 

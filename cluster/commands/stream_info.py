@@ -11,7 +11,7 @@ from cluster.commands.stream_groups import no_such_group, owner_reply, syntax_er
 from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, NEVER_ACTIVE, RELEASED, Consumer, Group, Pending
 from cluster.keyspace.group_progress import lag_of
-from cluster.keyspace.producers import PRODUCERS_GROUP
+from cluster.keyspace.producers import PRODUCERS_GROUP, holds_records
 from cluster.keyspace.stream_ids import MAX_ID
 from cluster.keyspace.streams import StreamValue
 from cluster.keyspace.strings import as_int64
@@ -34,12 +34,17 @@ def _read_stream(client: Session, key: bytes) -> StreamValue:
 
 def _groups(stream: StreamValue) -> list[tuple[bytes, Group]]:
     """Return the groups that clients see, by name."""
-    return [(name, group) for name, group in sorted(stream.groups.items()) if name != PRODUCERS_GROUP]
+    return [(name, group) for name, group in sorted(stream.groups.items()) if not holds_records(name, group)]
 
 
 def _consumers(group: Group) -> list[Consumer]:
     """Return the consumers that clients see, by name."""
-    return [consumer for name, consumer in sorted(group.consumers.items()) if name != RELEASED]
+    return [consumer for _name, consumer in sorted(group.consumers.items()) if not consumer.is_hidden()]
+
+
+def _consumer_count(group: Group) -> int:
+    """Return the number of consumers that clients see."""
+    return len(group.consumers) - (RELEASED in group.consumers and group.consumers[RELEASED].is_hidden())
 
 
 def _map(client: Session, fields: dict[bytes, bytes]) -> bytes:
@@ -68,7 +73,7 @@ def xinfo_stream(client: Session, argv: list[bytes]) -> bytes:
         first = encode_range(stream, 0, MAX_ID, 1)
         last = encode_range(stream, 0, MAX_ID, 1, backwards=True)
         fields |= {
-            b"groups": integer(len(stream.groups) - (PRODUCERS_GROUP in stream.groups)),
+            b"groups": integer(len(stream.groups) - (PRODUCERS_GROUP in stream.groups and stream.can_hold_records())),
             b"first-entry": first[0] if first else client.encoder.null,
             b"last-entry": last[0] if last else client.encoder.null,
         }
@@ -132,7 +137,7 @@ def _activity(client: Session, name: bytes, consumer: Consumer, time_ms: int) ->
 
 
 def _delivery(entry: Pending, owner: list[bytes]) -> bytes:
-    numbers = integer(0 if entry.owner == RELEASED else entry.delivered_ms), integer(as_int64(entry.delivery_count))
+    numbers = integer(0 if entry.is_released() else entry.delivered_ms), integer(as_int64(entry.delivery_count))
     return array([id_reply(entry.entry_id), *owner, *numbers])
 
 
@@ -154,7 +159,7 @@ def xinfo_groups(client: Session, argv: list[bytes]) -> bytes:
             client,
             {
                 b"name": bulk(name),
-                b"consumers": integer(len(group.consumers) - (RELEASED in group.consumers)),
+                b"consumers": integer(_consumer_count(group)),
                 b"pending": integer(len(group.pending)),
                 b"last-delivered-id": id_reply(group.last_id),
                 b"entries-read": _entries_read(client, group),

@@ -22,6 +22,7 @@ from cluster.keyspace.producers import (
     limits_name,
     new_producers_group,
     record_name,
+    short_producer,
 )
 from cluster.keyspace.stream_ids import StreamId
 from cluster.keyspace.streams import StreamValue
@@ -49,10 +50,19 @@ def _limits(client: Session, stream: StreamValue) -> Limits:
     return (settings.stream_idmp_duration, settings.stream_idmp_maxsize) if own is None else own
 
 
+def _takes_records(client: Session, stream: StreamValue) -> bool:
+    """Return False if a client's group leaves no place for a master's records. Raises CommandError for a client."""
+    if stream.can_hold_records():
+        return True
+    if client.is_master_link:
+        return False
+    raise CommandError(b"ERR Idempotent producers need the name of the consumer group '%b'" % PRODUCERS_GROUP)
+
+
 def find_record(client: Session, stream: StreamValue, producer: bytes, message: bytes) -> Record | None:
-    """Return the record of a message, unless it has expired."""
-    producers = stream.producers()
-    record = None if producers is None else producers.find(producer, message)
+    """Return the record of a message, unless it has expired. Raises CommandError."""
+    producers = stream.producers() if _takes_records(client, stream) else None
+    record = None if producers is None else producers.find(short_producer(producer), message)
     return None if record is None or record.has_expired(_limits(client, stream), client.db.keyspace.now_ms) else record
 
 
@@ -72,6 +82,9 @@ def add_record(
 ) -> list[list[bytes]]:
     """Record the entry that a message became, and return the effects."""
     effects: list[list[bytes]] = []
+    if not _takes_records(client, stream):
+        return effects
+    producer = short_producer(producer)
     if PRODUCERS_GROUP not in stream.groups:
         _create_group(key, stream, effects)
     producers = stream.producers()
@@ -107,7 +120,7 @@ def xcfgset(client: Session, argv: list[bytes]) -> bytes:
     given = _parse_limits(argv[2:])
     before = _limits(client, stream)
     limits = given.get(_DURATION, before[0]), given.get(_MAXSIZE, before[1])
-    if limits == before:
+    if limits == before or not _takes_records(client, stream):
         return OK
     effects = [[b"XGROUP", b"DESTROY", key, PRODUCERS_GROUP]] if PRODUCERS_GROUP in stream.groups else []
     _create_group(key, stream, effects).add_consumer(limits_name(limits), client.db.keyspace.now_ms)

@@ -22,7 +22,7 @@ from cluster.errors import CommandError
 from cluster.keyspace.consumer_groups import RELEASED, Consumer, Group, Pending
 from cluster.keyspace.database import Database
 from cluster.keyspace.group_progress import read_with
-from cluster.keyspace.producers import PRODUCERS_GROUP
+from cluster.keyspace.producers import holds_records
 from cluster.keyspace.stream_ids import MAX_ID, StreamId
 from cluster.keyspace.streams import StreamValue
 from cluster.keyspace.strings import INT64_MAX, as_int64
@@ -269,13 +269,13 @@ def create_consumer(db: Database, key: bytes, group_name: bytes, group: Group, n
     consumer = group.add_consumer(name, db.keyspace.now_ms)
     db.count_changes()
     if name != RELEASED:
-        notify_of_group(db, b"xgroup-createconsumer", key, group_name)
+        notify_of_group(db, b"xgroup-createconsumer", key, group_name, group)
     return consumer
 
 
-def notify_of_group(db: Database, event: bytes, key: bytes, group_name: bytes) -> None:
+def notify_of_group(db: Database, event: bytes, key: bytes, group_name: bytes, group: Group) -> None:
     """Send a keyspace event about a group, unless clients do not see that group."""
-    if group_name != PRODUCERS_GROUP:
+    if not holds_records(group_name, group):
         db.notify("t", event, key)
 
 
@@ -291,7 +291,7 @@ def _claim_and_deliver(
     for pending in group.take_idle(stream.contains, latest_ms, request.count):
         entry = encode_entry(stream, pending.entry_id)
         assert entry is not None
-        idle_ms = now_ms if pending.owner == RELEASED else max(as_int64(now_ms - pending.delivered_ms), 0)
+        idle_ms = now_ms if pending.is_released() else max(as_int64(now_ms - pending.delivered_ms), 0)
         encoded.append(_with_numbers(entry, idle_ms, as_int64(pending.delivery_count)))
         group.hand_over(pending, consumer)
         group.set_time(pending, now_ms)

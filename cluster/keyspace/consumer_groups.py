@@ -9,6 +9,7 @@ Invariants  Each pending entry of a group is in the list of exactly one consumer
             is freed with its last reference.
 Released    An entry that XNACK released has no consumer in Redis 8.8. Here it belongs to the consumer RELEASED, which
             replies hide, so that the formats of Redis 7.0 carry it. Its delivery time is its rank among such entries.
+            An entry of that consumer with a real delivery time belongs to a client that uses the same name.
 Source      stream.h and t_stream.c of Redis 7.0.15.
 Units       ``*_ms``: Unix milliseconds.
 """
@@ -30,6 +31,8 @@ ENTRIES_READ_UNKNOWN: Final = -1
 
 NEVER_ACTIVE: Final = -1
 RELEASED: Final = b"hashslot:released"
+_RANKS_END: Final = 500_000_000_000
+"""The border between ranks and delivery times. As a time, it lies in 1985."""
 
 _entry_id: Final = attrgetter("entry_id")
 _GAPS_ALWAYS_ALLOWED: Final = 64
@@ -54,7 +57,11 @@ class Pending:
 
     def is_idle(self, least_idle_ms: int, now_ms: int) -> bool:
         """Return whether XCLAIM may take the entry."""
-        return not least_idle_ms or now_ms - self.delivered_ms >= least_idle_ms or self.owner == RELEASED
+        return not least_idle_ms or now_ms - self.delivered_ms >= least_idle_ms or self.is_released()
+
+    def is_released(self) -> bool:
+        """Return whether XNACK has released the entry."""
+        return self.owner == RELEASED and self.delivered_ms < _RANKS_END
 
 
 class PendingList:
@@ -174,6 +181,14 @@ class Consumer:
         self.active_ms: int = NEVER_ACTIVE
         """The time at which the consumer last got a pending entry."""
 
+    def is_hidden(self) -> bool:
+        """Return whether the consumer stands for released entries. Its first entry decides."""
+        if self.name != RELEASED:
+            return False
+        for pending in self.pending.ascending():
+            return pending.is_released()
+        return True
+
 
 class Group:
     """A group of consumers that share the entries of a stream."""
@@ -227,7 +242,7 @@ class Group:
     def set_time(self, pending: Pending, delivered_ms: int) -> None:
         """Set the delivery time of a pending entry."""
         pending.delivered_ms = delivered_ms
-        if self._next_rank >= 0 and pending.owner == RELEASED:
+        if self._next_rank >= 0 and pending.is_released():
             self._next_rank = max(self._next_rank, delivered_ms + 1)
         by_age = self._by_age
         if by_age is not None:
@@ -276,7 +291,8 @@ class Group:
         if released is None:
             released = self.add_consumer(RELEASED, 0)
         if self._next_rank < 0:
-            self._next_rank = max([each.delivered_ms + 1 for each in released.pending.ascending()], default=0)
+            ranks = [each.delivered_ms for each in released.pending.ascending() if each.is_released()]
+            self._next_rank = max(ranks, default=-1) + 1
         rank = self._next_rank
         pending = self.deliver(entry_id, released, rank)
         pending.delivery_count = delivery_count

@@ -2,13 +2,16 @@
 
 Layout      The state is a consumer group named PRODUCERS_GROUP, which XINFO hides. Files, payloads and replicas of
             Redis 7.0 therefore carry it. The group has read every possible id and has no pending entries.
+            Any other group with that name belongs to a client.
             Each consumer's name is one fact: a record, ``<entry id> <length of producer> <producer><message>``, or
             the stream's own limits, ``limits <seconds> <records of a producer>``. Other names mean nothing.
+            A long name of a producer is replaced by its hash, because each record repeats the name.
 Invariants  The group is the truth. :class:`Producers` is an index, which is built again after others change the group.
 """
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections import OrderedDict
 from typing import Final
@@ -26,6 +29,7 @@ MOST_RECORDS: Final = 10_000
 
 _RECORD: Final = re.compile(rb"(\d{1,20})-(\d{1,20}) (\d{1,10}) ").match
 _LIMITS: Final = re.compile(rb"limits ([1-9]\d{0,19}) ([1-9]\d{0,19})").fullmatch
+_LONGEST_PRODUCER: Final = 64
 _RECORD_BYTES: Final = 400
 """The memory of a record in the index, on average."""
 _EXPIRED_AT_ONCE: Final = 16
@@ -37,8 +41,18 @@ def new_producers_group() -> Group:
     return Group(MAX_ID)
 
 
+def holds_records(name: bytes, group: Group) -> bool:
+    """Return whether a group is that of the producers, and not a client's."""
+    return name == PRODUCERS_GROUP and group.last_id == MAX_ID and not len(group.pending)
+
+
+def short_producer(producer: bytes) -> bytes:
+    """Return the name of a producer in its records. The result is its own short name."""
+    return producer if len(producer) <= _LONGEST_PRODUCER else hashlib.blake2b(producer, digest_size=32).digest()
+
+
 def record_name(producer: bytes, message: bytes, entry_id: StreamId) -> bytes:
-    """Return the name of the consumer that stands for a record."""
+    """Return the name of the consumer that stands for a record. ``producer`` is a short name."""
     return b"%d-%d %d %b%b" % (entry_id >> 64, entry_id & MAX_PART, len(producer), producer, message)
 
 
@@ -72,7 +86,7 @@ def _parse_record(name: bytes) -> Record | None:
 
 
 class Producers:
-    """An index of the records in a group."""
+    """An index of the records in a group. Its methods take the short names of producers."""
 
     def __init__(self, group: Group) -> None:
         self._group = group

@@ -21,7 +21,7 @@ from typing import ClassVar, Final
 from cluster.errors import WRONGTYPE, CommandError
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Group
 from cluster.keyspace.digest import mix
-from cluster.keyspace.producers import PRODUCERS_GROUP, Producers
+from cluster.keyspace.producers import PRODUCERS_GROUP, Producers, holds_records
 from cluster.keyspace.reclaim import LARGE, LAZY_EFFORT, RECLAIMER
 from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId
 from cluster.keyspace.strings import as_int64
@@ -213,11 +213,16 @@ class StreamValue:
     def producers(self) -> Producers | None:
         """Return the records of idempotent producers, or None if the stream never had any."""
         group = self.groups.get(PRODUCERS_GROUP)
-        if group is None:
+        if group is None or not holds_records(PRODUCERS_GROUP, group):
             self._producers = None
         elif self._producers is None or not self._producers.describes(group):
             self._producers = Producers(group)
         return self._producers
+
+    def can_hold_records(self) -> bool:
+        """Return False if a client's group has the name that the records of idempotent producers need."""
+        group = self.groups.get(PRODUCERS_GROUP)
+        return group is None or holds_records(PRODUCERS_GROUP, group)
 
     # Deleting -------------------------------------------------------------------------------------------------
 

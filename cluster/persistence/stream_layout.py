@@ -22,7 +22,14 @@ from typing import Final
 
 from cluster.errors import DeepDamage, RdbError
 from cluster.keyspace.consumer_groups import RELEASED, Group, Pending, PendingList
-from cluster.keyspace.producers import DEFAULT_LIMITS, PRODUCERS_GROUP, limits_name, new_producers_group, record_name
+from cluster.keyspace.producers import (
+    DEFAULT_LIMITS,
+    PRODUCERS_GROUP,
+    limits_name,
+    new_producers_group,
+    record_name,
+    short_producer,
+)
 from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId, make_id
 from cluster.keyspace.streams import StreamValue
 from cluster.keyspace.strings import as_int64
@@ -113,13 +120,13 @@ def _read_producers(cursor: Cursor, stream: StreamValue) -> None:
         raise cursor.error("Stream with a limit of 0 for idempotent producers")
     names = [] if limits == DEFAULT_LIMITS else [limits_name(limits)]
     for _ in range(cursor.length()):
-        producer = cursor.string()
+        producer = short_producer(cursor.string())
         for _ in range(cursor.length()):
             message = cursor.string()
             names.append(record_name(producer, message, _id_as_lengths(cursor)))
     cursor.length()  # The number of records ever added.
     cursor.length()  # The number of duplicates.
-    if names:
+    if names and stream.can_hold_records():
         group = stream.groups[PRODUCERS_GROUP] = new_producers_group()
         for name in dict.fromkeys(names):
             group.add_consumer(name, 0)

@@ -137,3 +137,25 @@ def test_xackdel_needs_the_permissions_for_xack_and_xdel(client: BenchClient) ->
     assert ask(client, "ACL SETUSER default -xdel", "XACKDEL s g IDS 1 1").startswith(b"-NOPERM")
     assert ask(client, "ACL SETUSER default +xdel -xack", "XACKDEL s g IDS 1 1").startswith(b"-NOPERM")
     assert ask(client, "XDELEX s IDS 1 1") == b"*1\r\n:1\r\n"
+
+
+def test_a_clients_group_with_the_name_for_records_stays_its_own(client: BenchClient) -> None:
+    ask(client, "XADD s 1 f v", "XGROUP CREATE s hashslot:producers 0")
+    for request in ("XCFGSET s IDMP-MAXSIZE 2", "XADD s IDMP p m * f v", "XIDMPRECORD s p m 1"):
+        assert ask(client, request).startswith(b"-ERR Idempotent producers need the name")
+    assert b"hashslot:producers" in ask(client, "XINFO GROUPS s")
+    assert b"groups\r\n:1\r\n" in ask(client, "XINFO STREAM s")
+    assert ask(client, "XREADGROUP GROUP hashslot:producers c STREAMS s >").count(b"$1\r\nv") == 1
+
+
+def test_a_clients_consumer_with_the_name_for_released_entries_keeps_its_own(client: BenchClient, time: Time) -> None:
+    ask(client, "XADD s 1 f v", "XADD s 2 f v", "XGROUP CREATE s g 0")
+    ask(client, "XREADGROUP GROUP g hashslot:released STREAMS s >", "XNACK s g FAIL IDS 1 2")
+    assert ask(client, "XCLAIM s g other 1000 1 2 JUSTID") == b"*1\r\n$3\r\n2-0\r\n"
+    for request in ("XPENDING s g", "XPENDING s g - + 1", "XINFO CONSUMERS s g"):
+        assert b"hashslot:released" in ask(client, request)
+
+
+def test_long_names_of_producers_stay_distinct(client: BenchClient) -> None:
+    first, other, again = (ask(client, f"XADD s IDMP {'p' * 100}{end} m * f v") for end in "aba")
+    assert first == again != other

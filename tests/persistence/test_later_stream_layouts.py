@@ -8,7 +8,7 @@ import pytest
 
 from cluster.errors import RdbError
 from cluster.keyspace.consumer_groups import RELEASED
-from cluster.keyspace.producers import PRODUCERS_GROUP, Producers
+from cluster.keyspace.producers import PRODUCERS_GROUP, Producers, short_producer
 from cluster.keyspace.stream_ids import make_id
 from cluster.keyspace.streams import StreamValue
 from cluster.persistence import stream_layout
@@ -57,3 +57,18 @@ def test_producers_keep_their_records_and_limits(code: int) -> None:
 def test_an_entry_that_is_released_twice_is_damage() -> None:
     with pytest.raises(RdbError, match="Released stream entry"):
         read(27, NO_ENTRIES + ONE_GROUP + b"\x02" + FIRST + FIRST + NO_PRODUCERS)
+
+
+def test_records_do_not_repeat_a_long_name_of_their_producer() -> None:
+    name = b"p" * 0x3000
+    records = b"".join(b"\x01%c\x05%c" % (number, number) for number in range(60))
+    producers = b"@d@d\x01\x70\x00" + name + b"\x3c" + records + b"\x00\x00"
+    group = read(27, NO_ENTRIES + b"\x00" + producers).groups[PRODUCERS_GROUP]
+    assert sum(map(len, group.consumers)) < len(name)
+    assert Producers(group).find(short_producer(name), b"\x07") is not None
+
+
+def test_records_do_not_replace_a_clients_group_with_their_name() -> None:
+    group = b"\x01\x12" + PRODUCERS_GROUP + b"\x05\x00\x00\x00\x00\x00"
+    stream = read(27, NO_ENTRIES + group + b"@d@d\x01\x01p\x01\x01i\x05\x00\x00\x00")
+    assert stream.groups[PRODUCERS_GROUP].last_id == make_id(5, 0)
