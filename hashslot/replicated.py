@@ -234,7 +234,8 @@ class Sentinel(Replication):
         return super().fail_over(node)
 
     def _replace(self, master: Server) -> None:
-        heirs_among(self.replicas)
+        for replica in self.replicas:
+            heirs_among([replica])  # The Sentinels may choose any replica.
         sentinel = next(node for node in self.sentinels if node.is_reachable)
         self._order(
             lambda: self._order_failover(sentinel),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, urlencode
@@ -312,11 +312,11 @@ def fields(text: bytes | str) -> dict[str, str]:
     return dict(line.split(":", 1) for line in decoded.splitlines() if ":" in line and not line.startswith("#"))
 
 
-def heirs_among(replicas: Iterable[Server]) -> list[Server]:
+def heirs_among(replicas: Sequence[Server]) -> list[Server]:
     """Return the replicas that could run all commands of their master. Raises ValueError if there is none."""
     heirs = [
         node for node in replicas if not node.is_reachable or "replica_failed_command" not in node.info("replication")
     ]
     if not heirs:
-        raise ValueError("no replica could run all commands of its master; see replica_failed_command in INFO")
+        raise ValueError(f"{list(replicas)!r} could not run a command of the master; see INFO replication")
     return heirs

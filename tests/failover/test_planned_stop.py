@@ -176,6 +176,14 @@ def test_only_the_master_of_a_replica_that_stays_can_order_it() -> None:
     assert not bench.state.manual.end_ms
 
 
+def test_a_replica_that_missed_a_command_ignores_the_order() -> None:
+    bench = given_replica()
+    bench.data.missed_command = True
+
+    assert not sent(bench.hear(bench.find("a"), MessageType.MFSTART, EMPTY), MessageType.MFSTART)
+    assert not bench.state.manual.end_ms
+
+
 def test_a_replica_that_may_not_fail_over_says_so_at_once_and_ignores_an_order() -> None:
     bench = given_replica()
     master = bench.find("a")

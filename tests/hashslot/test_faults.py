@@ -180,6 +180,14 @@ def test_a_failover_returns_the_new_master(cluster: hashslot.Cluster, node: hash
     assert cluster.master_of("order:17") is replica
 
 
+def miss_a_command(servers: hashslot.Replication, replica: hashslot.Server) -> None:
+    """Let a write of the master fail on one replica."""
+    replica.call("CONFIG", "SET", "replica-read-only", "no")
+    replica.call("SET", "queue", "text")
+    servers.master.call("LPUSH", "queue", "job")
+    servers.wait_for(lambda: "replica_failed_command" in replica.info("replication"))
+
+
 def test_sentinels_replace_a_master_that_is_killed_or_cut_off() -> None:
     with hashslot.Sentinel() as servers:
         client = servers.client(retry=None)
@@ -202,12 +210,17 @@ def test_sentinels_replace_a_master_that_is_killed_or_cut_off() -> None:
         assert servers.url.count("sentinel://") == 3
         assert third is servers.master
 
+        miss_a_command(servers, servers.replicas[0])
+        with pytest.raises(ValueError, match="could not run a command"):
+            servers.fail_over()
+
 
 def test_a_replicated_master_hands_over_without_losing_a_write() -> None:
     with hashslot.Replication() as servers:
         servers.client().set("order:17", "paid")
+        miss_a_command(servers, servers.nodes[1])
         successor = servers.fail_over()
-        assert successor is not servers.nodes[0]
+        assert successor is servers.nodes[2]
         assert successor.client().get("order:17") == b"paid"
 
         for node in (servers.nodes[0], successor):

@@ -125,3 +125,12 @@ def test_a_small_collection_stays_packed_and_means_the_same(head: bytes, each_bu
     flipped = [body[:place] + bytes((body[place] ^ 3,)) + body[place + 1 :] for place in range(len(body))]
     for variant in (body, body[:-1], body + b"\0", *flipped):
         assert _outcome(variant, may_pack=True) == _outcome(variant, may_pack=False)
+
+
+@pytest.mark.parametrize(
+    ("version", "ending"), [(14, ": Hashslot does not support the module type 'ReJSON-RL'"), (10, "")]
+)
+def test_the_type_of_a_module_is_named_in_a_payload_of_redis_8(version: int, ending: str) -> None:
+    with pytest.raises(RdbError) as refusal:
+        restore(sealed(b"\x07\x81" + bytes.fromhex("45e25238df912c03") + b"\x05\x02{}\x00", version))
+    assert str(refusal.value) == BAD + ending
