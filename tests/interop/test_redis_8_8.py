@@ -12,7 +12,6 @@ import pytest
 
 from tests.interop.test_hand_over import hand_over, members
 from tests.interop.test_newer_data import all_data, data
-from tests.support.clusters import ClusterFixture
 from tests.support.differential.pair import RawReplies
 from tests.support.every_type import FAR_MS, run
 from tests.support.replication import follow, link_is, replication
@@ -26,6 +25,7 @@ _TOPICS = [
     [[word.encode() for word in shlex.split(request)] for request in re.split("[;\n]", text.partition("\n")[2])]
     for text in _PARAGRAPHS
 ]
+_CALM_MS = 20_000
 _OPTIONS_BEHIND_FIELDS = [
     ("HSETEX", "h", "FIELDS", 2, "a", 1, "FIELDS", 2, "FNX", "PXAT", FAR_MS),
     ("HPEXPIREAT", "h", FAR_MS + 1, "FIELDS", 1, "a", "GT"),
@@ -36,6 +36,14 @@ _OPTIONS_BEHIND_FIELDS = [
 @pytest.fixture(scope="module")
 def real() -> Iterator[Server]:
     with make_server("redis-8.8", repl_diskless_sync_delay=0) as server:
+        yield server
+
+
+@pytest.fixture(scope="module", autouse=True)
+def old() -> Iterator[Server]:
+    """A cluster of one node. It starts before all tests, because a new master serves only after two seconds."""
+    with make_server("redis-8.8", cluster=True, cluster_node_timeout=_CALM_MS) as server:
+        server.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         yield server
 
 
@@ -94,10 +102,9 @@ def test_a_replica_follows_under_any_setting_and_names_what_it_cannot_hold(real:
         assert not [field for field in replication(ours) if field.startswith("replica_failed")]
 
 
-def test_hand_over_refuses_an_array_and_works_without_it() -> None:
-    with ClusterFixture(masters=1, kind="redis-8.8") as cluster, OurNode(cluster=True) as new:
-        (old,) = cluster.calm().nodes
-        old.call("CONFIG", "SET", "repl-diskless-sync-delay", 0)
+def test_hand_over_refuses_an_array_and_works_without_it(old: Server) -> None:
+    with OurNode(cluster=True, cluster_node_timeout=_CALM_MS) as new:
+        eventually(lambda: old.cluster_info()["cluster_state"] == "ok")
         old.call("ARSET", "rows", 0, "x")
         refusal = hashslot_cli("hand-over", "--yes", old.address, new.address)
         assert "rows is an array" in refusal.stdout.replace('"', "")
