@@ -1,6 +1,7 @@
 """The commands of ``redis-cluster-cli``: one function for each, called with the parsed options.
 
 Every function returns whether the command succeeded, or raises AdminError.
+Each function imports its own operation, because loading all of them takes longer than many a command.
 """
 
 from __future__ import annotations
@@ -10,32 +11,18 @@ import contextlib
 import os
 import random
 from collections.abc import Callable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from cluster.admin import check, doctor
 from cluster.admin.address import Address, parse_address, parse_contact
-from cluster.admin.backup import back_up
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import Link, call_text, info_field
 from cluster.admin.console import Console
-from cluster.admin.copy_config import copy_config
-from cluster.admin.create import create_cluster
 from cluster.admin.errors import Refused, ReplyError, UsageError
-from cluster.admin.fix import FixOptions, fix_cluster
-from cluster.admin.hand_over import hand_over
-from cluster.admin.history import show_history
-from cluster.admin.live_model import LiveModel
-from cluster.admin.live_sentinels import SentinelModel
-from cluster.admin.lost_writes import list_lost_writes
-from cluster.admin.membership import add_node, meet, replicate
-from cluster.admin.overview import call_everywhere, set_node_timeout, show_keys
-from cluster.admin.rebalance import RebalanceOptions, parse_weights, rebalance
-from cluster.admin.removal import delete_node
-from cluster.admin.reshard import ReshardRequest, reshard
-from cluster.admin.shutdown import shut_down
-from cluster.admin.slot_move import MoveOptions
 from cluster.admin.view import ClusterView, load_view, require_cluster_mode
+
+if TYPE_CHECKING:
+    from cluster.admin.slot_move import MoveOptions
 
 _DIGITS_MAX: Final = 19
 _INVALID_CONTACT: Final = (
@@ -45,6 +32,8 @@ _INVALID_CONTACT: Final = (
 
 
 def run_create(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.create import create_cluster
+
     if arguments.replicas < 0:
         raise UsageError("[ERR] The number of replicas cannot be negative.")
     created = create_cluster(context, arguments.words, arguments.replicas, arguments.yes, random.Random())
@@ -70,6 +59,8 @@ def _what_to_try(console: Console, text: str) -> str:
 
 
 def run_check(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin import check
+
     view = _load(context, arguments)
     healthy = check.run_check(context, view, arguments.search_multiple_owners).is_healthy
     if not healthy:
@@ -78,11 +69,15 @@ def run_check(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_info(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.overview import show_keys
+
     show_keys(context, _load(context, arguments))
     return True
 
 
 def run_fix(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.fix import FixOptions, fix_cluster
+
     options = FixOptions(
         search_multiple_owners=arguments.search_multiple_owners,
         with_unreachable_masters=arguments.fix_with_unreachable_masters,
@@ -92,6 +87,8 @@ def run_fix(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_reshard(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.reshard import ReshardRequest, reshard
+
     request = ReshardRequest(
         arguments.slots, arguments.to, arguments.from_, accept=arguments.yes, ranges=arguments.ranges
     )
@@ -100,6 +97,8 @@ def run_reshard(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_rebalance(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.rebalance import RebalanceOptions, parse_weights, rebalance
+
     options = RebalanceOptions(
         weights=parse_weights(arguments.weight or []),
         use_empty_masters=arguments.use_empty_masters,
@@ -112,31 +111,41 @@ def run_rebalance(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_meet(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.membership import meet
+
     contact, *newcomers = [_address(word) for word in arguments.words]
     return meet(context, contact, newcomers)
 
 
 def run_replicate(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.membership import replicate
+
     return replicate(context, _address(arguments.words[0]), arguments.words[1])
 
 
 def run_add_node(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.membership import add_node
+
     newcomer, contact = _address(arguments.words[0]), _address(arguments.words[1])
     return add_node(context, newcomer, contact, arguments.slave or bool(arguments.master_id), arguments.master_id)
 
 
 def run_del_node(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.removal import delete_node
+
     moving = _move_options(arguments) if arguments.move_slots else None
     return delete_node(context, _address(arguments.words[0]), arguments.words[1], moving)
 
 
 def run_hand_over(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.hand_over import hand_over
+
     view = load_view(context, _address(arguments.words[0]))
     return hand_over(context, view, arguments.words[1:], arguments.yes)
 
 
 def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.restore import RestoreOptions, restore  # noqa: PLC0415 - the readers of RDB load slowly.
+    from cluster.admin.restore import RestoreOptions, restore
 
     first, *paths = arguments.words
     options = RestoreOptions(arguments.replace, arguments.check, not arguments.no_users)
@@ -148,7 +157,7 @@ def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_import(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin import importing  # noqa: PLC0415 - the readers of RDB load slowly.
+    from cluster.admin import importing
 
     contact = parse_contact(arguments.words)
     if contact is None:
@@ -157,21 +166,24 @@ def run_import(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_watch(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.live_model import LiveModel
+    from cluster.admin.live_sentinels import SentinelModel
+
     contact = parse_contact(arguments.words)
     if contact is None:
         raise UsageError(_INVALID_CONTACT)
     model = SentinelModel(contact) if _is_sentinel(context, contact) else LiveModel(contact)
     context.close()  # The view would count this connection as a client.
     try:
-        from cluster.admin.live_poller import Poller, watch  # noqa: PLC0415 - only Textual needs asyncio.
+        from cluster.admin.live_poller import Poller, watch  # Only Textual needs asyncio.
 
         reports = watch(model, Poller(context.credentials))
         if arguments.web:
-            from cluster.admin.live_web import serve  # noqa: PLC0415 - Textual is optional.
+            from cluster.admin.live_web import serve  # Textual is optional.
 
             serve(context.console, contact, reports, arguments.bind, arguments.port)
         else:
-            from cluster.admin.live_screen import LiveView  # noqa: PLC0415 - Textual is optional.
+            from cluster.admin.live_screen import LiveView  # Textual is optional.
 
             LiveView(reports).run()
     except ModuleNotFoundError as error:
@@ -206,6 +218,8 @@ def _has_sentinel_info(link: Link) -> bool:
 
 
 def run_set_timeout(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.overview import set_node_timeout
+
     contact, timeout_text = _address(arguments.words[0]), arguments.words[1]
     # No timeout has more digits than 64 bits, and Python refuses to read thousands of them.
     if not (timeout_text.isascii() and timeout_text.isdecimal()) or len(timeout_text) > _DIGITS_MAX:
@@ -214,16 +228,22 @@ def run_set_timeout(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_doctor(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin import doctor
+
     return doctor.run_doctor(context, _load(context, arguments))
 
 
 def run_backup(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.backup import back_up
+
     if arguments.pause is not None and not 10 <= arguments.pause <= 60_000:
         raise UsageError("[ERR] The pause must be between 10 and 60000 milliseconds.")
     return back_up(context, _address(arguments.words[0]), arguments.words[1], arguments.pause)
 
 
 def run_history(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.history import show_history
+
     contact = parse_contact(arguments.words)
     if contact is None:
         raise UsageError(_INVALID_CONTACT)
@@ -231,22 +251,30 @@ def run_history(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_copy_config(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.copy_config import copy_config
+
     source, *targets = [_address(word) for word in arguments.words]
     return copy_config(context, source, targets, arguments.setting, arguments.acl_user, arguments.library)
 
 
 def run_shutdown(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.shutdown import shut_down
+
     if not 0 <= arguments.wait < 10**9:
         raise UsageError(f"[ERR] Not a number of seconds to wait: {arguments.wait}")
     return shut_down(context, _load(context, arguments), arguments.yes, arguments.wait * 1000)
 
 
 def run_lost_writes(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.lost_writes import list_lost_writes
+
     contact, *paths = arguments.words
     return list_lost_writes(context, _address(contact), paths, write_back=arguments.write_back)
 
 
 def run_call(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.overview import call_everywhere
+
     view = load_view(context, _address(arguments.words[0]))
     only_masters, only_replicas = arguments.only_masters, arguments.only_replicas
     return call_everywhere(
@@ -272,6 +300,8 @@ def _address(text: str) -> Address:
 
 
 def _move_options(arguments: argparse.Namespace) -> MoveOptions:
+    from cluster.admin.slot_move import MoveOptions
+
     if arguments.timeout < 1:
         raise UsageError("[ERR] The time-out must be at least 1 millisecond.")
     if arguments.pipeline < 1:
