@@ -456,11 +456,13 @@ class _SlicedMigration:
         return True
 
     def _conclude(self, ended: _Slice) -> None:
+        self._client.server.backups.after_pauses(lambda: self._delete(ended))
+
+    def _delete(self, ended: _Slice) -> None:
         """Delete the keys that the target has stored, and let writes to their slots continue."""
         server = self._client.server
         # After a change of the role, the keys belong to another master.
         if not server.replication.state.is_replica:
-            server.backups.fork_now()
             _delete_accepted(self._client, self._migration, self._database, ended)
             server.dispatcher.end_unit()
             self._client.write_offset = server.replication.state.master_repl_offset  # For WAIT.
@@ -476,6 +478,9 @@ class _SlicedMigration:
         if self._is_finished:
             return
         self._is_finished = True
+        self._client.server.backups.after_pauses(lambda: self._reply(failure))
+
+    def _reply(self, failure: bytes | None) -> None:
         server = self._client.server
         message = failure if self._refusal is None else _refused_by_target(self._refusal)
         if message is not None:

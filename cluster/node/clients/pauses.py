@@ -86,7 +86,7 @@ class ClientPauses:
         """Return whether a request must wait. ``may_replicate`` is True if it could send something to replicas."""
         if self._before_shutdown:
             return may_replicate or self._until_exit
-        if may_replicate and self._backups_until_ms and clock.monotonic_ms() < max(self._backups_until_ms.values()):
+        if may_replicate and self.holds_for_backup():
             return True
         if not (self._all_until_ms or self._writes_until_ms or self._failover_until_ms):
             return False
@@ -94,6 +94,10 @@ class ClientPauses:
         if now_ms < self._all_until_ms:
             return True
         return may_replicate and now_ms < max(self._writes_until_ms, self._failover_until_ms)
+
+    def holds_for_backup(self) -> bool:
+        """Return whether a backup pauses writes."""
+        return bool(self._backups_until_ms) and clock.monotonic_ms() < max(self._backups_until_ms.values())
 
     def describe(self) -> tuple[str, str, int]:
         """Return the reason of the pause, the requests that it holds, and the remaining milliseconds, for INFO."""

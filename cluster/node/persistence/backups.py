@@ -5,6 +5,8 @@ Requests    ``REPLCONF BACKUP-BEGIN <ms>`` pauses writes for at most that time. 
             ``REPLCONF BACKUP RESUME`` ends the pause. In a durable shard, its reply waits for a majority.
             ``REPLCONF BACKUP READ`` returns the next bytes of an RDB file, and an empty string at its end.
 Invariants  The file has the data set as it was at BEGIN, or RESUME is refused.
+            A MIGRATE deletes no key during the pause. Otherwise, clients could change the key on a target that has
+            not paused yet, and the backup would keep this node's older copy.
             The pause is independent of all others. Pause and child end with the connection, or after ``repl-timeout``
             without a request. The child runs beside other children, and waits while the client does not read.
 Units       Monotonic milliseconds.
@@ -14,6 +16,8 @@ from __future__ import annotations
 
 import contextlib
 import socket
+from collections import deque
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -32,6 +36,8 @@ if TYPE_CHECKING:
 
 BACKUPS_MAX: Final = 2
 """Each child can double the node's memory."""
+CHILDREN_MAX: Final = 8
+"""This includes the killed children that have not ended yet."""
 READ_BYTES: Final = 256 << 10
 _REPLICA: Final = b"ERR this node is a replica"
 
@@ -42,6 +48,8 @@ class Backups:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._by_client: dict[int, _Backup] = {}
+        self._children: set[int] = set()
+        self._steps: deque[Callable[[], None]] = deque()
 
     def begin(self, client: Session, pause_ms: int) -> bytes:
         """Pause writes, and fork after the replies of this pass. Raises CommandError."""
@@ -56,21 +64,35 @@ class Backups:
                 raise CommandError(b"TRYAGAIN this node has only just become master")
         if len(self._by_client) >= BACKUPS_MAX:
             raise CommandError(b"TRYAGAIN %d other backups are running" % BACKUPS_MAX)
-        backup = self._by_client[client.id] = _Backup(server, client)
-        server.pauses.pause_for_backup(client.id, clock.monotonic_ms() + pause_ms)
+        if len(self._children) >= CHILDREN_MAX:
+            raise CommandError(b"TRYAGAIN the processes of earlier backups have not ended yet")
+        backup = self._by_client[client.id] = _Backup(server, client, self._children)
+        until_ms = clock.monotonic_ms() + pause_ms
+        server.pauses.pause_for_backup(client.id, until_ms)
+        server.timers.call_at(until_ms, self._run_steps)
         server.reactor.call_soon(lambda: attempt(server.report_exception, backup.fork))
         return OK
 
-    def fork_now(self) -> None:
-        """Make the forks that are due, because keys are about to change in spite of the pause."""
-        for backup in self._by_client.values():
-            backup.fork()
+    def after_pauses(self, step: Callable[[], None]) -> None:
+        """Call ``step`` as soon as no backup pauses writes, and after all earlier steps."""
+        if self._steps or self._server.pauses.holds_for_backup():
+            self._steps.append(step)
+        else:
+            step()
+
+    def _run_steps(self) -> None:
+        while self._steps and not self._server.pauses.holds_for_backup():
+            attempt(self._server.report_exception, self._steps.popleft())
+
+    def _end_pause(self, client: Session) -> None:
+        self._server.pauses.pause_for_backup(client.id, None)
+        self._server.reactor.call_soon(self._run_steps)
 
     def resume(self, client: Session) -> bytes:
         """End the pause. Raises CommandError if there is no snapshot of its beginning."""
         server, backup = self._server, self._find(client)
         backup.fork()
-        server.pauses.pause_for_backup(client.id, None)
+        self._end_pause(client)
         backup.check()
         if server.durable is not None and not server.durable.is_outside_of_shards():
             client.shows_data = client.is_durable_once = True
@@ -87,7 +109,7 @@ class Backups:
         """End the client's backup, if it has one."""
         if (backup := self._by_client.pop(client.id, None)) is not None:
             backup.close()
-            self._server.pauses.pause_for_backup(client.id, None)
+            self._end_pause(client)
 
     def _find(self, client: Session) -> _Backup:
         backup = self._by_client.get(client.id)
@@ -99,9 +121,11 @@ class Backups:
 class _Backup:
     """The snapshot for one client: the child, and the socket on which its output arrives."""
 
-    def __init__(self, server: Server, client: Session) -> None:
+    def __init__(self, server: Server, client: Session, children: set[int]) -> None:
+        """Prepare the fork. The process id of the child is in ``children`` until the child has ended."""
         self._server = server
         self._client = client
+        self._children = children
         self._changes = server.keyspace.dirty
         self._is_due = True
         self._is_read = False
@@ -125,6 +149,7 @@ class _Backup:
         except OSError as problem:
             self._failure = b"ERR Can't save in background: fork: " + str(problem.strerror).encode()
             return
+        self._children.add(child.pid)
         server.nursery.start_soon(self._collect, child)
         server.saving.saver.count_fork(child)
         server.latency.note(b"fork", child.fork_us)
@@ -156,6 +181,7 @@ class _Backup:
         while child.poll() is None:
             await trio.lowlevel.wait_readable(child.report_fd)
             await trio.sleep(0.001)  # The descriptor is closed shortly before the process ends.
+        self._children.discard(child.pid)
         for level, text in child.log_lines():
             self._server.log.of_child(child.pid, level, text)
 
@@ -219,7 +245,7 @@ class _Backup:
 
     def _end_if_abandoned(self) -> None:
         server = self._server
-        if self._client.blocked is not None:
+        if self._client.blocked is not None and self._client.blocked.kind == "backup":
             self._asked_ms = clock.monotonic_ms()
         if clock.monotonic_ms() < self._deadline_ms():
             self._timer = server.timers.call_at(self._deadline_ms(), self._end_if_abandoned)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import signal
+import socket
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -12,9 +13,10 @@ from typing import Any
 import pytest
 
 from benchmarks.backups import read_rdb
+from cluster.node.persistence.backups import CHILDREN_MAX
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually
-from tests.support.wire import RawConnection, ReplyError
+from tests.support.wire import RawConnection, ReplyError, encode
 
 BEGIN = ("REPLCONF", "BACKUP-BEGIN", 60_000)
 RESUME = ("REPLCONF", "BACKUP", "RESUME")
@@ -71,6 +73,24 @@ def test_the_pause_of_an_operator_goes_on(server: OurNode) -> None:
         writer.reply()
 
 
+def test_a_migrate_keeps_its_key_until_the_end_of_the_pause(server: OurNode) -> None:
+    server.call("SET", "moving", 1)
+    with socket.create_server(("127.0.0.1", 0)) as listener, server.raw() as mover, server.raw() as tool:
+        listener.settimeout(60)
+        mover.send("MIGRATE", *listener.getsockname(), "moving", 0, 60_000)
+        with listener.accept()[0] as target:
+            target.recv(1)
+            tool.call(*BEGIN)
+            target.sendall(b"+OK\r\n" * 2)  # For SELECT and RESTORE.
+            eventually(lambda: b"migrate_cached_sockets:0" not in server.call("INFO", "stats"))
+
+            assert server.call("GET", "moving") == b"1"
+
+            tool.call(*RESUME)
+            assert mover.reply() == b"OK"
+            assert server.call("GET", "moving") is None
+
+
 def test_a_running_save_does_not_matter_and_a_killed_child_is_an_error(server: OurNode, tmp_path: Path) -> None:
     server.call("SET", "k", "old")
     server.call("CONFIG", "SET", "rdb-key-save-delay", 100_000_000)
@@ -102,3 +122,31 @@ def test_replconf_alone_gives_neither_data_nor_a_pause(server: OurNode, rule: st
             tool.call(*BEGIN)
         with pytest.raises(ReplyError, match="no backup is running"):
             tool.call(*READ)
+
+
+def test_a_client_that_waits_for_something_else_keeps_no_child(server: OurNode) -> None:
+    server.call("CONFIG", "SET", "repl-timeout", 1)
+    with server.raw() as tool:
+        tool.send(*BEGIN)
+        tool.send(*RESUME)
+        tool.send("BLPOP", "list", 0)
+        eventually(lambda: "has read nothing for repl-timeout" in server.log_text())
+    server.call("CONFIG", "SET", "repl-timeout", 60)
+
+
+def test_a_pipeline_of_backups_leaves_few_processes(server: OurNode) -> None:
+    def exists(pid: str) -> bool:
+        try:
+            os.kill(int(pid), 0)
+        except ProcessLookupError:
+            return False
+        return True
+
+    with server.raw() as tool:
+        tool.sendall((encode(*BEGIN) + encode(*RESUME)) * 3 * CHILDREN_MAX + encode("ECHO", "end"))
+        while tool.reply() != b"end":
+            pass
+
+        pids = re.findall(r"by \S+ started by pid (\d+)", server.log_text())
+        assert sum(map(exists, pids)) <= CHILDREN_MAX
+    eventually(lambda: not any(map(exists, pids)))
