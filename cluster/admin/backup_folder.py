@@ -28,6 +28,8 @@ class NewFolder:
 
     def __enter__(self) -> Self:
         parent, name = os.path.split(self.path)
+        if not self._name:
+            raise Refused("[ERR] The name of the folder is empty.")
         with self._naming_failures():
             if os.path.exists(self.path):
                 hint = f"Name a new folder, such as {os.path.join(self._name, 'backup-1')}"
@@ -37,6 +39,8 @@ class NewFolder:
                     raise Refused(f"[ERR] {self._name} exists, and is not empty.", hint)
                 if os.path.ismount(self.path) or os.path.samefile(self.path, os.curdir):
                     raise Refused(f"[ERR] {self._name} is a mount point or the current folder.", hint)
+                if not os.access(parent, os.W_OK) and os.access(self.path, os.W_OK):
+                    raise Refused(f"[ERR] The backup would replace {self._name}, but {parent} is not writable.", hint)
             self._temporary = tempfile.mkdtemp(prefix=f".{name[:50]}.", suffix=".partial", dir=parent)
         return self
 

@@ -48,6 +48,21 @@ def test_an_unfit_target_stays_as_it_is(tmp_path: Path, name: str, cause: str) -
     assert os.listdir(tmp_path) == ["file"]
 
 
+def test_an_empty_name_is_refused() -> None:
+    with pytest.raises(Refused, match="name of the folder is empty"), NewFolder(""):
+        pass
+
+
+def test_an_empty_folder_in_an_unwritable_one_gets_advice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "b").mkdir()
+    monkeypatch.setattr(os, "access", lambda path, _mode: not tmp_path.samefile(path))  # Root can write everywhere.
+
+    with pytest.raises(Refused, match="is not writable") as refusal:
+        write_backup(tmp_path / "b")
+
+    assert refusal.value.hint.endswith("b/backup-1")
+
+
 @pytest.mark.parametrize("syncs", range(4))
 def test_a_full_disk_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, syncs: int) -> None:
     left = iter(range(syncs))
