@@ -18,6 +18,7 @@ from tests.support.clusters import ClusterFixture
 from tests.support.servers import REPOSITORY, RealRedis, Server
 
 KEYS = 100_000
+SYNC_DELAY_S = 5
 _OUR_CLI = (sys.executable, str(REPOSITORY / "tools" / "redis_cluster_cli.py"))
 _REDIS_CLI = ("redis-cli", "--cluster")
 _FILL = """
@@ -53,6 +54,8 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
                 "peak MB": f"{max(run.peak_mb for run in runs[name]):.0f}",
                 "redis-cli with Hashslot, s": f"{min(run.seconds for run in runs[f'redis-cli {theirs}, ours']):.2f}",
             }
+            if name == "backup":
+                notes["our tool with redis-server, s"] = f"{min(run.seconds for run in runs['backup, real']):.2f}"
             ours, real = ([run.seconds for run in runs[each]] for each in (name, f"redis-cli {theirs}, real"))
             rows.append(Row(f"{name}, {keys:,} keys", ours, real, notes))
     return Section(
@@ -61,7 +64,9 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
         rows=rows,
         remark=(
             "Strings of 64 bytes, and every fifth key a hash of 10 fields. Imports copy from a single redis-server. "
-            "redis-cli has no restore, so its import stands beside ours."
+            "redis-cli has no restore, so its import stands beside ours. "
+            f"`repl-diskless-sync-delay` is {SYNC_DELAY_S}, the default. Neither tool waits for that delay, because "
+            "both let redis-server save to its disk. Each time includes the start of the tool."
         ),
     )
 
@@ -70,13 +75,16 @@ def _round(source: Server, keys: int) -> Iterator[tuple[str, Run]]:
     """Run each command once, and check that all keys have arrived."""
     copying = ("--cluster-from", source.address, "--cluster-copy")
     for kind in ("real", "ours"):
-        with ClusterFixture(kind=kind, repl_diskless_sync_delay=5) as cluster, tempfile.TemporaryDirectory() as folder:
+        with (
+            ClusterFixture(kind=kind, repl_diskless_sync_delay=SYNC_DELAY_S) as cluster,
+            tempfile.TemporaryDirectory() as folder,
+        ):
             contact = cluster.calm().nodes[0].address
             yield f"redis-cli import, {kind}", _load(cluster, keys, *_REDIS_CLI, "import", contact, *copying)
             yield f"redis-cli backup, {kind}", _run(*_REDIS_CLI, "backup", contact, folder)
+            backup = str(Path(folder) / "backup")
+            yield "backup" if kind == "ours" else "backup, real", _run(*_OUR_CLI, "backup", contact, backup)
             if kind == "ours":
-                backup = str(Path(folder) / "backup")
-                yield "backup", _run(*_OUR_CLI, "backup", contact, backup)
                 yield "restore", _load(cluster, keys, *_OUR_CLI, "restore", contact, backup)
                 yield "import", _load(cluster, keys, *_OUR_CLI, "import", contact, *copying)
 
