@@ -33,6 +33,7 @@ from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import Link, call, call_keys, call_text, info_field
 from cluster.admin.errors import AdminError, NodeError, Refused, ReplyError
 from cluster.admin.node_table import slots_text
+from cluster.admin.user_rules import portable_rules
 from cluster.admin.versions import version_text
 
 
@@ -120,9 +121,15 @@ def _save_users(context: Context, links: Sequence[Link], folder: NewFolder) -> F
         return None
     users = {name: line for table in reversed(tables) for name, line in table.items()}
     for link, table in zip(links, tables, strict=True):
-        if names := sorted(name.decode("utf-8", "replace") for name in users if table.get(name) != users[name]):
+        differing = (name for name, line in users.items() if not is_same_user(table.get(name), line))
+        if names := sorted(name.decode("utf-8", "replace") for name in differing):
             _warn(context, f"{link.address} lacks users of {USERS_NAME}, or has other rules: {', '.join(names)}")
     return folder.write(USERS_NAME, [users[name] + b"\n" for name in sorted(users)])
+
+
+def is_same_user(line: bytes | None, other: bytes) -> bool:
+    """Return whether two lines of ACL LIST agree. Servers list their defaults in different ways."""
+    return line is not None and portable_rules(line.decode("latin-1")) == portable_rules(other.decode("latin-1"))
 
 
 def _warn(context: Context, text: str) -> None:

@@ -9,6 +9,7 @@ import pytest
 
 from cluster.admin import backup_moment
 from cluster.admin.address import Address
+from cluster.admin.backup import is_same_user
 from cluster.admin.backup_plan import MasterState, NoMoment, plan_shards
 from cluster.admin.backup_sources import Source, check_position
 from cluster.admin.cli_context import Context
@@ -119,3 +120,12 @@ def test_a_former_master_that_the_contact_still_lists_is_left_out(monkeypatch: p
 
     assert [source for _, source in moment.shards] == [successor]
     former.pause.assert_not_called()
+
+
+def test_the_spelling_of_valkey_is_no_difference_between_users() -> None:
+    line = b"user default on nopass ~* &* +@all"
+
+    assert is_same_user(b"user default on nopass sanitize-payload ~* &* alldbs +@all", line)
+    assert not is_same_user(line + b" -flushall", line)
+    assert not is_same_user(line.replace(b" on ", b" off "), line)
+    assert not is_same_user(None, line)
