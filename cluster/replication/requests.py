@@ -32,6 +32,8 @@ def take_over(replication: Replication, session: ReplicaSession, replid: str, no
         # Loading a snapshot has failed. Our master would become our replica and replace its data by our incomplete
         # copy.
         raise CommandError(b"ERR PSYNC FAILOVER can't be sent to a replica without a complete data set.")
+    if state.failed_command:
+        raise CommandError(b"ERR PSYNC FAILOVER can't be sent to a replica that could not run a command of its master.")
     replication.role.unset_master(now_ms)
     client = replication.facts.describe_session(session)
     replication.effects.append(Log("notice", f"MASTER MODE enabled (failover request from '{client}')"))

@@ -151,8 +151,11 @@ def select_replica(ctx: Context, master: Master, *, is_ordered: bool) -> Replica
     """Return the replica to promote: the lowest priority number, then the most data, then the smallest run id.
 
     Replicas without data are left out as long as data may come back. ``is_ordered``: an operator requests the failover.
+    A replica that missed a command comes last, and replaces only a master that is down.
     """
     good = [replica for replica in master.replicas.values() if _is_good(ctx, master, replica)]
+    if not master.flags & Flag.S_DOWN:
+        good = [replica for replica in good if not replica.has_missed_command]
     if master.is_yielding:
         good = [replica for replica in good if not replica.source_link_is_up]  # The others have copied the empty set.
     if not is_ordered:
@@ -177,8 +180,9 @@ def _is_master_gone(ctx: Context, master: Master, *, is_ordered: bool) -> bool:
     return bool(master.flags & Flag.S_DOWN) and ctx.age_ms(master.s_down_since_ms) >= master.failover_timeout_ms
 
 
-def _preference(replica: Replica) -> tuple[int, int, bool, str]:
-    return replica.priority, -replica.offset, replica.run_id is None, (replica.run_id or "").lower()
+def _preference(replica: Replica) -> tuple[bool, int, int, bool, str]:
+    run_id = replica.run_id
+    return replica.has_missed_command, replica.priority, -replica.offset, run_id is None, (run_id or "").lower()
 
 
 def _is_good(ctx: Context, master: Master, replica: Replica) -> bool:

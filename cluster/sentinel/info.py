@@ -141,6 +141,7 @@ def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -
     if isinstance(instance, Replica):
         instance.priority = leading_integer(fields.get("slave_priority", str(instance.priority)))
         instance.offset = leading_integer(fields.get("slave_repl_offset", str(instance.offset)))
+        instance.has_missed_command = "replica_failed_command" in fields
         instance.is_announced = leading_integer(fields.get("replica_announced", "1")) != 0
 
 

@@ -246,6 +246,8 @@ class Replica(DataInstance):
 
     master: Master = attrs.field(kw_only=True)
     priority: int = DEFAULT_PRIORITY
+    has_missed_command: bool = False
+    """True if the replica's INFO names a command of its master that failed."""
     is_announced: bool = True
     is_listed: bool = False
     """True if the master's last INFO names this address."""

@@ -24,6 +24,16 @@ def test_a_replica_whose_load_failed_is_handed_no_mastership(is_complete: bool) 
         assert state.is_replica is not is_complete
 
 
+def test_a_replica_that_missed_a_command_is_handed_no_mastership() -> None:
+    with ServerHarness() as bench:
+        bench.server.replication.perform(bench.server.replication.engine.follow_at_start("127.0.0.1", 1))
+        state = bench.server.replication.state
+        state.has_complete_data, state.failed_command = True, b"arset"
+
+        assert b"could not run a command" in bench.connect().ask(b"PSYNC", state.replid.encode(), b"1", b"FAILOVER")
+        assert state.is_replica
+
+
 @pytest.mark.parametrize("has_keys", [True, False])
 def test_replicaof_no_one_says_that_there_is_no_data(has_keys: bool, tmp_path: Path) -> None:
     log = tmp_path / "log"

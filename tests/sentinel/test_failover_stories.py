@@ -235,6 +235,22 @@ def test_the_replica_with_the_lowest_priority_number_and_the_most_data_wins() ->
     assert [is_master(node) for node in world.nodes[1:]] == [False, False, False, True]
 
 
+@pytest.mark.parametrize("all_missed", [False, True])
+def test_a_replica_that_missed_a_command_is_the_last_resort(all_missed: bool) -> None:
+    world = ready()
+    world.nodes[1].settings.replica_priority = 1
+    for node in world.nodes[1:] if all_missed else world.nodes[1:2]:
+        node.replication.state.failed_command = b"arset"
+    world.run(12_000)  # INFO reports it by then.
+    if all_missed:
+        assert not order_failover(world.sentinels[0])
+    world.nodes[0].kill()
+
+    settle(world)
+
+    assert [is_master(node) for node in world.nodes[1:]] == [all_missed, not all_missed]
+
+
 def test_a_coordinated_failover_loses_no_write() -> None:
     world = ready()
     world.history.run_clients()
