@@ -6,8 +6,6 @@ Reading order: ``backup_moment`` (the pause), ``backup_sources`` (one master), `
 
 from __future__ import annotations
 
-import contextlib
-import signal
 from collections.abc import Iterator, Sequence
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 
@@ -32,6 +30,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import Link, call, call_keys, call_text, info_field
 from cluster.admin.errors import AdminError, NodeError, Refused, ReplyError
+from cluster.admin.interrupt import interrupted_by_signals
 from cluster.admin.node_table import slots_text
 from cluster.admin.user_rules import portable_rules
 from cluster.admin.versions import version_text
@@ -40,7 +39,7 @@ from cluster.admin.versions import version_text
 def back_up(context: Context, contact: Address, path: str, pause_ms: int | None = None) -> bool:
     """Save the cluster or the single server at ``contact`` into a new folder."""
     console = context.console
-    with _stopping_at_sigterm(), NewFolder(path) as folder:
+    with interrupted_by_signals(), NewFolder(path) as folder:
         console.info(f">>> Taking one moment of {contact}")
         moment = catch_moment(context, contact, pause_ms)
         try:
@@ -63,15 +62,6 @@ def back_up(context: Context, contact: Address, path: str, pause_ms: int | None 
     totals = {"folder": folder.path, "keys": manifest.key_count, "bytes": size, "pause_ms": moment.pause_ms}
     console.result({**totals, **attrs.asdict(manifest)})
     return True
-
-
-@contextlib.contextmanager
-def _stopping_at_sigterm() -> Iterator[None]:
-    """Treat SIGTERM like Ctrl-C, so that a time limit of a scheduler leaves no files behind."""
-    with contextlib.ExitStack() as stack:
-        with contextlib.suppress(ValueError):  # Not the main thread.
-            stack.callback(signal.signal, signal.SIGTERM, signal.signal(signal.SIGTERM, signal.default_int_handler))
-        yield
 
 
 def _describe(plan: ShardPlan, file: File) -> ShardFile:

@@ -96,6 +96,28 @@ def _working(_name: str, groups: Groups) -> list[Facts]:
     return max(groups, key=lambda group: sum(fact.text("master_link_status") == "up" for fact in group))
 
 
+# The reason why a node cannot take the value yet
+
+
+def _always_ready(_fact: Facts, _value: str) -> str:
+    return ""
+
+
+def _cannot_save(fact: Facts, _value: str) -> str:
+    is_failing = fact.text("rdb_last_bgsave_status") == "err"
+    return "cannot save, and could refuse writes: let a BGSAVE succeed" if is_failing else ""
+
+
+def _lacks_replicas(fact: Facts, value: str) -> str:
+    is_short = fact.node.slots and value.isdecimal() and fact.number("connected_slaves") < int(value)
+    return "has too few replicas, and would refuse writes: add replicas" if is_short else ""
+
+
+def _lacks_hostname(fact: Facts, value: str) -> str:
+    is_nameless = value == "hostname" and not fact.settings.get("cluster-announce-hostname")
+    return "has no name for redirections: set cluster-announce-hostname" if is_nameless else ""
+
+
 @attrs.frozen
 class Setting:
     """A directive that nodes should agree on."""
@@ -104,11 +126,13 @@ class Setting:
     harm: str
     peers: Callable[[Sequence[Facts]], Groups] = _all
     choose: Callable[[str, Groups], list[Facts]] = _usual
+    obstacle: Callable[[Facts, str], str] = _always_ready
     is_secret: bool = False
     needs_restart: bool = False
 
 
 _SAVES: Final = "some nodes lose more data in a crash"
+_ACCEPTS: Final = "the nodes accept writes under different conditions"
 _EVICTS: Final = "the nodes evict or refuse writes differently"
 _FAILS_OVER: Final = "the nodes judge failures differently"
 _CLIENTS: Final = "clients are treated differently after a failover"
@@ -117,12 +141,14 @@ SETTINGS: Final = (
     Setting("appendonly", _SAVES, _by_durability, _safest),
     Setting("appendfsync", _SAVES, _with_append_only_file, _safest),
     Setting("no-appendfsync-on-rewrite", _SAVES, _with_append_only_file),
-    Setting("save", _SAVES, _by_durability, _safest),
-    Setting("stop-writes-on-bgsave-error", "only some nodes refuse writes when they cannot save"),
+    Setting("save", _SAVES, _by_durability, _safest, _cannot_save),
+    Setting(
+        "stop-writes-on-bgsave-error", "only some nodes refuse writes when they cannot save", obstacle=_cannot_save
+    ),
     Setting("shutdown-on-sigterm", "the nodes stop in different ways"),
     Setting("save-lost-writes", _SAVES, choose=_safest),
-    Setting("min-replicas-to-write", "the nodes accept writes under different conditions", _by_durability),
-    Setting("min-replicas-max-lag", "the nodes accept writes under different conditions", _by_durability),
+    Setting("min-replicas-to-write", _ACCEPTS, _by_durability, obstacle=_lacks_replicas),
+    Setting("min-replicas-max-lag", _ACCEPTS, _by_durability),
     Setting("maxmemory", _EVICTS, _by_size, _roomy),
     Setting("maxmemory-policy", _EVICTS),
     Setting("maxmemory-clients", _CLIENTS, _by_size),
@@ -133,7 +159,9 @@ SETTINGS: Final = (
     Setting("cluster-require-full-coverage", "only some nodes serve while a shard is down"),
     Setting("cluster-allow-reads-when-down", "only some nodes serve while a shard is down"),
     Setting("cluster-allow-pubsubshard-when-down", "only some nodes serve while a shard is down"),
-    Setting("cluster-preferred-endpoint-type", "clients are redirected to different kinds of address"),
+    Setting(
+        "cluster-preferred-endpoint-type", "redirections name different kinds of address", obstacle=_lacks_hostname
+    ),
     Setting("cluster-databases", "some nodes cannot take the keys of others", needs_restart=True),
     Setting("repl-timeout", "the nodes give up replication links at different times"),
     Setting("repl-ping-replica-period", _FAILS_OVER),
@@ -183,12 +211,15 @@ def _setting(setting: Setting, facts: Sequence[Facts]) -> Iterator[Finding]:
     if setting.needs_restart:
         yield _finding(text, others, advice=f"write '{name} {value}' into the redis.conf of each, and restart it")
         return
-    commands = []
+    commands, obstacles = [], []
     for fact in others:
+        if obstacle := setting.obstacle(fact, value):
+            obstacles.append(f"{fact.node.address} {obstacle}, and run doctor again")
+            continue
         commands.append(redis_cli(fact.node.address, "CONFIG", "SET", name, value))
         if fact.text("config_file"):
             commands.append(redis_cli(fact.node.address, "CONFIG", "REWRITE"))
-    yield _finding(text, others, commands)
+    yield _finding(text, others, commands, "; ".join(obstacles))
 
 
 def _comparable(name: str, value: str) -> Hashable:

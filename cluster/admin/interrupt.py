@@ -1,4 +1,4 @@
-"""Ctrl-C that takes effect between two steps.
+"""Ctrl-C that takes effect between two steps, and other signals that act like Ctrl-C.
 
 After the first Ctrl-C, long work stops at the end of its present step. The second Ctrl-C stops it at once.
 """
@@ -51,3 +51,14 @@ class StopAtNextStep:
             raise KeyboardInterrupt
         self.is_requested = True
         self._console.complain(f"\n*** {self._notice}. Press Ctrl-C again to stop at once.")
+
+
+@contextlib.contextmanager
+def interrupted_by_signals() -> Iterator[None]:
+    """Raise KeyboardInterrupt at SIGTERM and SIGHUP. An ignored signal, as under nohup, stays ignored."""
+    with contextlib.ExitStack() as stack:
+        for number in (signal.SIGTERM, signal.SIGHUP):
+            if signal.getsignal(number) is not signal.SIG_IGN:
+                with contextlib.suppress(ValueError):  # Not the main thread.
+                    stack.callback(signal.signal, number, signal.signal(number, signal.default_int_handler))
+        yield

@@ -16,9 +16,10 @@ from typing import Final
 import attrs
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import ErrorReply, call, call_text, info_fields
+from cluster.admin.connection import call, call_text, info_fields
 from cluster.admin.databases import total_keys
 from cluster.admin.errors import Aborted, AdminError, CannotConnect, ConnectionLost, NodeError, Refused, ReplyError
+from cluster.admin.interrupt import interrupted_by_signals
 from cluster.admin.node_config import read_setting, redis_cli
 from cluster.admin.open_moves import moves_of, slots_in
 from cluster.admin.shutdown_plan import FILE_SETTINGS, Obstacle, Report, obstacles, roles
@@ -48,6 +49,11 @@ class _Stop:
 
 def shut_down(context: Context, view: ClusterView, accept: bool, wait_ms: int) -> bool:
     """Run the command ``shutdown``. ``wait_ms`` limits each wait for obstacles that usually pass."""
+    with interrupted_by_signals():
+        return _shut_down(context, view, accept, wait_ms)
+
+
+def _shut_down(context: Context, view: ClusterView, accept: bool, wait_ms: int) -> bool:
     console = context.console
     nodes = [*view.nodes, *view.failed_nodes]
     console.info(f">>> Checking {len(nodes)} nodes")
@@ -76,7 +82,7 @@ def shut_down(context: Context, view: ClusterView, accept: bool, wait_ms: int) -
             f"[ERR] {len(running)} of {len(stops)} nodes did not stop.",
             hint=f"Start the others again. Or remove the cause, which the node's log names, and finish with:{commands}",
         )
-    console.ok(f"[OK] All {len(stops)} nodes have saved and stopped. Start them in any order.")
+    console.ok(f"[OK] All {len(stops)} nodes have saved and stopped. Start them together, in any order.")
     return True
 
 
@@ -127,6 +133,8 @@ def _try_saving(context: Context, nodes: Sequence[ClusterNode]) -> None:
     """
     console = context.console
     console.info(">>> Trying a snapshot on every node")
+    console.line(f"    Meanwhile {_STOPS_WRITES} is off.")
+    console.flush()  # A killed process leaves it off.
     waiting, saving = list(nodes), list[ClusterNode]()
     failures: dict[ClusterNode, str] = {}
     relaxed: list[ClusterNode] = []
@@ -142,10 +150,17 @@ def _try_saving(context: Context, nodes: Sequence[ClusterNode]) -> None:
                 if info.get("rdb_last_bgsave_status") != "ok":
                     failures[node] = "its log says why"
             elif node in waiting:
-                if node not in relaxed and info.get("rdb_last_bgsave_status") == "ok" and _relax(node):
-                    relaxed.append(node)
+                if node not in relaxed and info.get("rdb_last_bgsave_status") == "ok" and _stops_writes(node):
+                    relax(node)
                 start(node)
         return not waiting and not saving
+
+    def relax(node: ClusterNode) -> None:
+        relaxed.append(node)  # Ctrl-C can come between the command and its reply.
+        try:
+            call(node.link, "CONFIG", "SET", _STOPS_WRITES, "no")
+        except ReplyError:
+            relaxed.remove(node)
 
     def start(node: ClusterNode) -> None:
         try:
@@ -175,12 +190,9 @@ def _try_saving(context: Context, nodes: Sequence[ClusterNode]) -> None:
         raise _refusal([Obstacle(f"{node.address} cannot save ({reason})") for node, reason in failures.items()])
 
 
-def _relax(node: ClusterNode) -> bool:
-    """Turn stop-writes-on-bgsave-error off where it has an effect. Return whether that was done."""
-    if not read_setting(node.link, "save") or read_setting(node.link, _STOPS_WRITES) != "yes":
-        return False
-    node.link.send("CONFIG", "SET", _STOPS_WRITES, "no")
-    return not isinstance(node.link.receive(), ErrorReply)
+def _stops_writes(node: ClusterNode) -> bool:
+    """Return whether a failed snapshot would make the node refuse writes."""
+    return bool(read_setting(node.link, "save")) and read_setting(node.link, _STOPS_WRITES) == "yes"
 
 
 def _tell(context: Context, node: ClusterNode, *command: str) -> bool:

@@ -69,6 +69,21 @@ def test_harmless_differences_are_no_findings(usual: dict[str, str], odd: dict[s
     assert findings({"settings": usual}, {"settings": odd}, info) == []
 
 
+@pytest.mark.parametrize(
+    ("name", "usual", "odd", "info", "cause"),
+    [
+        ("stop-writes-on-bgsave-error", "yes", "no", "rdb_last_bgsave_status:err", "cannot save"),
+        ("save", "60 1", "", "rdb_last_bgsave_status:err", "cannot save"),
+        ("min-replicas-to-write", "2", "0", "connected_slaves:1", "has too few replicas"),
+        ("cluster-preferred-endpoint-type", "hostname", "ip", "", "has no name"),
+    ],
+)
+def test_no_command_makes_a_node_fail_its_clients(name: str, usual: str, odd: str, info: str, cause: str) -> None:
+    finding = findings({"settings": {name: usual}}, {"settings": {name: odd}}, info)[0]
+
+    assert finding.advice.startswith(f"10.0.0.1:7000 {cause}") and not finding.commands
+
+
 def test_passwords_are_copied_and_never_shown() -> None:
     found = findings(
         {"settings": {"masterauth": "secret"}, "users": {"app": f"on {HASH} +@all"}},

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import signal
 from collections.abc import Callable, Sequence
 
 import attrs
@@ -12,6 +13,7 @@ from cluster.admin.connection import ErrorReply, Reply
 from cluster.admin.errors import Aborted, ConnectionLost, Refused
 from cluster.admin.shutdown import shut_down
 from cluster.admin.view import load_view
+from cluster.causes import CLUSTER_STOPPER
 from tests.admin.cluster_model import ModelLink, ModelNode
 from tests.admin.people import person_at
 from tests.admin.test_doctor import healthy
@@ -47,6 +49,7 @@ class Stoppable:
             for index in range(6)
         ]
         self.on_pause: Callable[[], None] = lambda: None
+        self.on_setting: Callable[[str], None] = lambda _value: None
         self.orders_at_first_answer = 0
         execute, receive = ModelNode.execute, ModelLink.receive
 
@@ -75,6 +78,7 @@ class Stoppable:
                 return [name.encode(), process.settings[name].encode()]
             case ["CONFIG", "SET", name, value]:
                 process.settings[name] = value
+                self.on_setting(value)
             case ["BGSAVE"]:
                 process.info["rdb_last_bgsave_status"] = "ok" if process.can_save else "err"
             case ["CLIENT", order, *_]:
@@ -178,6 +182,29 @@ def test_ctrl_c_ends_the_pause(nodes: Stoppable) -> None:
     with pytest.raises(KeyboardInterrupt):
         nodes.run()
     assert not nodes.down and not nodes.paused
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
+def test_a_signal_during_the_trial_restores_the_setting(nodes: Stoppable, number: signal.Signals) -> None:
+    def interrupt(value: str) -> None:
+        if value == "no":  # The tool has not read the reply yet.
+            signal.raise_signal(number)
+
+    nodes.on_setting = interrupt
+    previous = signal.signal(number, lambda *_: None)
+    try:
+        with pytest.raises(KeyboardInterrupt):
+            nodes.run()
+    finally:
+        signal.signal(number, previous)
+    assert not nodes.down and {process.settings[STOPS_WRITES] for process in nodes.processes} == {"yes"}
+
+
+def test_only_members_of_durable_shards_hear_that_the_whole_cluster_stops(nodes: Stoppable) -> None:
+    nodes.processes[3].info["durable_state"] = "ok"
+    assert nodes.run()
+    names = [words[2] for _, words in nodes.cluster.trace if b"SETNAME" in words]
+    assert names == [CLUSTER_STOPPER.encode()]
 
 
 def test_a_node_that_fails_at_the_end_is_named_and_not_left_paused(nodes: Stoppable) -> None:
