@@ -17,7 +17,9 @@ from tests.support.servers import RealRedis
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError
 
-_WITH_KEYS = {name.decode(): row for name, row in load_command_table(REDIS_7_0).by_name.items() if row.has_keys}
+_TABLE = load_command_table(REDIS_7_0, is_strict=True)
+"""Without the commands of later versions, which the real server does not know."""
+_WITH_KEYS = {name.decode(): row for name, row in _TABLE.by_name.items() if row.has_keys}
 
 _WORDS = st.sampled_from(
     [

@@ -20,6 +20,8 @@ from typing import Any
 
 import attrs
 
+from cluster.keyspace.reclaim import RECLAIMER
+
 
 @attrs.define
 class Calls:
@@ -45,6 +47,7 @@ def counted_calls(at_most: int | None = None) -> Iterator[Calls]:
 
     before, was_collecting = sys.getprofile(), gc.isenabled()
     gc.disable()  # A collection would add the calls that free the garbage of earlier tests.
+    RECLAIMER.drain(60_000_000)  # So would a server: all servers of a process share this queue.
     sys.setprofile(note)
     try:
         yield calls
