@@ -296,6 +296,8 @@ class Settings:
     cluster_enabled: bool = False  # be a cluster node
     cluster_config_file: str = "nodes.conf"  # file of the cluster's state, kept by the node itself
     cluster_port: int = 0  # port of the bus; 0: port + 10000
+    cluster_plain_port: int = 0  # port for clients without cluster support; 0: off; see plain-port.md
+    cluster_plain_name: str = "mymaster"  # name of the master for Sentinel clients on that port
     cluster_node_timeout: int = 15_000  # ms of silence after which a node is suspected to have failed
     cluster_crash_timeout: int = 500  # ms for which a crashed master refuses connections before it is suspected; 0: off
     durable_writes: str = "no"  # reply when a majority of the shard has the write; see durability.md
@@ -383,6 +385,12 @@ class Settings:
 
     def __attrs_post_init__(self) -> None:
         self.dialect = DIALECTS[self.compatible_with]
+
+    def database_count(self) -> int:
+        """Return the number of databases. The plain port never takes away one that cluster-databases gives."""
+        if not self.cluster_enabled:
+            return self.databases
+        return max(self.databases, self.cluster_databases) if self.cluster_plain_port else self.cluster_databases
 
     def refuses(self, exists: bool) -> bool:
         """Return whether ``strict-compatibility`` takes an option away. ``exists`` is its row in the dialect."""

@@ -43,6 +43,7 @@ from cluster.node.persistence.aof import ServerAofAdapter
 from cluster.node.persistence.aof_waits import AofWaits
 from cluster.node.persistence.backups import Backups
 from cluster.node.persistence.snapshots import Snapshots
+from cluster.node.plain.port import PlainPort
 from cluster.node.process.oom_score import OomScore
 from cluster.node.process.shutdown import Stopping
 from cluster.node.process.supervision import Supervisor
@@ -106,8 +107,7 @@ class Server:
         self.memory = MemoryMeter(self)
         is_cluster = self.settings.cluster_enabled
         self.slot_usage = SlotUsage()
-        database_count = self.settings.cluster_databases if is_cluster else self.settings.databases
-        self.keyspace = Keyspace(database_count, has_slots=is_cluster, settings=self.settings)
+        self.keyspace = Keyspace(self.settings.database_count(), has_slots=is_cluster, settings=self.settings)
         self.keyspace.now_ms = clock.unix_ms()
         self.keyspace.report_exception = RECLAIMER.report_exception = self.report_exception
         self.collector = Collector()
@@ -192,6 +192,9 @@ class Server:
         self.exit_code = 0
         self.oom_score = OomScore(self)
         self.watchdog = Watchdog(self)
+
+        self.plain: PlainPort | None = PlainPort(self) if self.settings.cluster_plain_port else None
+        """The port for clients without cluster support; None while it is off."""
 
         self.passes = Passes(self)
         self.conditions.refresh()

@@ -164,6 +164,7 @@ class Session:
         "is_import_source",
         "is_master_link",
         "is_monitor",
+        "is_plain",
         "is_script",
         "last_active_ms",
         "last_command",
@@ -245,6 +246,8 @@ class Session:
         """The replica's record after PSYNC or SYNC; None for ordinary clients."""
         self.is_master_link = False
         self.is_monitor = False
+        self.is_plain = False
+        """True for a client of the plain port, which sees a server without cluster mode. RESET keeps it."""
         self.is_script = False
         """True for the session that runs the commands of scripts."""
         self.subscriptions: Subscriptions | None = None

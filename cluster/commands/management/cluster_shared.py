@@ -102,6 +102,7 @@ def forbids_other_databases(client: Session) -> bool:
     server = client.server
     return (
         server.cluster is not None
-        and server.settings.cluster_databases == 1
+        and len(server.keyspace.databases) == 1
+        and not client.is_plain
         and not server.settings.dialect.has_cluster_databases
     )

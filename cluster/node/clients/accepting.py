@@ -47,6 +47,7 @@ class Handshake:
     """The unfinished TLS handshake of an accepted connection."""
 
     sock: TlsSocket
+    is_plain: bool
     timer: Timer | None = None
     """The timer that closes the connection after ``timeout``; None without that setting."""
     waits_to_write: bool = False
@@ -138,6 +139,8 @@ class Acceptor:
             self._continue_handshake(fd)
 
     def _accept(self, listener: socket.socket) -> None:
+        is_plain = self._server.plain is not None and self._is_plain_port(listener)
+        uses_tls = self._server.settings.tls_cluster if is_plain else isinstance(listener, TlsListener)
         for _ in range(1000):  # MAX_ACCEPTS_PER_CALL
             try:
                 sock, address = listener.accept()
@@ -150,12 +153,16 @@ class Acceptor:
                 return
             if not system.INHERITS_KEEPALIVE:
                 self._set_options_of(sock)
-            if isinstance(listener, TlsListener):
-                self._admit_with_tls(sock)
+            if uses_tls:
+                self._admit_with_tls(sock, is_plain)
             else:
-                self._admit(sock, address)
+                self._admit(sock, address, is_plain)
 
-    def _admit(self, sock: socket.socket, address: Any) -> None:
+    def _is_plain_port(self, listener: socket.socket) -> bool:
+        name = listener.getsockname()
+        return isinstance(name, tuple) and name[1] == self._server.settings.cluster_plain_port
+
+    def _admit(self, sock: socket.socket, address: Any, is_plain: bool) -> None:
         connected = len(self._reactor) + len(self._handshakes)
         refusal = refusal_for_too_many(self._server, connected)
         if refusal is None and not (address and address[0] == _LOCALHOST):
@@ -164,7 +171,7 @@ class Acceptor:
             self._refuse(sock, refusal)
             return
         sock.setblocking(False)
-        self._try_to_adopt(sock, _address_text(address) if isinstance(address, tuple) else "")
+        self._try_to_adopt(sock, _address_text(address) if isinstance(address, tuple) else "", is_plain)
 
     def _refuse(self, sock: socket.socket, refusal: bytes) -> None:
         """Close a new connection. Send the reason first, if the kernel takes it at once."""
@@ -176,9 +183,13 @@ class Acceptor:
         sock.close()
         self._server.statistics.rejected_connections += 1
 
-    def _try_to_adopt(self, sock: socket.socket, address: str = "") -> None:
+    def _try_to_adopt(self, sock: socket.socket, address: str, is_plain: bool) -> None:
+        plain = self._server.plain
         try:
-            self._reactor.adopt(sock, address)
+            if is_plain and plain is not None:
+                plain.admit(sock, address)
+            else:
+                self._reactor.adopt(sock, address)
         except OSError as failure:  # The kernel has a limit for epoll, see epoll(7).
             self._server.log.warning(
                 f"Error registering fd event for the new client: {reason_of(failure)} "
@@ -199,7 +210,7 @@ class Acceptor:
 
     # TLS ----------------------------------------------------------------------------------------------------
 
-    def _admit_with_tls(self, sock: socket.socket) -> None:
+    def _admit_with_tls(self, sock: socket.socket, is_plain: bool) -> None:
         """Begin the TLS handshake of an accepted connection. It becomes a client when the handshake is finished."""
         server = self._server
         if server.tls is None or refusal_for_too_many(server, len(self._reactor) + len(self._handshakes)) is not None:
@@ -215,7 +226,7 @@ class Acceptor:
             server.log.warning(f"Error registering fd event for the new client: {reason_of(failure)}")
             secured.close()
             return
-        handshake = self._handshakes[fd] = Handshake(secured)
+        handshake = self._handshakes[fd] = Handshake(secured, is_plain)
         if server.settings.timeout:
             # No other limit: redis-benchmark begins the handshakes of all its connections, then finishes one by one.
             handshake.timer = server.timers.call_at(
@@ -237,7 +248,7 @@ class Acceptor:
             if refusal is not None:
                 self._refuse(secured, refusal)
             else:
-                self._try_to_adopt(secured)
+                self._try_to_adopt(secured, "", handshake.is_plain)
         elif secured.wants_write != handshake.waits_to_write:
             handshake.waits_to_write = secured.wants_write
             self._reactor.poller.modify(fd, WRITE if secured.wants_write else READ)

@@ -31,8 +31,20 @@ class TlsListener(socket.socket):
 
 
 def listen_on_tcp(settings: Settings, log: Log) -> list[socket.socket] | None:
-    """Listen on ``port`` of every ``bind`` address; return None if a required one fails (the reason is logged)."""
-    return _listen_on(settings.port, settings, log)
+    """Listen on ``port`` and the plain port of every ``bind`` address.
+
+    Return None if a required one fails (the reason is logged).
+    """
+    listeners = _listen_on(settings.port, settings, log)
+    if listeners is None:
+        return None
+    plain = _listen_on(settings.cluster_plain_port, settings, log)
+    if plain is None:
+        log.warning(f"Failed listening on port {settings.cluster_plain_port} (cluster-plain-port).")
+        for sock in listeners:
+            sock.close()
+        return None
+    return listeners + plain
 
 
 def listen_on_tls(settings: Settings, log: Log) -> list[socket.socket] | None:

@@ -59,6 +59,11 @@ def nodename(value: str, settings: Settings) -> None:
         raise ConfigError("Announced human node name contained invalid character")
 
 
+def plain_name(value: str, settings: Settings) -> None:
+    if not value or not value.isprintable() or " " in value:
+        raise ConfigError("cluster-plain-name must be one word")
+
+
 def ip_address(family: int, name: str) -> Text:
     def check(value: str, settings: Settings) -> None:
         try:
@@ -119,6 +124,10 @@ def check_whole(settings: Settings, config_path: str) -> None:
     if settings.cluster_enabled and settings.replicaof:
         raise ConfigError("replicaof directive not allowed in cluster mode")
     check_durable_writes(settings)
+    if settings.cluster_plain_port and not settings.cluster_enabled:
+        raise ConfigError("cluster-plain-port needs cluster-enabled yes")
+    if settings.cluster_plain_port and settings.cluster_plain_port in (settings.port, settings.tls_port):
+        raise ConfigError("cluster-plain-port must differ from port and tls-port")
     if max(settings.databases, settings.cluster_databases) > DATABASES_MAX:
         raise ConfigError(f"more than {DATABASES_MAX} databases")
     _check_files_differ(settings, config_path)

@@ -323,6 +323,8 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("cluster-enabled", _SWITCH, IMMUTABLE),
     _row("cluster-config-file", Text(check=checks.cluster_file_name), IMMUTABLE),
     _row("cluster-port", _PORT, IMMUTABLE),
+    _row("cluster-plain-port", _PORT, IMMUTABLE | HIDDEN | Flag.OWN),
+    _row("cluster-plain-name", Text(check=checks.plain_name), IMMUTABLE | HIDDEN | Flag.OWN),
     _row("cluster-node-timeout", _LONG),
     _row("cluster-crash-timeout", _COUNT, HIDDEN | Flag.OWN),
     _row("durable-writes", Choice(("no", "on-request", "yes")), HIDDEN | Flag.OWN),

@@ -309,6 +309,8 @@ class CommandChecks:
         server = self._server
         cluster = server.cluster
         assert cluster is not None
+        if client.is_plain:
+            return
         is_exec = row.is_exec
         keys = self._keys_of(client, row, argv)
         database = client.db

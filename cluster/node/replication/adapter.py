@@ -136,6 +136,8 @@ class ReplicationAdapter:
                 server.oom_score.apply()
                 if not self.state.is_replica:
                     server.aof_adapter.data_set_is_settled()
+                if server.plain is not None:
+                    server.plain.on_role_change()
             case SaveReplacedData():
                 save_replaced_data(server)
             case UnblockClients():
