@@ -26,6 +26,7 @@ from cluster.sessions.transactions import unwatch_all
 from cluster.settings import encode_text
 
 _UNBLOCKED = b"UNBLOCKED client unblocked via CLIENT UNBLOCK"
+_HINT_FOR_SENTINEL_CLIENTS: Final = b". Sentinel clients need the password too, or cluster-plain-open-sentinel yes"
 _HELP_OF_7_4: Final = [
     b"KILL MAXAGE <seconds>",
     b"    Kill connections that are at least so old.",
@@ -158,11 +159,11 @@ def _hello(client: Session, argv: list[bytes]) -> bytes:
             raise CommandError(b"ERR Syntax error in HELLO option '%b'" % errors.quoted(argv[position]))
     if login:
         _authenticate(client, argv, login[0], login[1])
-    if not client.authenticated:
+    if not client.authenticated and not (client.is_plain and client.server.settings.cluster_plain_open_sentinel):
         raise CommandError(
             b"NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> "
             b"<pass> option can be used to authenticate the client and select the RESP protocol version at the same "
-            b"time"
+            b"time" + (_HINT_FOR_SENTINEL_CLIENTS if client.is_plain else b"")
         )
     if new_name is not None:
         client.name = new_name

@@ -75,6 +75,8 @@ class Cron:
             (1000, server.conditions.refresh),
             (_ORPHANS_MS, collect_orphans),
         ]
+        if server.plain is not None:
+            self._jobs.insert(1, (100, server.plain.sentinel.addresses.refresh))
         self._due_ms = [0] * len(self._jobs)
         self._due_ms[-1] = clock.monotonic_ms() + _ORPHANS_MS
         self._reclaiming: Timer | None = None

@@ -18,6 +18,9 @@ from cluster.resp.encode import bulk, bulk_array, integer
 from cluster.sessions.session import Session
 from cluster.slots.hashing import key_slot
 
+SWITCH_MASTER: Final = b"+switch-master"
+"""On the plain port, only the node itself sends on this channel: its messages tell clients where to connect."""
+
 
 class Kind(enum.Enum):
     """The kinds of subscription; the value is the command that subscribes."""
@@ -45,12 +48,14 @@ Subscribers = dict[Session, None]
 class Subscriptions:
     """The subscriptions of one client, in the order in which it subscribed."""
 
-    __slots__ = ("names", "text_bytes")
+    __slots__ = ("is_of_guest", "names", "text_bytes")
 
     def __init__(self) -> None:
         self.names: dict[Kind, dict[bytes, None]] = {kind: {} for kind in Kind}
         self.text_bytes = 0
         """The memory of the texts of all names."""
+        self.is_of_guest = False
+        """True if the client has subscribed without a login, to hear a Sentinel. It gets no published message."""
 
     def __bool__(self) -> bool:
         return any(self.names.values())
@@ -208,7 +213,11 @@ class ChannelTable:
 def _deliver(subscribers: Subscribers, words: list[bytes]) -> int:
     """Send a message to clients. It is encoded once for each protocol, and the clients share the bytes."""
     as_array, as_push = bulk_array(words), b""
+    count = len(subscribers)
     for client in subscribers:
+        if client.is_plain and _is_withheld(client, words):
+            count -= 1
+            continue
         if client.replica is not None:
             continue  # Subscribed in RESP3, then sent PSYNC: a message would corrupt its replication stream.
         if client.encoder.version == 2:
@@ -216,4 +225,10 @@ def _deliver(subscribers: Subscribers, words: list[bytes]) -> int:
         else:
             as_push = as_push or b">" + as_array[1:]
             client.push(as_push)
-    return len(subscribers)
+    return count
+
+
+def _is_withheld(client: Session, words: list[bytes]) -> bool:
+    """Return whether a client of the plain port must not get a message."""
+    held = client.subscriptions
+    return words[-2] == SWITCH_MASTER or (held is not None and held.is_of_guest)

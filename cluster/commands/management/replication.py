@@ -236,6 +236,8 @@ def replconf(client: Session, argv: list[bytes]) -> bytes | None:
             return None
         if name in (b"backup", b"backup-begin") and len(argv) == 3 and may_block(client) and client.replica is None:
             return _backup(client, name, value.lower())
+        if name == b"plain-port" and client.server.plain is not None:
+            return integer(client.server.plain.sentinel.addresses.own_port)
         handler = _REPLCONF_OPTIONS.get(name)
         if handler is None:
             raise CommandError(b"ERR Unrecognized REPLCONF option: " + option.partition(b"\0")[0])

@@ -116,7 +116,7 @@ class CommandChecks:
         is_write = bool(flags & Flag.WRITE)
 
         if not client.authenticated and not flags & Flag.NO_AUTH and not server.acl.default.needs_no_password:
-            raise self._rejected(row, errors.NOAUTH)
+            return self._admit_guest(client, row, argv)
         if transaction is not None and flags & Flag.NO_MULTI:
             raise self._rejected(row, server.settings.dialect.not_in_transaction.replace(b"{name}", row.name))
         if not client.user.is_unrestricted:
@@ -153,6 +153,15 @@ class CommandChecks:
                 return server.durable.admit_order(client, row, argv) or self._postpone(client, argv)
             except CommandError as refusal:
                 raise self._rejected(row, refusal.message) from None
+        return True
+
+    def _admit_guest(self, client: Client, row: Command, argv: list[bytes]) -> bool:
+        """Refuse a client without a login, unless it may use the plain port as a Sentinel."""
+        plain = self._server.plain if client.is_plain else None
+        refusal = errors.NOAUTH if plain is None else plain.sentinel.refusal_of_guest(client, row, argv)
+        if refusal is not None:
+            raise self._rejected(row, refusal)
+        self._check_state(client, row, row.flags)
         return True
 
     def _check_state(self, client: Client, row: Command, flags: int) -> None:
@@ -267,6 +276,8 @@ class CommandChecks:
         name = argv[0]
         client.last_command = b"NULL"
         container = server.commands.resolve_replicated(argv) if client.is_master_link else server.commands.find(name)
+        if container is None and client.is_plain and server.plain is not None and name.lower() == b"sentinel":
+            container = server.plain.sentinel.command
         if container is None:
             if name.lower() in (b"host:", b"post"):
                 drop_http_client(server, client)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 from typing import TYPE_CHECKING, Final
 
+from cluster.node.plain.sentinel import SentinelFace
 from cluster.slots.hashing import SLOT_COUNT
 
 if TYPE_CHECKING:
@@ -22,6 +23,7 @@ class PlainPort:
 
     def __init__(self, server: Server) -> None:
         self._server = server
+        self.sentinel = SentinelFace(server)
 
     def refusal(self) -> bytes | None:
         """Return the error for plain clients, None if this node is in a shard that owns all slots and moves none."""

@@ -1,0 +1,69 @@
+"""The plain port as a Sentinel: its command, its clients without a login, and the message about a new master."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from cluster import errors
+from cluster.gossip.state import Node
+from cluster.node.plain.sentinel_addresses import Addresses
+from cluster.node.plain.sentinel_commands import SentinelAnswers
+from cluster.node.plain.sentinel_events import names_event, switch_messages
+from cluster.sessions.channels import Kind
+from cluster.sessions.registry import Command
+from cluster.sessions.session import Session
+from cluster.settings import encode_text
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+NEEDS_LOGIN: Final = (
+    errors.NOAUTH + b" Give the client the server's password as its Sentinel password too, or set "
+    b"cluster-plain-open-sentinel yes on every node."
+)
+_GUEST_SUBSCRIPTIONS_MAX: Final = 32
+_OF_GUESTS: Final = frozenset({b"ping", b"client|setname", b"client|setinfo", b"unsubscribe", b"punsubscribe"})
+"""Libraries send these commands on their connections to a Sentinel. HELLO has its own check."""
+
+
+class SentinelFace:
+    """The Sentinel that clients see on the plain port of one server. A guest is a plain client without a login."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self.addresses = Addresses(server)
+        self.command = SentinelAnswers(server, self.addresses).command
+
+    def refusal_of_guest(self, client: Session, row: Command, argv: list[bytes]) -> bytes | None:
+        """Return the error for a request of a guest, None if cluster-plain-open-sentinel allows the request."""
+        is_open = self._server.settings.cluster_plain_open_sentinel
+        if row.name in (b"subscribe", b"psubscribe"):
+            held = client.subscriptions
+            count = len(argv) - 1 + (0 if held is None else sum(map(held.count, Kind)))
+            is_pattern = row.name == b"psubscribe"
+            is_for_sentinel = count <= _GUEST_SUBSCRIPTIONS_MAX and all(
+                names_event(name, is_pattern=is_pattern) for name in argv[1:]
+            )
+        else:
+            is_for_sentinel = row.name.startswith(b"sentinel|")
+        if is_for_sentinel:
+            return None if is_open else NEEDS_LOGIN
+        return None if is_open and row.name in _OF_GUESTS else errors.NOAUTH
+
+    def switch_text(self, old: Node, local_address: str) -> bytes | None:
+        """Return the text of ``+switch-master``; None while no successor of ``old`` with a plain port is known."""
+        cluster, addresses = self._server.cluster, self.addresses
+        new = None if cluster is None else cluster.owners[0]
+        if new is None or new is old or not addresses.port(new):
+            return None
+        places = [f"{addresses.host(node, local_address)} {addresses.port(node)}" for node in (old, new)]
+        return encode_text(" ".join([self._server.settings.cluster_plain_name, *places]))
+
+    @staticmethod
+    def messages_for(client: Session, text: bytes) -> bytes:
+        """Return ``+switch-master`` for a session of this node. The result is empty if the session does not listen."""
+        held = client.subscriptions
+        if held is None:
+            return b""
+        is_resp3 = client.encoder.version == 3
+        return switch_messages(held.names[Kind.CHANNEL], held.names[Kind.PATTERN], text, is_resp3=is_resp3)

@@ -1,0 +1,134 @@
+"""The Sentinel answers of a plain port, and its clients without a login."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+
+import pytest
+
+from tests.support.ports import lease_port
+from tests.support.servers import OurNode
+from tests.support.waiting import eventually
+from tests.support.wire import RawConnection
+
+Connect = Callable[..., RawConnection]
+ASK = ("SENTINEL", "get-master-addr-by-name", "shop")
+
+
+@pytest.fixture(scope="module")
+def started() -> Iterator[tuple[OurNode, int]]:
+    lease = lease_port()
+    directives = {"cluster_plain_name": "shop", "cluster_announce_plain_port": 6379, "compatible_with": "valkey-9.1"}
+    with OurNode(cluster=True, cluster_plain_port=lease.port, **directives) as node:
+        node.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        eventually(lambda: node.cluster_info()["cluster_state"] == "ok")
+        yield node, lease.port
+    lease.release()
+
+
+@pytest.fixture
+def admin(started: tuple[OurNode, int]) -> Iterator[RawConnection]:
+    """A connection to the client port. During the test, the default user has a password."""
+    with started[0].raw() as connection:
+        connection.call("CONFIG", "SET", "requirepass", "secret")
+        yield connection
+        connection.call("CONFIG", "SET", "requirepass", "", "cluster-plain-open-sentinel", "no")
+        connection.call("CONFIG", "SET", "cluster-preferred-endpoint-type", "ip")
+
+
+@pytest.fixture
+def connect(started: tuple[OurNode, int], admin: RawConnection) -> Iterator[Connect]:
+    """A function that connects to the plain port, and logs in with its arguments."""
+    with ExitStack() as stack:
+
+        def opened(*login: str) -> RawConnection:
+            connection = stack.enter_context(RawConnection(started[1]))
+            if login:
+                connection.call("AUTH", *login)
+            return connection
+
+        yield opened
+
+
+def test_only_plain_sessions_have_the_command(admin: RawConnection, connect: Connect) -> None:
+    assert connect("secret").call(*ASK) == [b"127.0.0.1", b"6379"]
+    assert str(admin.ask(*ASK)).startswith("ERR unknown command 'SENTINEL'")
+
+
+def test_replies_are_lists_in_resp2_and_maps_in_resp3(connect: Connect) -> None:
+    client = connect("secret")
+    (flat,) = client.call("SENTINEL", "MASTERS")
+    assert flat[:6] == [b"name", b"shop", b"ip", b"127.0.0.1", b"port", b"6379"]
+    client.send("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "other")
+    assert client.recv_exactly(5) == b"*-1\r\n"
+    client.call("HELLO", 3)
+    master = client.call("SENTINEL", "MASTER", "shop")
+    assert list(master) == flat[::2]
+    assert (master[b"flags"], master[b"num-slaves"], master[b"num-other-sentinels"]) == (b"master", b"0", b"0")
+    for word in ("MASTER", "REPLICAS", "SLAVES", "SENTINELS"):
+        assert str(client.ask("SENTINEL", word, "other")) == "ERR No such master with that name"
+    assert str(client.ask("SENTINEL", "MASTER")) == "ERR wrong number of arguments for 'sentinel|master' command"
+    assert str(client.ask("SENTINEL")) == "ERR wrong number of arguments for 'sentinel' command"
+
+
+def test_the_preferred_hostname_is_named(admin: RawConnection, connect: Connect) -> None:
+    admin.call("CONFIG", "SET", "cluster-announce-hostname", "a.example", "cluster-preferred-endpoint-type", "hostname")
+    assert connect("secret").call(*ASK) == [b"a.example", b"6379"]
+
+
+def test_every_user_may_ask(admin: RawConnection, connect: Connect) -> None:
+    admin.call("ACL", "SETUSER", "reader", "on", ">word", "+get", "db=1")
+    assert connect("reader", "word").call(*ASK)[1] == b"6379"
+
+
+def test_a_login_is_needed_and_the_error_names_the_remedy(connect: Connect) -> None:
+    client = connect()
+    for request in (ASK, ("SUBSCRIBE", "+switch-master"), ("HELLO", 3)):
+        error = str(client.ask(*request))
+        assert error.startswith("NOAUTH ")
+        assert "cluster-plain-open-sentinel" in error
+    assert str(client.ask("PING")) == "NOAUTH Authentication required."
+
+
+def test_the_directive_opens_only_the_sentinel(
+    started: tuple[OurNode, int], admin: RawConnection, connect: Connect
+) -> None:
+    admin.call("CONFIG", "SET", "cluster-plain-open-sentinel", "yes")
+    guest = connect()
+    assert guest.call("HELLO", 3, "SETNAME", "app")[b"proto"] == 3
+    assert (guest.call("PING"), guest.call(*ASK)[1]) == (b"PONG", b"6379")
+    for request in ("GET k", "INFO", "MULTI", "CLIENT LIST", "PUBLISH +switch-master x", "SUBSCRIBE +sdown news"):
+        assert str(guest.ask(*request.split())) == "NOAUTH Authentication required."
+    with started[0].raw() as other:
+        assert str(other.ask("PING")) == "NOAUTH Authentication required."
+        assert str(other.ask("HELLO", 3)).endswith("at the same time")
+
+
+def test_a_guest_hears_no_published_message_even_after_a_login(admin: RawConnection, connect: Connect) -> None:
+    admin.call("CONFIG", "SET", "cluster-plain-open-sentinel", "yes")
+    admin.call("ACL", "SETUSER", "deaf", "on", ">word", "+@all", "resetchannels", "&own")
+    guest = connect()
+    guest.call("HELLO", 3)
+    assert guest.call("PSUBSCRIBE", "*") == [b"psubscribe", b"*", 1]
+    assert admin.call("PUBLISH", "news", "private") == 0
+    assert guest.call("AUTH", "deaf", "word") == b"OK"
+    assert admin.call("PUBLISH", "news", "private") == 0
+    assert guest.call("SUBSCRIBE", "own") == [b"subscribe", b"own", 1]
+    assert (admin.call("PUBLISH", "news", "private"), admin.call("PUBLISH", "own", "text")) == (0, 1)
+    assert guest.reply() == [b"message", b"own", b"text"]
+
+
+def test_a_guest_has_few_subscriptions(admin: RawConnection, connect: Connect) -> None:
+    admin.call("CONFIG", "SET", "cluster-plain-open-sentinel", "yes")
+    guest = connect()
+    for count in range(1, 33):
+        assert guest.call("PSUBSCRIBE", "*" * count)[2] == count
+    assert str(guest.ask("PSUBSCRIBE", "+*")).startswith("NOAUTH")
+
+
+def test_no_client_can_announce_a_master(admin: RawConnection, connect: Connect) -> None:
+    subscriber = connect("secret")
+    subscriber.call("SUBSCRIBE", "+switch-master")
+    assert admin.call("PUBLISH", "+switch-master", "shop a 1 b 2") == 0
+    assert subscriber.call("PING") == [b"pong", b""]
