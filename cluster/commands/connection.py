@@ -175,7 +175,7 @@ def _hello(client: Session, argv: list[bytes]) -> bytes:
     if server.config.sentinel_mode:
         parts.append(bulk(b"sentinel"))
     else:
-        parts.append(bulk(b"standalone" if server.cluster is None else b"cluster"))
+        parts.append(bulk(b"cluster" if client.sees_cluster() else b"standalone"))
         parts += [bulk(b"role"), bulk(b"replica" if server.replication.state.is_replica else b"master")]
     parts += [bulk(b"modules"), EMPTY_ARRAY]
     if server.settings.availability_zone and server.settings.dialect.shows_zone:

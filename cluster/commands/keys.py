@@ -323,7 +323,7 @@ def _empty(client: Session, databases: list[Database], *, lazily: bool) -> None:
 
 @command("swapdb")
 def swapdb(client: Session, argv: list[bytes]) -> bytes:
-    if client.server.cluster is not None:
+    if client.sees_cluster() and not client.is_master_link:
         raise CommandError(b"ERR SWAPDB is not allowed in cluster mode")
     first = parse_int32(argv[1], b"ERR invalid first DB index")
     second = parse_int32(argv[2], b"ERR invalid second DB index")
@@ -332,6 +332,8 @@ def swapdb(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(errors.DB_INDEX_OUT_OF_RANGE)
     watches = client.server.watches
     if first != second:
+        if client.server.moves is not None:
+            client.server.moves.engine.data_flushed()
         watches.database_emptied(databases[first], databases[second])
         watches.database_emptied(databases[second], databases[first])
         databases[first].swap_contents(databases[second])

@@ -115,7 +115,7 @@ def _check_may_look_up(client: Session, argv: list[bytes], option: bytes, patter
     A pattern may name keys that belong to another cluster node, or that the user may not read.
     """
     server = client.server
-    if server.cluster is not None:
+    if client.sees_cluster() and not client.is_master_link:
         denied = b"ERR %b option of SORT denied in Cluster mode" % option
         if not server.settings.dialect.sorts_by_pattern_of_one_slot:
             raise CommandError(denied + b".")

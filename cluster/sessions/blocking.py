@@ -179,7 +179,7 @@ class BlockingTable:
 
     def with_sources(self, slots: set[int]) -> set[int]:
         """Return these slots, and those from which blocked clients would move elements into them (BLMOVE)."""
-        if self._server.cluster is not None:
+        if self._server.cluster is not None and self._server.plain is None:
             return slots  # Both keys have one slot.
         ways = {
             (key_slot(key), key_slot(waiter.destination))
@@ -333,6 +333,9 @@ class BlockingTable:
                     self._send_away(waiter, outcome)
 
     def _send_away(self, waiter: KeyWaiter, outcome: Refusal | Moved[Node] | Ask[Node]) -> None:
+        if waiter.client.is_plain and self._server.plain is not None:
+            self._server.plain.send_away(waiter.client)
+            return
         message = redirection_text(waiter.client, outcome)
         self._server.statistics.count_error(message)
         self._release(waiter, error(message))

@@ -353,6 +353,10 @@ class Session:
         """Return whether the client is on this machine, as ``local`` in enable-debug-command means it."""
         return False
 
+    def sees_cluster(self) -> bool:
+        """Return whether the node is in cluster mode, and this client is not one of the plain port."""
+        return self.server.cluster is not None and not self.is_plain
+
     def uses_second_port(self) -> bool:
         """Return whether other nodes must be named by their second ports: client and bus differ in their use of TLS."""
         return self.server.settings.tls_cluster != self.uses_tls

@@ -29,7 +29,7 @@ _UNKNOWN: Final = -1
 
 def _moves(client: Session) -> MoveAdapter:
     moves = client.server.moves
-    if moves is None:
+    if moves is None or client.is_plain:
         raise CommandError(errors.CLUSTER_DISABLED)
     return moves
 

@@ -25,14 +25,14 @@ _INVALID_SLOT: Final = b"ERR Invalid or out of range slot"
 def cluster_state(client: Session) -> ClusterState:
     """Return the cluster's state. Raises CommandError if cluster mode is off."""
     state = client.server.cluster
-    if state is None:
+    if state is None or client.is_plain:
         raise CommandError(errors.CLUSTER_DISABLED)
     return state
 
 
 def cluster_operations(client: Session) -> ClusterOperations:
     engine = client.server.engine
-    if engine is None:
+    if engine is None or client.is_plain:
         raise CommandError(errors.CLUSTER_DISABLED)
     return engine.operations
 
@@ -43,7 +43,7 @@ def carry_out(client: Session, order: Callable[[], list[LocalEffect]], scope: Sc
     Raises CommandError if the operation is refused or nodes.conf cannot be saved. ``scope``: see Checkpoint.
     """
     bus = client.server.bus
-    if bus is None:
+    if bus is None or client.is_plain:
         raise CommandError(errors.CLUSTER_DISABLED)
     try:
         effects = bus.carry_out(order, scope)
@@ -101,8 +101,7 @@ def forbids_other_databases(client: Session) -> bool:
     """Return whether SELECT, MOVE and COPY refuse other databases than 0 with Redis's errors for cluster mode."""
     server = client.server
     return (
-        server.cluster is not None
+        client.sees_cluster()
         and len(server.keyspace.databases) == 1
-        and not client.is_plain
         and not server.settings.dialect.has_cluster_databases
     )

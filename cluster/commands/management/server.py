@@ -20,7 +20,10 @@ _REDIS_SHUTDOWN: Final = {b"save", b"nosave", b"now", b"force", b"failover", b"a
 
 @command("info", Flag.REPORTS_MEMORY)
 def info(client: Session, argv: list[bytes]) -> bytes:
-    return client.encoder.verbatim(client.server.info({word.lower() for word in argv[1:]}))
+    server, wanted = client.server, {word.lower() for word in argv[1:]}
+    if client.is_plain and server.plain is not None:
+        return client.encoder.verbatim(server.plain.info(client, wanted))
+    return client.encoder.verbatim(server.info(wanted))
 
 
 @command("time")
@@ -35,6 +38,8 @@ def time(client: Session, argv: list[bytes]) -> bytes:
 @command("config|get")
 def config_get(client: Session, argv: list[bytes]) -> bytes:
     pairs = client.server.config.get(argv[2:])
+    if client.is_plain and client.server.plain is not None:
+        pairs = client.server.plain.directives(client, pairs)
     return client.encoder.map([bulk(word) for pair in pairs for word in pair])
 
 

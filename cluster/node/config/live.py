@@ -313,8 +313,14 @@ class Config:
                 is_hidden = row.flags & Flag.HIDDEN or row.name == self.settings.dialect.hidden_directive
                 if not is_hidden and name not in found and self._known(name) and matches(name):
                     found[name] = name, row
-        pairs = [(name, row.kind.show(getattr(self.settings, row.attribute))) for name, row in found.values()]
+        pairs = [(name, self._shown(row)) for name, row in found.values()]
         return sorted(pairs) if self.settings.dialect.config_get_sorts else pairs
+
+    def _shown(self, row: Directive) -> bytes:
+        """Return a value for CONFIG GET. Tools ask cluster-databases for the databases in which to look for keys."""
+        if row.name == "cluster-databases" and self.settings.cluster_plain_port:
+            return row.kind.show(self.settings.database_count())
+        return row.kind.show(getattr(self.settings, row.attribute))
 
     # --- CONFIG SET ---------------------------------------------------------------------------------------------------
 

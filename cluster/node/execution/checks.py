@@ -125,7 +125,10 @@ class CommandChecks:
             return self._postpone(client, argv)
         if (row.has_keys or row.is_exec) and server.cluster is not None and not client.is_master_link:
             if not self._slots.serves(client, row, argv, is_write):
-                self._redirect(client, row, argv, is_write=is_write)
+                if not client.is_plain:
+                    self._redirect(client, row, argv, is_write=is_write)
+                elif not self._serves_plain(client):
+                    return False
         if client.follows_redirects and (is_write or (flags & Flag.READONLY and not client.readonly)):
             if not self._check_role(client, row):
                 return self._postpone(client, argv)
@@ -147,7 +150,7 @@ class CommandChecks:
         elif is_write and (conditions.is_read_only or conditions.min_replicas > self._feed.good_replicas):
             self._check_replication(client, row)
         if row.uses_data and not self._may_use_data(client, row):
-            return self._postpone(client, argv)
+            return not client.close_after_reply and self._postpone(client, argv)
         if server.durable is not None and (row.is_exec or (transaction is None and flags & Flag.ADMIN)):
             try:
                 return server.durable.admit_order(client, row, argv) or self._postpone(client, argv)
@@ -247,7 +250,7 @@ class CommandChecks:
         for one, words in transaction.queue if transaction is not None else [(row, argv)]:
             is_script = one.runs_script and self._flags_of(one, words) & _MAY_REPLICATE
             if one.is_write or is_script:
-                keys = [] if is_script and server.cluster is None else keys_of(one, words)
+                keys = [] if is_script and not client.sees_cluster() else keys_of(one, words)
                 if server.pauses.holds_write_to(set(map(key_slot, keys))):
                     return True
         return False
@@ -262,6 +265,9 @@ class CommandChecks:
                 if not mode.admit(client):
                     return False
             except CommandError as refusal:
+                if client.is_plain and self._server.plain is not None:
+                    self._server.plain.send_away(client)
+                    return False
                 raise self._rejected(row, refusal.message) from None
         client.shows_data = True
         return True
@@ -312,6 +318,15 @@ class CommandChecks:
             self._server.access.note_denial(client, denial.reason, denial.subject(argv))
             raise self._rejected(row, denial.reply_text())
 
+    def _serves_plain(self, client: Client) -> bool:
+        """Return whether a client of the plain port may use keys of any slots. If not, its connection closes."""
+        plain = self._server.plain
+        assert plain is not None
+        if plain.serves() and plain.refusal() is None:
+            return True
+        plain.send_away(client)
+        return False
+
     def _redirect(self, client: Client, row: Command, argv: list[bytes], *, is_write: bool) -> None:
         """Refuse requests for keys that another node serves.
 
@@ -320,8 +335,6 @@ class CommandChecks:
         server = self._server
         cluster = server.cluster
         assert cluster is not None
-        if client.is_plain:
-            return
         is_exec = row.is_exec
         keys = self._keys_of(client, row, argv)
         database = client.db

@@ -89,6 +89,7 @@ class ScriptCalls:
         self._session = session
         session.write_offset = run.caller.write_offset  # WAIT and WAITAOF ask about the caller's writes.
         session.aof_position = run.caller.aof_position
+        session.is_plain = run.caller.is_plain
 
     def end(self) -> None:
         """Refuse commands until the next script begins."""
@@ -202,6 +203,11 @@ class ScriptCalls:
     def _route(self, cluster: ClusterState, run: ScriptRun, session: Session, row: Command, argv: list[bytes]) -> None:
         """Refuse keys that this node may not use now. Raises ScriptFailure."""
         server = self._server
+        if session.is_plain and server.plain is not None:
+            refusal = server.plain.refusal()
+            if refusal is not None or not server.plain.serves():
+                raise self._refused(row, refusal or _NO_MASTER)
+            return
         caller, keys = run.caller, keys_of(row, argv)
         request = Request(
             keys=keys,
@@ -249,6 +255,7 @@ class ScriptCalls:
 
 
 _NOT_LOCAL: Final = b"ERR Script attempted to access a non local key in a cluster node"
+_NO_MASTER: Final = b"MASTERDOWN This server is not a working master now"
 _WHILE_DOWN: Final[dict[Any, bytes]] = {
     Refusal.CLUSTER_READ_ONLY: (
         b"ERR Script attempted to execute a write command while the cluster is down and readonly"

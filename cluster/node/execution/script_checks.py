@@ -48,7 +48,7 @@ def may_refuse_writes(server: Server) -> bool:
 def check_declared(server: Server, client: Session, flags: int, *, is_read_only: bool) -> None:
     """Refuse a script whose shebang flags do not fit the node's state. Raises CommandError."""
     obeys = client.is_master_link
-    if flags & ScriptFlag.NO_CLUSTER and server.cluster is not None:
+    if flags & ScriptFlag.NO_CLUSTER and client.sees_cluster():
         raise CommandError(b"ERR Can not run script on cluster, 'no-cluster' flag is set.")
     if is_stale(server) and not flags & ScriptFlag.ALLOW_STALE:
         raise CommandError(

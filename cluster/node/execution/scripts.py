@@ -206,7 +206,7 @@ class Scripting:
         check_declared(self._server, run.caller, flags, is_read_only=run.is_read_only)
         run.is_read_only = run.is_read_only or flags & ScriptFlag.NO_WRITES != 0
         run.allows_oom = flags & ScriptFlag.ALLOW_OOM != 0
-        run.allows_cross_slot = flags & ScriptFlag.ALLOW_CROSS_SLOT != 0
+        run.allows_cross_slot = flags & ScriptFlag.ALLOW_CROSS_SLOT != 0 or run.caller.is_plain
         if key_count:
             run.slot = key_slot(run.argv[3])
 

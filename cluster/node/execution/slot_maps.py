@@ -67,6 +67,8 @@ class SlotMaps:
             self.served = build_fast_map(cluster, self._restricted)
             self._copied = build_replica_map(cluster, self._restricted)
             self._version = cluster.routing_version
+            if self._server.plain is not None:
+                self._server.plain.on_slots_change()
 
     def restrict(self, slots: int) -> None:
         """Take these slots, one bit each, out of the maps. A whole move restricts them."""

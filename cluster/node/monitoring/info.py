@@ -131,6 +131,8 @@ def _server(server: Server) -> Iterator[Field]:
         yield "listener2", f"name=tls{addresses},port={settings.tls_port}"
     yield "hashslot_version", __version__
     yield "hashslot_build", "plain" if str(dispatch.__file__).endswith(".py") else "compiled"
+    if settings.cluster_plain_port:
+        yield "hashslot_plain_port", settings.cluster_plain_port
     yield "python_version", platform.python_version()
 
 
@@ -472,8 +474,12 @@ _NOT_DEFAULT = frozenset({b"commandstats", b"latencystats", b"cluster_info"})
 _ONLY_BY_NAME = frozenset({b"debug"})
 
 
-def info_text(server: Server, wanted: set[bytes]) -> bytes:
-    """Return the text of the named sections, in the order of the table."""
+def info_text(server: Server, wanted: set[bytes], plain: dict[str, object] | None = None) -> bytes:
+    """Return the text of the named sections, in the order of the table.
+
+    ``plain`` has the values that differ for a client of the plain port, which gets no state of the cluster.
+    """
+    replaced = plain or {}
     has_all = not wanted.isdisjoint((b"all", b"everything"))
     has_default = not wanted or b"default" in wanted
     hidden = _hidden(server.settings.compatible_with)
@@ -481,6 +487,7 @@ def info_text(server: Server, wanted: set[bytes]) -> bytes:
     for name, (title, fields) in SECTIONS.items():
         is_implied = name not in _ONLY_BY_NAME and (has_all or (has_default and name not in _NOT_DEFAULT))
         if (is_implied or name in wanted) and title not in hidden:
-            lines = [f"{field}:{value}\r\n" for field, value in fields(server) if field not in hidden]
+            shown = () if plain is not None and fields is _cluster_info else fields(server)
+            lines = [f"{field}:{replaced.get(field, value)}\r\n" for field, value in shown if field not in hidden]
             texts.append(f"# {title}\r\n" + "".join(lines))
     return encode_text("\r\n".join(texts))

@@ -5,11 +5,15 @@ from __future__ import annotations
 import socket
 from typing import TYPE_CHECKING, Final
 
+from cluster.node.monitoring.info import info_text
+from cluster.node.plain.replies import plain_directives, plain_fields
 from cluster.node.plain.sentinel import SentinelFace
+from cluster.resp.encode import error
 from cluster.slots.hashing import SLOT_COUNT
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
+    from cluster.sessions.session import Session
 
 _NEEDS: Final = b"ERR The plain port needs one shard that owns all slots, but "
 NO_SLOTS: Final = _NEEDS + b"this cluster has slots without an owner. See redis-cluster-cli create"
@@ -35,6 +39,45 @@ class PlainPort:
         if owner is not cluster.myself and not cluster.myself.is_replica:
             return OUTSIDE_OF_SHARD
         return OPEN_SLOTS if cluster.migrating or cluster.importing or cluster.has_open_move else None
+
+    def serves(self) -> bool:
+        """Return whether this node may use all keys now: it is the master of all slots, and the cluster is up."""
+        cluster = self._server.cluster
+        return cluster is not None and cluster.myself.slot_count == SLOT_COUNT and not cluster.health
+
+    def send_away(self, client: Session) -> None:
+        """Close the connection of a client that this node cannot serve, after its earlier replies.
+
+        Libraries connect again after a close, but know neither MOVED nor CLUSTERDOWN. Only a refusal is told.
+        """
+        server, refusal = self._server, self.refusal()
+        if client.close_after_reply:
+            return
+        if refusal is not None:
+            server.statistics.count_error(refusal)
+            client.write(error(refusal))
+        server.sessions.cancel_wait(client)
+        server.sessions.close(client, after_reply=True)
+
+    def on_slots_change(self) -> None:
+        """Send all plain clients away if the port must refuse. Their requests for this node's slots pass no check."""
+        if self.refusal() is None:
+            return
+        running = self._server.scripting.current
+        for client in [client for client in self._server.sessions.by_id.values() if client.is_plain]:
+            if running is not None and running.caller is client:
+                client.close_after_reply = True  # The reply of its script is still due.
+            else:
+                self.send_away(client)
+
+    def info(self, client: Session, wanted: set[bytes]) -> bytes:
+        """Return the text of INFO for a plain client."""
+        return info_text(self._server, wanted, plain_fields(client))
+
+    def directives(self, client: Session, pairs: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+        """Return the pairs of CONFIG GET for a plain client."""
+        shown = plain_directives(client)
+        return [(name, shown.get(name.lower(), value)) for name, value in pairs]
 
     def admit(self, sock: socket.socket, address: str) -> None:
         """Take a connection that has passed maxclients, protected mode and the TLS handshake. Raises OSError.
