@@ -16,6 +16,7 @@ from cluster.admin.connection import info_fields
 from cluster.admin.copy_config import copy_command
 from cluster.admin.doctor_facts import Facts, Finding, Severity
 from cluster.admin.node_config import redis_cli
+from cluster.admin.plain_shards import PORT_FIELD
 from cluster.admin.printable import printable_name
 from cluster.admin.user_rules import meaning
 from cluster.admin.versions import version_text
@@ -50,6 +51,14 @@ def _by_durability(facts: Sequence[Facts]) -> Groups:
 
 def _with_append_only_file(facts: Sequence[Facts]) -> Groups:
     return _by_durability([fact for fact in facts if fact.settings.get("appendonly") == "yes"])
+
+
+def _with_plain_port(facts: Sequence[Facts]) -> Groups:
+    return [[fact for fact in facts if fact.text(PORT_FIELD)]]
+
+
+def _without_plain_port(facts: Sequence[Facts]) -> Groups:
+    return [[fact for fact in facts if not fact.text(PORT_FIELD)]]
 
 
 def _by_size(facts: Sequence[Facts]) -> Groups:
@@ -89,6 +98,10 @@ def _roomy(name: str, groups: Groups) -> list[Facts]:
         return min(int(group[0].settings[name]) or used, used)
 
     return max(groups, key=room)
+
+
+def _most(name: str, groups: Groups) -> list[Facts]:
+    return max(groups, key=lambda group: int(group[0].settings[name]))
 
 
 def _working(_name: str, groups: Groups) -> list[Facts]:
@@ -162,7 +175,9 @@ SETTINGS: Final = (
     Setting(
         "cluster-preferred-endpoint-type", "redirections name different kinds of address", obstacle=_lacks_hostname
     ),
-    Setting("cluster-databases", "some nodes cannot take the keys of others", needs_restart=True),
+    Setting("cluster-databases", "some nodes cannot take the keys of others", _without_plain_port, needs_restart=True),
+    Setting("databases", "some nodes cannot take the keys of others", _with_plain_port, _most, needs_restart=True),
+    Setting("cluster-plain-name", "Sentinel clients fail after a failover", _with_plain_port, needs_restart=True),
     Setting("repl-timeout", "the nodes give up replication links at different times"),
     Setting("repl-ping-replica-period", _FAILS_OVER),
     Setting("shutdown-timeout", "the nodes stop in different ways"),
@@ -186,6 +201,7 @@ def differences(facts: Sequence[Facts]) -> Iterator[Finding]:
     for setting in SETTINGS:
         for peers in setting.peers(facts):
             yield from _setting(setting, [fact for fact in peers if setting.name in fact.settings])
+    yield from _plain_ports(facts)
     yield from _users([fact for fact in facts if fact.users is not None])
     yield from _libraries([fact for fact in facts if fact.libraries is not None and fact.node.is_master])
     yield from _versions(facts)
@@ -220,6 +236,21 @@ def _setting(setting: Setting, facts: Sequence[Facts]) -> Iterator[Finding]:
         if fact.text("config_file"):
             commands.append(redis_cli(fact.node.address, "CONFIG", "REWRITE"))
     yield _finding(text, others, commands, "; ".join(obstacles))
+
+
+def _plain_ports(facts: Sequence[Facts]) -> Iterator[Finding]:
+    """Name the nodes that lack the plain port of their shard. Redis and earlier releases have no such directive."""
+    for shard in _grouped(facts, lambda fact: fact.node.master_id or fact.node.node_id):
+        having = [fact for fact in shard if fact.text(PORT_FIELD)]
+        lacking = [fact for fact in shard if not fact.text(PORT_FIELD)]
+        if having and lacking:
+            yield _finding(
+                f"cluster-plain-port is on for {_names(having)}, but not for "
+                f"{', '.join(str(fact.node.address) for fact in lacking)}: such a node cannot follow all writes of "
+                "plain clients, and serves none of them after a failover",
+                lacking,
+                advice="restart each as a present Hashslot with cluster-plain-port, or remove it with del-node",
+            )
 
 
 def _comparable(name: str, value: str) -> Hashable:

@@ -2,8 +2,8 @@
 
 Role        Pure functions from the evidence to a plan. fix_evidence.py reads the evidence, and fix.py runs the plan.
 Invariants  The copy of a key that clients see stays. That is the owner's copy, also while the owner migrates the slot.
-            A slot leaves its owner only if the owner itself migrates it. The number of keys decides only about a slot
-            that has no owner.
+            A slot leaves its owner only if the owner itself migrates it, and never the only shard if that has a plain
+            port. The number of keys decides only about a slot that has no owner.
 Shards      An open slot names a node. If that node has been replaced, its successor is meant.
 """
 
@@ -38,6 +38,7 @@ class Node:
     """The databases that this node has, of those with keys in a damaged slot."""
     was_replica: bool = False
     is_durable: bool = False
+    has_plain_port: bool = False
 
     def claims(self, slot: int) -> bool:
         return self.owners.get(slot) == self.node_id
@@ -129,6 +130,8 @@ class _Planner:
         given_up = target if target and not target.answers else None
         if target is owner or (target and slot not in target.importing and slot not in target.keys):
             target = None
+        if self._serves_plain_port(owner):
+            target = None  # The keys that have moved come back.
         others = [node for node in involved if node is not owner]
         repair = Repair(
             slot,
@@ -173,6 +176,11 @@ class _Planner:
 
     def _replicas_of(self, master: Node) -> list[Node]:
         return [node for node in self._answering if node.master_id == master.node_id]
+
+    def _serves_plain_port(self, master: Node) -> bool:
+        """Return whether a shard has a plain port, and all slots, which that port needs."""
+        has_port = any(node.has_plain_port for node in (master, *self._replicas_of(master)))
+        return has_port and set(master.owners.values()) == {master.node_id}
 
     # Owners
 

@@ -41,6 +41,7 @@ from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.join import introduce, wait_for_join
 from cluster.admin.move_checks import require_known_types
 from cluster.admin.node_table import ownership
+from cluster.admin.plain_shards import has_plain_port
 from cluster.admin.versions import is_hashslot, version_text
 from cluster.admin.view import ClusterNode, ClusterView, load_view, read_myself, read_nodes
 
@@ -93,6 +94,8 @@ def hand_over(context: Context, view: ClusterView, words: Sequence[str], accept:
             require_known_types(master, new, master.slots)
         for objection in objections(old_info, new_info):
             console.warn(f"   [WARNING] {new.address}: {objection}")
+        if has_plain_port(old_info) and not has_plain_port(new_info):
+            console.warn(f"   [WARNING] {new.address}: has no cluster-plain-port, so plain clients cannot use it")
     if not accept and not console.confirm("Can I replace these nodes?"):
         raise Aborted("*** Not accepted. Nothing was changed.")
     try:

@@ -29,6 +29,7 @@ from cluster.admin.key_loader import BATCH_KEYS, KeyLoader, Presence, bounded, k
 from cluster.admin.key_router import Command, KeyRouter, Request
 from cluster.admin.node_table import ownership
 from cluster.admin.payloads import CannotHold, Entry, entry_of
+from cluster.admin.plain_shards import has_plain_port
 from cluster.admin.restore_extras import load_libraries, missing_libraries, read_libraries
 from cluster.admin.restore_room import free_bytes, memory_of, no_room
 from cluster.admin.tls import TlsOptions
@@ -58,7 +59,7 @@ class ImportOptions:
 
     source: Address
     credentials: Credentials
-    database: int = 0  # Of a single server. Its keys go to database 0.
+    database: int = 0  # Of a single server. Its keys go to database 0. With 0, a target with a plain port gets all.
     copy: bool = False
     replace: bool = False
     timeout_ms: int = 60_000
@@ -122,13 +123,15 @@ class _Import:
             free_bytes(info) is not None and info.get("maxmemory_policy") != "noeviction"
             for info in loader.infos.values()
         )
+        is_plain = any(map(has_plain_port, loader.infos.values()))
+        self._keeps_databases = source.is_cluster or (is_plain and not options.database)
         self._counts = Counter(imported=0, left_out=0, deleted_meanwhile=0)
 
     def run(self) -> bool:
         self._check()
         counts, layout = self._count_keys(), self._layout()
-        databases = sorted(counts) if self._source.is_cluster else [self._options.database]
-        if self._source.is_cluster and databases:
+        databases = sorted(counts) if self._keeps_databases else [self._options.database]
+        if self._keeps_databases and databases:
             self._loader.require_database(databases[-1])
         for database in sorted(counts.keys() - databases):
             self._console.warn(f"*** WARNING: DB {database} is not imported (keys: {counts[database]}).")
@@ -273,7 +276,7 @@ class _Import:
         names = (b"DUMP", self._time_command)
         replies = self._ask(database, [(key, (name, key)) for key in keys for name in names])
         origin_ms = 0 if self._has_exact_times else unix_ms()
-        target_database = database if self._source.is_cluster else 0
+        target_database = database if self._keeps_databases else 0
         reads = []
         for key, payload, time in zip(keys, replies[::2], replies[1::2], strict=True):
             if payload is None or time == -2:

@@ -10,7 +10,8 @@ from cluster.admin.address import Address
 from cluster.admin.connection import Link, Reply, call, call_each, call_keys
 from cluster.admin.printable import printable_name
 
-_OWN_DIRECTIVES: Final = ("cluster-crash-timeout", "save-lost-writes")  # CONFIG GET * leaves them out.
+_OWN_DIRECTIVES: Final = ("cluster-crash-timeout", "cluster-plain-name", "save-lost-writes")
+"""The directives that CONFIG GET * leaves out."""
 
 
 def read_setting(link: Link, name: str) -> str | None:

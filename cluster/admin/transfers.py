@@ -19,6 +19,7 @@ from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.live_text import progress_text
 from cluster.admin.move_checks import require_readable
 from cluster.admin.move_jobs import Job, read_jobs
+from cluster.admin.plain_shards import require_port_unused
 from cluster.admin.printable import printable_name
 from cluster.admin.slot_costs import keys_by_slot
 from cluster.admin.slot_move import MoveOptions
@@ -54,6 +55,7 @@ class Transfers:
         """Choose the way for some slots, and change nothing. Raises Refused if the slots cannot move."""
         route = Route(self._shard(source_id), self._shard(target_id), slots)
         source, target = route.source.master, route.target.master
+        require_port_unused(self.view, source)
         lacking = [node for node in (source, target) if read_jobs(node.link) is None]
         if lacking:
             cause = f"{lacking[0].address} does not have them"

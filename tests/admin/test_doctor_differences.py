@@ -125,3 +125,12 @@ def test_users_are_compared_by_what_they_may_do(one: str, other: str, is_same: b
 def test_rules_and_names_survive_as_single_words() -> None:
     assert portable_rules("on alldbs ~a(b) (~z alldbs +set)") == ["on", "~a(b)", "(~z +set)"]
     assert shell_line(["a b", "it's\x1b"]) == r"'a b' $'it\'s\x1b'"
+
+
+def test_a_node_without_the_plain_port_of_its_shard_is_named() -> None:
+    master = _healthy()[0].node
+    (replica,) = (fact.node for fact in _healthy() if fact.node.master_id == master.node_id)
+
+    (finding,) = findings({}, {}, "hashslot_plain_port:6379")
+
+    assert finding.text.startswith(f"cluster-plain-port is on for {master.address}, but not for {replica.address}:")

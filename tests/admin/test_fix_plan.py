@@ -174,3 +174,10 @@ def test_in_any_constellation_the_agreed_owner_stays_and_all_keys_reach_one_mast
         assert repair.target is None or repair.target.node_id == nodes[0].migrating[SLOT]
         assert {one for one in nodes if one.keys} <= {repair.owner, repair.target, *repair.holders}
         assert set(repair.opened) == {one for one in nodes if one.migrating or one.importing}
+
+
+def test_the_only_shard_keeps_a_slot_if_it_has_a_plain_port() -> None:
+    target = node("b", keys=2, of="a")
+    assert summary([node("a", keys=1, to="b", has_plain_port=True), target]) == "a +b"
+    one_of_two = node("a", keys=1, to="b", has_plain_port=True, owners={SLOT: "a", OTHER: "b"})
+    assert summary([one_of_two, target]) == "a>b"
