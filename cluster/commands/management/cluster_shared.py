@@ -101,7 +101,8 @@ def forbids_other_databases(client: Session) -> bool:
     """Return whether SELECT, MOVE and COPY refuse other databases than 0 with Redis's errors for cluster mode."""
     server = client.server
     return (
-        client.sees_cluster()
-        and len(server.keyspace.databases) == 1
+        server.cluster is not None
+        and server.plain is None
+        and server.settings.cluster_databases == 1
         and not server.settings.dialect.has_cluster_databases
     )
