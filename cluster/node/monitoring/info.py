@@ -28,7 +28,7 @@ from cluster.node.memory.overview import overview, total_system_bytes
 from cluster.persistence.child import ChildKind
 from cluster.replication.info import info_replication
 from cluster.sessions.channels import Kind
-from cluster.settings import encode_text
+from cluster.settings import decode_text, encode_text
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -409,7 +409,7 @@ def _command_stats(server: Server) -> Iterator[Field]:
 
 def _error_stats(server: Server) -> Iterator[Field]:
     for code, count in sorted(server.statistics.errors_by_code.items()):
-        yield f"errorstat_{code.decode('latin-1')}", f"count={count}"
+        yield f"errorstat_{decode_text(code)}", f"count={count}"
 
 
 def _latency_stats(server: Server) -> Iterator[Field]:

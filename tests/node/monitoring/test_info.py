@@ -89,6 +89,13 @@ def test_commands_are_counted_by_name_and_outcome(node: OurNode) -> None:
         assert [entry[1] for entry in histogram[1::2]] == [7, 3]
 
 
+def test_errorstats_shows_the_bytes_of_a_code(node: OurNode) -> None:
+    with node.raw() as client:
+        client.call("CONFIG", "RESETSTAT")
+        client.ask("EVAL", b"return redis.error_reply('\xff\xc3\xa9 oops')", 0)
+        assert client.call("INFO", "errorstats") == b"# Errorstats\r\nerrorstat_\xff\xc3\xa9:count=1\r\n"
+
+
 def test_latency_tracking_can_be_turned_off(node: OurNode) -> None:
     with node.raw() as client:
         client.call("CONFIG", "SET", "latency-tracking", "no")
