@@ -58,11 +58,14 @@ def slaveof(client: Session, argv: list[bytes]) -> bytes:
 def _replicaof(client: Session, argv: list[bytes]) -> bytes:
     server = client.server
     replication = server.replication.engine
+    is_no_one = argv[1].lower() == b"no" and argv[2].lower() == b"one"
     if server.settings.cluster_enabled:
+        if is_no_one and client.is_plain:
+            return OK  # The plain port shows a master, and a master has nothing to do.
         raise CommandError(b"ERR REPLICAOF not allowed in cluster mode.")
     if replication.state.failover is not FailoverState.NONE:
         raise CommandError(b"ERR REPLICAOF not allowed while failing over.")
-    if argv[1].lower() == b"no" and argv[2].lower() == b"one":
+    if is_no_one:
         if replication.state.is_replica:
             if not replication.state.has_complete_data and not replication.facts.has_keys():
                 server.log.warning(

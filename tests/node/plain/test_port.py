@@ -62,7 +62,8 @@ def test_only_the_plain_port_hides_the_cluster(shard: Shard, plain: RawConnectio
     assert b"standalone" in plain.call("HELLO")
     for name, value in (("cluster-enabled", "no"), ("PORT", str(shard.port)), ("databases", "16")):
         assert plain.call("CONFIG", "GET", name) == [name.encode(), value.encode()]
-    assert str(plain.ask("REPLICAOF", "NO", "ONE")).startswith("ERR REPLICAOF not allowed")
+    assert plain.call("REPLICAOF", "NO", "ONE") == b"OK"
+    assert str(plain.ask("REPLICAOF", "127.0.0.1", shard.port)).startswith("ERR REPLICAOF not allowed")
 
     assert shard.master.info()["redis_mode"] == "cluster"
     assert shard.master.call("CONFIG", "GET", "cluster-databases") == [b"cluster-databases", b"16"]
