@@ -59,6 +59,15 @@ def is_retransmitting(sock: socket.socket) -> bool:
     return retransmissions >= _STALLED_RETRANSMISSIONS
 
 
+def has_hung_up(sock: socket.socket) -> bool:
+    """Return whether the peer has closed its side, even behind unread bytes. False where the system does not tell."""
+    if sys.platform == "linux" and IS_LINUX:
+        poller = select.poll()
+        poller.register(sock, select.POLLRDHUP)
+        return bool(poller.poll(0))
+    return False
+
+
 def read_setting(path: str) -> str | None:
     """Return the text of a file under /proc or /sys; None if it cannot be read."""
     try:

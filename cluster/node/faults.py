@@ -144,6 +144,8 @@ class Faults:
                 server.replication.link_lost()
             else:
                 server.replication.perform(server.replication.engine.cancel_link())
+        if server.plain is not None:
+            server.plain.admission.review()
 
     # Clients ------------------------------------------------------------------------------------------------
 
@@ -152,6 +154,8 @@ class Faults:
         reactor = self._server.reactor
         for sock in reactor.acceptor.release_listeners(tcp_only=True):
             self._listeners.append(PausedListener(sock))
+        if self._server.plain is not None:
+            self._server.plain.admission.close()
         for client in list(self._server.sessions.by_id.values()):
             if client.replica is None and not client.is_master_link and not _is_local(client):
                 reactor.disconnect(client)

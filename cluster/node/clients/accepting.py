@@ -38,7 +38,7 @@ _PROTECTED_MODE: Final = (
 )
 _LOCALHOST: Final = "127.0.0.1"
 _RETRY_MS: Final = 100
-_MAX_CLIENTS: Final = b"ERR max number of clients reached"
+MAX_CLIENTS: Final = b"ERR max number of clients reached"
 _MAX_CLIENTS_IN_CLUSTER: Final = b"ERR max number of clients + cluster connections reached"
 
 
@@ -57,21 +57,31 @@ def refusal_for_too_many(server: Server, connected: int) -> bytes | None:
     """Return the error that refuses a connection beyond maxclients, None if there is room for it."""
     bus_links = server.bus.connection_count() if server.bus is not None else 0
     if connected + bus_links >= server.settings.maxclients:
-        return _MAX_CLIENTS if server.cluster is None else _MAX_CLIENTS_IN_CLUSTER
+        return MAX_CLIENTS if server.cluster is None else _MAX_CLIENTS_IN_CLUSTER
+    if server.plain is not None and not server.plain.admission.has_room(connected + bus_links):
+        return MAX_CLIENTS
     return None
 
 
 def refusal_for_protection(server: Server, sock: socket.socket) -> bytes | None:
     """Return the error that refuses a connection from another machine in protected mode, else None."""
-    if server.settings.protected_mode and server.acl.default.nopass and sock.family != socket.AF_UNIX:
-        try:
-            peer = ipaddress.ip_address(sock.getpeername()[0].split("%")[0])
-        except (OSError, ValueError):
-            return None
-        mapped = getattr(peer, "ipv4_mapped", None)
-        if not (mapped or peer).is_loopback:
-            return _PROTECTED_MODE
-    return None
+    if not _is_protected(server) or sock.family == socket.AF_UNIX:
+        return None
+    try:
+        return refusal_for_remote(server, sock.getpeername()[0].split("%")[0])
+    except (OSError, ValueError):
+        return None
+
+
+def refusal_for_remote(server: Server, ip: str) -> bytes | None:
+    """Return the error that refuses a client at this address in protected mode, else None. Raises ValueError."""
+    peer = ipaddress.ip_address(ip)
+    mapped = getattr(peer, "ipv4_mapped", None)
+    return _PROTECTED_MODE if _is_protected(server) and not (mapped or peer).is_loopback else None
+
+
+def _is_protected(server: Server) -> bool:
+    return server.settings.protected_mode and server.acl.default.nopass
 
 
 def address_of(sock: socket.socket, unix_path: str, *, peer: bool) -> str:
@@ -187,7 +197,7 @@ class Acceptor:
         plain = self._server.plain
         try:
             if is_plain and plain is not None:
-                plain.admit(sock, address)
+                plain.admission.admit(sock, address)
             else:
                 self._reactor.adopt(sock, address)
         except OSError as failure:  # The kernel has a limit for epoll, see epoll(7).

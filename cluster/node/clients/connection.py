@@ -30,6 +30,7 @@ class Client(Session):
         "encryption",
         "fd",
         "held_bytes",
+        "is_passed_on",
         "is_set_aside",
         "large_value_bytes",
         "parser",
@@ -62,6 +63,8 @@ class Client(Session):
         self.sent_bytes = 0
         self.held_bytes = 0
         """The size of the replies that wait for a majority of a durable shard."""
+        self.is_passed_on = False
+        """True if another node passes the connection on. The addresses are then those of that node's client."""
         self.is_set_aside = False
         """True while the socket is not polled, because the input has ended and replies are held, or a link waits."""
         self.wants_write = False
@@ -72,6 +75,8 @@ class Client(Session):
         """The time since which the output exceeds the soft limit of client-output-buffer-limit; None if it does not."""
 
     def is_local(self) -> bool:
+        if self.is_passed_on:
+            return False
         return self.sock.family == socket.AF_UNIX or self.address.startswith(("127.", "[::1]"))
 
     def output_bytes(self) -> int:

@@ -11,7 +11,7 @@ Lingering   After a pass, the reactor first waits for the next requests by itsel
             nor with maxmemory-clients, for which it must know when nothing was ready.
 Resting     A replica reads a busy stream from its master once in LINGER_S, and before any client's request. Without
             that, it would wake up for every few commands, and need more time for that than to run them.
-Invariants  Only this module touches client sockets. A client with unsent output is registered for writability.
+Invariants  Only this module touches the sockets of sessions. A client with unsent output is registered for writing.
             Clients that use TLS are in a table of their own, so that the others need no check for it.
             Output written outside a pass (cron, bus) is sent soon, without waiting for a client's request.
 """
@@ -80,6 +80,8 @@ class Reactor:
         """The functions that read the sockets of other servers, by fd: the master's stream, and answers to MIGRATE."""
         self._diverted: dict[int, tuple[Client, Callable[[bytes], None]]] = {}
         """The clients whose input is no requests, each with the function that takes it, by fd."""
+        self._relayed: dict[int, Callable[[], None]] = {}
+        """The functions that serve the sockets of connections that the plain port passes on, by fd."""
         self._resting_fd = -1
         self._to_write: list[Client] = []
         self._in_pass = False
@@ -97,6 +99,8 @@ class Reactor:
         """Send as much output as the kernel accepts, then close all clients and listeners."""
         self.flush()
         self.acceptor.close()
+        if self._server.plain is not None:
+            self._server.plain.admission.close()
         for client in [*self._clients.values(), *self._tls_clients.values(), *(c for c, _ in self._diverted.values())]:
             self.disconnect(client)
         self.poller.close()
@@ -116,6 +120,14 @@ class Reactor:
             self.poller.unregister(fd)
         except (OSError, KeyError, ValueError):
             pass  # The descriptor is gone already, or the poller is closed.
+
+    def poll_relayed(self, fd: int, events: int, serve: Callable[[], None]) -> None:
+        """Call ``serve`` when a socket of a relay has one of the events. No events end that. Raises OSError."""
+        if events:
+            (self.poller.modify if fd in self._relayed else self.poller.register)(fd, events)
+            self._relayed[fd] = serve
+        elif self._relayed.pop(fd, None) is not None:
+            self.poller.unregister(fd)
 
     def rest(self, fd: int) -> None:
         """Do not wake up for a watched socket for LINGER_S, so that more arrives for the next read.
@@ -155,14 +167,28 @@ class Reactor:
                 turn_began_ns = self._begin_turn()
                 continue
             self._may_linger = True
-            commands = statistics.commands
-            began_ns = time.perf_counter_ns()
-            events = self._run_pass(events, began_ns)
-            ended_ns = time.perf_counter_ns()
-            statistics.time_pass(ended_ns - began_ns, statistics.commands - commands)
+            if self._relayed:
+                events = self._serve_relays(events)
+            ended_ns = began_ns = time.perf_counter_ns()
+            if events:
+                commands = statistics.commands
+                events = self._run_pass(events, began_ns)
+                ended_ns = time.perf_counter_ns()
+                statistics.time_pass(ended_ns - began_ns, statistics.commands - commands)
             if ended_ns - turn_began_ns > self._turn_ns:
                 await trio.lowlevel.checkpoint()
                 turn_began_ns = self._begin_turn()
+
+    def _serve_relays(self, events: list[tuple[int, int]]) -> list[tuple[int, int]]:
+        """Serve the sockets of relays, which need no pass; return the other events."""
+        others = []
+        for event in events:
+            serve = self._relayed.get(event[0])
+            if serve is None:
+                others.append(event)
+            else:
+                serve()
+        return others
 
     def _begin_turn(self) -> int:
         """Begin a sequence of passes, after the other trio tasks have run. Return the time."""
@@ -251,7 +277,7 @@ class Reactor:
         """Serve the other ready clients while a command of ``busy`` still runs. The input of ``busy`` waits."""
         was_in_pass = self._in_pass
         events = []
-        for fd, mask in self.poller.poll(0, EVENTS_MAX):
+        for fd, mask in self._serve_relays(self.poller.poll(0, EVENTS_MAX)):
             if (self._clients.get(fd) or self._tls_clients.get(fd)) is not busy:
                 events.append((fd, mask))
             elif mask & WRITE:

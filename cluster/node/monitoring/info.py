@@ -156,6 +156,8 @@ def _clients(server: Server) -> Iterator[Field]:
         "total_blocking_keys_on_nokey",
         sum(any(each.if_gone for each in of_key) for of_key in server.blocking.waiters.values()),
     )
+    if server.plain is not None:
+        yield from server.plain.admission.info()
     reason, actions, remaining_ms = server.pauses.describe()
     yield "paused_reason", reason
     yield "paused_actions", actions

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import socket
 from typing import TYPE_CHECKING, Final
 
 from cluster.node.monitoring.info import info_text
+from cluster.node.plain.admission import Admission
+from cluster.node.plain.passed_on import take_passed_on
 from cluster.node.plain.replies import plain_directives, plain_fields
 from cluster.node.plain.sentinel import SentinelFace
 from cluster.resp.encode import error
@@ -27,6 +28,7 @@ class PlainPort:
 
     def __init__(self, server: Server) -> None:
         self._server = server
+        self.admission = Admission(server, self)
         self.sentinel = SentinelFace(server)
 
     def refusal(self) -> bytes | None:
@@ -79,12 +81,10 @@ class PlainPort:
         shown = plain_directives(client)
         return [(name, shown.get(name.lower(), value)) for name, value in pairs]
 
-    def admit(self, sock: socket.socket, address: str) -> None:
-        """Take a connection that has passed maxclients, protected mode and the TLS handshake. Raises OSError.
-
-        ``address`` is that of the client, or empty if the socket must be asked.
-        """
-        self._server.reactor.adopt(sock, address).is_plain = True
+    def take_passed_on(self, client: Session, value: bytes) -> bytes:
+        """Answer REPLCONF PASSED-ON. Raises CommandError."""
+        return take_passed_on(self, self._server.sessions.by_id[client.id], value)
 
     def on_role_change(self) -> None:
         """Take note that this node has become a master, or follows another master."""
+        self.admission.review_sessions()

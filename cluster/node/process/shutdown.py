@@ -159,6 +159,11 @@ class Stopping:
         self._server.timers.call_at(clock.monotonic_ms() + STEP_MS, look)
 
     def _must_wait(self) -> bool:
+        """Return whether the shutdown has to wait for other nodes, or for the last replies to plain clients."""
+        plain = self._server.plain
+        return self._must_wait_for_nodes() or (plain is not None and plain.admission.delays_shutdown())
+
+    def _must_wait_for_nodes(self) -> bool:
         """Return whether the shutdown has to wait for a new master, or for lagging replicas."""
         succession, options = self._succession, self._options
         assert options is not None

@@ -141,6 +141,8 @@ class ReplicationAdapter:
             case SaveReplacedData():
                 save_replaced_data(server)
             case UnblockClients():
+                if server.plain is not None:
+                    server.plain.on_role_change()  # Its clients close without the error.
                 server.sessions.unblock_all()
             case PauseWrites():
                 server.pauses.pause_for_failover(_FOREVER_MS)

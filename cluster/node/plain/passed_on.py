@@ -1,0 +1,70 @@
+"""The master's side of a connection that another node passes on: ``REPLCONF PASSED-ON "<client> <local address>"``.
+
+The request needs the permissions of replication. Afterwards the session is logged out, plain, never local, and has the
+client's addresses. The answers are simple strings, so that they do not count as errors of clients.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from typing import TYPE_CHECKING, Final
+
+from cluster import errors
+from cluster.errors import CommandError
+from cluster.node.clients.accepting import refusal_for_remote
+from cluster.resp.encode import simple
+from cluster.sessions.blocking import may_block
+
+if TYPE_CHECKING:
+    from cluster.node.clients.connection import Client
+    from cluster.node.plain.port import PlainPort
+
+OPTION: Final = b"passed-on"
+ACCEPTED: Final = b"ACCEPTED"
+WAIT: Final = b"WAIT"
+"""The first word of the answer of a node that does not serve now. The reason follows."""
+REFUSED: Final = b"REFUSED"
+"""The first word of a final refusal. The error for the client follows."""
+_ADDRESS: Final = re.compile(r"(?:([0-9.]+)|\[([0-9a-f:.]+)(?:%[\w.-]{1,32})?\]):[0-9]{1,5}", re.ASCII)
+
+
+def take_passed_on(plain: PlainPort, client: Client, value: bytes) -> bytes:
+    """Make a session that of another node's client; return the answer. Raises CommandError."""
+    server = client.server
+    address, _, local_address = value.decode("latin-1").partition(" ")
+    host = _host_of(address)
+    _host_of(local_address)
+    if client.is_plain or client.replica is not None or not may_block(client):
+        raise CommandError(b"ERR PASSED-ON is only for a new connection of another node")
+    _require_replication(client)
+    if refusal := refusal_for_remote(server, host) or plain.refusal():
+        return simple(REFUSED + b" " + refusal)
+    if cause := plain.admission.cause_to_wait():
+        return simple(WAIT + b" " + cause)
+    if refusal := plain.admission.refusal_for_replicas(len(server.reactor) - 1):
+        server.statistics.rejected_connections += 1
+        return simple(REFUSED + b" " + refusal)
+    client.is_plain = client.is_passed_on = True
+    client.address, client.local_address = address, local_address
+    client.user = server.acl.default
+    server.sessions.set_authenticated(client, authenticated=server.acl.default.needs_no_password)
+    return simple(ACCEPTED)
+
+
+def _host_of(address: str) -> str:
+    """Return the IP address in ``ip:port`` or ``[ip6]:port``. Raises CommandError."""
+    match = _ADDRESS.fullmatch(address)
+    try:
+        return str(ipaddress.ip_address((match[1] or match[2]) if match else ""))
+    except ValueError:
+        raise CommandError(errors.SYNTAX) from None
+
+
+def _require_replication(client: Client) -> None:
+    """Raise CommandError unless the client's user may replicate."""
+    server, words = client.server, [b"psync", b"?", b"-1"]
+    row = server.commands.resolve(words)
+    if row is not None and (denial := server.acl.check(client.user, row, words)) is not None:
+        server.access.note_denial(client, denial.reason, denial.subject(words))
+        raise CommandError(denial.reply_text())
