@@ -24,10 +24,10 @@ mutations chaos: MINUTES = 10
 COMPILED := build/compiled
 
 .DEFAULT_GOAL := help
-.PHONY: help setup simulate mutations chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop test test-all release quick test-compiled test-plain test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
+.PHONY: help setup simulate mutations chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all release quick test-compiled test-plain test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
 
 help:  ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 six-node: | $(BIN)/python  ## start a cluster of six nodes on this machine and show what to try next
 	@if .ci/can-compile $(BIN)/python; then \
@@ -54,6 +54,15 @@ sentinel-status: $(VENV)/.runtime  ## who is master and who is replica there
 
 sentinel-stop:  ## stop them, keeping their data
 	@if [ -x $(BIN)/python ]; then $(BIN)/python examples/sentinel/sentinel.py stop; fi
+
+plain-port: $(VENV)/.runtime  ## start three nodes that replace Redis, Sentinel and HAProxy for clients without cluster support
+	@$(BIN)/python examples/plain-port/plain_port.py start
+
+plain-port-status: $(VENV)/.runtime  ## who is master and who is replica there
+	@$(BIN)/python examples/plain-port/plain_port.py status
+
+plain-port-stop:  ## stop them, keeping their data
+	@if [ -x $(BIN)/python ]; then $(BIN)/python examples/plain-port/plain_port.py stop; fi
 
 test: $(VENV)/.testing  ## the tests of all parts, in five minutes; needs no root and no Redis
 	$(PYTEST) $(PYTEST_ARGS)
@@ -140,6 +149,7 @@ setup: $(VENV)/.development  ## make .venv with everything that tests and checks
 clean:  ## remove caches, build results and the example's data
 	@if [ -x $(BIN)/python ]; then $(BIN)/python examples/six-node/six_node.py clean; fi
 	@if [ -x $(BIN)/python ]; then $(BIN)/python examples/sentinel/sentinel.py clean; fi
+	@if [ -x $(BIN)/python ]; then $(BIN)/python examples/plain-port/plain_port.py clean; fi
 	rm -rf build dist *.egg-info tools/*.egg-info .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis
 	find . -path ./$(VENV) -prune -o -name __pycache__ -type d -print | xargs rm -rf
 

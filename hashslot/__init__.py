@@ -7,12 +7,13 @@
         cluster.kill(cluster.master_of("order:17"))
         cluster.wait_until_ok()
 
-Four kinds of sets, all with the same methods (see ``ServerSet``):
+Five kinds of sets, all with the same methods (see ``ServerSet``):
 
     Node()                                one server
     Replication(replicas=2)               a master with replicas
     Sentinel(replicas=2, sentinels=3)     the same, monitored by Sentinels
     Cluster(masters=3, replicas=1)        a Redis Cluster
+    Shard(replicas=2)                     one durable shard with plain ports, for clients without cluster support
 
 All take ``directives`` (of redis.conf), ``port``, ``host``, ``directory``, ``password``, ``username``, ``tls``,
 ``server`` and ``version``. The servers are processes. They end with the process that started them, even if that is
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
     from hashslot.replicated import Replication, Sentinel
     from hashslot.server import Server
     from hashslot.server_set import ServerSet
+    from hashslot.shard import Shard
     from hashslot.single import Node
 
 _MODULES = {
@@ -43,6 +45,7 @@ _MODULES = {
     "Sentinel": "replicated",
     "Server": "server",
     "ServerSet": "server_set",
+    "Shard": "shard",
     "StartError": "errors",
     "Unsupported": "errors",
     "UnusedFault": "errors",
@@ -57,6 +60,7 @@ __all__ = [
     "Sentinel",
     "Server",
     "ServerSet",
+    "Shard",
     "StartError",
     "Unsupported",
     "UnusedFault",

@@ -27,21 +27,28 @@ from typing import IO, Any, Final
 from hashslot.clusters import Cluster
 from hashslot.connection import socket_address
 from hashslot.errors import ReplyError, Unsupported, UnusedFault
-from hashslot.lasting import LastingCluster, LastingNode, LastingSentinel
+from hashslot.lasting import LastingCluster, LastingNode, LastingSentinel, LastingShard
 from hashslot.ports import BUS_PORT_OFFSET
 from hashslot.processes import python_command
 from hashslot.record import Record
 from hashslot.replicated import Sentinel
 from hashslot.server import Server
 from hashslot.server_set import ServerSet
+from hashslot.shard import Shard
 from hashslot.single import Node
 
 _KINDS: Final[dict[str, tuple[Callable[..., ServerSet], ...]]] = {
     "cluster": (Cluster, LastingCluster),
     "sentinel": (Sentinel, LastingSentinel),
+    "shard": (Shard, LastingShard),
     "single": (Node, LastingNode),
 }
-NAMES: Final = {"cluster": "A cluster", "sentinel": "A set with Sentinels", "single": "A single server"}
+NAMES: Final = {
+    "cluster": "A cluster",
+    "sentinel": "A set with Sentinels",
+    "shard": "A shard with plain ports",
+    "single": "A single server",
+}
 _FAILURES: Final = (ReplyError, OSError, LookupError, RuntimeError, Unsupported, ValueError)
 
 
@@ -212,9 +219,11 @@ class Keeper:
             }
             for node in self.servers.nodes
         ]
-        roles = _cluster_roles(self.servers) if self.kind == "cluster" else _replication_roles(self.servers)
+        roles = _cluster_roles(self.servers) if isinstance(self.servers, Cluster) else _replication_roles(self.servers)
         for node in nodes:
             node.update(roles.get(node["port"], {}))
+            if isinstance(self.servers, Shard):
+                node["plain_port"] = self.servers.plain(node["name"]).port
         environment: dict[str, str] = {}
         with contextlib.suppress(*_FAILURES):  # There is no master at the moment.
             environment = self.servers.environment

@@ -17,6 +17,7 @@ from hashslot.errors import ReplyError
 from hashslot.replicated import Sentinel
 from hashslot.server import Server
 from hashslot.server_set import ServerSet
+from hashslot.shard import Shard
 from hashslot.single import Node
 
 _SAVE_S: Final = 60.0
@@ -84,6 +85,10 @@ class LastingCluster(_KeepsData, Cluster):
             lines = (node.folder / "nodes.conf").read_text().splitlines()
             self._ids[node.name] = next(line.split()[0] for line in lines if "myself" in line)
             self._write_configuration(node)
+
+
+class LastingShard(LastingCluster, Shard):
+    """A shard with plain ports that keeps its data."""
 
 
 class LastingSentinel(_KeepsData, Sentinel):

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable, Sequence
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from hashslot.server import Server
+
+if TYPE_CHECKING:
+    import redis
 
 
 class Entrance(NamedTuple):
@@ -22,6 +25,16 @@ def sentinel_url(entrance: Entrance) -> str:
     """Return the URL of Sentinels for Celery and Kombu. Its password is the master's."""
     login = entrance.server.access.application.in_url
     return ";".join(f"sentinel://{login}{node.netloc}" for node in entrance.sentinels)
+
+
+def sentinel_client(entrance: Entrance, options: dict[str, Any]) -> redis.sentinel.Sentinel:
+    """Return a client of redis-py for the Sentinels. ``options`` are its arguments for connections to the master."""
+    from redis.sentinel import Sentinel
+
+    hosts = [(node.host, node.port) for node in entrance.sentinels]
+    timeouts = {name: value for name, value in options.items() if name.startswith("socket_")}  # As in redis-py.
+    of_sentinels = {**entrance.sentinels[0].access.client_options, **(options.get("sentinel_kwargs") or timeouts)}
+    return Sentinel(hosts, **{**entrance.server.access.client_options, **options, "sentinel_kwargs": of_sentinels})
 
 
 def _celery_url(entrance: Entrance) -> str:
@@ -62,6 +75,8 @@ def _ioredis_settings(entrance: Entrance) -> dict[str, Any]:
         return {**settings, "host": server.host, "port": server.port}
     if "tls" in settings:
         settings |= {"sentinelTLS": settings["tls"], "enableTLSForSentinelMode": True}
+    if username := entrance.sentinels[0].access.application.username:
+        settings["sentinelUsername"] = username
     if entrance.sentinels[0].password:
         settings["sentinelPassword"] = entrance.sentinels[0].password
     sentinels = [{"host": node.host, "port": node.port} for node in entrance.sentinels]

@@ -209,6 +209,10 @@ class Lifecycle(ABC):
     def _reserve_ports(self, count: int) -> list[int]:
         return self._lease(count, self._first_port)
 
+    def _ports_by_name(self) -> dict[str, int]:
+        """Return the ports that a set in place of this one borrows."""
+        return {node.name: node.port for node in self.nodes}
+
     def _borrow_ports(self, names: list[str]) -> list[int]:
         return [self._lent_ports.get(name) or self._lease(1, None)[0] for name in names]
 

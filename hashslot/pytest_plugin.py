@@ -1,4 +1,4 @@
-"""The pytest plugin, with fixtures for a server, a master with replicas, Sentinels and a cluster.
+"""The pytest plugin, with fixtures for a server, a master with replicas, Sentinels, a cluster and a shard.
 
     def test_order(hashslot_cluster):
         client = hashslot_cluster.client()
@@ -22,7 +22,7 @@ import hashslot
 from hashslot import pytest_settings
 
 if TYPE_CHECKING:
-    from hashslot import Cluster, Node, Replication, Sentinel, ServerSet
+    from hashslot import Cluster, Node, Replication, Sentinel, ServerSet, Shard
 
 
 class _Sets:
@@ -72,7 +72,7 @@ class _Sets:
             yield self.fresh(kind, options)
             return
         with contextlib.ExitStack() as stack:
-            if options.get("port") or options.get("sentinel_port"):
+            if options.get("port") or options.get("sentinel_port") or options.get("plain_port"):
                 servers = self.fresh(kind, options)
             else:
                 servers = _new(kind, options)
@@ -301,6 +301,12 @@ def hashslot_cluster(request: pytest.FixtureRequest, hashslot_version: str | Non
     yield from _provide("cluster", request, hashslot_version)
 
 
+@pytest.fixture
+def hashslot_shard(request: pytest.FixtureRequest, hashslot_version: str | None) -> Iterator[Shard]:
+    """One durable shard with plain ports: ``hashslot.Shard``."""
+    yield from _provide("shard", request, hashslot_version)
+
+
 @pytest.fixture(scope="session")
 def hashslot_session_node(pytestconfig: pytest.Config) -> Node:
     """The set of ``hashslot_node``, without a reset between tests."""
@@ -323,3 +329,9 @@ def hashslot_session_sentinel(pytestconfig: pytest.Config) -> Sentinel:
 def hashslot_session_cluster(pytestconfig: pytest.Config) -> Cluster:
     """The set of ``hashslot_cluster``, without a reset between tests."""
     return cast("Cluster", _sets(pytestconfig).share("cluster"))
+
+
+@pytest.fixture(scope="session")
+def hashslot_session_shard(pytestconfig: pytest.Config) -> Shard:
+    """The set of ``hashslot_shard``, without a reset between tests."""
+    return cast("Shard", _sets(pytestconfig).share("shard"))

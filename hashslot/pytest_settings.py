@@ -11,7 +11,7 @@ import pytest
 
 from hashslot.directives import collect
 
-KINDS: Final = ("node", "replication", "sentinel", "cluster")
+KINDS: Final = ("node", "replication", "sentinel", "cluster", "shard")
 
 
 class _Option(NamedTuple):
@@ -24,11 +24,12 @@ class _Option(NamedTuple):
 
 _OPTIONS: Final = {
     "masters": _Option(int, "number of masters in a cluster", ("cluster",)),
-    "replicas": _Option(int, "number of replicas of each master", ("replication", "sentinel", "cluster")),
+    "replicas": _Option(int, "number of replicas of each master", ("replication", "sentinel", "cluster", "shard")),
     "sentinels": _Option(int, "number of Sentinels", ("sentinel",)),
     "port": _Option(int, "first port of the servers (default: free ports)"),
     "sentinel_port": _Option(int, "first port of the Sentinels (default: after the replicas)", ("sentinel",)),
-    "service_name": _Option(str, "name of the master at the Sentinels", ("sentinel",)),
+    "plain_port": _Option(int, "first plain port of a shard (default: after the replicas)", ("shard",)),
+    "service_name": _Option(str, "name of the master at the Sentinels", ("sentinel", "shard")),
     "password": _Option(str, "password of masters and replicas"),
     "username": _Option(str, "user who has that password"),
     "sentinel_password": _Option(str, "password of the Sentinels", ("sentinel",)),
@@ -37,7 +38,7 @@ _OPTIONS: Final = {
     "strict": _Option(bool, "refuse the commands and options that the version lacks"),
     "server": _Option(str, "program of the servers: hashslot, redis-server, valkey-server or a path"),
 }
-_PORTS: Final = ("port", "sentinel_port")
+_PORTS: Final = ("port", "sentinel_port", "plain_port")
 _MARKER_ARGUMENTS: Final = (*_OPTIONS, "version", "directives")
 MARKER_HELP: Final = f"hashslot({', '.join(_MARKER_ARGUMENTS)}): size and settings of hashslot's servers"
 

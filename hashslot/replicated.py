@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Unpack
 from hashslot.access import Access, Login
 from hashslot.directives import quoted, values_of, word_of
 from hashslot.errors import ReplyError
-from hashslot.libraries import Entrance, sentinel_url
+from hashslot.libraries import Entrance, sentinel_client, sentinel_url
 from hashslot.lifecycle import Options
 from hashslot.server import Server, ask_all, fields, heirs_among
 from hashslot.server_set import AnyServer, ServerSet
@@ -352,9 +352,4 @@ class Sentinel(Replication):
 
     def sentinel_client(self, **options: Any) -> redis.sentinel.Sentinel:
         """Return a ``redis.sentinel.Sentinel``; ``options`` are its arguments for connections to the master."""
-        from redis.sentinel import Sentinel as SentinelClient
-
-        hosts = [(node.host, node.port) for node in self.sentinels]
-        timeouts = {name: value for name, value in options.items() if name.startswith("socket_")}  # As in redis-py.
-        of_sentinels = {**self.sentinels[0].access.client_options, **(options.pop("sentinel_kwargs", None) or timeouts)}
-        return SentinelClient(hosts, sentinel_kwargs=of_sentinels, **{**self.nodes[0].access.client_options, **options})
+        return sentinel_client(Entrance(self.nodes[0], self.sentinels), options)

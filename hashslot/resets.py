@@ -119,7 +119,7 @@ class Resettable(Lifecycle):
         for node in self.nodes:
             node.pid = 0
             node.hang_up()
-        other._directory, other._lent_ports = self.folder, {node.name: node.port for node in self.nodes}
+        other._directory, other._lent_ports = self.folder, self._ports_by_name()
         try:
             with other:
                 yield

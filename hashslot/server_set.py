@@ -1,4 +1,4 @@
-"""The base class of Cluster, Node, Replication and Sentinel: clients, faults, time, and the record of commands."""
+"""The base class of all kinds of sets: clients, faults, time, and the record of commands."""
 
 from __future__ import annotations
 

@@ -34,6 +34,7 @@ _DEFAULTS: Final[dict[str, dict[str, Any]]] = {
         "sentinel_password": None,
         "sentinel_port": None,
     },
+    "shard": {"replicas": 2, "service_name": "mymaster", "plain_port": None},
     "single": {"unix_socket": False},
 }
 """The options of each kind of set, with their defaults."""
@@ -259,7 +260,8 @@ def _show(console: Console, status: dict[str, Any], as_json: bool) -> None:
         console.line(json.dumps(status, indent=2))
         return
     for node in status["nodes"]:
-        console.line(f"  {node['address']:16} {_description(node)}".rstrip())
+        plain = f"plain port {node['plain_port']}  " if "plain_port" in node else ""
+        console.line(f"  {node['address']:16} {plain}{_description(node)}".rstrip())
 
 
 def _description(node: dict[str, Any]) -> str:

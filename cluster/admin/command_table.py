@@ -242,15 +242,21 @@ def _local_options(parser: argparse.ArgumentParser) -> None:
 
 def _set_options(parser: argparse.ArgumentParser) -> None:
     kinds = parser.add_mutually_exclusive_group()
-    for kind, text in (("cluster", "a cluster (default)"), ("sentinel", "with Sentinels"), ("single", "one server")):
+    for kind, text in (
+        ("cluster", "a cluster (default)"),
+        ("sentinel", "with Sentinels"),
+        ("shard", "one durable shard with plain ports"),
+        ("single", "one server"),
+    ):
         kinds.add_argument(f"--{kind}", dest="kind", action="store_const", const=kind, help=text)
     add = parser.add_argument
     add("--masters", type=int, metavar="N", help="masters of the cluster (default 3)")
-    add("--replicas", type=int, metavar="N", help="replicas per master (default 1; 2 with --sentinel)")
+    add("--replicas", type=int, metavar="N", help="replicas per master (default 1; 2 with --sentinel and --shard)")
     add("--sentinels", type=int, metavar="N", help="Sentinels (default 3)")
     add("--service-name", metavar="NAME", help="name of the master at the Sentinels (default mymaster)")
     add("--sentinel-port", type=int, metavar="N", help="first port of the Sentinels (default: after the replicas)")
     add("--sentinel-password", metavar="PASSWORD", help="password of the Sentinels")
+    add("--plain-port", type=int, metavar="N", help="with --shard: first plain port (default: after the replicas)")
     add("-a", "--pass", "--password", dest="password", help="password of masters and replicas")
     add("--user", dest="username", metavar="NAME", help="the user who has that password")
     add("--tls", action="store_const", const=True, help="encrypt all connections, with new certificates")
@@ -479,7 +485,7 @@ COMMANDS: dict[str, Command] = {
     ),
     "up": _local(
         "",
-        "start a cluster, a master with Sentinels, or a single server",
+        "start a cluster, a master with Sentinels, a shard with plain ports, or a single server",
         "up --masters 3 --replicas 1 --port 7000",
         _set_options,
         more="The servers go on until 'down'. Called again, it starts those that were killed.\n"
