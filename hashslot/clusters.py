@@ -313,6 +313,7 @@ class Cluster(ServerSet):
         lost = set() if self.is_hashslot else {self._ids[node.name] for node in self.nodes if node not in nodes}
         slots = set()
         doubtful = []
+        has_members = True
         views = {}
         replies = ask_all(nodes, ("CLUSTER", "INFO"), ("CLUSTER", "NODES"), ("INFO", "replication"))
         for node, (state, text, replication) in zip(nodes, replies, strict=True):
@@ -324,7 +325,7 @@ class Cluster(ServerSet):
             elif self._is_durable and (
                 info["durable_state"] != "ok" or info["durable_members"].count(",") < self.replica_count
             ):
-                return False
+                has_members = False
             if view.missing - (lost - view.voters) or fields(replication).get("master_link_status", "up") != "up":
                 return False
         if len(slots) != 1:
@@ -332,6 +333,8 @@ class Cluster(ServerSet):
         if doubtful:
             # All nodes agree on the slots. So a master that was disconnected need not wait before it serves again.
             self._tell(doubtful, "TRUST")
+        if not has_members:
+            return False
         if unlisted := self._unlisted_replicas(views):
             self._announce(unlisted)
         return not doubtful and not unlisted
