@@ -32,25 +32,33 @@ _INVALID_CONTACT: Final = (
 
 
 def run_create(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.allocation import master_count
     from cluster.admin.create import create_cluster
+    from cluster.admin.plain_hints import describe_plain_ports
 
     if arguments.replicas < 0:
         raise UsageError("[ERR] The number of replicas cannot be negative.")
     created = create_cluster(context, arguments.words, arguments.replicas, arguments.yes, random.Random())
     if created:
-        context.console.hint(_what_to_try(context.console, arguments.words[0]))
+        addresses = [address for text in arguments.words if (address := parse_address(text))]
+        plain_ports = describe_plain_ports(context, addresses, master_count(len(addresses), arguments.replicas))
+        context.console.hint(_what_to_try(context.console, addresses[0], plain_ports))
     return created
 
 
-def _what_to_try(console: Console, text: str) -> str:
-    address = parse_address(text)
-    assert address is not None, "the cluster was made of it"
-    rows = (
+def _what_to_try(console: Console, address: Address, plain_ports: list[Address]) -> str:
+    rows = [
         (f"redis-cli -c -h {address.host} -p {address.port}", "connect; -c follows redirections"),
         (f"{PROGRAM} info {address}", "keys, slots and replicas of every master"),
         (f"{PROGRAM} check {address}", "check that every slot is covered"),
         (f"{PROGRAM} reshard {address}", "move slots while clients write"),
-    )
+    ]
+    if plain_ports:
+        rows = [
+            (f"redis-cli -h {plain_ports[0].host} -p {plain_ports[0].port}", "connect to a plain port"),
+            (f"{PROGRAM} check {address}", "the master, and the failures that the shard survives"),
+            (f"{PROGRAM} restore {address} dump.rdb", "load data; see docs/plain-port.md"),
+        ]
     completed = [(console.suggestion(command), purpose) for command, purpose in rows]
     width = max(len(command) for command, _ in completed)
     return "\nThe cluster is ready. What to try next:\n" + "\n".join(
