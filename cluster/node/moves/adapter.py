@@ -135,6 +135,8 @@ class MoveAdapter:
             self._has_acted = True
             for effect in effects:
                 attempt(server.report_exception, self._perform, effect)
+        if server.plain is not None and self._has_acted:
+            server.plain.on_slots_change()  # The copy of a move changes no map of slots.
         if self._has_new_role:
             self._has_new_role = False
             self._restrict(self.engine.restriction)
