@@ -104,7 +104,7 @@ def role(client: Session, argv: list[bytes]) -> bytes:
             array(
                 [
                     bulk(replica.host.encode()),
-                    bulk(b"%d" % replica.announced.listening_port),
+                    bulk(b"%d" % _shown_port(client, replica.host, replica.announced.listening_port)),
                     bulk(b"%d" % replica.acknowledged_offset),
                 ]
             )
@@ -122,6 +122,11 @@ def role(client: Session, argv: list[bytes]) -> bytes:
             integer(state.master.applied_offset if state.master is not None else -1),
         ]
     )
+
+
+def _shown_port(client: Session, host: str, port: int) -> int:
+    plain = client.server.plain
+    return plain.port_of_replica(host, port) if client.is_plain and plain is not None else port
 
 
 @command("failover")

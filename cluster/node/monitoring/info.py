@@ -11,7 +11,7 @@ import os
 import platform
 import resource
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 from typing import TYPE_CHECKING
 
@@ -476,12 +476,11 @@ _NOT_DEFAULT = frozenset({b"commandstats", b"latencystats", b"cluster_info"})
 _ONLY_BY_NAME = frozenset({b"debug"})
 
 
-def info_text(server: Server, wanted: set[bytes], plain: dict[str, object] | None = None) -> bytes:
+def info_text(server: Server, wanted: set[bytes], plain: Callable[[str, object], object] | None = None) -> bytes:
     """Return the text of the named sections, in the order of the table.
 
-    ``plain`` has the values that differ for a client of the plain port, which gets no state of the cluster.
+    ``plain`` gives the value of each field for a client of the plain port, which gets no state of the cluster.
     """
-    replaced = plain or {}
     has_all = not wanted.isdisjoint((b"all", b"everything"))
     has_default = not wanted or b"default" in wanted
     hidden = _hidden(server.settings.compatible_with)
@@ -489,7 +488,9 @@ def info_text(server: Server, wanted: set[bytes], plain: dict[str, object] | Non
     for name, (title, fields) in SECTIONS.items():
         is_implied = name not in _ONLY_BY_NAME and (has_all or (has_default and name not in _NOT_DEFAULT))
         if (is_implied or name in wanted) and title not in hidden:
-            shown = () if plain is not None and fields is _cluster_info else fields(server)
-            lines = [f"{field}:{replaced.get(field, value)}\r\n" for field, value in shown if field not in hidden]
+            shown: Iterable[Field] = fields(server)
+            if plain is not None:
+                shown = [] if fields is _cluster_info else [(field, plain(field, value)) for field, value in shown]
+            lines = [f"{field}:{value}\r\n" for field, value in shown if field not in hidden]
             texts.append(f"# {title}\r\n" + "".join(lines))
     return encode_text("\r\n".join(texts))

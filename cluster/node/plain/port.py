@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from cluster.node.monitoring.info import info_text
 from cluster.node.plain.admission import Admission
 from cluster.node.plain.passed_on import take_passed_on
-from cluster.node.plain.replies import plain_directives, plain_fields
+from cluster.node.plain.replies import plain_directives, plain_field, port_of_replica
 from cluster.node.plain.sentinel import SentinelFace
 from cluster.resp.encode import error
 from cluster.slots.hashing import SLOT_COUNT
@@ -55,7 +56,7 @@ class PlainPort:
         server, refusal = self._server, self.refusal()
         if client.close_after_reply:
             return
-        if refusal is not None:
+        if refusal is not None and client.replica is None:  # An error would corrupt a replication stream.
             server.statistics.count_error(refusal)
             client.write(error(refusal))
         server.sessions.cancel_wait(client)
@@ -74,7 +75,11 @@ class PlainPort:
 
     def info(self, client: Session, wanted: set[bytes]) -> bytes:
         """Return the text of INFO for a plain client."""
-        return info_text(self._server, wanted, plain_fields(client))
+        return info_text(self._server, wanted, partial(plain_field, client))
+
+    def port_of_replica(self, host: str, port: int) -> int:
+        """Return the port of a replica for ROLE of a plain client."""
+        return port_of_replica(self._server, host, port)
 
     def directives(self, client: Session, pairs: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
         """Return the pairs of CONFIG GET for a plain client."""

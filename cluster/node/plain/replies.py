@@ -1,16 +1,37 @@
-"""The fields of INFO and the directives that have other values for a client of the plain port."""
+"""The fields of INFO and ROLE, and the directives, that have other values for a client of the plain port."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import re
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
+    from cluster.node.server import Server
     from cluster.sessions.session import Session
 
+_FIELDS: Final = {"redis_mode": "standalone", "server_mode": "standalone", "cluster_enabled": 0}
+_REPLICA: Final = re.compile(r"ip=(.*),port=(\d+)(,state=.*)")
 
-def plain_fields(client: Session) -> dict[str, object]:
-    """Return the fields of INFO that a server without cluster mode would show to this client."""
-    return {"redis_mode": "standalone", "server_mode": "standalone", "cluster_enabled": 0, "tcp_port": _port(client)}
+
+def plain_field(client: Session, name: str, value: object) -> object:
+    """Return the value that a server without cluster mode would show to this client in a field of INFO."""
+    if name == "tcp_port":
+        return _port(client)
+    if name.startswith("slave") and (match := _REPLICA.fullmatch(str(value))):
+        return f"ip={match[1]},port={port_of_replica(client.server, match[1], int(match[2]))}{match[3]}"
+    return _FIELDS.get(name, value)
+
+
+def port_of_replica(server: Server, host: str, port: int) -> int:
+    """Return the plain port of the replica that has announced this address, or else ``port``.
+
+    Some libraries send their reads to the replicas that INFO or ROLE names. A client port would answer MOVED.
+    """
+    if server.cluster is not None and server.plain is not None:
+        for node in server.cluster.myself.replicas:
+            if host in (node.ip, node.hostname) and port in (node.port, node.plain_port):
+                return server.plain.sentinel.addresses.port(node) or port
+    return port
 
 
 def plain_directives(client: Session) -> dict[bytes, bytes]:
