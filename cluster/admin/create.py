@@ -12,6 +12,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Sequence
+from itertools import permutations
 
 from cluster.admin import durable_shards
 from cluster.admin.address import Address, parse_address
@@ -30,6 +31,7 @@ from cluster.admin.databases import key_counts
 from cluster.admin.errors import Aborted, AdminError, NodeError, Refused, ReplyError, UsageError
 from cluster.admin.join import introduce, wait_for_join
 from cluster.admin.node_table import slots_text
+from cluster.admin.plain_shards import require_can_follow
 from cluster.admin.view import ClusterNode, load_view, read_myself, require_cluster_mode
 
 _STATE_OK_TIMEOUT_MS = 15_000
@@ -49,6 +51,9 @@ def create_cluster(
 ) -> bool:
     """Run the command ``create``. ``texts`` are the addresses as typed."""
     nodes = survey(context, texts)
+    if master_count(len(nodes), replicas_per_master) == 1:
+        for one, other in permutations(nodes, 2):  # Each node can become the master.
+            require_can_follow(one, other)
     # Fewer than three masters cannot elect one another's successors. Durable shards of three nodes elect their own.
     is_small = replicas_per_master >= 2 and 0 < master_count(len(nodes), replicas_per_master) < MINIMUM_MASTERS
     needs_durability = is_small and durable_shards.can_be_durable(nodes)

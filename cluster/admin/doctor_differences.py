@@ -16,11 +16,10 @@ from cluster.admin.connection import info_fields
 from cluster.admin.copy_config import copy_command
 from cluster.admin.doctor_facts import Facts, Finding, Severity
 from cluster.admin.node_config import redis_cli
-from cluster.admin.plain_shards import PORT_FIELD
 from cluster.admin.printable import printable_name
 from cluster.admin.user_rules import meaning
 from cluster.admin.versions import version_text
-from cluster.admin.view import ClusterNode
+from cluster.admin.view import PLAIN_PORT_FIELD, ClusterNode
 
 _NAMED_NODES_MAX: Final = 3
 _SIMILAR_SIZE: Final = 0.9
@@ -54,11 +53,11 @@ def _with_append_only_file(facts: Sequence[Facts]) -> Groups:
 
 
 def _with_plain_port(facts: Sequence[Facts]) -> Groups:
-    return [[fact for fact in facts if fact.text(PORT_FIELD)]]
+    return [[fact for fact in facts if fact.text(PLAIN_PORT_FIELD)]]
 
 
 def _without_plain_port(facts: Sequence[Facts]) -> Groups:
-    return [[fact for fact in facts if not fact.text(PORT_FIELD)]]
+    return [[fact for fact in facts if not fact.text(PLAIN_PORT_FIELD)]]
 
 
 def _by_size(facts: Sequence[Facts]) -> Groups:
@@ -241,8 +240,8 @@ def _setting(setting: Setting, facts: Sequence[Facts]) -> Iterator[Finding]:
 def _plain_ports(facts: Sequence[Facts]) -> Iterator[Finding]:
     """Name the nodes that lack the plain port of their shard. Redis and earlier releases have no such directive."""
     for shard in _grouped(facts, lambda fact: fact.node.master_id or fact.node.node_id):
-        having = [fact for fact in shard if fact.text(PORT_FIELD)]
-        lacking = [fact for fact in shard if not fact.text(PORT_FIELD)]
+        having = [fact for fact in shard if fact.text(PLAIN_PORT_FIELD)]
+        lacking = [fact for fact in shard if not fact.text(PLAIN_PORT_FIELD)]
         if having and lacking:
             yield _finding(
                 f"cluster-plain-port is on for {_names(having)}, but not for "

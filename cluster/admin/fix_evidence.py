@@ -11,8 +11,7 @@ from cluster.admin.durable_shards import is_durable
 from cluster.admin.errors import ReplyError
 from cluster.admin.fix_plan import Node
 from cluster.admin.node_table import NodeRow
-from cluster.admin.plain_shards import PORT_FIELD
-from cluster.admin.view import ClusterNode, ClusterView, read_myself, read_nodes
+from cluster.admin.view import PLAIN_PORT_FIELD, ClusterNode, ClusterView, read_myself, read_nodes
 
 
 def read_evidence(view: ClusterView, slots: Collection[int]) -> list[Node]:
@@ -56,7 +55,7 @@ def _answering(node: ClusterNode, rows: Sequence[NodeRow], keys: dict[int, dict[
         databases=frozenset(index for index in in_use if _has_database(node, index)),
         was_replica=bool((info_field(info, "master_replid2") or "").strip("0")),
         is_durable=is_durable(node),
-        has_plain_port=info_field(info, PORT_FIELD) is not None,
+        has_plain_port=info_field(info, PLAIN_PORT_FIELD) is not None,
     )
 
 

@@ -19,6 +19,7 @@ from cluster.admin.durable_shards import require_eligible
 from cluster.admin.errors import CannotConnect, NodeError, Refused, ReplyError
 from cluster.admin.join import introduce, meet_command, wait_for_join
 from cluster.admin.node_config import read_libraries, read_users
+from cluster.admin.plain_shards import require_can_follow
 from cluster.admin.view import ClusterNode, ClusterView, load_view, read_myself, read_nodes, require_cluster_mode
 
 _ROLE_TIMEOUT_MS = 10_000
@@ -56,6 +57,7 @@ def replicate(context: Context, replica: Address, master_name: str) -> bool:
     if node.slots:
         raise Refused(f"[ERR] Node {node.address} is not empty! Reshard data away and try again.")
     require_eligible(master, node)
+    require_can_follow(master, node)
     configure_replica(context, node, master)
     if not _wait_for_sync(context, node):
         context.console.warn(
@@ -103,6 +105,7 @@ def add_node(context: Context, newcomer: Address, contact: Address, as_replica: 
         _bring_functions(context, view, node)
     else:
         require_eligible(master, node)
+        require_can_follow(master, node)
     console.info(f">>> Send CLUSTER MEET to node {newcomer} to make it join the cluster.")
     call(node.link, *meet_command(view.contact))
     wait_for_join(context, [*view.nodes, node])

@@ -34,7 +34,4 @@ def describe_plain_ports(context: Context, addresses: Sequence[Address], master_
         console.line(f"   They also answer as Sentinels, for the master '{names.pop()}'.")
     else:
         console.warn("[WARNING] The nodes differ in cluster-plain-name. Sentinel clients need the same name on all.")
-    for address in addresses:
-        if address not in plain:
-            console.warn(f"[WARNING] {address} has no cluster-plain-port. Give every node one.")
     return list(plain.values())

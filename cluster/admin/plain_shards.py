@@ -3,20 +3,39 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
 
 from cluster.admin.connection import call_text, info_fields
+from cluster.admin.databases import database_count
 from cluster.admin.errors import Refused
-from cluster.admin.view import ClusterNode, ClusterView
+from cluster.admin.view import PLAIN_PORT_FIELD, ClusterNode, ClusterView
 from cluster.slots.hashing import SLOT_COUNT
-
-PORT_FIELD: Final = "hashslot_plain_port"
-"""The field of INFO that a node has while its plain port is on."""
 
 
 def has_plain_port(info: Mapping[str, str]) -> bool:
     """Return whether a node with this INFO has a plain port."""
-    return PORT_FIELD in info
+    return PLAIN_PORT_FIELD in info
+
+
+def _serves_plain_clients(node: ClusterNode) -> bool:
+    return has_plain_port(info_fields(call_text(node.link, "INFO", "server")))
+
+
+def require_can_follow(master: ClusterNode, replica: ClusterNode) -> None:
+    """Raise Refused if ``master`` has a plain port, and ``replica`` lacks that port or one of its databases."""
+    if not _serves_plain_clients(master):
+        return
+    if not _serves_plain_clients(replica):
+        raise Refused(
+            f"[ERR] {master.address} has a plain port, and {replica.address} has none. "
+            "It could not replace its master for plain clients.",
+            hint="Start every node of the shard with cluster-plain-port.",
+        )
+    if 0 < database_count(replica) < database_count(master):
+        raise Refused(
+            f"[ERR] {master.address} has {database_count(master)} databases, "
+            f"and {replica.address} has only {database_count(replica)}. It could not follow all writes.",
+            hint=f"Start every node of the shard with 'databases {database_count(master)}'.",
+        )
 
 
 def require_port_unused(view: ClusterView, master: ClusterNode) -> None:
@@ -27,7 +46,7 @@ def require_port_unused(view: ClusterView, master: ClusterNode) -> None:
     if len(master.slots) < SLOT_COUNT:
         return
     for node in [master, *(node for node in view.nodes if node.master_id == master.node_id)]:
-        if has_plain_port(info_fields(call_text(node.link, "INFO", "server"))):
+        if _serves_plain_clients(node):
             raise Refused(
                 f"[ERR] {node.address} has a plain port, which needs one shard that owns all slots. "
                 "It would refuse all its clients after a move.",

@@ -17,6 +17,8 @@ from cluster.admin.connection import Link, call_text, info_field
 from cluster.admin.errors import AdminError, CannotConnect, ConnectionLost, Refused, ReplyError, UnexpectedReply
 from cluster.admin.node_table import NodeRow, ownership, parse_nodes, slots_text
 
+# The field of INFO that a node has while its plain port is on.
+PLAIN_PORT_FIELD = "hashslot_plain_port"
 # The length from which the beginning of a node id is accepted for the id.
 SHORTEST_ID_PREFIX = 4
 # It is short, because users inspect a cluster when nodes are stopped or unreachable, and each of them adds this time.
@@ -128,6 +130,11 @@ def require_cluster_mode(link: Link) -> str:
     except ReplyError as error:
         raise Refused(f"[ERR] Node {link.address} {error.text}") from None
     if info_field(info, "cluster_enabled") != "1":
+        if info_field(info, PLAIN_PORT_FIELD) is not None:
+            raise Refused(
+                f"[ERR] {link.address} is a plain port, which hides the cluster.",
+                hint="Give the node's client port, which the directive 'port' or 'tls-port' sets.",
+            )
         raise Refused(
             f"[ERR] Node {link.address} is not configured as a cluster node.",
             hint="Start it with 'cluster-enabled yes' in its redis.conf.",

@@ -19,7 +19,6 @@ SERVING = "[OK] Plain ports, for clients without cluster support: 10.0.0.1:6379"
         (["0 jobs", "0 jobs"], 1, [], 0),
         (["6379 jobs", "6380 jobs"], 1, [f"{SERVING} 10.0.0.2:6380", "for the master 'jobs'"], 2),
         (["6379 jobs", "6379 mymaster"], 1, [SERVING, "differ in cluster-plain-name"], 2),
-        (["6379 jobs", "0 mymaster"], 1, [SERVING, "'jobs'", "10.0.0.2:7000 has no cluster-plain-port"], 1),
         (["6379 jobs", "6379 jobs"], 2, ["they need one master, and there are 2"], 0),
     ],
 )

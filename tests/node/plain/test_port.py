@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -122,6 +122,34 @@ def test_an_open_slot_ends_the_sessions_with_the_reason(shard: Shard, plain: Raw
     assert shard.master.info()["blocked_clients"] == "0"
 
 
+def test_info_and_role_name_the_plain_ports_of_replicas(shard: Shard, plain: RawConnection) -> None:
+    port = shard.replica.info()["hashslot_plain_port"]
+    eventually(lambda: [replica[1].decode() for replica in plain.call("ROLE")[2]] == [port])
+    assert parse_info(plain.call("INFO"))["slave0"].startswith(f"ip=127.0.0.1,port={port},state=online,")
+    assert int(shard.master.call("ROLE")[2][0][1]) == shard.replica.port
+    assert f",port={shard.replica.port}," in shard.master.info()["slave0"]
+
+
+@pytest.mark.slow
+def test_the_tools_refuse_a_node_that_cannot_follow(shard: Shard) -> None:
+    def refusal(*words: str) -> str:
+        result = hashslot_cli(*words)
+        assert result.returncode == 1
+        return result.stdout + result.stderr
+
+    assert "is a plain port, which hides the cluster" in refusal("check", f"127.0.0.1:{shard.port}")
+    with ExitStack() as stack:
+        lease = lease_port()
+        stack.callback(lease.release)
+        small = stack.enter_context(OurNode(cluster=True, cluster_plain_port=lease.port, databases=4))
+        ordinary = stack.enter_context(OurNode(cluster=True))
+        lacks_port = f"{ordinary.address} has none"
+        assert lacks_port in refusal("create", "--replicas", "1", "--yes", ordinary.address, small.address)
+        as_replica = (shard.master.address, "--master-id", shard.master.call("CLUSTER", "MYID").decode())
+        assert lacks_port in refusal("add-node", ordinary.address, *as_replica)
+        assert f"{small.address} has only 4" in refusal("add-node", small.address, *as_replica)
+
+
 @pytest.mark.slow
 def test_the_tools_bring_all_databases_and_take_no_slot(shard: Shard, plain: RawConnection, tmp_path: Path) -> None:
     address, spare_id = shard.master.address, shard.spare.call("CLUSTER", "MYID").decode()
@@ -141,3 +169,22 @@ def test_the_tools_bring_all_databases_and_take_no_slot(shard: Shard, plain: Raw
     refused = hashslot_cli("reshard", address, "--from", "all", "--to", spare_id, "--slots", "1", "--yes")
     assert refused.returncode == 1
     assert "has a plain port, which needs one shard" in refused.stdout + refused.stderr
+
+
+def test_a_whole_move_ends_the_sessions_before_it_copies(shard: Shard, plain: RawConnection) -> None:
+    """The target would run a plain client's SORT … BY without the keys of other slots."""
+    master, spare_id = shard.master, shard.spare.call("CLUSTER", "MYID")
+    shard.spare.pause()
+    try:
+        master.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 1, 1, "NODE", spare_id)
+        assert str(plain.reply()) == OPEN_SLOTS.decode()
+    finally:
+        master.call("CLUSTER", "CANCELSLOTMIGRATIONS")
+        shard.spare.resume()
+
+    def is_served() -> bool:
+        with suppress(OSError), RawConnection(shard.port) as again:
+            return again.ask("MGET", "a", "b") == [None, None]
+        return False
+
+    eventually(is_served)
