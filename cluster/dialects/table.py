@@ -226,7 +226,7 @@ class Dialect:
         self.reporter_needs_slots: Final = valkey  # Only masters with slots report failures.
         self.ranks_replicas_by_id: Final = valkey  # Among equal replicas, the smaller id ranks first.
         self.closes_slots_by_gossip: Final = valkey  # A target takes a slot that its source gave away.
-        self.announces_both_ports: Final = newer  # The TLS port and the plain port are both announced.
+        self.announces_both_ports: Final = newer  # The ports with and without TLS are both announced.
         self.saves_node_name: Final = newer  # `nodes.conf` has fields after the hostname.
         self.saves_whole_profile: Final = valkey  # `nodes.conf` also has client addresses and zones.
 
