@@ -266,16 +266,21 @@ class Admission:
             self._may_have_sessions = False
             for client in list(self._server.sessions.by_id.values()):
                 if client.is_plain:
-                    self._dismiss(client)
+                    self._dismiss(client, may_wait=True)
 
-    def _dismiss(self, client: Client) -> None:
-        """Run no further request of a session, and close it after its replies."""
-        if client not in self._leaving and not client.closed:
-            now_ms = clock.monotonic_ms()
-            self._leaving[client] = now_ms + DRAIN_MS
-            self._server.sessions.cancel_wait(client)
+    def _dismiss(self, client: Client, *, may_wait: bool = False) -> None:
+        """Run no further request of a session, and close it after its replies.
+
+        With ``may_wait``, a subscriber of +switch-master stays until a successor is known, for up to DRAIN_MS.
+        """
+        if client.closed:
+            return
+        now_ms = clock.monotonic_ms()
+        self._leaving.setdefault(client, now_ms + DRAIN_MS)
+        self._set_timer(now_ms)
+        self._server.sessions.cancel_wait(client)
+        if not client.close_after_reply and (self._port.sentinel.tell_successor(client) or not may_wait):
             self._server.reactor.end_after_output(client)
-            self._set_timer(now_ms)
 
     def _review_relays(self, now_ms: int) -> None:
         server = self._server
@@ -291,14 +296,20 @@ class Admission:
                 for relay in [relay for relay in self.relays if relay.node is node]:
                     relay.drain(now_ms)
         for relay in list(self.relays):
-            if (relay.drained_ms and now_ms - relay.drained_ms > DRAIN_MS) or relay.is_stuck(now_ms, timeout_ms):
+            if relay.is_stuck(now_ms, timeout_ms):
                 relay.close()
+            elif relay.lost_ms:
+                self._port.sentinel.review_subscriber(relay)
+            elif relay.drained_ms and now_ms - relay.drained_ms > DRAIN_MS:
+                relay.lose_master()
 
     def _review_leaving(self, now_ms: int) -> None:
         for client, until_ms in list(self._leaving.items()):
             if client.closed or now_ms >= until_ms:
                 del self._leaving[client]
                 self._server.reactor.disconnect(client)
+            elif not client.close_after_reply:
+                self._dismiss(client, may_wait=True)
 
     def delays_shutdown(self) -> bool:
         """Close all connections after their replies, because the node stops. Return True while some are open."""

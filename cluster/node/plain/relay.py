@@ -3,6 +3,7 @@
 Invariants  A side is read only while the other side has no unsent bytes. So a relay holds at most one read for each
             direction, and the output of a slow client piles up at the master, whose limits apply.
             The master's side ends the relay. The end of the client's input is only passed on.
+            Only a subscriber of +switch-master outlasts the master's side. See sentinel_tap.py.
 Units       Bytes, monotonic ms.
 """
 
@@ -15,7 +16,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
+from cluster.node.clients.accepting import address_of
 from cluster.node.clients.poller import READ, WRITE
+from cluster.node.plain.sentinel_tap import Tap
 
 if TYPE_CHECKING:
     from cluster.gossip.state import Node
@@ -74,6 +77,15 @@ class Relay:
         """The master."""
         self.drained_ms = 0
         """The time of :meth:`drain`; 0 before it."""
+        self.tap: Tap | None = Tap()
+        """None as soon as the client is known to be no Sentinel client."""
+        self.lost_ms = 0
+        """The time since which the client waits for ``+switch-master`` without a master; 0 before it."""
+
+    @property
+    def local_address(self) -> str:
+        """The address to which the client has connected."""
+        return address_of(self._client.sock, "", peer=False)
 
     def _serve(self, side: _Side, other: _Side) -> None:
         """Send the bytes that wait for a side, and pass its input on."""
@@ -92,9 +104,14 @@ class Relay:
             data = b""
         if data:
             if other.takes_bytes:
+                tap = self.tap
+                if tap is not None and not (tap.note_requests if side is self._client else tap.note_replies)(data):
+                    self.tap = None
                 self._send(other, data)
         elif side is self._master:
             self.lose_master()
+        elif self.lost_ms:
+            self.close()
         else:
             side.has_ended = True
             self._end_requests()
@@ -158,8 +175,13 @@ class Relay:
         return is_reset or 0 < timeout_ms < now_ms - self._stalled_ms
 
     def lose_master(self) -> None:
-        """End the relay, because the master has closed its side or does not answer."""
-        self.close()
+        """End the relay, because the master has closed its side or does not answer. A Sentinel client may stay."""
+        if self.tap is None or not self.tap.listens or self._client.has_ended:
+            self.close()
+        elif not self.lost_ms:
+            self.lost_ms = clock.monotonic_ms()
+            self._master.has_ended = True
+            self._end_requests()
 
     def close(self, last_bytes: bytes = b"") -> None:
         """Close both connections at once. The client gets ``last_bytes`` unless a reply is incomplete."""

@@ -75,6 +75,8 @@ class Addresses:
             except Exception:
                 server.report_exception()
         if isinstance(reply, int) and 0 <= reply <= 65535:
+            if self._ports.get(node) != reply:
+                server.log.notice(f"Node {node.node_id} has the plain port {reply}.")
             self._ports[node] = reply
         elif "Unrecognized REPLCONF option" in str(reply):
             self._ports[node] = 0

@@ -12,13 +12,12 @@ from typing import Final
 
 from cluster.node.plain.sentinel_events import names_event, switch_messages
 from cluster.resp.parser import ParserLimits, RequestParser
-from cluster.sessions.channels import SWITCH_MASTER
 
 _REQUEST_BYTES_MAX: Final = 4096
 _REPLY_BYTES_MAX: Final = 64 * 1024
 _SUBSCRIPTIONS_MAX: Final = 64
 _OF_SENTINEL_CLIENTS: Final = frozenset(
-    {b"auth", b"client", b"info", b"ping", b"punsubscribe", b"role", b"sentinel", b"unsubscribe"}
+    {b"auth", b"client", b"info", b"ping", b"punsubscribe", b"role", b"select", b"sentinel", b"unsubscribe"}
 )
 _VALUES_PER_ELEMENT: Final = {b"*": 1, b">": 1, b"~": 1, b"%": 2}
 _STRINGS: Final = (b"$", b"=")
@@ -35,8 +34,6 @@ class Tap:
         self._patterns: dict[bytes, None] = {}
         self._has_subscribed = False
         self._is_resp3 = False
-        self._is_told = False
-        """True after the old master itself has sent the message."""
 
     @property
     def listens(self) -> bool:
@@ -45,7 +42,7 @@ class Tap:
 
     def messages(self, text: bytes) -> bytes:
         """Return ``+switch-master`` with this text, once for each subscription that matches."""
-        if self._unread or self._is_told:
+        if self._unread:
             return b""
         return switch_messages(self._channels, self._patterns, text, is_resp3=self._is_resp3)
 
@@ -82,8 +79,6 @@ class Tap:
                 self._is_resp3 = kind == b">"
             case [b"unsubscribe" | b"punsubscribe" as word, name]:
                 (self._channels if word == b"unsubscribe" else self._patterns).pop(name, None)
-            case [b"message", channel, _] | [b"pmessage", _, channel, _] if channel == SWITCH_MASTER:
-                self._is_told = True
 
 
 def _next_reply(data: bytes, position: int) -> tuple[list[bytes], int] | None:

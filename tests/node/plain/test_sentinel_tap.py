@@ -53,12 +53,8 @@ def test_a_string_that_looks_like_a_confirmation_is_none() -> None:
 
 @pytest.mark.parametrize(
     "replies",
-    [
-        _confirmation(b"unsubscribe", CHANNEL),
-        encode("message", CHANNEL, "from the old master"),
-        encode("pong", "cut off")[:-1],
-    ],
-    ids=["unsubscribed", "told already", "inside a reply"],
+    [_confirmation(b"unsubscribe", CHANNEL), encode("pong", "cut off")[:-1]],
+    ids=["unsubscribed", "inside a reply"],
 )
 def test_no_message_follows(replies: bytes) -> None:
     tap = _subscribed()
