@@ -128,7 +128,13 @@ class Acceptor:
 
     def release_listeners(self, *, tcp_only: bool = False) -> list[socket.socket]:
         """Accept no more connections; return the listening sockets, which the caller now owns."""
-        released = [sock for sock in self._listeners.values() if not tcp_only or sock.family != socket.AF_UNIX]
+        return self._release([one for one in self._listeners.values() if not tcp_only or one.family != socket.AF_UNIX])
+
+    def release_plain_port(self) -> list[socket.socket]:
+        """Do the same for the plain port only."""
+        return self._release([one for one in self._listeners.values() if self._is_plain_port(one)])
+
+    def _release(self, released: list[socket.socket]) -> list[socket.socket]:
         for sock in released:
             del self._listeners[sock.fileno()]
             self._reactor.poller.unregister(sock.fileno())

@@ -176,6 +176,8 @@ def raise_descriptor_limit(settings: Settings, log: Log) -> None:
     Raises ConfigError if the limit does not even cover the server's own files.
     """
     wanted = settings.maxclients + RESERVED_DESCRIPTORS
+    if settings.cluster_plain_port:
+        _try_descriptor_limit(wanted + settings.maxclients)  # A connection that is passed on has two descriptors.
     try:
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     except OSError as failure:
@@ -214,6 +216,15 @@ def raise_descriptor_limit(settings: Settings, log: Log) -> None:
         f"Current maximum open files is {best}. maxclients has been reduced to {settings.maxclients} to compensate for "
         "low ulimit. If you need higher maxclients increase 'ulimit -n'."
     )
+
+
+def _try_descriptor_limit(wanted: int) -> None:
+    """Raise the limit of open files towards ``wanted``, as far as the hard limit allows."""
+    with contextlib.suppress(OSError, ValueError, OverflowError):
+        soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+        if soft != resource.RLIM_INFINITY and soft < wanted:
+            best = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
+            resource.setrlimit(resource.RLIMIT_NOFILE, (best, hard))
 
 
 def _highest_allowed_limit(allowed: int, refused: int) -> int:

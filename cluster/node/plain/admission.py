@@ -18,7 +18,7 @@ import attrs
 
 from cluster import clock, errors, system
 from cluster.node.clients.accepting import MAX_CLIENTS, address_of
-from cluster.node.clients.listening import RESERVED_DESCRIPTORS
+from cluster.node.clients.listening import RESERVED_DESCRIPTORS, PausedListener
 from cluster.node.plain.opening import Opening
 from cluster.node.plain.relay import Relay, close_client
 from cluster.resp.encode import error
@@ -62,6 +62,8 @@ class Admission:
         self.relays: set[Relay] = set()
         self._leaving: dict[Client, int] = {}
         """The sessions that close after their replies, with the time at which they close anyway."""
+        self._listeners: list[PausedListener] = []
+        """The listeners of the port during a shutdown."""
         self._may_have_sessions = False
         self._cause = b""
         """The reason why the last attempt to reach the master has failed. While it is set, one attempt runs at most."""
@@ -112,7 +114,7 @@ class Admission:
     def _target(self, now_ms: int) -> Node | None:
         """Return the node to which a connection is passed on now, or None."""
         cluster = self._server.cluster
-        if cluster is None or self._server.stopping.in_progress:
+        if cluster is None:
             return None
         if not self._has_started():  # nodes.conf may be outdated, and the bus is silent: try all nodes in turn.
             head = cluster.myself.shard_master
@@ -233,19 +235,14 @@ class Admission:
 
     def _is_in_vain(self, opening: Opening, now_ms: int) -> bool:
         node = opening.node
-        return (
-            self._server.stopping.in_progress
-            or self._is_replaced(node)
-            or self._is_gone(node, now_ms)
-            or opening.is_unanswered(now_ms)
-        )
+        return self._is_replaced(node) or self._is_gone(node, now_ms) or opening.is_unanswered(now_ms)
 
     def _error_after_wait(self, now_ms: int) -> bytes:
         cluster = self._server.cluster
         if cluster is None or not self._has_started():
             return errors.LOADING
         master, cause = cluster.myself.master, self.cause_to_wait()
-        if master is not None and not self._server.stopping.in_progress:
+        if master is not None:
             silence = f"{master.ip}:{master.port} does not answer".encode()
             cause = silence if self._is_gone(master, now_ms) else self._cause or silence
         return b"MASTERDOWN No master serves this shard: " + cause
@@ -310,6 +307,21 @@ class Admission:
                 self._server.reactor.disconnect(client)
             elif not client.close_after_reply:
                 self._dismiss(client, may_wait=True)
+
+    def stop_accepting(self) -> None:
+        """Let the kernel refuse new connections during a shutdown. Clients and balancers then try the next address."""
+        self._listeners += map(PausedListener, self._server.reactor.acceptor.release_plain_port())
+        for waiting in list(self._waiting):
+            self._drop(waiting)
+
+    def accept_again(self) -> None:
+        """Undo :meth:`stop_accepting`, because the shutdown is cancelled."""
+        server = self._server
+        while self._listeners:
+            try:
+                server.reactor.acceptor.listen(self._listeners.pop().resume(server.settings.tcp_backlog))
+            except OSError as failure:
+                server.log.warning(f"Failed listening on cluster-plain-port again: {errors.reason_of(failure)}")
 
     def delays_shutdown(self) -> bool:
         """Close all connections after their replies, because the node stops. Return True while some are open."""

@@ -97,6 +97,8 @@ class Stopping:
             by_signal = Motive(Cause.SHUTDOWN, self._signal or "")
             server.events.note_shutdown(by_signal if client is None else client.motive(Cause.SHUTDOWN, "SHUTDOWN"))
         server.supervisor.tell("STOPPING=1\n")
+        if server.plain is not None:
+            server.plain.admission.stop_accepting()
         wait_ms = 0 if options.now else server.settings.shutdown_timeout * 1000
         if server.engine is not None and server.bus is not None:
             server.engine.planned_stop.announce(clock.monotonic_ms(), is_stopping=True, saves=bool(options.save))
@@ -338,6 +340,8 @@ class Stopping:
             self._server.engine.planned_stop.announce(clock.monotonic_ms(), is_stopping=False)
             self._server.bus.before_sleep()
         self._server.pauses.pause_for_shutdown(paused=False)
+        if self._server.plain is not None:
+            self._server.plain.admission.accept_again()
         waiting, self._waiting = self._waiting, []
         for client in waiting:
             if client.blocked is not None:
