@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import random
 import re
+import socket
 import struct
 import tracemalloc
 from collections.abc import Callable, Iterator
+from functools import partial
 from io import BytesIO
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import attrs
 import pytest
@@ -24,8 +26,11 @@ from cluster.gossip.wire import MAX_PACKET_BYTES, MAX_SHORT_PACKET_BYTES, Discar
 from cluster.history import events, journal
 from cluster.native.rdb_strings import encode_length
 from cluster.node.clients.accepting import refusal_for_too_many
+from cluster.node.clients.timers import Timers
 from cluster.node.config import file as config_file
 from cluster.node.monitoring import event_file
+from cluster.node.plain.admission import Admission
+from cluster.node.plain.relay import Relay
 from cluster.node.sentinel.connections import REPLY_BYTES_MAX as SENTINEL_REPLY_BYTES_MAX
 from cluster.persistence.aof_manifest import ManifestError, parse_manifest
 from cluster.persistence.aof_reader import AofReader, BadFormat, EndOfFile
@@ -157,6 +162,41 @@ def _connections() -> None:
     with ServerHarness() as bench:
         refusal = refusal_for_too_many(bench.server, 10_000)
         assert refusal == error_in("connections").encode()
+
+
+@row("wait of a new connection on the plain port")
+def _wait_for_a_master() -> None:
+    ours, theirs = socket.socketpair()
+    server = Mock(settings=Settings(cluster_node_timeout=1000), timers=Timers(pytest.fail))
+    server.cluster.myself.master, server.statistics.rejected_connections = None, 0
+    admission = Admission(server, Mock(**{"refusal.return_value": None}))
+    with theirs, patch("cluster.clock.monotonic_ms", return_value=0) as now:
+        ours.setblocking(False)
+        admission.admit(ours, "192.0.2.7:5000")
+        for now.return_value, waiting in ((4000, 1), (4100, 0)):
+            server.timers.run_due(now())
+            assert len(admission) == waiting
+        assert theirs.recv(1000).startswith(b"-" + error_in("wait of a new connection on the plain port").encode())
+
+
+@row("bytes that wait on a node that passes a connection on")
+def _bytes_of_a_relay() -> None:
+    (client, client_side), (master, master_side) = socket.socketpair(), socket.socketpair()
+    with ServerHarness() as bench, client, master:
+        for sock in (client, client_side, master, master_side):
+            sock.setblocking(False)
+        relay = Relay(bench.server.reactor, client_side, master_side, Mock(), lambda _: None)
+        relay.poll()
+
+        def flood(sender: socket.socket) -> None:
+            for _ in range(1000):
+                sender.send(bytes(16 * 1024))
+                bench.server.reactor.pump(Mock())
+
+        for sender in (client, master):
+            with pytest.raises(BlockingIOError):
+                capped(partial(flood, sender))
+        relay.close()
 
 
 closed("line of a request", b"x" * (64 * 1024 + 1))
