@@ -27,6 +27,8 @@ SHOWN: Final = (
     ("`SET` with TLS", "tls", "SET, -P 1"),
     ("`SET` with a replica", "replicated", "SET, -P 1, one replica"),
     ("`SET` in a durable shard, beside `SET` and `WAIT 1`", "durable", "SET; redis-server: then WAIT 1"),
+    ("`GET` through a replica's plain port, processor time beside HAProxy's way", "passed-on", "GET, -P 1"),
+    ("the same for `SET`", "passed-on", "SET, -P 1"),
     ("`SET` with an append-only file", "replicated", "SET, -P 1, appendonly yes"),
     ("wait for a `GET`, the slowest of 100 requests", "latency", "GET, -c 50, p99"),
     ("a script with 200,000 calls", "scripts", "read and write strings"),

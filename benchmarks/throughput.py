@@ -11,6 +11,7 @@ from pathlib import Path
 
 from benchmarks.calm import wait_for_calm
 from benchmarks.figures import Progress, Row, Section, medians
+from tests.support.processes import Process
 from tests.support.servers import KINDS, Kind, Server
 from tests.support.waiting import eventually
 
@@ -113,7 +114,7 @@ def benchmark_table(server: Server, what: list[str], pipeline: int, requests: in
     return lines
 
 
-def cpu_seconds(server: Server) -> float:
+def cpu_seconds(server: Server | Process) -> float:
     """Return the user and system time of the server's process."""
     fields = Path(f"/proc/{server.pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / TICKS_PER_SECOND
