@@ -214,24 +214,28 @@ class Admission:
             waiting.opening = None
         close_client(waiting.sock, last_bytes)
 
-    def _review_waiting(self, now_ms: int) -> None:
-        """Try again for the waiting connections, and end the waits that are over."""
+    def _review_waiting(self, now_ms: int, *, is_thorough: bool) -> None:
+        """Try again for the waiting connections, and end the waits that are over.
+
+        A quick review ends at the first connection that finds no master. So thousands of them delay no election.
+        """
         limit_ms = self._server.settings.cluster_node_timeout + ELECTION_MS
-        is_probing = False
+        is_stalled = False
         for waiting in list(self._waiting):
             opening = waiting.opening
             if opening is not None and self._is_in_vain(opening, now_ms):
                 opening.cancel()
                 opening = waiting.opening = None
                 self._attempts += 1
-            may_connect = not (self._cause and is_probing)
             if now_ms - waiting.since_ms > limit_ms:
                 self._refuse(waiting, self._error_after_wait(now_ms))
             elif opening is None and system.has_hung_up(waiting.sock):
                 self._drop(waiting)  # The client has given up, and may have repeated its requests elsewhere.
-            elif opening is None:
-                self._place(waiting, now_ms, may_connect=may_connect)
-            is_probing = True
+            elif opening is None and not is_stalled:
+                self._place(waiting, now_ms, may_connect=True)
+            is_stalled |= waiting in self._waiting and (waiting.opening is None or bool(self._cause))
+            if is_stalled and not is_thorough:
+                return
 
     def _is_in_vain(self, opening: Opening, now_ms: int) -> bool:
         node = opening.node
@@ -254,7 +258,7 @@ class Admission:
         now_ms = clock.monotonic_ms()
         self.review_sessions()
         self._review_relays(now_ms)
-        self._review_waiting(now_ms)
+        self._review_waiting(now_ms, is_thorough=True)
         self._set_timer(now_ms)
 
     def review_sessions(self) -> None:
@@ -356,7 +360,8 @@ class Admission:
     def _tick(self) -> None:
         now_ms = clock.monotonic_ms()
         self._set_timer(now_ms)  # First, so that an exception does not end the ticks.
-        if now_ms - self._reviewed_ms >= REVIEW_MS:
+        is_thorough = now_ms - self._reviewed_ms >= REVIEW_MS
+        if is_thorough:
             self._review_relays(now_ms)
-        self._review_waiting(now_ms)
+        self._review_waiting(now_ms, is_thorough=is_thorough)
         self._review_leaving(now_ms)
