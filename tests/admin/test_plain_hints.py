@@ -19,6 +19,7 @@ SERVING = "[OK] Plain ports, for clients without cluster support: 10.0.0.1:6379"
         (["0 jobs", "0 jobs"], 1, [], 0),
         (["6379 jobs", "6380 jobs"], 1, [f"{SERVING} 10.0.0.2:6380", "for the master 'jobs'"], 2),
         (["6379 jobs", "6379 mymaster"], 1, [SERVING, "differ in cluster-plain-name"], 2),
+        (["6379 jobs", "6379 jobs no"], 1, [SERVING, "'jobs'", "no crash of most nodes", "appendonly yes"], 2),
         (["6379 jobs", "6379 jobs"], 2, ["they need one master, and there are 2"], 0),
     ],
 )
@@ -29,8 +30,9 @@ def test_the_plain_ports_are_named_with_their_problems(
     settings = {cluster.add(f"10.0.0.{index + 1}", 7000).address: text.split() for index, text in enumerate(nodes)}
 
     def config_get(node: ModelNode, command: Sequence[bytes]) -> list[bytes]:
-        port, name = settings[node.address]
-        return [command[2], {b"cluster-plain-port": port, b"cluster-plain-name": name}[command[2]].encode()]
+        values = [*settings[node.address], "yes"]
+        names = (b"cluster-plain-port", b"cluster-plain-name", b"appendonly")
+        return [command[2], values[names.index(command[2])].encode()]
 
     monkeypatch.setattr(ModelNode, "do_config", config_get)
     person = person_at(cluster)
