@@ -212,10 +212,12 @@ class Cluster(ServerSet):
         self._require_hashslot("without_quorum")
         alone = self._reachable() if node is None else [self.node(node)]
         self.partition(*alone)
-        self.wait_for(
-            lambda: all(fields(one.call("CLUSTER", "INFO"))["cluster_state"] == "fail" for one in alone),
-            "nodes without a quorum to stop serving",
-        )
+        self.wait_for(lambda: all(map(self._refuses_queries, alone)), "nodes without a quorum to stop serving")
+
+    def _refuses_queries(self, node: Server) -> bool:
+        """Return whether a node is down. The master of the only shard is a quorum of masters, but not of its shard."""
+        info = fields(node.call("CLUSTER", "INFO"))
+        return info["cluster_state"] == "fail" or (self.master_count == 1 and info.get("durable_state") == "fail")
 
     # Faults -------------------------------------------------------------------------------------------------
 

@@ -60,6 +60,14 @@ def test_clients_outlast_the_master(shard: hashslot.Shard) -> None:
         assert (client.incr("orders"), by_url.incr("orders")) == (4, 5)
 
 
+@pytest.mark.slow
+def test_without_a_quorum_the_master_refuses_writes(shard: hashslot.Shard) -> None:
+    master = shard.master
+    shard.without_quorum()
+    with pytest.raises(hashslot.ReplyError, match="CLUSTERDOWN"):
+        master.call("SET", "a", "1")
+
+
 def test_a_shard_refuses_what_it_cannot_start() -> None:
     with pytest.raises(hashslot.Unsupported, match="a plain port needs Hashslot's server"):
         hashslot.Shard(server="redis-server")
