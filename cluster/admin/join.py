@@ -77,7 +77,8 @@ def wait_for_join(context: Context, nodes: Sequence[ClusterNode], must_agree: bo
     if not joined:
         raise Refused(
             f"[ERR] The nodes did not join within {give_up_after_ms // 1000} seconds.",
-            hint="Check that every node reaches the others' bus ports (client port + 10000 unless configured).",
+            hint="Check that every node reaches the others' bus ports (client port + 10000 unless configured).\n"
+            "A node that binds one of its machine's addresses may need the same address as bind-source-addr.",
         )
 
 
