@@ -299,6 +299,7 @@ class Settings:
     cluster_plain_port: int = 0  # port for clients without cluster support; 0: off; see plain-port.md
     cluster_plain_name: str = "mymaster"  # name of the master for Sentinel clients on that port
     cluster_plain_open_sentinel: bool = False  # Sentinel clients need no login there; they get only the addresses
+    cluster_plain_replica_role: str = "master"  # role that a replica reports there; requests run on the master anyway
     cluster_announce_plain_port: int = 0  # plain port that Sentinel clients are told, behind NAT; 0: the real one
     cluster_node_timeout: int = 15_000  # ms of silence after which a node is suspected to have failed
     cluster_crash_timeout: int = 500  # ms for which a crashed master refuses connections before it is suspected; 0: off

@@ -176,7 +176,8 @@ def _hello(client: Session, argv: list[bytes]) -> bytes:
         parts.append(bulk(b"sentinel"))
     else:
         parts.append(bulk(b"cluster" if client.sees_cluster() else b"standalone"))
-        parts += [bulk(b"role"), bulk(b"replica" if server.replication.state.is_replica else b"master")]
+        is_replica = server.replication.state.is_replica or client.is_shown_replica()
+        parts += [bulk(b"role"), bulk(b"replica" if is_replica else b"master")]
     parts += [bulk(b"modules"), EMPTY_ARRAY]
     if server.settings.availability_zone and server.settings.dialect.shows_zone:
         parts += [bulk(b"availability_zone"), bulk(encode_text(server.settings.availability_zone))]

@@ -353,6 +353,10 @@ class Session:
         """Return whether the client is on this machine, as ``local`` in enable-debug-command means it."""
         return False
 
+    def is_shown_replica(self) -> bool:
+        """Return whether a replica passes this client on, and cluster-plain-replica-role lets the client know that."""
+        return False
+
     def sees_cluster(self) -> bool:
         """Return whether the node is in cluster mode, and this client is not one of the plain port."""
         return self.server.cluster is not None and not self.is_plain

@@ -69,3 +69,26 @@ def test_clients_follow_the_master(shard: hashslot.Shard, loss: str) -> None:
         assert by_pattern.recv_until_closed() == b">" + encode("pmessage", "*", CHANNEL, text)[1:]
         assert ordinary.recv_until_closed() == b""
         eventually(lambda: writer.set("k", "after") and reader.get("k") == b"after", ignore=(redis.RedisError,))
+
+
+def test_a_subscriber_is_closed_without_a_message_if_the_master_stays(shard: hashslot.Shard) -> None:
+    with RawConnection(shard.plain(shard.replicas[0]).port) as subscriber:
+        subscriber.call("SUBSCRIBE", CHANNEL)
+        assert shard.master.call("CLIENT", "KILL", "TYPE", "pubsub") == 1
+        assert subscriber.recv_until_closed() == b""
+
+
+def test_a_directive_shows_the_role_of_a_replica(shard: hashslot.Shard) -> None:
+    master, replica = shard.plain(shard.master), shard.plain(shard.replicas[0])
+
+    def roles(port: int) -> list[bytes]:
+        with RawConnection(port) as client:
+            hello = client.call("HELLO", 2, "AUTH", "default", "secret")
+            assert client.call("SET", "k", "v") == b"OK"
+            info = client.call("INFO", "replication").split()[2]
+            return [hello[hello.index(b"role") + 1], info, *client.call("ROLE")[:4:3]]
+
+    assert roles(replica.port) == [b"master", b"role:master", b"master"]
+    shard.master.call("CONFIG", "SET", "cluster-plain-replica-role", "replica")
+    assert roles(replica.port) == [b"replica", b"role:slave", b"slave", b"connected"]
+    assert roles(master.port) == [b"master", b"role:master", b"master"]

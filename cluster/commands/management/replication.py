@@ -99,6 +99,8 @@ def role(client: Session, argv: list[bytes]) -> bytes:
     """Reply with the role and its details: a master's online replicas, or a replica's master and link."""
     replication = client.server.replication.engine
     state = replication.state
+    if client.is_shown_replica() and client.server.plain is not None:
+        return client.server.plain.sentinel.replica_role(client)
     if state.master_host is None:
         online = [
             array(

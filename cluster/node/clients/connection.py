@@ -79,6 +79,9 @@ class Client(Session):
             return False
         return self.sock.family == socket.AF_UNIX or self.address.startswith(("127.", "[::1]"))
 
+    def is_shown_replica(self) -> bool:
+        return self.is_passed_on and self.server.settings.cluster_plain_replica_role == "replica"
+
     def output_bytes(self) -> int:
         """Return the number of bytes that wait to be sent."""
         return self.unsent_bytes + self.held_bytes + sum(map(len, self.out))

@@ -326,6 +326,7 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("cluster-plain-port", _PORT, IMMUTABLE | HIDDEN | Flag.OWN),
     _row("cluster-plain-name", Text(check=checks.plain_name), IMMUTABLE | HIDDEN | Flag.OWN),
     _row("cluster-plain-open-sentinel", _SWITCH, HIDDEN | Flag.OWN),
+    _row("cluster-plain-replica-role", Choice(("master", "replica")), HIDDEN | Flag.OWN),
     _row("cluster-announce-plain-port", _PORT, IMMUTABLE | HIDDEN | Flag.OWN),
     _row("cluster-node-timeout", _LONG),
     _row("cluster-crash-timeout", _COUNT, HIDDEN | Flag.OWN),

@@ -17,6 +17,8 @@ def plain_field(client: Session, name: str, value: object) -> object:
     """Return the value that a server without cluster mode would show to this client in a field of INFO."""
     if name == "tcp_port":
         return _port(client)
+    if name == "role" and client.is_shown_replica():
+        return "slave"
     if name.startswith("slave") and (match := _REPLICA.fullmatch(str(value))):
         return f"ip={match[1]},port={port_of_replica(client.server, match[1], int(match[2]))}{match[3]}"
     return _FIELDS.get(name, value)

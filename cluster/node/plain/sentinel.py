@@ -9,6 +9,7 @@ from cluster.gossip.state import Node
 from cluster.node.plain.sentinel_addresses import Addresses
 from cluster.node.plain.sentinel_commands import SentinelAnswers
 from cluster.node.plain.sentinel_events import names_event, switch_messages
+from cluster.resp.encode import array, bulk, integer
 from cluster.sessions.channels import Kind
 from cluster.sessions.registry import Command
 from cluster.sessions.session import Session
@@ -53,6 +54,14 @@ class SentinelFace:
         if is_for_sentinel:
             return None if is_open else NEEDS_LOGIN
         return None if is_open and row.name in _OF_GUESTS else errors.NOAUTH
+
+    def replica_role(self, client: Session) -> bytes:
+        """Return the reply to ROLE of a replica of this node, for libraries that check the replica they were named."""
+        cluster, addresses = self._server.cluster, self.addresses
+        assert cluster is not None
+        host = encode_text(addresses.host(cluster.myself, client.local_address))
+        offset = self._server.replication.state.master_repl_offset
+        return array([bulk(b"slave"), bulk(host), integer(addresses.own_port), bulk(b"connected"), integer(offset)])
 
     def tell_successor(self, client: Client) -> bool:
         """Send ``+switch-master`` to a subscriber that this node closes. Return False if no successor is known yet.
