@@ -178,7 +178,7 @@ class Acceptor:
         name = listener.getsockname()
         return isinstance(name, tuple) and name[1] == self._server.settings.cluster_plain_port
 
-    def _admit(self, sock: socket.socket, address: Any, is_plain: bool) -> None:
+    def _admit(self, sock: socket.socket, address: Any, is_plain: bool = False) -> None:
         connected = len(self._reactor) + len(self._handshakes)
         refusal = refusal_for_too_many(self._server, connected)
         if refusal is None and not (address and address[0] == _LOCALHOST):
@@ -226,7 +226,7 @@ class Acceptor:
 
     # TLS ----------------------------------------------------------------------------------------------------
 
-    def _admit_with_tls(self, sock: socket.socket, is_plain: bool) -> None:
+    def _admit_with_tls(self, sock: socket.socket, is_plain: bool = False) -> None:
         """Begin the TLS handshake of an accepted connection. It becomes a client when the handshake is finished."""
         server = self._server
         if server.tls is None or refusal_for_too_many(server, len(self._reactor) + len(self._handshakes)) is not None:
