@@ -485,7 +485,7 @@ COMMANDS: dict[str, Command] = {
     ),
     "up": _local(
         "",
-        "start a cluster, a master with Sentinels, a shard with plain ports, or a single server",
+        "start a cluster, a master with Sentinels, a durable shard, or one server",
         "up --masters 3 --replicas 1 --port 7000",
         _set_options,
         more="The servers go on until 'down'. Called again, it starts those that were killed.\n"
