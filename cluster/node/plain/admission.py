@@ -272,7 +272,7 @@ class Admission:
     def _dismiss(self, client: Client, *, may_wait: bool = False) -> None:
         """Run no further request of a session, and close it after its replies.
 
-        With ``may_wait``, a subscriber of +switch-master stays until a successor is known, for up to DRAIN_MS.
+        With ``may_wait``, a subscriber of +switch-master stays until a successor is known.
         """
         if client.closed:
             return
@@ -281,6 +281,7 @@ class Admission:
         self._set_timer(now_ms)
         self._server.sessions.cancel_wait(client)
         if not client.close_after_reply and (self._port.sentinel.tell_successor(client) or not may_wait):
+            self._leaving[client] = now_ms + DRAIN_MS
             self._server.reactor.end_after_output(client)
 
     def _review_relays(self, now_ms: int) -> None:
@@ -305,12 +306,13 @@ class Admission:
                 relay.lose_master()
 
     def _review_leaving(self, now_ms: int) -> None:
+        """End the waits that are over. A subscriber waits for DRAIN_MS, or as long as a stop waits for a successor."""
         for client, until_ms in list(self._leaving.items()):
-            if client.closed or now_ms >= until_ms:
+            if client.closed or (now_ms >= until_ms and client.close_after_reply):
                 del self._leaving[client]
                 self._server.reactor.disconnect(client)
             elif not client.close_after_reply:
-                self._dismiss(client, may_wait=True)
+                self._dismiss(client, may_wait=now_ms < until_ms or self._server.stopping.in_progress)
 
     def stop_accepting(self) -> None:
         """Let the kernel refuse new connections during a shutdown. Clients and balancers then try the next address."""

@@ -89,7 +89,9 @@ class SentinelFace:
         if server.cluster.owners[0] is not old:
             text = self._switch_text(old, relay.local_address)
             relay.close(relay.tap.messages(text) if text else b"")
-        elif server.stopping.in_progress or old.data_received_ms > relay.lost_ms + _HAND_OVER_MS:
+        elif server.stopping.in_progress or (
+            old.data_received_ms > relay.lost_ms + _HAND_OVER_MS and not old.is_stopping
+        ):
             relay.close()
 
     def _switch_text(self, old: Node, local_address: str) -> bytes:
