@@ -38,6 +38,8 @@ JOBS_A_SECOND: Final = 100
 BACKLOG: Final = 4
 BRAKE_SECONDS: Final = 0.05
 """The producer's pause for each job that waits beyond BACKLOG. So a wait measures a fault and not a slow machine."""
+STALL_SECONDS: Final = 45.0
+"""Workers are restarted if an acknowledged job has waited this long, and no later job has started."""
 LONG_WAIT: Final = 2.0
 LEAD_SECONDS: Final = 0.5
 """A fault also hits the jobs that were added this long before it."""
@@ -67,6 +69,7 @@ class Traffic:
         """The jobs that an audit found with a receipt, but neither held by the library nor started."""
         self.repeats = 0
         self.worker_exits = 0
+        self.stalls = 0
         self.refusals: Counter[str] = Counter()
         self._newest_started = -1
         self._command = [sys.executable, "-m", "benchmarks.job_libraries", library, str(port)]
@@ -149,13 +152,20 @@ class Traffic:
     def _watch(self) -> None:
         workers = [self._start_worker() for _ in range(WORKERS)]
         with self._journal.open() as journal:
-            rest = ""
+            rest, restarted = "", 0.0
             while not self._stops_watching.wait(0.01):
                 *lines, rest = (rest + journal.read()).split("\n")
                 for number, moment, is_redelivered in map(str.split, lines):
                     self.repeats += int(number) in self.starts
                     self.starts.setdefault(int(number), Start(float(moment), is_redelivered == "1"))
                     self._newest_started = max(self._newest_started, int(number))
+                waiting = self.acknowledged[self._newest_started + 1 : self._newest_started + 2]
+                is_stalled = waiting and time.time() - max(*waiting, restarted) > STALL_SECONDS
+                if is_stalled and not self._stops_producing.is_set():
+                    self.stalls += 1
+                    restarted = time.time()
+                    for worker in workers:
+                        processes.kill(worker)
                 for index, worker in enumerate(workers):
                     if worker.poll() is not None:
                         self.worker_exits += 1
@@ -236,6 +246,7 @@ def report(traffic: Traffic, faults: Sequence[tuple[float, Fault]]) -> None:
         "outages in all": f"{sum(outages):.1f} s",
         "errors that the producer saw": dict(traffic.refusals),
         "workers that ended": traffic.worker_exits,
+        "stalls that needed a restart of the workers": traffic.stalls,
     }
     print("\n".join(f"{label}: {value}" for label, value in figures.items()))
 
