@@ -659,8 +659,16 @@ class Reactor:
             client.is_set_aside = True
 
     def _end_input(self, client: Client) -> None:
-        """Disconnect a client that has closed its sending side, but only after its held replies."""
-        if not client.held_bytes:
+        """Disconnect a client that has closed its sending side, but only after its held replies.
+
+        A client that is passed on gets all its replies: its relay closes that side at a planned stop or failover.
+        """
+        if client.is_passed_on and not client.held_bytes and (client.out or client.unsent):
+            self._server.sessions.cancel_wait(client)
+            self.end_after_output(client)
+            if client.unsent:
+                self.poller.modify(client.fd, WRITE)
+        elif not client.held_bytes:
             self.disconnect(client)
         elif not client.is_set_aside:
             self.poller.unregister(client.fd)  # The end of the input would be reported again and again.
