@@ -59,15 +59,12 @@ def _subscribe(client: Session, kind: Kind, names: list[bytes]) -> bytes | None:
         return None  # We send our master no messages, so it cannot subscribe.
     channels = client.server.channels
     is_guest = client.is_plain and not client.authenticated and not client.server.acl.default.needs_no_password
-    if client.subscriptions is not None and client.subscriptions.is_of_guest and not is_guest:
-        channels.remove_all(client)  # No ACL rule has allowed these subscriptions.
+    if client.subscriptions is not None and client.subscriptions.is_of_guest != is_guest:
+        channels.remove_all(client)  # No ACL rule has allowed the subscriptions of a guest.
     confirmations = []
     for name in names:
-        channels.add(client, kind, name)
+        channels.add(client, kind, name, is_guest=is_guest)
         confirmations.append(confirmation(client, kind.value, name, kind))
-    held = client.subscriptions
-    if held is not None:
-        held.is_of_guest = is_guest
     return _reply(client, confirmations)
 
 

@@ -55,7 +55,7 @@ class Subscriptions:
         self.text_bytes = 0
         """The memory of the texts of all names."""
         self.is_of_guest = False
-        """True if the client has subscribed without a login, to hear a Sentinel. It gets no published message."""
+        """True if the client has subscribed without a login, to hear a Sentinel. The table omits such a client."""
 
     def __bool__(self) -> bool:
         return any(self.names.values())
@@ -115,14 +115,17 @@ class ChannelTable:
 
     # Subscribing ----------------------------------------------------------------------------------------------
 
-    def add(self, client: Session, kind: Kind, name: bytes) -> None:
-        """Subscribe a client; does nothing if it is already subscribed."""
+    def add(self, client: Session, kind: Kind, name: bytes, *, is_guest: bool = False) -> None:
+        """Subscribe a client; does nothing if it is already subscribed. A guest gets no published message."""
         if client.subscriptions is None:
             client.subscriptions = Subscriptions()
+            client.subscriptions.is_of_guest = is_guest
         if name in client.subscriptions.names[kind]:
             return
         client.subscriptions.names[kind][name] = None
         client.subscriptions.text_bytes += _text_bytes(kind, name)
+        if client.subscriptions.is_of_guest:
+            return
         table = self.subscribers[kind]
         if name not in table:
             table[name] = {}
@@ -139,10 +142,11 @@ class ChannelTable:
             return
         del held.names[kind][name]
         held.text_bytes -= _text_bytes(kind, name)
-        subscribers = self.subscribers[kind][name]
-        del subscribers[client]
-        if not subscribers:
-            self._forget(kind, name)
+        if not held.is_of_guest:
+            subscribers = self.subscribers[kind][name]
+            del subscribers[client]
+            if not subscribers:
+                self._forget(kind, name)
         self._note_end(client)
 
     def remove_all(self, client: Session) -> None:
@@ -215,7 +219,7 @@ def _deliver(subscribers: Subscribers, words: list[bytes]) -> int:
     as_array, as_push = bulk_array(words), b""
     count = len(subscribers)
     for client in subscribers:
-        if client.is_plain and _is_withheld(client, words):
+        if client.is_plain and words[-2] == SWITCH_MASTER:
             count -= 1
             continue
         if client.replica is not None:
@@ -226,9 +230,3 @@ def _deliver(subscribers: Subscribers, words: list[bytes]) -> int:
             as_push = as_push or b">" + as_array[1:]
             client.push(as_push)
     return count
-
-
-def _is_withheld(client: Session, words: list[bytes]) -> bool:
-    """Return whether a client of the plain port must not get a message."""
-    held = client.subscriptions
-    return words[-2] == SWITCH_MASTER or (held is not None and held.is_of_guest)

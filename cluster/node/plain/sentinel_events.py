@@ -8,20 +8,19 @@ from typing import Final
 from cluster.resp.encode import bulk_array
 from cluster.sessions.channels import SWITCH_MASTER, channel_matcher
 
-NAME_BYTES_MAX: Final = 64
 _CHANNELS: Final = (
     *(SWITCH_MASTER, b"switch-master", b"+reset-master", b"+sentinel", b"+slave", b"+replica"),
     *(b"+sdown", b"-sdown", b"+odown", b"-odown", b"+slave-reconf-done", b"+replica-reconf-done"),
     *(b"+failover-end", b"+failover-end-for-timeout", b"+convert-to-slave", b"+role-change", b"-role-change"),
 )
 """The names to which libraries subscribe on a Sentinel. Only the first one has messages here."""
+_PREFIXES: Final = frozenset(name[:size] + b"*" for name in _CHANNELS for size in range(len(name) + 1))
+"""The patterns that count. Other patterns would need compiling, which clients without a login must not cause."""
 
 
 def names_event(name: bytes, *, is_pattern: bool) -> bool:
     """Return whether a channel or a pattern is meant for the events of a Sentinel."""
-    if is_pattern and len(name) <= NAME_BYTES_MAX:
-        return any(map(channel_matcher(name), _CHANNELS))
-    return name in _CHANNELS
+    return name in _CHANNELS or (is_pattern and name in _PREFIXES)
 
 
 def switch_messages(channels: Collection[bytes], patterns: Iterable[bytes], text: bytes, *, is_resp3: bool) -> bytes:

@@ -122,9 +122,15 @@ def test_a_guest_hears_no_published_message_even_after_a_login(admin: RawConnect
 def test_a_guest_has_few_subscriptions(admin: RawConnection, connect: Connect) -> None:
     admin.call("CONFIG", "SET", "cluster-plain-open-sentinel", "yes")
     guest = connect()
-    for count in range(1, 33):
-        assert guest.call("PSUBSCRIBE", "*" * count)[2] == count
-    assert str(guest.ask("PSUBSCRIBE", "+*")).startswith("NOAUTH")
+    assert str(guest.ask("PSUBSCRIBE", "[+-]*")).startswith("NOAUTH")
+    patterns = [
+        name[:size] + "*" for name in ("+replica-reconf-done", "switch-master") for size in range(1, len(name) + 1)
+    ]
+    for count, pattern in enumerate(patterns[:32], 1):
+        assert guest.call("PSUBSCRIBE", pattern)[2] == count
+    assert str(guest.ask("PSUBSCRIBE", "*")).startswith("NOAUTH")
+    assert admin.call("PUBSUB", "NUMPAT") == 0  # So PUBLISH has no work with guests.
+    assert guest.call("PUNSUBSCRIBE", "+*") == [b"punsubscribe", b"+*", 31]
 
 
 def test_no_client_can_announce_a_master(admin: RawConnection, connect: Connect) -> None:
