@@ -261,6 +261,8 @@ class Acceptor:
         if is_finished:
             self._end_handshake(fd)
             refusal = refusal_for_protection(self._server, secured)
+            if refusal is None and handshake.is_plain:  # It has counted for one descriptor, and may need two.
+                refusal = refusal_for_too_many(self._server, len(self._reactor) + len(self._handshakes))
             if refusal is not None:
                 self._refuse(secured, refusal)
             else:

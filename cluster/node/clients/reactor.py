@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, Final, cast
 import trio
 
 from cluster import clock, system
+from cluster.housekeeping import attempt
 from cluster.native import kernel
 from cluster.node.clients.accepting import Acceptor
 from cluster.node.clients.connection import READ_BYTES_MIN, Client
@@ -80,8 +81,8 @@ class Reactor:
         """The functions that read the sockets of other servers, by fd: the master's stream, and answers to MIGRATE."""
         self._diverted: dict[int, tuple[Client, Callable[[bytes], None]]] = {}
         """The clients whose input is no requests, each with the function that takes it, by fd."""
-        self._relayed: dict[int, Callable[[], None]] = {}
-        """The functions that serve the sockets of connections that the plain port passes on, by fd."""
+        self._relayed: dict[int, tuple[Callable[[], None], Callable[[], None]]] = {}
+        """The functions that serve and that close the connections which the plain port passes on, by fd."""
         self._resting_fd = -1
         self._to_write: list[Client] = []
         self._in_pass = False
@@ -121,11 +122,14 @@ class Reactor:
         except (OSError, KeyError, ValueError):
             pass  # The descriptor is gone already, or the poller is closed.
 
-    def poll_relayed(self, fd: int, events: int, serve: Callable[[], None]) -> None:
-        """Call ``serve`` when a socket of a relay has one of the events. No events end that. Raises OSError."""
+    def poll_relayed(self, fd: int, events: int, serve: Callable[[], None], close: Callable[[], None]) -> None:
+        """Call ``serve`` when a socket of a relay has one of the events. No events end that. Raises OSError.
+
+        If ``serve`` raises an exception, that bug is logged, and ``close`` is called.
+        """
         if events:
             (self.poller.modify if fd in self._relayed else self.poller.register)(fd, events)
-            self._relayed[fd] = serve
+            self._relayed[fd] = serve, close
         elif self._relayed.pop(fd, None) is not None:
             self.poller.unregister(fd)
 
@@ -183,11 +187,15 @@ class Reactor:
         """Serve the sockets of relays, which need no pass; return the other events."""
         others = []
         for event in events:
-            serve = self._relayed.get(event[0])
-            if serve is None:
+            relayed = self._relayed.get(event[0])
+            if relayed is None:
                 others.append(event)
-            else:
-                serve()
+                continue
+            try:
+                relayed[0]()
+            except Exception:
+                self._server.report_exception()
+                attempt(self._server.report_exception, relayed[1])
         return others
 
     def _begin_turn(self) -> int:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from cluster import clock, errors, system
+from cluster.housekeeping import attempt
 from cluster.node.clients.accepting import MAX_CLIENTS, address_of
 from cluster.node.clients.listening import RESERVED_DESCRIPTORS, PausedListener
 from cluster.node.plain.opening import Opening
@@ -166,7 +167,8 @@ class Admission:
         now_ms = clock.monotonic_ms()
         waiting = _Waiting(sock, address or address_of(sock, "", peer=True), now_ms)
         self._waiting[waiting] = None
-        self._place(waiting, now_ms, may_connect=not self._cause or len(self._waiting) == 1)
+        may_connect = not self._cause or len(self._waiting) == 1
+        attempt(self._server.report_exception, partial(self._place, waiting, now_ms, may_connect=may_connect))
         self._set_timer(now_ms)
 
     def _place(self, waiting: _Waiting, now_ms: int, *, may_connect: bool) -> None:

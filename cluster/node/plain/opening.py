@@ -89,7 +89,7 @@ class Opening:
 
     def _wait_for(self, events: int) -> None:
         assert self.link is not None
-        self._server.reactor.poll_relayed(self.link.fileno(), events, self._serve)
+        self._server.reactor.poll_relayed(self.link.fileno(), events, self._serve, self._abort)
 
     def _serve(self) -> None:
         assert self.link is not None
@@ -154,6 +154,9 @@ class Opening:
         else:
             reason = first_reply if first_reply.startswith(b"-") else answer
             self._refuse(b"ERR This node cannot pass the connection on, because the master answers: " + reason[1:])
+
+    def _abort(self) -> None:
+        self._refuse(b"ERR This node cannot pass the connection on, because of an internal error. See its log")
 
     def _refuse(self, refusal: bytes) -> None:
         self.refusal = refusal

@@ -147,7 +147,7 @@ class Relay:
 
     def _wait_for(self, side: _Side, events: int) -> None:
         if events != side.events:
-            self._reactor.poll_relayed(side.fd, events, side.serve)
+            self._reactor.poll_relayed(side.fd, events, side.serve, self.close)
             side.events = events
 
     def _end_requests(self) -> None:

@@ -1,0 +1,76 @@
+"""A connection of the plain port neither ends its node, nor takes the node's last descriptors."""
+
+from __future__ import annotations
+
+import resource
+import socket
+import ssl
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+from unittest.mock import Mock
+
+import pytest
+
+from cluster.node.clients.listening import RESERVED_DESCRIPTORS
+from cluster.node.plain.port import PlainPort
+from cluster.node.plain.relay import Relay
+from cluster.node.plain.sentinel_tap import Tap
+from cluster.node.tls.context import contexts_for
+from tests.support.certificates import shared_certificates
+from tests.support.sessions import ServerHarness
+
+
+@pytest.fixture
+def stack() -> Iterator[ExitStack]:
+    with ExitStack() as opened:
+        yield opened
+
+
+def _pair(stack: ExitStack) -> tuple[socket.socket, socket.socket]:
+    ours, theirs = map(stack.enter_context, socket.socketpair())
+    ours.setblocking(False)
+    theirs.setblocking(False)
+    return ours, theirs
+
+
+def test_a_bug_in_a_relay_closes_only_that_relay(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
+    (ours, client), (link, master) = _pair(stack), _pair(stack)
+    bench = stack.enter_context(ServerHarness())
+    other = bench.connect()
+    Relay(bench.server.reactor, ours, link, Mock(), Mock()).poll()
+    monkeypatch.setattr(Tap, "note_requests", Mock(side_effect=ZeroDivisionError))
+    client.send(b"PING\r\n")
+    bench.server.reactor.pump(other.session)
+    assert client.recv(1) == master.recv(1) == b""
+    assert bench.server.statistics.internal_errors == 1
+    assert other.ask("PING") == b"+PONG\r\n"
+
+
+def test_a_bug_in_the_admission_is_only_logged(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
+    server = stack.enter_context(ServerHarness()).server
+    server.plain = PlainPort(server)
+    monkeypatch.setattr(PlainPort, "refusal", Mock(side_effect=ZeroDivisionError))
+    server.plain.admission.admit(_pair(stack)[0], "10.0.0.1:50000")
+    assert server.statistics.internal_errors == 1
+
+
+def test_handshakes_that_end_together_leave_the_reserved_descriptors(
+    stack: ExitStack, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    certificates = shared_certificates()
+    bench = stack.enter_context(ServerHarness(tls_cluster=True, **certificates.directives()))
+    server = bench.server
+    server.tls, server.plain = contexts_for(server.settings), PlainPort(server)
+    monkeypatch.setattr(PlainPort, "refusal", lambda port: None)
+    monkeypatch.setattr(resource, "getrlimit", lambda kind: (RESERVED_DESCRIPTORS + 4,) * 2)
+    context, clients = certificates.client_context(), []
+    for _ in range(4):
+        ours, theirs = _pair(stack)
+        server.reactor.acceptor._admit_with_tls(ours, is_plain=True)
+        clients.append(context.wrap_socket(theirs, server_hostname="localhost", do_handshake_on_connect=False))
+    for client in map(stack.enter_context, clients):
+        for _ in range(3):
+            with suppress(ssl.SSLWantReadError):
+                client.do_handshake()
+            bench.run()
+    assert len(server.plain.admission) == server.statistics.rejected_connections == 2
