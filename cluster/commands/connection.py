@@ -11,7 +11,7 @@ from typing import Final
 from cluster import clock, errors
 from cluster.acl.access import DEFAULT_NAME
 from cluster.acl.checks import Reason
-from cluster.commands.management.cluster_shared import forbids_other_databases
+from cluster.commands.management.cluster_shared import check_plain_database, forbids_other_databases
 from cluster.dialects.wording import name_and_version
 from cluster.errors import CommandError
 from cluster.keyspace.strings import INT64_MAX
@@ -54,6 +54,7 @@ def select(client: Session, argv: list[bytes]) -> bytes:
     databases = client.db.keyspace.databases
     if not 0 <= index < len(databases):
         raise CommandError(errors.DB_INDEX_OUT_OF_RANGE)
+    check_plain_database(client, index)
     client.db = databases[index]
     return OK
 

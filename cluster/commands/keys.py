@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cluster import errors
 from cluster.commands.encodings import reported_encoding
-from cluster.commands.management.cluster_shared import forbids_other_databases
+from cluster.commands.management.cluster_shared import check_plain_database, forbids_other_databases
 from cluster.commands.strings import expire_by_command
 from cluster.errors import CommandError
 from cluster.keyspace import values
@@ -196,6 +196,7 @@ def database_index(client: Session, text: bytes) -> int:
     counts_unusable = settings.dialect.counts_unusable_databases and forbids_other_databases(client)
     if not 0 <= index < (settings.databases if counts_unusable else len(client.server.keyspace.databases)):
         raise CommandError(errors.DB_INDEX_OUT_OF_RANGE)
+    check_plain_database(client, index)
     return index
 
 
@@ -330,6 +331,7 @@ def swapdb(client: Session, argv: list[bytes]) -> bytes:
     databases = client.db.keyspace.databases
     if not (0 <= first < len(databases) and 0 <= second < len(databases)):
         raise CommandError(errors.DB_INDEX_OUT_OF_RANGE)
+    check_plain_database(client, max(first, second))
     watches = client.server.watches
     if first != second:
         if client.server.moves is not None:

@@ -97,6 +97,12 @@ def subcommand_syntax_error(argv: list[bytes]) -> CommandError:
     )
 
 
+def check_plain_database(client: Session, index: int) -> None:
+    """Raise CommandError if a client of the plain port names a database that a replica may lack."""
+    if client.is_plain and index != 0 and client.server.plain is not None:
+        client.server.plain.require_databases_on_replicas()
+
+
 def forbids_other_databases(client: Session) -> bool:
     """Return whether SELECT, MOVE and COPY refuse other databases than 0 with Redis's errors for cluster mode."""
     server = client.server

@@ -5,12 +5,14 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from cluster.errors import CommandError
 from cluster.node.monitoring.info import info_text
 from cluster.node.plain.admission import Admission
 from cluster.node.plain.passed_on import take_passed_on
 from cluster.node.plain.replies import plain_directives, plain_field, port_of_replica
 from cluster.node.plain.sentinel import SentinelFace
 from cluster.resp.encode import error
+from cluster.settings import encode_text
 from cluster.slots.hashing import SLOT_COUNT
 
 if TYPE_CHECKING:
@@ -22,6 +24,7 @@ NO_SLOTS: Final = _NEEDS + b"this cluster has slots without an owner. See redis-
 SEVERAL_SHARDS: Final = _NEEDS + b"this cluster has several shards"
 OPEN_SLOTS: Final = _NEEDS + b"slots are being moved. See redis-cluster-cli check"
 OUTSIDE_OF_SHARD: Final = _NEEDS + b"this node is not in that shard"
+_ONLY_DATABASE_0: Final = b"ERR Only database 0 can be used, because the replica %b:%d has no cluster-plain-port"
 
 
 class PlainPort:
@@ -47,6 +50,13 @@ class PlainPort:
         """Return whether this node may use all keys now: it is the master of all slots, and the cluster is up."""
         cluster = self._server.cluster
         return cluster is not None and cluster.myself.slot_count == SLOT_COUNT and not cluster.health
+
+    def require_databases_on_replicas(self) -> None:
+        """Raise CommandError if a replica has no plain port. It would write to database 0 instead of the others."""
+        cluster = self._server.cluster
+        for node in () if cluster is None else cluster.myself.replicas:
+            if self.sentinel.addresses.lacks_port(node):
+                raise CommandError(_ONLY_DATABASE_0 % (encode_text(node.ip), node.port))
 
     def send_away(self, client: Session) -> None:
         """Close the connection of a client that this node cannot serve, after its earlier replies.

@@ -43,6 +43,10 @@ class Addresses:
         """Return the plain port of a node; 0 if it has none, or has not answered yet."""
         return self.own_port if node.is_myself else self._ports.get(node, 0)
 
+    def lacks_port(self, node: Node) -> bool:
+        """Return whether a node has answered that it has no plain port."""
+        return self._ports.get(node) == 0
+
     def host(self, node: Node, local_address: str) -> str:
         """Return the host of a node. ``local_address``, which the client has reached, stands in for an unknown one."""
         prefers_name = self._server.settings.cluster_preferred_endpoint_type == "hostname"
