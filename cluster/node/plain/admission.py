@@ -38,6 +38,9 @@ RETRY_MS: Final = 20
 """The time between two looks at the waiting connections."""
 REVIEW_MS: Final = 100
 """The time between two looks at the relays."""
+OPENINGS_MAX: Final = 128
+"""Only the oldest waiting connections are opened together. Thousands would fill the master's tcp-backlog, and keep the
+replication link out."""
 UNANSWERED_MS: Final = 500
 """A node that has not answered a ping of the bus for this long is not expected to send replies."""
 
@@ -167,7 +170,7 @@ class Admission:
         now_ms = clock.monotonic_ms()
         waiting = _Waiting(sock, address or address_of(sock, "", peer=True), now_ms)
         self._waiting[waiting] = None
-        may_connect = not self._cause or len(self._waiting) == 1
+        may_connect = len(self._waiting) <= (1 if self._cause else OPENINGS_MAX)
         attempt(self._server.report_exception, partial(self._place, waiting, now_ms, may_connect=may_connect))
         self._set_timer(now_ms)
 
@@ -222,7 +225,7 @@ class Admission:
         A quick review ends at the first connection that finds no master. So thousands of them delay no election.
         """
         limit_ms = self._server.settings.cluster_node_timeout + ELECTION_MS
-        is_stalled = False
+        is_stalled, ahead = False, 0
         for waiting in list(self._waiting):
             opening = waiting.opening
             if opening is not None and self._is_in_vain(opening, now_ms):
@@ -235,7 +238,9 @@ class Admission:
                 self._drop(waiting)  # The client has given up, and may have repeated its requests elsewhere.
             elif opening is None and not is_stalled:
                 self._place(waiting, now_ms, may_connect=True)
-            is_stalled |= waiting in self._waiting and (waiting.opening is None or bool(self._cause))
+            if waiting in self._waiting:
+                ahead += 1
+                is_stalled |= waiting.opening is None or bool(self._cause) or ahead >= OPENINGS_MAX
             if is_stalled and not is_thorough:
                 return
 

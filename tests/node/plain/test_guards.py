@@ -12,6 +12,7 @@ from unittest.mock import Mock
 import pytest
 
 from cluster.node.clients.listening import RESERVED_DESCRIPTORS
+from cluster.node.plain import admission
 from cluster.node.plain.port import PlainPort
 from cluster.node.plain.relay import Relay
 from cluster.node.plain.sentinel_tap import Tap
@@ -52,6 +53,24 @@ def test_a_bug_in_the_admission_is_only_logged(stack: ExitStack, monkeypatch: py
     monkeypatch.setattr(PlainPort, "refusal", Mock(side_effect=ZeroDivisionError))
     server.plain.admission.admit(_pair(stack)[0], "10.0.0.1:50000")
     assert server.statistics.internal_errors == 1
+
+
+def test_few_connections_to_the_master_are_opened_together(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
+    server = stack.enter_context(ServerHarness(cluster_node_timeout=600_000)).server
+    server.plain = PlainPort(server)
+    opening = Mock(return_value=Mock(is_unanswered=lambda now_ms: False))
+    monkeypatch.setattr(admission, "Opening", opening)
+    monkeypatch.setattr(admission, "OPENINGS_MAX", 2)
+    monkeypatch.setattr(admission.Admission, "_target", Mock())
+    monkeypatch.setattr(PlainPort, "refusal", lambda port: None)
+    for _ in range(5):
+        server.plain.admission.admit(_pair(stack)[0], "10.0.0.1:50000")
+    server.plain.admission.review()
+    assert opening.call_count == 2
+    on_end = opening.call_args_list[0].args[2]
+    on_end(Mock(refusal=b"ERR no", cause=b""))
+    server.plain.admission.review()
+    assert opening.call_count == 3
 
 
 def test_handshakes_that_end_together_leave_the_reserved_descriptors(
