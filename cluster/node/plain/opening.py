@@ -153,6 +153,7 @@ class Opening:
             self._refuse(b"ERR This node cannot pass the connection on, because the master has no cluster-plain-port")
         else:
             reason = first_reply if first_reply.startswith(b"-") else answer
+            reason = reason.partition(b", with args")[0]  # The error for a renamed AUTH quotes the password.
             self._refuse(b"ERR This node cannot pass the connection on, because the master answers: " + reason[1:])
 
     def _abort(self) -> None:

@@ -1,4 +1,4 @@
-"""A connection of the plain port neither ends its node, nor takes the node's last descriptors."""
+"""A connection of the plain port neither ends its node, nor takes the node's last descriptors, nor gets a secret."""
 
 from __future__ import annotations
 
@@ -11,12 +11,16 @@ from unittest.mock import Mock
 
 import pytest
 
+from cluster.errors import ConfigError
 from cluster.node.clients.listening import RESERVED_DESCRIPTORS
+from cluster.node.config.checks import check_whole
 from cluster.node.plain import admission
+from cluster.node.plain.opening import Opening
 from cluster.node.plain.port import PlainPort
 from cluster.node.plain.relay import Relay
 from cluster.node.plain.sentinel_tap import Tap
 from cluster.node.tls.context import contexts_for
+from cluster.settings import Settings
 from tests.support.certificates import shared_certificates
 from tests.support.sessions import ServerHarness
 
@@ -93,3 +97,15 @@ def test_handshakes_that_end_together_leave_the_reserved_descriptors(
                 client.do_handshake()
             bench.run()
     assert len(server.plain.admission) == server.statistics.rejected_connections == 2
+
+
+def test_the_masters_refusal_does_not_quote_the_password() -> None:
+    opening = Opening(Mock(), Mock(), Mock())
+    opening._take_answer(b"-NOAUTH", b"-ERR unknown command 'AUTH', with args beginning with: 'secret' ")
+    assert opening.refusal.endswith(b"the master answers: ERR unknown command 'AUTH'")
+
+
+def test_the_plain_port_is_not_the_only_port_without_tls() -> None:
+    settings = Settings(port=0, tls_port=7000, cluster_enabled=True, cluster_plain_port=6379)
+    with pytest.raises(ConfigError, match="Set tls-cluster yes"):
+        check_whole(settings, "")
