@@ -21,6 +21,7 @@ from __future__ import annotations
 import contextlib
 import os
 import socket
+import struct
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, cast
@@ -61,6 +62,7 @@ SHORT_TURN_NS: Final = 2_000_000
 """The same while another trio task is known to have something to do."""
 LINGER_S: Final = 0.001
 """The shortest time for which epoll can wait."""
+_NO_LINGER: Final = struct.pack("ii", 1, 0)
 # Compiled code reads constants faster than imported names.
 _receive: Final = kernel.receive
 _send_reply: Final = kernel.send_reply
@@ -699,7 +701,11 @@ class Reactor:
             self.poller.unregister(client.fd)
         except (OSError, KeyError):
             pass  # The descriptor is gone already; so is its registration.
-        if client.close_after_reply:
+        if client.is_passed_on and client.unsent:
+            with contextlib.suppress(OSError):
+                # Resets the connection. An orderly end would wait behind the bytes that the relay cannot pass on.
+                client.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
+        elif client.close_after_reply:
             with contextlib.suppress(OSError):
                 # Sends the last reply also if the client has sent more than was read: close would drop it then.
                 client.sock.shutdown(socket.SHUT_WR)

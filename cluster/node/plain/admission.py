@@ -294,7 +294,6 @@ class Admission:
     def _review_relays(self, now_ms: int) -> None:
         server = self._server
         self._reviewed_ms = now_ms
-        timeout_ms = server.settings.timeout * 1000
         for node in {relay.node for relay in self.relays}:
             is_replaced = self._is_replaced(node)
             is_lost = self._is_gone(node, now_ms) or (is_replaced and self._is_unanswering(node, now_ms))
@@ -305,7 +304,7 @@ class Admission:
                 for relay in [relay for relay in self.relays if relay.node is node]:
                     relay.drain(now_ms)
         for relay in list(self.relays):
-            if relay.is_stuck(now_ms, timeout_ms):
+            if relay.is_stuck():
                 relay.close()
             elif relay.lost_ms:
                 self._port.sentinel.review_subscriber(relay)

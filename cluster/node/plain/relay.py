@@ -71,8 +71,6 @@ class Relay:
         self._master.serve = partial(self._serve, self._master, self._client)
         self._on_close = on_close
         self._is_closed = False
-        self._stalled_ms = 0
-        """The time of the last attempt to send that left bytes for the client."""
         self.node = node
         """The master."""
         self.drained_ms = 0
@@ -129,8 +127,6 @@ class Relay:
             return
         if sent < len(data):
             side.unsent = memoryview(data)[sent:]
-            if side is self._client:
-                self._stalled_ms = clock.monotonic_ms()
             self.poll()
         elif side.unsent is not None:
             side.unsent = None
@@ -164,15 +160,14 @@ class Relay:
             self.drained_ms = now_ms
             self._end_requests()
 
-    def is_stuck(self, now_ms: int, timeout_ms: int) -> bool:
-        """Return whether the client does not read, and either the master has cut it off or ``timeout`` is over.
+    def is_stuck(self) -> bool:
+        """Return whether the client does not read, and the master has cut it off.
 
         The master's side is not polled meanwhile, so only this call notices the reset.
         """
         if self._client.unsent is None:
             return False
-        is_reset = self._master.sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) != 0
-        return is_reset or 0 < timeout_ms < now_ms - self._stalled_ms
+        return self._master.sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) != 0
 
     def lose_master(self) -> None:
         """End the relay, because the master has closed its side or does not answer. A Sentinel client may stay."""

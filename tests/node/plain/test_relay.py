@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
@@ -157,6 +158,15 @@ def test_the_output_of_a_client_that_does_not_read_counts_at_the_master(pair: Pa
     assert "overcoming of output buffer limits" in pair.shard.nodes[0].log_text()
     client.recv_until_closed()
     assert count(pair.replica, "plain_relayed_clients") == 0
+
+
+def test_a_killed_client_that_does_not_read_leaves_the_replica_too(pair: Pair) -> None:
+    client = pair.connect()
+    client.call("SET", "large", bytes(1 << 20))
+    client.sendall(encode("GET", "large") * 64)
+    eventually(lambda: re.search(rb"omem=\d{8}", pair.master.call("CLIENT", "LIST")))
+    pair.master.call("CLIENT", "KILL", "ADDR", f"127.0.0.1:{client.sock.getsockname()[1]}")
+    eventually(lambda: count(pair.replica, "plain_relayed_clients") == 0)
 
 
 def test_a_cancelled_shutdown_opens_the_port_again(pair: Pair) -> None:
