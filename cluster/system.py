@@ -27,6 +27,8 @@ UNIX_PATH_BYTES: Final = 108 if IS_LINUX else 104
 """The space for a Unix socket's path, including the final NUL byte; see unix(7)."""
 KEEPALIVE_IDLE: Final = "TCP_KEEPALIVE" if sys.platform == "darwin" else "TCP_KEEPIDLE"
 """The name of the socket option for the silence after which TCP probes a peer."""
+_SIOCOUTQNSD: Final = 0x894B
+"""From linux/sockios.h."""
 INHERITS_KEEPALIVE: Final = IS_LINUX
 """True if an accepted connection gets that option from the listening socket."""
 
@@ -65,6 +67,14 @@ def has_hung_up(sock: socket.socket) -> bool:
         poller = select.poll()
         poller.register(sock, select.POLLRDHUP)
         return bool(poller.poll(0))
+    return False
+
+
+def has_unsent_bytes(sock: socket.socket) -> bool:
+    """Return whether the kernel has yet to send bytes of a TCP connection. False where the system does not tell."""
+    if IS_LINUX:
+        with contextlib.suppress(OSError):
+            return any(fcntl.ioctl(sock, _SIOCOUTQNSD, bytes(4)))
     return False
 
 

@@ -709,6 +709,8 @@ class Reactor:
             with contextlib.suppress(OSError):
                 # Sends the last reply also if the client has sent more than was read: close would drop it then.
                 client.sock.shutdown(socket.SHUT_WR)
+            if client.is_plain and self._server.plain is not None:
+                self._server.plain.admission.linger(client.sock)
         client.sock.close()
         client.out.clear()
         client.unsent.clear()

@@ -9,6 +9,8 @@ Units       Monotonic ms.
 
 from __future__ import annotations
 
+import contextlib
+import os
 import resource
 import socket
 from functools import partial
@@ -66,6 +68,8 @@ class Admission:
         self.relays: set[Relay] = set()
         self._leaving: dict[Client, int] = {}
         """The sessions that close after their replies, with the time at which they close anyway."""
+        self._lingering: dict[socket.socket, int] = {}
+        """The closed connections whose last replies the kernel still sends, with the time at which that ends."""
         self._listeners: list[PausedListener] = []
         """The listeners of the port during a shutdown."""
         self._may_have_sessions = False
@@ -152,7 +156,8 @@ class Admission:
         A connection that waits or is passed on is one client with two descriptors.
         """
         files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-        has_files = files == resource.RLIM_INFINITY or others + 2 * len(self) + RESERVED_DESCRIPTORS < files
+        used = others + 2 * len(self) + len(self._lingering)
+        has_files = files == resource.RLIM_INFINITY or used + RESERVED_DESCRIPTORS < files
         return has_files and others + len(self) < self._server.settings.maxclients
 
     def refusal_for_replicas(self, clients: int) -> bytes | None:
@@ -203,7 +208,7 @@ class Admission:
             self._attempts += 1
         else:
             del self._waiting[waiting]
-            relay = Relay(self._server.reactor, waiting.sock, opening.link, opening.node, self.relays.remove)
+            relay = Relay(self._server.reactor, waiting.sock, opening.link, opening.node, self._on_relay_closed)
             self.relays.add(relay)
             self._server.statistics.connections_received += 1
             relay.poll()
@@ -291,6 +296,22 @@ class Admission:
             self._leaving[client] = now_ms + DRAIN_MS
             self._server.reactor.end_after_output(client)
 
+    def _on_relay_closed(self, relay: Relay) -> None:
+        self.relays.remove(relay)
+        if (sock := relay.answered_socket) is not None:
+            self.linger(sock)
+
+    def linger(self, sock: socket.socket) -> None:
+        """Keep a connection, which the caller closes next, open until the kernel has sent its replies.
+
+        A further request to a closed socket would reset the connection, and so discard them.
+        """
+        if system.has_unsent_bytes(sock):
+            now_ms = clock.monotonic_ms()
+            with contextlib.suppress(OSError):
+                self._lingering[socket.socket(fileno=os.dup(sock.fileno()))] = now_ms + DRAIN_MS
+            self._set_timer(now_ms)
+
     def _review_relays(self, now_ms: int) -> None:
         server = self._server
         self._reviewed_ms = now_ms
@@ -319,6 +340,10 @@ class Admission:
                 self._server.reactor.disconnect(client)
             elif not client.close_after_reply:
                 self._dismiss(client, may_wait=now_ms < until_ms or self._server.stopping.in_progress)
+        for sock, until_ms in list(self._lingering.items()):
+            if now_ms >= until_ms or not system.has_unsent_bytes(sock):
+                del self._lingering[sock]
+                close_client(sock)
 
     def stop_accepting(self) -> None:
         """Let the kernel refuse new connections during a shutdown. Clients and balancers then try the next address."""
@@ -344,7 +369,7 @@ class Admission:
             if client.is_plain and client.last_command != b"shutdown":  # That client must hear of a failure.
                 self._dismiss(client)
         self._review_leaving(now_ms)
-        return bool(self.relays or self._leaving)
+        return bool(self.relays or self._leaving or self._lingering)
 
     def close(self) -> None:
         """Close the connections that wait or are passed on, because the process ends."""
@@ -352,11 +377,13 @@ class Admission:
             self._drop(waiting)
         for relay in list(self.relays):
             relay.close()
+        while self._lingering:
+            self._lingering.popitem()[0].close()
 
     # The timer ----------------------------------------------------------------------------------------------
 
     def _set_timer(self, now_ms: int) -> None:
-        if not (self._waiting or self.relays or self._leaving):
+        if not (self._waiting or self.relays or self._leaving or self._lingering):
             return
         at_ms = now_ms + (RETRY_MS if self._waiting else REVIEW_MS)
         if self._timer is not None and self._timer.is_pending:

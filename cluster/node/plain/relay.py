@@ -85,6 +85,11 @@ class Relay:
         """The address to which the client has connected."""
         return address_of(self._client.sock, "", peer=False)
 
+    @property
+    def answered_socket(self) -> socket.socket | None:
+        """The client's socket if the master has sent its last reply, else None."""
+        return self._client.sock if self._master.has_ended else None
+
     def _serve(self, side: _Side, other: _Side) -> None:
         """Send the bytes that wait for a side, and pass its input on."""
         if side.unsent is not None:
@@ -107,6 +112,7 @@ class Relay:
                     self.tap = None
                 self._send(other, data)
         elif side is self._master:
+            side.has_ended = True
             self.lose_master()
         elif self.lost_ms:
             self.close()
@@ -186,6 +192,6 @@ class Relay:
         for side in (self._client, self._master):
             self._wait_for(side, 0)
             del side.serve  # Breaks a reference cycle.
+        self._on_close(self)
         close_client(self._client.sock, last_bytes if self._client.unsent is None else b"")
         self._master.sock.close()
-        self._on_close(self)

@@ -1,9 +1,15 @@
-"""At a planned stop or failover, a relay ends its input. The master must still answer each request that has run."""
+"""At a planned stop or failover, each request that has run gets its reply, although the connection closes."""
 
 from __future__ import annotations
 
 import socket
+from contextlib import ExitStack
+from unittest.mock import Mock
 
+import pytest
+
+from cluster import system
+from cluster.node.plain.relay import Relay
 from tests.support.sessions import BenchClient, ServerHarness
 from tests.support.wire import encode
 
@@ -40,3 +46,38 @@ def test_an_element_that_was_popped_in_the_same_pass_arrives(bench: ServerHarnes
     bench.run()
     assert (served.read(), waiting.read()) == (encode("jobs", "a"), b"")
     assert served.closed and waiting.closed
+
+
+@pytest.mark.skipif(not system.IS_LINUX, reason="only Linux tells what the kernel has not sent")
+@pytest.mark.parametrize("is_relay", [False, True])
+def test_a_request_after_the_close_discards_no_reply(is_relay: bool) -> None:
+    reply = bytes(20_000)
+    with ExitStack() as stack:
+        bench = stack.enter_context(ServerHarness(cluster_enabled=True, cluster_plain_port=6379))
+        assert bench.server.plain is not None
+        admission, reactor = bench.server.plain.admission, bench.server.reactor
+        listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        slow = stack.enter_context(socket.socket())
+        slow.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2048)
+        slow.connect(listener.getsockname())
+        ours = listener.accept()[0]
+        ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 100_000)
+        ours.setblocking(False)
+        if is_relay:
+            link, master = socket.socketpair()
+            with master:
+                master.sendall(reply)
+            relay = Relay(reactor, ours, link, Mock(), admission._on_relay_closed)
+            admission.relays.add(relay)
+            relay.poll()
+            while admission.relays:
+                reactor._serve_relays(reactor.poller.poll(0, 2))
+        else:
+            session = reactor.adopt(ours)
+            session.is_plain = True
+            session.write(reply)
+            reactor.end_after_output(session)
+            bench.run()
+        assert ours.fileno() == -1
+        slow.sendall(encode("PING"))
+        assert stack.enter_context(slow.makefile("rb")).read(len(reply)) == reply
