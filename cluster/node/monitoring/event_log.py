@@ -6,6 +6,7 @@ the messages of that pass have left. A thread writes the file. A failure to read
 
 from __future__ import annotations
 
+import codecs
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
     from cluster.durability.shard import Shard
     from cluster.node.server import Server
 
+_escape: Final = codecs.getencoder("unicode_escape")
+"""Loaded at the start: at a failover, the node may have no free descriptor for the file of this codec."""
 LOOK_PAUSE_S: Final = 0.1
 """The least time between two looks, because a resharding saves nodes.conf for every slot."""
 WRITE_PAUSE_S: Final = 0.2
@@ -136,4 +139,4 @@ class EventLog:
 
 def _escaped(text: str) -> str:
     """Return a text in printable ASCII. Names of users and addresses of peers may have any bytes."""
-    return text.encode("unicode_escape").decode()
+    return _escape(text)[0].decode()
