@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import errors
 from cluster.errors import CommandError
+from cluster.gossip.sockets import prepare_connection
 from cluster.node.clients.accepting import refusal_for_remote
 from cluster.resp.encode import simple
 from cluster.sessions.blocking import may_block
@@ -45,11 +46,22 @@ def take_passed_on(plain: PlainPort, client: Client, value: bytes) -> bytes:
     if refusal := plain.admission.refusal_for_replicas(len(server.reactor) - 1):
         server.statistics.rejected_connections += 1
         return simple(REFUSED + b" " + refusal)
+    _watch_machine(client)
     client.is_plain = client.is_passed_on = True
     client.address, client.local_address = address, local_address
     client.user = server.acl.default
     server.sessions.set_authenticated(client, authenticated=server.acl.default.needs_no_password)
     return simple(ACCEPTED)
+
+
+def _watch_machine(client: Client) -> None:
+    """Let TCP end the session after about cluster-node-timeout, if the other node's machine falls silent.
+
+    Its clients go on elsewhere. A BLPOP that they have left here would take an element, and nobody would get it.
+    """
+    settings = client.server.settings
+    seconds = max(settings.cluster_node_timeout // 2000, 1)  # The probes take as long again.
+    prepare_connection(client.sock, keepalive_seconds=min(seconds, settings.tcp_keepalive or seconds))
 
 
 def _host_of(address: str) -> str:

@@ -11,6 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from cluster import system
 from cluster.errors import ConfigError
 from cluster.node.clients.listening import RESERVED_DESCRIPTORS
 from cluster.node.config.checks import check_whole
@@ -109,3 +110,19 @@ def test_the_plain_port_is_not_the_only_port_without_tls() -> None:
     settings = Settings(port=0, tls_port=7000, cluster_enabled=True, cluster_plain_port=6379)
     with pytest.raises(ConfigError, match="Set tls-cluster yes"):
         check_whole(settings, "")
+
+
+def test_the_master_probes_a_passed_on_connection_within_the_node_timeout(
+    stack: ExitStack, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise a BLPOP from a vanished replica would take elements until tcp-keepalive ends it, minutes later."""
+    server = stack.enter_context(ServerHarness(cluster_node_timeout=6000)).server
+    server.plain = PlainPort(server)
+    monkeypatch.setattr(PlainPort, "refusal", Mock(return_value=None))
+    monkeypatch.setattr(admission.Admission, "cause_to_wait", Mock(return_value=b""))
+    listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+    stack.enter_context(socket.create_connection(listener.getsockname()))
+    client = server.reactor.adopt(listener.accept()[0])
+    assert server.plain.take_passed_on(client, b"127.0.0.1:5000 127.0.0.1:6379") == b"+ACCEPTED\r\n"
+    assert client.sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+    assert client.sock.getsockopt(socket.IPPROTO_TCP, getattr(socket, system.KEEPALIVE_IDLE)) == 3
