@@ -108,9 +108,10 @@ def test_a_node_keeps_its_events_over_restarts_and_no_name_controls_the_terminal
             eventually(lambda: not node.running)
         path.write_bytes(b"\0half a li\n" + path.read_bytes() + path.read_bytes()[:30])
         node.restart()
-        eventually(lambda: path.read_bytes().count(b"started") == 2 and b"half" not in path.read_bytes())
+        eventually(lambda: (text := path.read_bytes()).count(b"started") == 2 and b"half" not in text)
         node.kill9()
         node.restart()
+        eventually(lambda: path.read_bytes().count(b"started") == 3)  # PING may be answered before the start is noted.
 
         document, lines = history(node.port)
         texts = [event["text"].removeprefix(node.address) for event in document["events"]]

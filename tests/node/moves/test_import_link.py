@@ -69,10 +69,10 @@ class HandSource:
         return next((job for job in jobs if job[b"name"] == self.name.encode()), {})
 
     def has_failed(self) -> str:
-        """Wait until the move has failed on target and replica, and no key is left. Return the cause."""
+        """Wait until the move has failed on target and replica, and its keys are deleted. Return the cause."""
         for node in (self.target, self.replica):
             eventually(lambda node=node: self.job(node).get(b"state") == b"failed")  # type: ignore[misc]
-            assert stored_keys(node) == node.call("DBSIZE")
+            eventually(lambda node=node: stored_keys(node) == node.call("DBSIZE"))  # type: ignore[misc]
         return str(self.job(self.target)[b"message"].decode())
 
 
@@ -313,7 +313,8 @@ def test_a_restart_finds_the_phase_that_fits_the_keys(file: str) -> None:
         link_is(replica, "up")
         for node in (target, replica):
             eventually(lambda node=node: partial.job(node).get(b"state") in (None, b"failed"))  # type: ignore[misc]
-            assert (node.call("DBSIZE"), stored_keys(node)) == (0, 1)
+            assert node.call("DBSIZE") == 0
+            eventually(lambda node=node: stored_keys(node) == 1)  # type: ignore[misc]
         assert b"[" not in target.call("CLUSTER", "NODES")
         cluster.wait_ok()
         with target.raw() as complete.link:
