@@ -266,7 +266,8 @@ TINY = {
 def test_a_key_costs_two_objects_and_a_place_and_no_more(name: str, each_build: str) -> None:
     """A valid key with a tiny value may be too small for the normal limit."""
     code, body = TINY[name]
-    data = _small(code, lambda _number: body, len(WORDS))
+    count = 6000
+    data = _small(code, lambda _number: body, count)
     keyspace = Keyspace(1)
     allowed = KEY_BYTES * UNPACKED_FACTOR["C" if code == RdbType.STRING else each_build]
-    assert attempt(lambda: load(data, keyspace), len(WORDS) * allowed // FACTOR)
+    assert attempt(lambda: load(data, keyspace), count * allowed // FACTOR)
