@@ -57,7 +57,7 @@ def take_passed_on(plain: PlainPort, client: Client, value: bytes) -> bytes:
 def _watch_machine(client: Client) -> None:
     """Let TCP end the session after about cluster-node-timeout, if the other node's machine falls silent.
 
-    Its clients go on elsewhere. A BLPOP that they have left here would take an element, and nobody would get it.
+    Otherwise a blocked BLPOP of that session would pop an element that the master cannot deliver.
     """
     settings = client.server.settings
     seconds = max(settings.cluster_node_timeout // 2000, 1)  # The probes take as long again.
