@@ -173,8 +173,9 @@ def _wait_for_a_master() -> None:
     with theirs, patch("cluster.clock.monotonic_ms", return_value=0) as now:
         ours.setblocking(False)
         admission.admit(ours, "192.0.2.7:5000")
-        for now.return_value, waiting in ((4000, 1), (4100, 0)):
-            server.timers.run_due(now())
+        for now_ms, waiting in ((4000, 1), (4100, 0)):
+            now.return_value = now_ms
+            server.timers.run_due(now_ms)
             assert len(admission) == waiting
         assert theirs.recv(1000).startswith(b"-" + error_in("wait of a new connection on the plain port").encode())
 
