@@ -37,7 +37,8 @@ class SuccessorSearch:
     def advance(self, replicas: Iterable[Replica], now_ms: int) -> Node | None:
         """Return the node that must get an order now, or None. ``replicas`` are those that receive the stream."""
         successors = self._planned_stop.successors()
-        if self.tried and self.tried[-1] in successors and now_ms < self._attempt_until_ms:
+        # The winner of a durable shard can be heard as a master before this node follows it.
+        if now_ms < self._attempt_until_ms and (self.tried[-1] in successors or self.tried[-1].is_master):
             return None
         chosen = self._choose([node for node in successors if self.tried.count(node) < ATTEMPTS_MAX], replicas)
         self.has_candidate = chosen is not None

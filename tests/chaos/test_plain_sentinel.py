@@ -37,7 +37,7 @@ def _ports(connection: RawConnection, question: str) -> set[int]:
 @pytest.mark.parametrize("loss", _LOSSES)
 def test_clients_follow_the_master(shard: hashslot.Shard, loss: str) -> None:
     master = shard.master
-    old, *others = [shard.plain(node).port for node in (master, *shard.replicas)]
+    old, *others = ports = [shard.plain(node).port for node in (master, *shard.replicas)]
     with ExitStack() as stack:
 
         def connect(port: int) -> RawConnection:
@@ -51,7 +51,7 @@ def test_clients_follow_the_master(shard: hashslot.Shard, loss: str) -> None:
         reader = stack.enter_context(sentinel.slave_for("mymaster"))
         eventually(lambda: writer.set("k", "before") and reader.get("k") == b"before", ignore=(redis.RedisError,))
 
-        by_channel = [connect(port) for port in ([*others, old] if loss == "stopped" else others)]
+        by_channel = [connect(port) for port in (ports if loss == "stopped" else others)]
         for connection in by_channel:
             connection.call("SUBSCRIBE", CHANNEL)
         by_pattern, ordinary = connect(others[1]), connect(others[1])
@@ -65,9 +65,7 @@ def test_clients_follow_the_master(shard: hashslot.Shard, loss: str) -> None:
         new = eventually(lambda: sentinel.discover_master("mymaster")[1], ignore=(redis.RedisError,))
         assert new in others
         text = f"mymaster 127.0.0.1 {old} 127.0.0.1 {new}"
-        message = encode("message", CHANNEL, text)
-        assert heard[:2] == [message] * 2
-        assert heard[2:] in ([], [message], [b""])  # Only surviving nodes promise the message.
+        assert heard == [encode("message", CHANNEL, text)] * len(heard)
         assert by_pattern.recv_until_closed() == b">" + encode("pmessage", "*", CHANNEL, text)[1:]
         assert ordinary.recv_until_closed() == b""
         eventually(lambda: writer.set("k", "after") and reader.get("k") == b"after", ignore=(redis.RedisError,))

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
 from cluster.failover.operations import FailoverMode
+from cluster.failover.successor_search import ATTEMPT_MS, GRACE_MS, SuccessorSearch
 from cluster.gossip import risks
 from cluster.gossip.effects import PauseClients
 from cluster.gossip.messages import EMPTY, MessageFlags, MessageType
 from cluster.gossip.state import Link, Node, NodeFlags
+from cluster.replication.replica import Announcement, Replica, ReplicaState
 from tests.support.costs import counted_calls
 from tests.support.engines import EngineHarness, of_kind, receivers, sent, third
 
@@ -125,6 +129,19 @@ def test_without_a_majority_of_masters_there_is_no_successor() -> None:
     assert bench.engine.planned_stop.successors()
     bench.find("z").link = None
     assert not bench.engine.planned_stop.successors()
+
+
+def test_a_master_waits_for_a_successor_that_has_won_and_not_yet_claimed_the_slots() -> None:
+    """In a durable shard, these are two messages."""
+    bench, replica = given_master()
+    link = Replica(Mock(), Announcement(), ReplicaState.ONLINE, since_ms=0, ack_ms=0)
+    search = SuccessorSearch(bench.engine.planned_stop, bench.now_ms - GRACE_MS)
+    assert search.advance([link], bench.now_ms) is replica
+
+    bench.state.turn_into_master(replica)
+
+    assert search.advance([], bench.now_ms + ATTEMPT_MS - 1) is None and search.has_candidate
+    assert search.advance([], bench.now_ms + ATTEMPT_MS) is None and not search.has_candidate
 
 
 def test_masters_that_stop_together_take_turns() -> None:
