@@ -134,7 +134,7 @@ def test_without_a_majority_of_masters_there_is_no_successor() -> None:
 def test_a_master_waits_for_a_successor_that_has_won_and_not_yet_claimed_the_slots() -> None:
     """In a durable shard, these are two messages."""
     bench, replica = given_master()
-    link = Replica(Mock(), Announcement(), ReplicaState.ONLINE, since_ms=0, ack_ms=0)
+    link = Replica(Mock(address="10.0.0.7:50000"), Announcement(), ReplicaState.ONLINE, since_ms=0, ack_ms=0)
     search = SuccessorSearch(bench.engine.planned_stop, bench.now_ms - GRACE_MS)
     assert search.advance([link], bench.now_ms) is replica
 
