@@ -136,6 +136,8 @@ def failover(client: Session, argv: list[bytes]) -> bytes:
     """Handle FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]."""
     server = client.server
     replication = server.replication.engine
+    if client.is_plain:
+        raise CommandError(b"ERR FAILOVER not allowed. Use CLUSTER FAILOVER on the client port of a replica instead.")
     if server.settings.cluster_enabled:
         raise CommandError(b"ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.")
     if len(argv) == 2 and argv[1].lower() == b"abort":

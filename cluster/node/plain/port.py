@@ -20,7 +20,9 @@ if TYPE_CHECKING:
     from cluster.sessions.session import Session
 
 _NEEDS: Final = b"ERR The plain port needs one shard that owns all slots, but "
-NO_SLOTS: Final = _NEEDS + b"this cluster has slots without an owner. See redis-cluster-cli create"
+NO_SLOTS: Final = (
+    _NEEDS + b"this cluster has slots without an owner. See redis-cluster-cli create, which takes the client ports"
+)
 SEVERAL_SHARDS: Final = _NEEDS + b"this cluster has several shards"
 OPEN_SLOTS: Final = _NEEDS + b"slots are being moved. See redis-cluster-cli check"
 OUTSIDE_OF_SHARD: Final = _NEEDS + b"this node is not in that shard"

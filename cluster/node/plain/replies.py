@@ -9,7 +9,12 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
     from cluster.sessions.session import Session
 
-_FIELDS: Final = {"redis_mode": "standalone", "server_mode": "standalone", "cluster_enabled": 0}
+_FIELDS: Final = {
+    "redis_mode": "standalone",
+    "server_mode": "standalone",
+    "cluster_enabled": 0,
+    "cluster_connections": 0,
+}
 _REPLICA: Final = re.compile(r"ip=(.*),port=(\d+)(,state=.*)")
 
 

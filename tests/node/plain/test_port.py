@@ -59,6 +59,7 @@ def test_only_the_plain_port_hides_the_cluster(shard: Shard, plain: RawConnectio
     for text in (plain.call("INFO"), plain.call("EVAL", "return redis.call('INFO')", 0)):
         info = parse_info(text)
         assert (info["redis_mode"], info["cluster_enabled"], info["tcp_port"]) == ("standalone", "0", str(shard.port))
+        assert info["cluster_connections"] == "0"
     assert b"standalone" in plain.call("HELLO")
     for name, value in (("cluster-enabled", "no"), ("PORT", str(shard.port)), ("databases", "16")):
         assert plain.call("CONFIG", "GET", name) == [name.encode(), value.encode()]
@@ -71,6 +72,21 @@ def test_only_the_plain_port_hides_the_cluster(shard: Shard, plain: RawConnectio
         assert str(ordinary.ask("MGET", "a", "b")).startswith("CROSSSLOT")
         assert str(ordinary.ask("SWAPDB", 0, 1)) == "ERR SWAPDB is not allowed in cluster mode"
         assert "same slot" in str(ordinary.ask("EVAL", "#!lua\nredis.call('GET', 'b')", 1, "a"))
+
+
+def test_failover_names_the_port_that_has_cluster_failover(shard: Shard, plain: RawConnection) -> None:
+    assert str(plain.ask("FAILOVER")).endswith("Use CLUSTER FAILOVER on the client port of a replica instead.")
+    with shard.master.raw() as ordinary:
+        assert "client port" not in str(ordinary.ask("FAILOVER"))
+
+
+def test_a_new_node_says_that_create_takes_the_client_ports() -> None:
+    with ExitStack() as stack:
+        lease = lease_port()
+        stack.callback(lease.release)
+        stack.enter_context(OurNode(cluster=True, cluster_plain_port=lease.port))
+        with RawConnection(lease.port) as connection:
+            assert str(connection.reply()).endswith("See redis-cluster-cli create, which takes the client ports")
 
 
 def test_every_cluster_command_is_disabled(plain: RawConnection) -> None:
