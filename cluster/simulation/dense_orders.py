@@ -189,6 +189,12 @@ def _add_slots(world: DenseWorld, node: DurableNode, _value: int) -> None:
             _send(node, partial(node.engine.operations.add_slots, ranges))
 
 
+def _add_slots_if_durable(world: DenseWorld, node: DurableNode, value: int) -> None:
+    """In a plain shard, as in Redis, a failover right afterwards would leave these slots with the replaced master."""
+    if node.shard.is_active:
+        _add_slots(world, node, value)
+
+
 def _flush_slots(world: DenseWorld, node: DurableNode, _value: int) -> None:
     team = world.team_of(node)
     if team.is_promised:  # A plain shard without slots has no master to which the repairs could go.
@@ -269,7 +275,7 @@ DENSE_ORDERS: Final[dict[str, Perform]] = {
     "join": _for_each(_join),
     "forget-dead": _for_each(_forget_dead),
     "delete-slot": _for_each(_delete_slot),
-    "add-slots": _for_each(_add_slots),
+    "add-slots": _for_each(_add_slots_if_durable),
     "flush-slots": _for_each(_flush_slots),
     "set-config-epoch": _for_each(_set_config_epoch),
     "save-config": _for_each(_save_config),
