@@ -364,7 +364,8 @@ class Durability:
             if note.kind is not Kind.NEWS:
                 shard.tell([sender], Kind.NEWS)
         elif note.kind is Kind.LEAD:
-            if sender is self._ctx.state.myself.master or (has_ended and shard.my_id in note.charter.members):
+            is_called = sender is self._ctx.state.myself.master or (has_ended and shard.my_id in note.charter.members)
+            if is_called and not (shard.is_active and slots.has_slots_beside(shard, note.charter)):
                 shard.join(note.charter)
                 return True
             shard.send([sender], Note(Kind.LEFT, note.term, note.charter))

@@ -7,7 +7,7 @@ Invariants  A new master has the slots of the charter, with their marks for migr
 
 from __future__ import annotations
 
-from cluster.durability.records import Moves, Slots
+from cluster.durability.records import Charter, Moves, Slots
 from cluster.durability.shard import Shard
 from cluster.gossip.messages import Header
 from cluster.gossip.state import ClusterState, Node
@@ -72,6 +72,16 @@ def is_rival(shard: Shard, sender: Node, header: Header) -> bool:
     if not owned or header.master_id is not None or sender.node_id in shard.charter.members:
         return False
     return bool(int.from_bytes(header.slots, "little") >> owned[0].start & 1)
+
+
+def has_slots_beside(shard: Shard, other: Charter) -> bool:
+    """Return whether this node's shard has a slot that neither ``other`` nor a master outside the shard has taken.
+
+    Such a shard may still serve and count on this member, although its former master leads the shard of ``other``.
+    """
+    owners, members = shard.ctx.state.owners, shard.charter.members
+    rest = set(expand(shard.charter.slots.owned)).difference(expand(other.slots.owned))
+    return any(owner is None or owner.node_id in members for owner in map(owners.__getitem__, rest))
 
 
 def follow_target(state: ClusterState, sender: Node, header: Header) -> None:

@@ -313,6 +313,21 @@ def _second_shard(_rng: Random) -> list[Fault]:
     ]
 
 
+def _master_in_other_shard(_rng: Random) -> list[Fault]:
+    """A member that has missed a failover does not follow its former master, which now leads another shard."""
+    return [
+        Fault(0, "partition", (2,)),
+        Fault(100, "failover", (4,)),
+        *[Fault(400, "cut-link", (4, node)) for node in (0, 1, 3, 5)],
+        Fault(2200, "join-shard", (0, 1)),  # Only a shard that has stopped lets a needed member go.
+        Fault(3000, "failover-force", (0,)),
+        Fault(3400, "mend"),
+        Fault(3400, "cut-link", (2, 4)),
+        Fault(5000, "mend"),
+        Fault(8000, "expect-majority", (2, 4)),
+    ]
+
+
 # -- epochs ---------------------------------------------------------------------------------------------
 
 
@@ -370,6 +385,12 @@ STORIES: Final = {
         "a replica misses the end of durable writes, or their new beginning",
         [_unaware_candidate, _suspected_replica, _marks_of_next_shard, _second_shard],
         Cluster(3, 2),
+        cluster_require_full_coverage=False,
+    ),
+    "durable-leavers": _scenario(
+        "a replaced master goes to another shard, and is elected there",
+        [_master_in_other_shard],
+        Cluster(2, 2),
         cluster_require_full_coverage=False,
     ),
     "durable-epochs": _scenario(

@@ -7,9 +7,12 @@ from functools import partial
 
 import pytest
 
+from cluster.durability.records import Kind, Slots
 from cluster.errors import CommandError
 from cluster.simulation.data_set import Disk
 from cluster.simulation.durable_node import DurableNode
+from cluster.slots.hashing import SLOT_COUNT
+from cluster.slots.ranges import SlotRange
 from tests.durability.harness import TIMEOUT_MS, ShardHarness
 
 
@@ -128,3 +131,15 @@ def test_forget_gives_half_of_a_shard_its_majority_back() -> None:
     reply = shard.write(master, 1)
     shard.forget(master, dead[0])
     shard.until(lambda: reply.has_left)
+
+
+@pytest.mark.parametrize(("last", "follows"), [(SLOT_COUNT - 2, False), (SLOT_COUNT - 1, True)])
+def test_a_member_follows_its_master_into_another_shard_only_with_all_its_slots(last: int, follows: bool) -> None:
+    shard = ShardHarness(3)
+    master, replica, _ = shard.nodes
+    shard.cut_all()
+    other = master.shard.charter._replace(shard_id="f" * 40, slots=Slots((SlotRange(0, last),)))
+
+    shard.hear(replica, master, Kind.LEAD, charter=other)
+
+    assert (replica.shard.charter == other, replica.shard.has_data) == (follows, not follows)

@@ -104,3 +104,16 @@ def test_a_slot_returns_to_its_source_if_both_masters_start_from_backups_older_t
     )
 
     run(Run(1, Cluster(3, 1), faults, 9000, 0, {"repl_diskless_sync": False}))
+
+
+def test_a_member_does_not_follow_its_former_master_into_another_shard() -> None:
+    """Node 2 misses a failover. Without it, its shard has no majority, because the former master has left."""
+    faults = (
+        *(Fault(0, "focus", (), 0), Fault(0, "reject", (1,), 1), Fault(955, "failover", (2,))),
+        *(Fault(2960, "focus", (), 0), Fault(2960, "reject", (0,)), Fault(3760, "change-shard", (1,), 1)),
+        *(Fault(4635, "focus", (), 0), Fault(4635, "failover-force", (2,))),
+    )
+    settings: Settings = {"cluster_require_full_coverage": False, "durable_writes": "yes", "appendfsync": "always"}
+    settings |= {"cluster_allow_replica_migration": False, "compatible_with": "valkey-9.1"}
+
+    run(Run(253805, Cluster(2, 2), faults, 5000, 100, settings, modes=("yes", "yes")))

@@ -255,4 +255,12 @@ MUTATIONS = [
         "a node that has left an ended shard uses its id for another one",
         "durable-beginnings",
     ),
+    Mutation(
+        "durable-member-changes-shard",
+        "cluster/durability/engine.py",
+        "shard.is_active and slots.has_slots_beside(shard, note.charter)",
+        "False",
+        "a member follows its former master into another shard",
+        "durable-leavers",
+    ),
 ]
