@@ -27,6 +27,7 @@ SHAPES: Final[list[tuple[Cluster, Settings]]] = [
 
 _SYNCED: Final[Settings] = {"durable_writes": "yes", "appendfsync": "always"}
 _IN_MEMORY: Final[Settings] = {"durable_writes": "yes", "appendonly": False, "save": ""}
+_EMPTY_SLOT: Final = 5000
 _LOAD_MS: Final = (0, 0, 1000)
 _ENDS_OF_PROCESSES: Final = ("kill", "crash-later", "cut-power")
 
@@ -188,12 +189,13 @@ def _lonely_order(rng: Random, nodes: list[int]) -> list[Fault]:
     ]
 
 
-def _missed_slots(rng: Random, nodes: list[int]) -> list[Fault]:
-    """Move a slot while a replica is cut off. A master then loses its data."""
+def _missed_slots(rng: Random, _cluster: Cluster, _duration_ms: int) -> list[Fault]:
+    """Delete a slot and add it again while the only replica is cut off. The master then loses its data."""
     return [
-        Fault(0, "partition", (nodes[1],)),
-        Fault(50, "reshard", (rng.choice(nodes),), rng.choice(BUSY_SLOTS)),
-        Fault(rng.randrange(100, 600), "lose-memory", (nodes[0],), 100),
+        Fault(0, "partition", (1,)),
+        Fault(50, "give-up-slot", (0,), _EMPTY_SLOT),
+        Fault(100, "claim-slot", (0,), _EMPTY_SLOT),
+        Fault(rng.randrange(200, 600), "lose-memory", (0,), 100),
     ]
 
 
@@ -251,7 +253,7 @@ DURABLE_SCENARIOS: Final = {
         "a cut-off master is told to end durable writes", _rounds(_lonely_order), _SYNCED, (0,), Cluster(1, 2)
     ),
     "durable-pairs": Scenario(
-        "the last of two members has missed a change of slots", _rounds(_missed_slots), _IN_MEMORY, (0,), Cluster(2, 1)
+        "the last of two members has missed a change of slots", _missed_slots, _IN_MEMORY, (0,), Cluster(1, 1)
     ),
     "durable-replacements": Scenario(
         "dead replicas are replaced, and not forgotten", _replacements, _SYNCED, (0,), Cluster(1, 3)

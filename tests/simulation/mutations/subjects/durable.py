@@ -245,6 +245,6 @@ MUTATIONS = [
         "return shard.leads and is_moved and claimant.node_id not in shard.charter.members",
         "return True",
         "a slot returns to a master with a greater epoch",
-        "durable-resharding",
+        "durable-epochs",
     ),
 ]
