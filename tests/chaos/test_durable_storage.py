@@ -112,3 +112,38 @@ def test_a_member_without_a_position_does_not_replace_its_old_file() -> None:
             wait_for_field(replica, "durable_failed_command", "rename")
             with pytest.raises(ReplyError, match="keeps its append only file"):
                 replica.call("BGREWRITEAOF")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("load", ["disabled", "swapdb"])
+def test_replicas_that_load_a_snapshot_survive_the_end_of_their_master_and_their_own(load: str) -> None:
+    keys = [f"{{k}}{number}" for number in range(300)]
+    with DurableCluster(appendonly="yes", appendfsync="always", repl_diskless_load=load) as cluster:
+
+        def kill_during_loads(master: Server) -> list[Server]:
+            """Kill the master while all replicas load its snapshot, and return the replicas."""
+            replicas = [node for node in cluster.nodes if node is not master]
+            for node in replicas:
+                node.call("CONFIG", "SET", "key-load-delay", 200_000)  # A minute, unless the test shortens it.
+            master.call("CONFIG", "SET", "repl-diskless-sync", "no")  # No replica waits for the load of the other.
+            master.call("DEBUG", "CHANGE-REPL-ID")
+            eventually(lambda: all(node.info("persistence")["loading"] == "1" for node in replicas))
+            master.kill9()
+            return replicas
+
+        former = cluster.nodes[0]
+        former.call("MSET", *[word for key in keys for word in (key, "kept")])
+        replicas = kill_during_loads(former)
+        for node in replicas:
+            node.call("CONFIG", "SET", "key-load-delay", 0)
+        heir = cluster.elected(replicas)
+        assert heir.call("MGET", *keys) == [b"kept"] * len(keys)
+        assert heir.call("INCR", "{k}count") == 1
+        former.restart()
+        cluster.wait_in_sync()
+
+        replicas = kill_during_loads(cluster.elected())
+        for step in (Server.kill9, Server.restart):
+            for node in replicas:
+                step(node)
+        assert cluster.elected(replicas).call("MGET", "{k}count", *keys) == [b"1"] + [b"kept"] * len(keys)
