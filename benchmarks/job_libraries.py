@@ -49,25 +49,32 @@ class TransportWithReceipts(kombu.transport.redis.Transport):
 
 
 class CeleryQueue:
-    """A queue of Celery with late acknowledgements."""
+    """A queue of Celery with late acknowledgements.
+
+    With ``sentinels``, its workers ask those ports for the master. They then take remote commands, as by default, and
+    repeat no request.
+    """
 
     redelivery_seconds = 4 * VISIBILITY_TIMEOUT
     """The time in which the library delivers a job again that a worker has taken and not begun."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, *sentinels: int) -> None:
         self.client = redis.Redis("127.0.0.1", port)
         self._app = celery.Celery(broker=f"redis://127.0.0.1:{port}/0")
         self._app.conf.update(
+            broker_read_url=";".join(f"sentinel://127.0.0.1:{each}/0" for each in sentinels) or None,
             task_acks_late=True,
             task_ignore_result=True,
             task_publish_retry=False,  # The producer repeats a job itself. kombu's retry can use a closed channel.
             worker_prefetch_multiplier=1,
-            worker_enable_remote_control=False,
+            worker_enable_remote_control=bool(sentinels),
             broker_connection_max_retries=None,
             broker_channel_error_retry=True,
             broker_transport_options={
+                "master_name": "mymaster",
                 "socket_timeout": SOCKET_TIMEOUT,
-                "retry_on_timeout": True,  # With it, redis-py also repeats a command once after a closed connection.
+                # With this, redis-py repeats a command once after a closed connection. A subscriber can then hang.
+                "retry_on_timeout": not sentinels,
                 "visibility_timeout": VISIBILITY_TIMEOUT,
                 "unacked_restore_interval": 1,
                 "unacked_restore_throttle": 1,
@@ -161,4 +168,4 @@ Queue = CeleryQueue | RqQueue
 LIBRARIES: Final[dict[str, type[Queue]]] = {"celery": CeleryQueue, "rq": RqQueue}
 
 if __name__ == "__main__":
-    LIBRARIES[sys.argv[1]](int(sys.argv[2])).work()
+    LIBRARIES[sys.argv[1]](*map(int, sys.argv[2:])).work()

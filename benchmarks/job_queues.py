@@ -56,9 +56,9 @@ class Start:
 class Traffic:
     """A producer and its workers. A worker that ends is started again, as a service manager does."""
 
-    def __init__(self, library: str, port: int, folder: Path) -> None:
+    def __init__(self, library: str, ports: Sequence[int], folder: Path) -> None:
         self.library = library
-        self.queue: Queue = LIBRARIES[library](port)
+        self.queue: Queue = LIBRARIES[library](*ports)
         self.offered: list[float] = []
         """The time of the first attempt to add each job."""
         self.acknowledged: list[float] = []
@@ -72,7 +72,7 @@ class Traffic:
         self.stalls = 0
         self.refusals: Counter[str] = Counter()
         self._newest_started = -1
-        self._command = [sys.executable, "-m", "benchmarks.job_libraries", library, str(port)]
+        self._command = [sys.executable, "-m", "benchmarks.job_libraries", library, *map(str, ports)]
         self._folder = folder
         self._journal = folder / f"{library}.journal"
         self._journal.touch()
@@ -179,12 +179,15 @@ class Traffic:
         return processes.spawn(self._command, cwd=REPOSITORY, log=log, env={**os.environ, "PYTHONPATH": path})
 
 
-def run(name: str, jobs: int, faults: int, folder: Path) -> int:
+def run(name: str, jobs: int, faults: int, folder: Path, *, asks_sentinels: bool) -> int:
     """Run both libraries on one deployment, and print the figures. Return the number of lost writes."""
     began = time.monotonic()
     inflicted: list[tuple[float, Fault]] = []
     with DEPLOYMENTS[name]() as deployment, balancer(deployment.balancer_lines, folder) as port:
-        traffics = [Traffic(library, port, folder) for library in LIBRARIES]
+        if asks_sentinels:
+            traffics = [Traffic("celery", [port, *deployment.sentinel_ports], folder)]
+        else:
+            traffics = [Traffic(library, [port], folder) for library in LIBRARIES]
         with contextlib.ExitStack() as stack:
             stack.callback(deployment.save_logs, folder)
             for traffic in traffics:
@@ -257,6 +260,7 @@ def main() -> int:
     parser.add_argument("deployments", nargs="*", default=list(DEPLOYMENTS), help="by default all")
     parser.add_argument("--jobs", type=int, default=10_000, help="at least so many for each library")
     parser.add_argument("--faults", type=int, default=20)
+    parser.add_argument("--sentinel", action="store_true", help="only Celery, with sentinel:// for its workers")
     parser.add_argument("--logs", type=Path, help="keep journals and logs in new folders in this one")
     options = parser.parse_args()
     if unknown := set(options.deployments) - set(DEPLOYMENTS):
@@ -265,7 +269,8 @@ def main() -> int:
     with tempfile.TemporaryDirectory() as temporary:
         for name in options.deployments:
             folder = Path(tempfile.mkdtemp(prefix=f"{name}-", dir=options.logs or temporary)).resolve()
-            if run(name, options.jobs, options.faults, folder) and name == "hashslot":
+            lost = run(name, options.jobs, options.faults, folder, asks_sentinels=options.sentinel)
+            if lost and name == "hashslot":
                 status = 1
     return status
 

@@ -75,6 +75,7 @@ class Deployment:
     nodes: list[Server]
     """In the order of their starts."""
     balancer_lines: Sequence[str]
+    sentinel_ports: Sequence[int]
 
     def masters(self) -> list[Server]:
         """Return the running nodes that report the role master."""
@@ -120,14 +121,15 @@ def durable_shard() -> Iterator[Deployment]:
     """Run three of our nodes with plain ports."""
     with contextlib.ExitStack() as stack:
         shard = ClusterFixture(1, 2, create="hashslot-cli", appendonly="yes", cluster_node_timeout=DOWN_AFTER_MS)
-        lines = list(BALANCE_BLINDLY)
+        ports = []
         for node in shard.nodes:
             lease = lease_port()
             stack.callback(lease.release)
             node.directives["cluster-plain-port"] = lease.port
-            lines.append(f"server node-{lease.port} 127.0.0.1:{lease.port}")
+            ports.append(lease.port)
         with shard:
-            yield Deployment(list(shard.nodes), lines)
+            servers = [f"server node-{port} 127.0.0.1:{port}" for port in ports]
+            yield Deployment(list(shard.nodes), [*BALANCE_BLINDLY, *servers], ports)
 
 
 @contextlib.contextmanager
@@ -143,7 +145,7 @@ def redis_with_sentinels(**directives: object) -> Iterator[Deployment]:
         node.keeps_conf = True
     with group:
         servers = [f"server redis-{node.port} {node.address} check inter 1s" for node in group.nodes]
-        yield Deployment(list(group.nodes), [*FIND_THE_MASTER, *servers])
+        yield Deployment(list(group.nodes), [*FIND_THE_MASTER, *servers], [each.port for each in group.sentinels])
 
 
 DEPLOYMENTS: Final[dict[str, Callable[[], contextlib.AbstractContextManager[Deployment]]]] = {
