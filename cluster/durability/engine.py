@@ -365,7 +365,7 @@ class Durability:
                 shard.tell([sender], Kind.NEWS)
         elif note.kind is Kind.LEAD:
             is_called = sender is self._ctx.state.myself.master or (has_ended and shard.my_id in note.charter.members)
-            if is_called and not (shard.is_active and slots.has_slots_beside(shard, note.charter)):
+            if is_called and not (shard.is_active and slots.may_live_beside(shard, note.charter)):
                 shard.join(note.charter)
                 return True
             shard.send([sender], Note(Kind.LEFT, note.term, note.charter))
@@ -376,6 +376,7 @@ class Durability:
         shard.enter_term(note.term)
         shard.adopt(note.charter)
         if not shard.is_active:
+            slots.drop_deleted(shard)
             return
         election.takeover.on_note(sender, note)
         match note.kind:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from cluster.durability.records import Charter, Moves, Slots
 from cluster.durability.shard import Shard
+from cluster.gossip.engine_context import SAVE_UPDATE
 from cluster.gossip.messages import Header
 from cluster.gossip.state import ClusterState, Node
 from cluster.slots.ranges import bitmap_to_ranges, bitmap_to_slots, compress, expand
@@ -74,14 +75,27 @@ def is_rival(shard: Shard, sender: Node, header: Header) -> bool:
     return bool(int.from_bytes(header.slots, "little") >> owned[0].start & 1)
 
 
-def has_slots_beside(shard: Shard, other: Charter) -> bool:
-    """Return whether this node's shard has a slot that neither ``other`` nor a master outside the shard has taken.
+def may_live_beside(shard: Shard, other: Charter) -> bool:
+    """Return whether this member's shard may still serve, although its former master leads the shard of ``other``.
 
-    Such a shard may still serve and count on this member, although its former master leads the shard of ``other``.
+    Otherwise the member has missed the end of its shard: the same slots go on under another id, or all have moved.
     """
-    owners, members = shard.ctx.state.owners, shard.charter.members
-    rest = set(expand(shard.charter.slots.owned)).difference(expand(other.slots.owned))
-    return any(owner is None or owner.node_id in members for owner in map(owners.__getitem__, rest))
+    mine, theirs = set(expand(shard.charter.slots.owned)), set(expand(other.slots.owned))
+    if 2 * len(mine & theirs) > len(theirs):
+        return False
+    owners = map(shard.ctx.state.owners.__getitem__, mine - theirs)
+    return any(owner is None or owner.node_id in shard.charter.members for owner in owners)
+
+
+def drop_deleted(shard: Shard) -> None:
+    """Give up the empty slots that the last charter of an ended shard lacks. A replaced master would keep them."""
+    ctx = shard.ctx
+    if len(shard.charter.members) == 1:
+        return  # No majority has agreed to that end.
+    for slot in set(bitmap_to_slots(ctx.state.myself.slots)).difference(expand(shard.charter.slots.owned)):
+        if not ctx.facts.keys_in_slot(slot):
+            ctx.unassign_slot(slot)
+            ctx.todo(SAVE_UPDATE)
 
 
 def follow_target(state: ClusterState, sender: Node, header: Header) -> None:

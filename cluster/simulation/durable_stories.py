@@ -328,6 +328,20 @@ def _master_in_other_shard(_rng: Random) -> list[Fault]:
     ]
 
 
+def _slot_deleted_before_end(_rng: Random) -> list[Fault]:
+    """A replaced master that returns after the end of its shard keeps no slot that the shard has deleted."""
+    return [
+        Fault(0, "kill-all", (1,)),
+        Fault(0, "failover-force", (3,)),
+        Fault(1000, "give-up-slot", (3,), SLOT_COUNT - 1),
+        Fault(1200, "end-durable-writes", (3,)),
+        Fault(1500, "start", (1,)),
+        Fault(3500, "expect-replica", (1,)),
+        Fault(3500, "claim-slot", (3,), SLOT_COUNT - 1),
+        Fault(3600, "begin-durable-writes", (3,)),
+    ]
+
+
 # -- epochs ---------------------------------------------------------------------------------------------
 
 
@@ -388,8 +402,8 @@ STORIES: Final = {
         cluster_require_full_coverage=False,
     ),
     "durable-leavers": _scenario(
-        "a replaced master goes to another shard, and is elected there",
-        [_master_in_other_shard],
+        "a replaced master is elected in another shard, or misses the end of its own",
+        [_master_in_other_shard, _slot_deleted_before_end],
         Cluster(2, 2),
         cluster_require_full_coverage=False,
     ),

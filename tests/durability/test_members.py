@@ -13,7 +13,7 @@ from cluster.simulation.data_set import Disk
 from cluster.simulation.durable_node import DurableNode
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import SlotRange
-from tests.durability.harness import TIMEOUT_MS, ShardHarness
+from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness
 
 
 def ids(*nodes: DurableNode) -> set[str]:
@@ -133,13 +133,37 @@ def test_forget_gives_half_of_a_shard_its_majority_back() -> None:
     shard.until(lambda: reply.has_left)
 
 
-@pytest.mark.parametrize(("last", "follows"), [(SLOT_COUNT - 2, False), (SLOT_COUNT - 1, True)])
-def test_a_member_follows_its_master_into_another_shard_only_with_all_its_slots(last: int, follows: bool) -> None:
-    shard = ShardHarness(3)
-    master, replica, _ = shard.nodes
+_HALF = SLOT_COUNT // 2
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "follows"),
+    [
+        pytest.param(_HALF, SLOT_COUNT - 1, False, id="the other shard"),
+        pytest.param(_HALF - 100, SLOT_COUNT - 1, False, id="the other shard with some of its slots"),
+        pytest.param(0, SLOT_COUNT - 1, True, id="the other shard with all its slots"),
+        pytest.param(1, 100, True, id="its own shard, begun again with fewer slots"),
+    ],
+)
+def test_a_member_follows_its_master_to_another_id_only_with_its_slots(first: int, last: int, follows: bool) -> None:
+    shard = ShardHarness(3, shards=2)
+    master, _, replica, *_ = shard.nodes
     shard.cut_all()
-    other = master.shard.charter._replace(shard_id="f" * 40, slots=Slots((SlotRange(0, last),)))
+    other = master.shard.charter._replace(shard_id="f" * 40, slots=Slots((SlotRange(first, last),)))
 
     shard.hear(replica, master, Kind.LEAD, charter=other)
 
     assert (replica.shard.charter == other, replica.shard.has_data) == (follows, not follows)
+
+
+def test_a_replaced_master_gives_up_the_empty_slots_that_its_shard_has_deleted_before_its_end() -> None:
+    shard = ShardHarness(3)
+    master, heir, _ = shard.nodes
+    shard.write(master, 1)
+    shard.cut_all()
+    term, slots = master.shard.term + 1, Slots((SlotRange(SLOT + 2, SLOT_COUNT - 1),))
+    last = master.shard.charter._replace(position=(term, 1), mode="no", slots=slots)
+
+    shard.hear(master, heir, Kind.NEWS, term=term, charter=last)
+
+    assert [master.state.myself.owns(SLOT + step) for step in range(3)] == [True, False, True]

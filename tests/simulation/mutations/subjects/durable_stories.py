@@ -258,9 +258,17 @@ MUTATIONS = [
     Mutation(
         "durable-member-changes-shard",
         "cluster/durability/engine.py",
-        "shard.is_active and slots.has_slots_beside(shard, note.charter)",
+        "shard.is_active and slots.may_live_beside(shard, note.charter)",
         "False",
         "a member follows its former master into another shard",
+        "durable-leavers",
+    ),
+    Mutation(
+        "durable-deleted-slot-stays",
+        "cluster/durability/engine.py",
+        "slots.drop_deleted(shard)",
+        "pass",
+        "a replaced master keeps a slot that its shard has deleted before its end",
         "durable-leavers",
     ),
 ]
