@@ -78,10 +78,10 @@ def is_rival(shard: Shard, sender: Node, header: Header) -> bool:
 def may_live_beside(shard: Shard, other: Charter) -> bool:
     """Return whether this member's shard may still serve, although its former master leads the shard of ``other``.
 
-    Otherwise the member has missed the end of its shard: the same slots go on under another id, or all have moved.
+    Otherwise the member has missed the end: the same nodes go on under another id, or all slots have moved.
     """
     mine, theirs = set(expand(shard.charter.slots.owned)), set(expand(other.slots.owned))
-    if 2 * len(mine & theirs) > len(theirs):
+    if mine & theirs and set(other.members) <= set(shard.charter.members):
         return False
     owners = map(shard.ctx.state.owners.__getitem__, mine - theirs)
     return any(owner is None or owner.node_id in shard.charter.members for owner in owners)

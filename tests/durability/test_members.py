@@ -133,23 +133,24 @@ def test_forget_gives_half_of_a_shard_its_majority_back() -> None:
     shard.until(lambda: reply.has_left)
 
 
-_HALF = SLOT_COUNT // 2
-
-
 @pytest.mark.parametrize(
-    ("first", "last", "follows"),
+    ("first", "last", "has_stranger", "follows"),
     [
-        pytest.param(_HALF, SLOT_COUNT - 1, False, id="the other shard"),
-        pytest.param(_HALF - 100, SLOT_COUNT - 1, False, id="the other shard with some of its slots"),
-        pytest.param(0, SLOT_COUNT - 1, True, id="the other shard with all its slots"),
-        pytest.param(1, 100, True, id="its own shard, begun again with fewer slots"),
+        pytest.param(SLOT_COUNT // 2, SLOT_COUNT - 1, True, False, id="the other shard"),
+        pytest.param(1, 100, True, False, id="a shard that has only slots of its own shard"),
+        pytest.param(0, SLOT_COUNT - 1, True, True, id="a shard that has all its slots"),
+        pytest.param(1, 100, False, True, id="its own shard, begun again with fewer slots"),
+        pytest.param(SLOT_COUNT // 2, SLOT_COUNT - 1, False, False, id="its own nodes with other slots"),
     ],
 )
-def test_a_member_follows_its_master_to_another_id_only_with_its_slots(first: int, last: int, follows: bool) -> None:
+def test_a_member_follows_its_master_to_another_id_only_if_its_shard_has_ended(
+    first: int, last: int, has_stranger: bool, follows: bool
+) -> None:
     shard = ShardHarness(3, shards=2)
-    master, _, replica, *_ = shard.nodes
+    master, stranger, replica, _, peer, _ = shard.nodes
     shard.cut_all()
-    other = master.shard.charter._replace(shard_id="f" * 40, slots=Slots((SlotRange(first, last),)))
+    nodes = (master.shard.my_id, (stranger if has_stranger else peer).shard.my_id)
+    other = master.shard.charter._replace(shard_id="f" * 40, members=nodes, slots=Slots((SlotRange(first, last),)))
 
     shard.hear(replica, master, Kind.LEAD, charter=other)
 
