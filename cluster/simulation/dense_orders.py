@@ -189,12 +189,6 @@ def _add_slots(world: DenseWorld, node: DurableNode, _value: int) -> None:
             _send(node, partial(node.engine.operations.add_slots, ranges))
 
 
-def _add_slots_if_durable(world: DenseWorld, node: DurableNode, value: int) -> None:
-    """In a plain shard, as in Redis, a failover right afterwards would leave these slots with the replaced master."""
-    if node.shard.is_active:
-        _add_slots(world, node, value)
-
-
 def _flush_slots(world: DenseWorld, node: DurableNode, _value: int) -> None:
     team = world.team_of(node)
     if team.is_promised:  # A plain shard without slots has no master to which the repairs could go.
@@ -237,6 +231,17 @@ def _delete_keys(world: AnySimulation, _machines: list[Machine], value: int) -> 
 # -- after the faults -----------------------------------------------------------------------------------
 
 
+def _delete_stray_slot(world: DenseWorld, node: DurableNode, _value: int) -> None:
+    """Send CLUSTER DELSLOTS to a replaced master that has kept the slot of :func:`_delete_slot`.
+
+    In a plain shard, as in Redis, that happens if the successor has not heard that the slot was added again.
+    """
+    team, myself = world.team_of(node), node.state.myself
+    slot = team.slots[-1]
+    if not team.is_promised and myself.slot_count == 1 and myself.owns(slot):
+        _send(node, partial(node.engine.operations.delete_slots, [(slot, slot)]))
+
+
 def repair(world: DenseWorld, began_ms: int) -> None:
     """Undo the operator's changes, and repeat that until the run ends, because nodes refuse commands at first."""
     for team in world.teams:
@@ -246,7 +251,7 @@ def repair(world: DenseWorld, began_ms: int) -> None:
                     if value == "no":
                         world.end_promise(team, "durable-writes no")
                     _configure(node, name, value)
-            for order in (_forget_dead, _join, _add_slots):
+            for order in (_forget_dead, _delete_stray_slot, _join, _add_slots):
                 order(world, node, 0)
         is_due = world.now_ms >= max(began_ms + PATIENCE_MS, team.takeover_ms + TAKEOVER_MS)
         members = [node for node in team.nodes if node.shard.is_active]
@@ -275,7 +280,7 @@ DENSE_ORDERS: Final[dict[str, Perform]] = {
     "join": _for_each(_join),
     "forget-dead": _for_each(_forget_dead),
     "delete-slot": _for_each(_delete_slot),
-    "add-slots": _for_each(_add_slots_if_durable),
+    "add-slots": _for_each(_add_slots),
     "flush-slots": _for_each(_flush_slots),
     "set-config-epoch": _for_each(_set_config_epoch),
     "save-config": _for_each(_save_config),
