@@ -122,19 +122,10 @@ def test_a_member_does_not_follow_its_former_master_into_another_shard() -> None
 def test_the_operator_joins_a_plain_shard_that_a_failover_has_split() -> None:
     """A slot is added just before the failover. As in Redis, the replaced master keeps it."""
     faults = (
-        *(Fault(5, "delete-slot", (0,)), Fault(945, "set-durable-writes", (0,))),
-        *(Fault(1600, "add-slots", (0,)), Fault(1600, "failover-force", (2,))),
+        *(Fault(5, "delete-slot", (0,)), Fault(95, "take-over", (2,)), Fault(295, "focus")),
+        *(Fault(945, "set-durable-writes", (0,)), Fault(1600, "add-slots", (0,)), Fault(1650, "failover-force", (2,))),
     )
     settings: Settings = {"cluster_require_full_coverage": False, "durable_writes": "yes", "appendfsync": "always"}
+    settings |= {"cluster_allow_replica_migration": False, "compatible_with": "valkey-9.1"}
 
-    run(
-        Run(
-            251306,
-            Cluster(1, 2),
-            faults,
-            3000,
-            100,
-            settings | {"cluster_allow_replica_migration": False},
-            modes=("yes",),
-        )
-    )
+    run(Run(251306, Cluster(1, 2), faults, 5000, 100, settings, modes=("yes",)))
