@@ -129,8 +129,14 @@ class DurableNode(SimulatedNode):
             self._store_and_send()
         super().save_and_exit(save)
 
+    @property
+    def has_load(self) -> bool:
+        """True during a load, also one beside the old data. A real node then begins no append-only file."""
+        transfer = self.replication.state.transfer
+        return self.is_loading or (transfer is not None and transfer.is_loading)
+
     def _settle_data_later(self) -> None:
-        if not self.is_loading:
+        if not self.has_load:
             self.data_is_settled()
 
     # -- the end of an input --------------------------------------------------------------------------
@@ -181,7 +187,7 @@ class DurableNode(SimulatedNode):
         self.settings.appendonly, self._saves_log, self._bookmark = is_on, False, ""
         self.durability.storage.file_switched()
         if is_on:
-            self.after(rewrite_ms, lambda: None if self.is_loading else self.data_is_settled())
+            self.after(rewrite_ms, self._settle_data_later)
         self.sleep()
 
     def _check_acknowledgements(self) -> None:

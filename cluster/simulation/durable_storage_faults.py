@@ -21,7 +21,7 @@ def _is_spare(world: AnySimulation, node: DurableNode) -> bool:
 
 
 def _working(machines: list[Machine]) -> list[DurableNode]:
-    return [node for node in machines if isinstance(node, DurableNode) and node.is_awake and not node.is_loading]
+    return [node for node in machines if isinstance(node, DurableNode) and node.is_awake and not node.has_load]
 
 
 def appendonly_no(world: AnySimulation, machines: list[Machine], _value: int) -> None:

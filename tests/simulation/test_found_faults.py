@@ -129,3 +129,15 @@ def test_the_operator_joins_a_plain_shard_that_a_failover_has_split() -> None:
     settings |= {"cluster_allow_replica_migration": False, "compatible_with": "valkey-9.1"}
 
     run(Run(251306, Cluster(1, 2), faults, 5000, 100, settings, modes=("yes",)))
+
+
+def test_no_append_only_file_begins_during_a_load_beside_the_old_data() -> None:
+    """The file would have the old data, and then the stream behind the snapshot."""
+    faults = (
+        *(Fault(2390, "appendonly-no", (1,)), Fault(2595, "new-history", (0,))),
+        *(Fault(2815, "appendonly-yes", (1, 2), 300), Fault(4310, "cut-power", (0, 1, 2))),
+    )
+    settings: Settings = {"durable_writes": "yes", "appendfsync": "always", "repl_diskless_load": "swapdb"}
+    settings |= {"cluster_require_full_coverage": False, "cluster_allow_replica_migration": False}
+
+    run(Run(290331, Cluster(1, 2), faults, 5000, 600, settings, modes=("yes",)))
