@@ -144,7 +144,8 @@ class ServerAofAdapter:
         for _attempt in range(RESTART_ATTEMPTS):
             while server.durable is not None and server.durable.keeps_old_file:
                 await trio.sleep(POSITION_LOOK_S)
-            if not server.settings.appendonly or aof.state is not AofState.OFF or server.saving.is_loading:
+            is_loading = server.saving.progress is not None  # Also beside the old data, which the file would keep.
+            if not server.settings.appendonly or aof.state is not AofState.OFF or is_loading:
                 return
             if aof.start():
                 return

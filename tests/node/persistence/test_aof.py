@@ -5,10 +5,13 @@ from __future__ import annotations
 import random
 import resource
 from collections.abc import Iterator
+from unittest.mock import Mock
 
 import pytest
+import trio
 
 from tests.support.servers import OurNode
+from tests.support.sessions import ServerHarness
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError, encode
 
@@ -320,3 +323,24 @@ def test_children_that_follow_upon_killed_ones(node: OurNode) -> None:
             eventually(lambda: node.info("persistence")["aof_rewrite_scheduled"] == "0")
             eventually(lambda: node.info("persistence")["aof_rewrite_in_progress"] == "0")
         assert client.call("PING") == b"PONG"
+
+
+@pytest.mark.parametrize("is_loading", [False, True])
+def test_no_file_begins_during_a_load_beside_the_old_data(
+    bench: ServerHarness, monkeypatch: pytest.MonkeyPatch, is_loading: bool
+) -> None:
+    """An attempt that waits can meet the next load. Its file would have the old data, and nothing would replace it."""
+    server, start = bench.server, Mock(return_value=True)
+    server.settings.appendonly = True
+    monkeypatch.setattr(server.aof, "start", start)
+
+    async def settle() -> None:
+        async with trio.open_nursery() as nursery:
+            monkeypatch.setattr(server, "nursery", nursery, raising=False)
+            server.aof_adapter.data_set_is_settled()
+            if is_loading:
+                server.saving.begin_loading(0, is_async=True)
+
+    trio.run(settle)
+
+    assert start.called is not is_loading
