@@ -90,8 +90,8 @@ def may_live_beside(shard: Shard, other: Charter) -> bool:
 def drop_deleted(shard: Shard) -> None:
     """Give up the empty slots that the last charter of an ended shard lacks. A replaced master would keep them."""
     ctx = shard.ctx
-    if len(shard.charter.members) == 1:
-        return  # No majority has agreed to that end.
+    if len(shard.charter.members) == 1 or not shard.charter.slots.owned:
+        return  # No majority has agreed to that end, or the sender has disowned the slots.
     for slot in set(bitmap_to_slots(ctx.state.myself.slots)).difference(expand(shard.charter.slots.owned)):
         if not ctx.facts.keys_in_slot(slot):
             ctx.unassign_slot(slot)

@@ -186,7 +186,7 @@ def _add_slots(world: DenseWorld, node: DurableNode, _value: int) -> None:
         return
     if node is team.master() and node.state.myself.slot_count < len(team.slots):
         if ranges := compress([slot for slot in team.slots if owners[slot] is None]):
-            _send(node, partial(node.engine.operations.add_slots, ranges))
+            team.has_added_slots |= _send(node, partial(node.engine.operations.add_slots, ranges))
 
 
 def _flush_slots(world: DenseWorld, node: DurableNode, _value: int) -> None:
@@ -238,7 +238,7 @@ def _delete_stray_slot(world: DenseWorld, node: DurableNode, _value: int) -> Non
     """
     team, myself = world.team_of(node), node.state.myself
     slot = team.slots[-1]
-    if not team.is_promised and myself.slot_count == 1 and myself.owns(slot):
+    if team.has_added_slots and not team.is_promised and myself.slot_count == 1 and myself.owns(slot):
         _send(node, partial(node.engine.operations.delete_slots, [(slot, slot)]))
 
 

@@ -51,6 +51,8 @@ class Team:
     """The time of the last order to take over."""
     was_flushed: bool = False
     """True if a node has accepted CLUSTER FLUSHSLOTS."""
+    has_added_slots: bool = False
+    """True if a node has accepted CLUSTER ADDSLOTS."""
 
     def charter(self) -> Charter | None:
         """Return the latest charter that a node of the shard follows."""

@@ -157,14 +157,15 @@ def test_a_member_follows_its_master_to_another_id_only_if_its_shard_has_ended(
     assert (replica.shard.charter == other, replica.shard.has_data) == (follows, not follows)
 
 
-def test_a_replaced_master_gives_up_the_empty_slots_that_its_shard_has_deleted_before_its_end() -> None:
+@pytest.mark.parametrize("is_disowned", [False, True])
+def test_a_replaced_master_gives_up_the_empty_slots_that_its_ended_shard_had_deleted(is_disowned: bool) -> None:
     shard = ShardHarness(3)
     master, heir, _ = shard.nodes
     shard.write(master, 1)
     shard.cut_all()
-    term, slots = master.shard.term + 1, Slots((SlotRange(SLOT + 2, SLOT_COUNT - 1),))
+    term, slots = master.shard.term + 1, Slots() if is_disowned else Slots((SlotRange(SLOT + 2, SLOT_COUNT - 1),))
     last = master.shard.charter._replace(position=(term, 1), mode="no", slots=slots)
 
     shard.hear(master, heir, Kind.NEWS, term=term, charter=last)
 
-    assert [master.state.myself.owns(SLOT + step) for step in range(3)] == [True, False, True]
+    assert [master.state.myself.owns(SLOT + step) for step in range(3)] == [True, is_disowned, True]
