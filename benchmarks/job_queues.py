@@ -180,7 +180,7 @@ class Traffic:
 
 
 def run(name: str, jobs: int, faults: int, folder: Path, *, asks_sentinels: bool) -> int:
-    """Run both libraries on one deployment, and print the figures. Return the number of lost writes."""
+    """Run both libraries, or Celery with Sentinels, and print the figures. Return the number of lost writes."""
     began = time.monotonic()
     inflicted: list[tuple[float, Fault]] = []
     with DEPLOYMENTS[name]() as deployment, balancer(deployment.balancer_lines, folder) as port:
