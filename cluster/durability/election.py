@@ -41,6 +41,15 @@ TAKEOVER_TERMS: Final = 1000
 """A takeover skips this many terms, to pass terms that it has not heard of. It also skips a number from the node's id,
 so that two takeovers that know nothing of each other begin different terms."""
 
+TOO_FEW_MEMBERS: Final = (
+    "too many members are away or have lost their data. If they cannot return, send CLUSTER FAILOVER TAKEOVER to the "
+    "node with the greatest durable_position."
+)
+OTHER_SHARD: Final = (
+    "my master {} leads another durable shard now. If my shard went on there after durable-writes no and yes, send me "
+    "CLUSTER RESET and add me again. Otherwise start the other members of my shard."
+)
+
 
 def term_without_votes(shard: Shard) -> int:
     """Return the term for a node that becomes master alone. Other nodes that do so choose other terms."""
@@ -63,6 +72,8 @@ class Election:
         """The time until which this node waits for the outcome of a vote."""
         self._attempts = 0
         self._complain_ms = 0
+        self._declined: tuple[Node, int] | None = None
+        """The last master of another shard that has called this node, and the time of that call."""
         self._content_ms = shard.ctx.now_ms
         """The last time at which this node needed no election."""
         self._has_master_stepped_down = False
@@ -244,17 +255,22 @@ class Election:
         if has_foreign_data:
             drop_foreign_keys(self._ctx)
 
+    def on_declined_call(self, master: Node) -> None:
+        """Note that this node's master leads a shard with another id, into which this node does not follow."""
+        self._declined = (master, self._ctx.now_ms)
+
     def _complain(self) -> None:
         now_ms = self._ctx.now_ms
         if now_ms < self._complain_ms:
             return
         if self._complain_ms:
-            self._shard.log(
-                "no master can be elected, because too many members are away or have lost their data. If they cannot "
-                "return, send CLUSTER FAILOVER TAKEOVER to the node with the greatest durable_position. "
-                + self._describe_loss()
-            )
+            self._shard.log(f"no master can be elected, because {self._advice()} {self._describe_loss()}")
         self._complain_ms = now_ms + COMPLAIN_MS
+
+    def _advice(self) -> str:
+        if self._declined is not None and self._ctx.age_ms(self._declined[1]) < COMPLAIN_MS:
+            return OTHER_SHARD.format(self._declined[0].node_id)
+        return TOO_FEW_MEMBERS
 
     def _describe_loss(self) -> str:
         term, index = self._shard.position

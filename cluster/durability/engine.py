@@ -368,6 +368,8 @@ class Durability:
             if is_called and not (shard.is_active and slots.may_live_beside(shard, note.charter)):
                 shard.join(note.charter)
                 return True
+            if is_called:
+                self._election.on_declined_call(sender)
             shard.send([sender], Note(Kind.LEFT, note.term, note.charter))
         return False
 

@@ -7,6 +7,7 @@ from functools import partial
 
 import pytest
 
+from cluster.durability.election import COMPLAIN_MS
 from cluster.durability.records import Kind, Slots
 from cluster.errors import CommandError
 from cluster.simulation.data_set import Disk
@@ -155,6 +156,22 @@ def test_a_member_follows_its_master_to_another_id_only_if_its_shard_has_ended(
     shard.hear(replica, master, Kind.LEAD, charter=other)
 
     assert (replica.shard.charter == other, replica.shard.has_data) == (follows, not follows)
+
+
+def test_a_member_that_does_not_follow_its_master_advises_a_reset_while_that_master_calls() -> None:
+    shard = ShardHarness(3)
+    master, replica, _ = shard.nodes
+    shard.cut_all()
+    nodes, slots = (master.shard.my_id, "e" * 40), Slots((SlotRange(1, SLOT_COUNT - 1),))
+    other = master.shard.charter._replace(shard_id="f" * 40, members=nodes, slots=slots)
+    shard.run(COMPLAIN_MS // 2)
+
+    shard.hear(replica, master, Kind.LEAD, charter=other)
+    shard.run(2 * COMPLAIN_MS)
+
+    called, alone = [line for line in replica.log if "no master can be elected" in line]
+    assert "CLUSTER RESET" in called and master.shard.my_id in called and "TAKEOVER" not in called
+    assert "TAKEOVER" in alone
 
 
 @pytest.mark.parametrize("is_disowned", [False, True])
