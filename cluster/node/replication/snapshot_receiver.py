@@ -122,6 +122,7 @@ class FileReceiver:
             # This comes before clients get LOADING. A small data set is then loaded within one pass, as in Redis, and
             # clients never get that error.
             await file.sync()
+            _stop_saving(server, to_disk=True)  # A client can have begun a file of the old data meanwhile.
             name = server.settings.dbfilename
             step = f"Failed trying to rename the temp DB into {name} in MASTER <-> REPLICA synchronization"
             try:

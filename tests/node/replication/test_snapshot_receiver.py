@@ -1,0 +1,46 @@
+"""Tests of the receivers of a snapshot, where a client's command falls between two of their steps."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from cluster.node.replication import snapshot_receiver
+from cluster.persistence.aof_adapter import AofState
+from tests.support.sessions import ServerHarness
+
+EMPTY_SNAPSHOT = b"REDIS0010\xff" + bytes(8)
+
+
+@pytest.fixture
+def bench_settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, int]:
+    monkeypatch.chdir(tmp_path)
+    return {"rdb_key_save_delay": 200_000}
+
+
+@pytest.mark.parametrize("command", ["CONFIG SET appendonly yes", "BGSAVE"])
+def test_a_file_of_the_old_data_that_begins_while_the_snapshot_is_synced_is_given_up(
+    bench: ServerHarness, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    """Otherwise the next start would load the old data, and take it for the new."""
+    server, client = bench.server, bench.connect()
+    client.ask("SET", "old", 1)
+
+    async def sync(_file: object) -> None:
+        assert client.ask(*command.split()).startswith(b"+")
+        assert server.saving.child_is_active()
+
+    async def receive() -> None:
+        async with trio.open_nursery() as nursery:
+            monkeypatch.setattr(server, "nursery", nursery, raising=False)
+            receiver = snapshot_receiver.FileReceiver(server, lambda: None)
+            await receiver.write(EMPTY_SNAPSHOT)
+            await receiver.finish()
+
+    monkeypatch.setattr(snapshot_receiver._TemporaryFile, "sync", sync)
+    trio.run(receive)
+
+    assert server.aof.state is AofState.OFF
+    assert b"old" not in Path("dump.rdb").read_bytes()
