@@ -36,7 +36,12 @@ _FILES: Final[list[Settings]] = [
     {"appendonly": False, "save": ""},
     {"appendonly": False},
 ]
-_COPIES: Final[list[Settings]] = [{}, {}, {"repl_diskless_sync": False}, {"repl_diskless_load": "swapdb"}]
+_COPIES: Final[list[Settings]] = [
+    {},
+    {"repl_diskless_load": "on-empty-db"},
+    {"repl_diskless_sync": False},
+    {"repl_diskless_load": "swapdb"},
+]
 _SETTINGS: Final[Settings] = {
     "durable_writes": "yes",
     "cluster_require_full_coverage": False,

@@ -174,8 +174,8 @@ class MasterLink:
 
     def connected(self) -> None:
         mode = self.server.settings.repl_diskless_load
-        self._swaps = mode == "swapdb"
-        self._loads_directly = self._swaps or (mode == "on-empty-db" and not self.server.data.writes)
+        self._loads_directly = mode == "swapdb" or (mode == "on-empty-db" and not self.server.data.writes)
+        self._swaps = mode == "swapdb" or (self._loads_directly and self.server.replication.state.is_durable)
         self._perform(self.connection.opened(loads_directly=self._loads_directly))
 
     def failed(self) -> None:

@@ -53,6 +53,18 @@ def test_a_replica_is_elected_with_a_snapshot_whose_master_has_failed_during_the
     assert shard.values(shard.elected(replicas)) == [1]
 
 
+def test_replicas_without_keys_elect_one_after_a_damaged_load_into_an_empty_database() -> None:
+    shard = ShardHarness(3, repl_diskless_load="on-empty-db")
+    master, *replicas = shard.nodes
+    shard.world.load_ms = 300
+    force_copies(master)
+    for node in replicas:
+        node.next_snapshot_is_damaged = True
+    shard.until(lambda: all(node.has_load for node in replicas))
+    master.cut_power()
+    shard.until(shard.elected(replicas).admits_clients)
+
+
 def test_replicas_that_have_loaded_a_snapshot_need_no_second_one() -> None:
     shard = written_shard()
     master, *replicas = shard.nodes

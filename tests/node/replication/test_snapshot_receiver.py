@@ -44,3 +44,20 @@ def test_a_file_of_the_old_data_that_begins_while_the_snapshot_is_synced_is_give
 
     assert server.aof.state is AofState.OFF
     assert b"old" not in Path("dump.rdb").read_bytes()
+
+
+@pytest.mark.parametrize("is_durable", [False, True])
+def test_only_a_durable_member_keeps_its_empty_data_set_through_an_interrupted_load(
+    bench: ServerHarness, is_durable: bool
+) -> None:
+    """Its position belongs to that data set. Without one, it could not be elected."""
+    server, state = bench.server, bench.server.replication.state
+    server.settings.repl_diskless_load = "on-empty-db"
+    state.required_replid = "a" * 40 if is_durable else None
+    before = state.data_set_number
+    receiver = snapshot_receiver.new_receiver(server, lambda: None, directly=True, replid="a" * 40)
+
+    trio.run(receiver.begin, 100)
+    receiver.abandon()
+
+    assert (state.data_set_number == before) is is_durable
