@@ -13,6 +13,8 @@ Refusals    Masters suspect a node that refuses their connections after ``cluste
             master that a majority refuses stops serving after the same time, measured from the first refusal and before
             every pass over the clients. Then it is in the same position as after a stall. A master without replicas
             goes on, because no node can replace it.
+Durable     Only its own members replace the master of a durable shard, and it answers no client without them. So that
+            master ignores refusals, and has no rejoin delay.
 Data        A node does not serve while it waits for a replica with its lost data, or for the votes to restore a backup.
 Source      Redis 7.0.15, clusterUpdateState(). Point (3) is a deliberate difference: Redis trusts old flags, from
             nodes.conf or in a stopped process. So it can accept writes although it was replaced long ago.
@@ -113,6 +115,8 @@ def stop_if_refused(ctx: Context) -> None:
         return
     if not state.myself.replicas:
         return  # No node can replace this one.
+    if _is_elected_by_members(ctx):
+        return
     refused_ms = sorted(node.refused_since_ms for node in _voters(ctx) if node.refused_since_ms)
     dispensable = state.size - state.quorum
     if len(refused_ms) <= dispensable:
@@ -188,6 +192,11 @@ def _voters(ctx: Context) -> list[Node]:
     return [node for node in ctx.state.nodes.values() if node.is_master and node.slot_count]
 
 
+def _is_elected_by_members(ctx: Context) -> bool:
+    """Return whether this node is in a durable shard whose other members decide about its role."""
+    return len(ctx.state.durable_members) > 1
+
+
 def _is_reachable(ctx: Context, node: Node) -> bool:
     """Return whether a master counts for the majority. See stop_if_refused for masters that refuse connections."""
     return not is_down(ctx, node) and (not node.is_pfail or node.is_early_suspect)
@@ -205,6 +214,8 @@ def _may_rejoin(ctx: Context, voters: list[Node]) -> bool:
     clock = ctx.state.health_clock
     rejoin_delay_ms = min(max(ctx.node_timeout_ms, REJOIN_DELAY_MS_MIN), REJOIN_DELAY_MS_MAX)
     has_evidence = _has_evidence(ctx, voters)
+    if _is_elected_by_members(ctx):
+        return has_evidence
     since_ms = clock.among_minority_ms
     if clock.evidence_since_ms and 0 <= clock.stalled_epoch < ctx.state.current_epoch:
         since_ms = max(since_ms, clock.evidence_since_ms)

@@ -12,8 +12,10 @@ from cluster.durability.takeover import HEARING_MS
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip import outgoing
+from cluster.gossip.health import REJOIN_DELAY_MS_MAX
 from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
 from cluster.gossip.slot_config import release_slots
+from cluster.gossip.state import ClusterHealth
 from cluster.simulation.durable_elections import close_client_port
 from cluster.simulation.durable_node import DurableNode
 from cluster.simulation.durable_world import DurableWorld
@@ -522,3 +524,36 @@ def test_a_master_that_does_not_return_from_a_shutdown_is_replaced() -> None:
         node.start()
 
     assert harness.elected(harness.nodes) is not harness.nodes[0]
+
+
+# -- the neighbour ----------------------------------------------------------------------------------------
+
+
+def _two_shards() -> tuple[ShardHarness, DurableNode, list[DurableNode]]:
+    """Return a cluster with Redis's longest rejoin delay, the master of one shard, and the nodes of the other."""
+    harness = ShardHarness(shards=2, appendfsync="always", cluster_node_timeout=REJOIN_DELAY_MS_MAX)
+    master = harness.nodes[0]
+    return harness, master, [node for node in harness.nodes if node.shard.my_id not in master.shard.charter.members]
+
+
+def test_a_master_serves_throughout_the_crash_of_the_only_other_master() -> None:
+    harness, master, (crashed, *replicas) = _two_shards()
+    crashed.kill()
+
+    for _ in range(150):
+        harness.run(10)
+        assert master.state.health is ClusterHealth.OK
+    assert any(node.shard.leads for node in replicas)
+
+
+def test_a_master_serves_as_soon_as_the_only_other_shard_has_a_master_again() -> None:
+    harness, master, others = _two_shards()
+    for node in others:
+        node.kill()
+    harness.run(REJOIN_DELAY_MS_MAX + 1000)
+    assert master.state.health is ClusterHealth.FAIL
+
+    for node in others[1:]:
+        node.start()
+
+    harness.until(lambda: master.state.health is ClusterHealth.OK, 1000)
