@@ -91,7 +91,9 @@ def drop_deleted(shard: Shard) -> None:
     """Give up the empty slots that the last charter of an ended shard lacks. A replaced master would keep them."""
     ctx = shard.ctx
     if len(shard.charter.members) == 1 or not shard.charter.slots.owned:
-        return  # No majority has agreed to that end, or the sender has disowned the slots.
+        # No majority has agreed to that end, or the sender has disowned the slots. A charter after FLUSHSLOTS looks
+        # the same, so this master then keeps its slots, as in Redis.
+        return
     for slot in set(bitmap_to_slots(ctx.state.myself.slots)).difference(expand(shard.charter.slots.owned)):
         if not ctx.facts.keys_in_slot(slot):
             ctx.unassign_slot(slot)
