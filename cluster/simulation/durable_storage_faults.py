@@ -21,20 +21,20 @@ def _is_spare(world: AnySimulation, node: DurableNode) -> bool:
 
 
 def _working(machines: list[Machine]) -> list[DurableNode]:
-    return [node for node in machines if isinstance(node, DurableNode) and node.is_awake and not node.has_load]
+    return [node for node in machines if isinstance(node, DurableNode) and node.is_awake and not node.is_loading]
 
 
 def appendonly_no(world: AnySimulation, machines: list[Machine], _value: int) -> None:
     """Send CONFIG SET appendonly no."""
     for node in _working(machines):
-        if node.settings.appendonly and _is_spare(world, node):
+        if node.settings.appendonly and not node.has_load and _is_spare(world, node):
             node.switch_file(is_on=False)
 
 
 def appendonly_yes(_world: AnySimulation, machines: list[Machine], value: int) -> None:
     """Send CONFIG SET appendonly yes. The rewrite takes ``value`` milliseconds."""
     for node in _working(machines):
-        if not node.settings.appendonly:
+        if not node.settings.appendonly and not node.has_load:
             node.switch_file(is_on=True, rewrite_ms=value)
 
 
