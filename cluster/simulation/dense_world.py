@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from itertools import takewhile
 from typing import Final
 
 import attrs
@@ -93,7 +94,8 @@ class Team:
         if not self.is_synced:
             return False
         bookmarks = (command[1].decode().split(":") for command in reversed(node.disk.log) if command[0] == b"BOOKMARK")
-        return any(words[0] == charter.shard_id and int(words[3]) != Memory.LOST for words in bookmarks)
+        present = takewhile(lambda words: words != ["none"], bookmarks)  # Earlier ones describe data that is gone.
+        return any(words[0] == charter.shard_id and int(words[3]) != Memory.LOST for words in present)
 
 
 def _has_intact_data(node: DurableNode) -> bool:

@@ -165,7 +165,7 @@ class DurableNode(SimulatedNode):
             self._send_replies()
 
     def _store_and_send(self) -> None:
-        bookmark = self.durability.files.bookmark()
+        bookmark = self.durability.files.bookmark() or ("none" if self._bookmark else "")
         if bookmark and bookmark != self._bookmark and self._saves_log:
             self._bookmark = bookmark
             self._unwritten.append((b"BOOKMARK", bookmark.encode()))

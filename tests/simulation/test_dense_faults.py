@@ -94,3 +94,15 @@ def test_a_takeover_by_a_member_that_missed_the_end_and_the_new_beginning_leaves
     world.run_until(lambda: master.shard.leads and taker.shard.leads, 5000)
     world.heal()
     world.run_until(lambda: sum(node.shard.leads for node in world.durable_nodes) == 1, 5000)
+
+
+def test_a_member_that_was_reset_keeps_no_data_of_its_shard_when_it_joins_again() -> None:
+    """Otherwise the operator would take a further member away, and send no TAKEOVER."""
+    world = shard().create(None)
+    assert isinstance(world, DenseWorld)
+    master, other, replica = world.durable_nodes
+    inject(world, [Fault(0, "reset-soft", (2,))], 50)
+
+    replica.shard.join(master.shard.charter)
+
+    assert world.team_of(master).keepers(master.shard.charter) == [master, other]
