@@ -56,7 +56,7 @@ class Cron:
             (100, self._expire),
             (100, self._sample_rates),
             (100, server.saving.check_child),
-            (100, server.aof.cron),
+            (100, self._tend_aof),
             (100, server.scripting.debugging.reap),
             (100, server.stopping.check),
             (100, server.blocking.redirect),
@@ -162,6 +162,10 @@ class Cron:
             self._server.statistics.expired_time_cap_reached += 1
             return
         self._expire_slice()
+
+    def _tend_aof(self) -> None:
+        if not self._server.saving.is_loading:  # A scheduled rewrite would save a part of the data.
+            self._server.aof.cron()
 
     def _expire_slice(self) -> None:
         server = self._server

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -53,6 +54,21 @@ def test_a_job_that_raises_is_counted_and_the_others_run(bench: ServerHarness) -
     cron = _with_jobs(bench, (100, _fail), (100, lambda: runs.append(1)))
     cron.run_due(100_000)
     assert runs == [1] and bench.server.statistics.internal_errors == 1
+
+
+@pytest.mark.parametrize("is_loading", [False, True])
+def test_a_load_holds_back_a_scheduled_rewrite(
+    bench: ServerHarness, monkeypatch: pytest.MonkeyPatch, is_loading: bool
+) -> None:
+    rewrites, start = bench.server.aof.rewrites, Mock()
+    monkeypatch.setattr(rewrites, "start", start)
+    rewrites.scheduled = True
+    if is_loading:
+        bench.server.saving.begin_loading(0)
+
+    Cron(bench.server).run_due(clock.monotonic_ms())
+
+    assert start.called is not is_loading
 
 
 def _store_expired(bench: ServerHarness, count: int) -> None:

@@ -264,7 +264,7 @@ class Stopping:
         server.saving.kill_child()
         if not self._finish_aof(self._options):
             return False
-        save = self._options.save
+        save = False if server.saving.is_loading else self._options.save  # A load can begin during the wait.
         if save or (save is None and server.settings.save):
             server.log.notice("Saving the final RDB snapshot before exiting.")
             server.supervisor.tell("STATUS=Saving the final RDB snapshot\n")
