@@ -31,6 +31,7 @@ from cluster.durability.shard import MODULE_ID, Shard
 from cluster.durability.storage import Storage
 from cluster.durability.stream_watch import StreamWatch
 from cluster.errors import ConfigError
+from cluster.gossip import health
 from cluster.gossip.effects import FinishPass
 from cluster.gossip.engine_context import Context
 from cluster.gossip.messages import Header, Message, MessageType, Module
@@ -325,6 +326,7 @@ class Durability:
         if slots.may_give_up(self.shard, slot, claimant):
             self._ctx.state.set_migrating(slot, None)
             return False
+        health.note_rival_claim(self._ctx)
         if self.shard.leads:
             self._note_rival_claim()
         return True
@@ -379,6 +381,8 @@ class Durability:
         shard.adopt(note.charter)
         if not shard.is_active:
             slots.drop_deleted(shard)
+            if self._ctx.state.myself.slot_count:
+                health.wait_for_majority(self._ctx)  # As a member, this master has ignored the claims of its successor.
             return
         election.takeover.on_note(sender, note)
         match note.kind:

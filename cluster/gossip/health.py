@@ -13,8 +13,8 @@ Refusals    Masters suspect a node that refuses their connections after ``cluste
             master that a majority refuses stops serving after the same time, measured from the first refusal and before
             every pass over the clients. Then it is in the same position as after a stall. A master without replicas
             goes on, because no node can replace it.
-Durable     Only its own members replace the master of a durable shard, and it answers no client without them. So that
-            master ignores refusals, and has no rejoin delay.
+Durable     The other masters elect no master of a durable shard, so that master has the shortest rejoin delay. In that
+            time it hears of a successor by TAKEOVER. A claim to its slots brings the whole delay back.
 Data        A node does not serve while it waits for a replica with its lost data, or for the votes to restore a backup.
 Source      Redis 7.0.15, clusterUpdateState(). Point (3) is a deliberate difference: Redis trusts old flags, from
             nodes.conf or in a stopped process. So it can accept writes although it was replaced long ago.
@@ -115,8 +115,6 @@ def stop_if_refused(ctx: Context) -> None:
         return
     if not state.myself.replicas:
         return  # No node can replace this one.
-    if _is_elected_by_members(ctx):
-        return
     refused_ms = sorted(node.refused_since_ms for node in _voters(ctx) if node.refused_since_ms)
     dispensable = state.size - state.quorum
     if len(refused_ms) <= dispensable:
@@ -129,7 +127,7 @@ def stop_if_refused(ctx: Context) -> None:
         f"A majority of masters has refused connections for cluster-crash-timeout ({timeout_ms} ms). "
         "Another node may serve this node's slots soon. Waiting for the answers of a majority of masters.",
     )
-    _wait_for_majority(ctx)
+    wait_for_majority(ctx)
 
 
 def demand_evidence(ctx: Context) -> None:
@@ -169,15 +167,20 @@ def _doubt_everything(ctx: Context, stalled_ms: int) -> None:
         f"({ctx.node_timeout_ms}). Another node may serve its slots now. "
         "Waiting for the answers of a majority of masters.",
     )
-    _wait_for_majority(ctx)
+    wait_for_majority(ctx)
 
 
-def _wait_for_majority(ctx: Context) -> None:
+def wait_for_majority(ctx: Context) -> None:
     """Stop serving until a majority of masters has answered over new links."""
     demand_evidence(ctx)
     ctx.state.health_clock.stalled_epoch = ctx.state.current_epoch
     if ctx.state.health is not ClusterHealth.FAIL:
         _set_health(ctx, ClusterHealth.FAIL)
+
+
+def note_rival_claim(ctx: Context) -> None:
+    """Note that another node claims slots under a greater epoch, which this master of a durable shard keeps."""
+    ctx.state.health_clock.outbid_ms = ctx.now_ms
 
 
 def _set_health(ctx: Context, health: ClusterHealth) -> None:
@@ -190,11 +193,6 @@ def _set_health(ctx: Context, health: ClusterHealth) -> None:
 def _voters(ctx: Context) -> list[Node]:
     """Return the masters with slots, which make the majority."""
     return [node for node in ctx.state.nodes.values() if node.is_master and node.slot_count]
-
-
-def _is_elected_by_members(ctx: Context) -> bool:
-    """Return whether this node is in a durable shard whose other members decide about its role."""
-    return len(ctx.state.durable_members) > 1
 
 
 def _is_reachable(ctx: Context, node: Node) -> bool:
@@ -214,8 +212,8 @@ def _may_rejoin(ctx: Context, voters: list[Node]) -> bool:
     clock = ctx.state.health_clock
     rejoin_delay_ms = min(max(ctx.node_timeout_ms, REJOIN_DELAY_MS_MIN), REJOIN_DELAY_MS_MAX)
     has_evidence = _has_evidence(ctx, voters)
-    if _is_elected_by_members(ctx):
-        return has_evidence
+    if len(ctx.state.durable_members) > 1 and ctx.age_ms(clock.outbid_ms) >= rejoin_delay_ms:
+        rejoin_delay_ms = REJOIN_DELAY_MS_MIN
     since_ms = clock.among_minority_ms
     if clock.evidence_since_ms and 0 <= clock.stalled_epoch < ctx.state.current_epoch:
         since_ms = max(since_ms, clock.evidence_since_ms)

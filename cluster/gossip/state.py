@@ -370,6 +370,8 @@ class HealthClock:
     """True if the first evaluation knew no owner of any slot. Then this node has no slots that it could have lost."""
     among_minority_ms: int = 0
     """The last time at which less than a majority of masters was reachable."""
+    outbid_ms: int = 0
+    """The last time at which this master of a durable shard has kept its slots against a greater epoch."""
     evidence_since_ms: int = 0
     """If not 0, a master counts as reachable only after it has answered over a link made since this time.
     Set at start and after a stall of this process, because its flags may be outdated then."""

@@ -12,7 +12,7 @@ from cluster.durability.takeover import HEARING_MS
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip import outgoing
-from cluster.gossip.health import REJOIN_DELAY_MS_MAX
+from cluster.gossip.health import REJOIN_DELAY_MS_MAX, REJOIN_DELAY_MS_MIN
 from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
 from cluster.gossip.slot_config import release_slots
 from cluster.gossip.state import ClusterHealth
@@ -536,17 +536,16 @@ def _two_shards() -> tuple[ShardHarness, DurableNode, list[DurableNode]]:
     return harness, master, [node for node in harness.nodes if node.shard.my_id not in master.shard.charter.members]
 
 
-def test_a_master_serves_throughout_the_crash_of_the_only_other_master() -> None:
+def test_a_master_serves_soon_after_the_only_other_master_has_crashed_and_is_replaced() -> None:
     harness, master, (crashed, *replicas) = _two_shards()
     crashed.kill()
+    harness.elected(replicas)
+    harness.run(REJOIN_DELAY_MS_MIN + 300)
 
-    for _ in range(150):
-        harness.run(10)
-        assert master.state.health is ClusterHealth.OK
-    assert any(node.shard.leads for node in replicas)
+    assert master.state.health is ClusterHealth.OK
 
 
-def test_a_master_serves_as_soon_as_the_only_other_shard_has_a_master_again() -> None:
+def test_a_master_serves_soon_after_the_only_other_shard_has_a_master_again() -> None:
     harness, master, others = _two_shards()
     for node in others:
         node.kill()
@@ -556,4 +555,36 @@ def test_a_master_serves_as_soon_as_the_only_other_shard_has_a_master_again() ->
     for node in others[1:]:
         node.start()
 
-    harness.until(lambda: master.state.health is ClusterHealth.OK, 1000)
+    harness.elected(others)
+    harness.until(lambda: master.state.health is ClusterHealth.OK, REJOIN_DELAY_MS_MIN + 300)
+
+
+def test_a_master_that_returns_with_its_majority_does_not_serve_while_others_name_a_taker() -> None:
+    harness = ShardHarness(shards=3, cluster_node_timeout=2 * TIMEOUT_MS)
+    master, replica, taker = [
+        node for node in harness.nodes if node.shard.my_id in harness.nodes[0].shard.charter.members
+    ]
+    harness.cut(master, replica)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    harness.until(lambda: taker.shard.leads and master.state.health is ClusterHealth.FAIL)
+    harness.mend()
+    for node in (master, replica):
+        harness.cut_between(node, taker)
+
+    harness.until(lambda: master.state.nodes[taker.shard.my_id].is_master)
+    for _ in range(15):
+        harness.run(100)
+        assert master.state.health is ClusterHealth.FAIL
+
+
+def test_a_master_stops_serving_when_it_hears_that_a_successor_has_ended_the_shard() -> None:
+    harness = ShardHarness()
+    master, heir, _ = harness.nodes
+    harness.cut_all()
+    term = master.shard.term + 1
+
+    harness.hear(
+        master, heir, Kind.NEWS, term=term, charter=master.shard.charter._replace(position=(term, 1), mode="no")
+    )
+
+    assert not master.shard.is_active and master.state.health is ClusterHealth.FAIL
