@@ -349,7 +349,7 @@ class Durability:
             if note.kind is Kind.POLL and note.term == self.shard.term:
                 self._answer_other_master(message.header)
             if self.shard.is_active:
-                self._on_note(sender, note)
+                self._on_note(sender, note, message.header)
             if note.kind is Kind.LEAD and sender is self._ctx.state.myself.master:
                 self.identities.answer_master(link)
         self._invariants.check()
@@ -375,14 +375,12 @@ class Durability:
             shard.send([sender], Note(Kind.LEFT, note.term, note.charter))
         return False
 
-    def _on_note(self, sender: Node, note: Note) -> None:
+    def _on_note(self, sender: Node, note: Note, header: Header) -> None:
         shard, election = self.shard, self._election
         shard.enter_term(note.term)
         shard.adopt(note.charter)
         if not shard.is_active:
-            slots.drop_deleted(shard)
-            if self._ctx.state.myself.slot_count:
-                health.wait_for_majority(self._ctx)  # As a member, this master has ignored the claims of its successor.
+            slots.yield_after_end(shard, sender, header)
             return
         election.takeover.on_note(sender, note)
         match note.kind:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from cluster.durability.records import Charter, Moves, Slots
 from cluster.durability.shard import Shard
+from cluster.gossip import health, slot_config
 from cluster.gossip.engine_context import SAVE_UPDATE
 from cluster.gossip.messages import Header
 from cluster.gossip.state import ClusterState, Node
@@ -87,7 +88,7 @@ def may_live_beside(shard: Shard, other: Charter) -> bool:
     return any(owner is None or owner.node_id in shard.charter.members for owner in owners)
 
 
-def drop_deleted(shard: Shard) -> None:
+def _drop_deleted(shard: Shard) -> None:
     """Give up the empty slots that the last charter of an ended shard lacks. A replaced master would keep them."""
     ctx = shard.ctx
     if len(shard.charter.members) == 1 or not shard.charter.slots.owned:
@@ -98,6 +99,25 @@ def drop_deleted(shard: Shard) -> None:
         if not ctx.facts.keys_in_slot(slot):
             ctx.unassign_slot(slot)
             ctx.todo(SAVE_UPDATE)
+
+
+def yield_after_end(shard: Shard, sender: Node, header: Header) -> None:
+    """Let a master that has just heard of its shard's end follow the successor that ``header`` shows.
+
+    As a member it has ignored that node's claims but stored their epoch, so it would ignore a further UPDATE.
+    It follows no node with a smaller epoch. That node may yield too, and each of the two would replicate the other.
+    """
+    _drop_deleted(shard)
+    ctx, myself, members = shard.ctx, shard.ctx.state.myself, shard.charter.members
+    heir = sender if header.master_id is None else ctx.state.find(header.master_id)
+    claimed = int.from_bytes(header.slots, "little") & myself.slot_bits
+    is_elected = heir is not myself and len(members) > 1 and header.config_epoch >= myself.config_epoch
+    if claimed and is_elected and heir is not None and heir.node_id in members:
+        ctx.state.turn_into_master(heir)
+        ctx.assign_slots(claimed, heir)
+        slot_config.reconfigure_as_replica_of(ctx, heir, is_successor=True)
+    elif myself.slot_count:
+        health.wait_for_majority(ctx)
 
 
 def follow_target(state: ClusterState, sender: Node, header: Header) -> None:

@@ -14,7 +14,8 @@ Refusals    Masters suspect a node that refuses their connections after ``cluste
             every pass over the clients. Then it is in the same position as after a stall. A master without replicas
             goes on, because no node can replace it.
 Durable     The other masters elect no master of a durable shard, so that master has the shortest rejoin delay. In that
-            time it hears of a successor by TAKEOVER. A claim to its slots brings the whole delay back.
+            time it hears of a successor by TAKEOVER, if a node that it reaches knows one. A claim to its slots brings
+            the whole delay back.
 Data        A node does not serve while it waits for a replica with its lost data, or for the votes to restore a backup.
 Source      Redis 7.0.15, clusterUpdateState(). Point (3) is a deliberate difference: Redis trusts old flags, from
             nodes.conf or in a stopped process. So it can accept writes although it was replaced long ago.

@@ -588,3 +588,20 @@ def test_a_master_stops_serving_when_it_hears_that_a_successor_has_ended_the_sha
     )
 
     assert not master.shard.is_active and master.state.health is ClusterHealth.FAIL
+
+
+@pytest.mark.parametrize("lead", [-1, 0, 1])
+def test_a_replaced_master_follows_the_successor_that_has_ended_the_shard_unless_its_epoch_is_greater(
+    lead: int,
+) -> None:
+    harness = ShardHarness()
+    master, *replicas = harness.nodes
+    harness.cut(master)
+    heir = harness.elected(replicas)
+    (other,) = [node for node in replicas if node is not heir]
+    harness.run(300)
+    master.state.myself.config_epoch = heir.state.myself.config_epoch + lead
+
+    harness.hear(master, other, Kind.NEWS, charter=other.shard.charter._replace(mode="no"))
+
+    assert master.state.myself.master is (None if lead > 0 else master.state.nodes[heir.shard.my_id])

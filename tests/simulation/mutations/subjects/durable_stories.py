@@ -266,7 +266,7 @@ MUTATIONS = [
     Mutation(
         "durable-deleted-slot-stays",
         "cluster/durability/engine.py",
-        "slots.drop_deleted(shard)",
+        "slots.yield_after_end(shard, sender, header)",
         "pass",
         "a replaced master keeps a slot that its shard has deleted before its end",
         "durable-leavers",
