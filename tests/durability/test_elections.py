@@ -10,6 +10,7 @@ from cluster.durability.election import TAKEOVER_TERMS
 from cluster.durability.records import Kind
 from cluster.durability.takeover import HEARING_MS
 from cluster.errors import CommandError
+from cluster.failover.epochs import resolve_collision
 from cluster.failover.operations import FailoverMode
 from cluster.gossip import outgoing
 from cluster.gossip.health import REJOIN_DELAY_MS_MAX, REJOIN_DELAY_MS_MIN
@@ -605,3 +606,21 @@ def test_a_replaced_master_follows_the_successor_that_has_ended_the_shard_unless
     harness.hear(master, other, Kind.NEWS, charter=other.shard.charter._replace(mode="no"))
 
     assert master.state.myself.master is (None if lead > 0 else master.state.nodes[heir.shard.my_id])
+
+
+def test_a_replaced_master_does_not_outbid_a_successor_that_has_ended_the_shard_with_the_same_epoch() -> None:
+    harness = ShardHarness()
+    master, *replicas = harness.nodes
+    harness.cut(master)
+    heir = harness.elected(replicas)
+    harness.run(300)
+    heir.settings.durable_writes = "no"
+    harness.until(lambda: not heir.shard.is_active)
+    known = master.state.nodes[heir.shard.my_id]
+    epoch = master.state.myself.config_epoch = known.config_epoch = heir.state.myself.config_epoch
+    master.state.turn_into_master(known)
+    master.state.rename_node(master.state.myself, "0" * 40)  # Of two masters, the one with the smaller id outbids.
+
+    resolve_collision(master.engine.context, known, outgoing.build_header(heir.engine.context, MessageType.PING))
+
+    assert master.state.myself.config_epoch == epoch
