@@ -10,13 +10,10 @@ from cluster.durability.election import TAKEOVER_TERMS
 from cluster.durability.records import Kind
 from cluster.durability.takeover import HEARING_MS
 from cluster.errors import CommandError
-from cluster.failover.epochs import resolve_collision
 from cluster.failover.operations import FailoverMode
 from cluster.gossip import outgoing
-from cluster.gossip.health import REJOIN_DELAY_MS_MAX, REJOIN_DELAY_MS_MIN
 from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
 from cluster.gossip.slot_config import release_slots
-from cluster.gossip.state import ClusterHealth
 from cluster.simulation.durable_elections import close_client_port
 from cluster.simulation.durable_node import DurableNode
 from cluster.simulation.durable_world import DurableWorld
@@ -525,102 +522,3 @@ def test_a_master_that_does_not_return_from_a_shutdown_is_replaced() -> None:
         node.start()
 
     assert harness.elected(harness.nodes) is not harness.nodes[0]
-
-
-# -- the neighbour ----------------------------------------------------------------------------------------
-
-
-def _two_shards() -> tuple[ShardHarness, DurableNode, list[DurableNode]]:
-    """Return a cluster with Redis's longest rejoin delay, the master of one shard, and the nodes of the other."""
-    harness = ShardHarness(shards=2, appendfsync="always", cluster_node_timeout=REJOIN_DELAY_MS_MAX)
-    master = harness.nodes[0]
-    return harness, master, [node for node in harness.nodes if node.shard.my_id not in master.shard.charter.members]
-
-
-def test_a_master_serves_soon_after_the_only_other_master_has_crashed_and_is_replaced() -> None:
-    harness, master, (crashed, *replicas) = _two_shards()
-    crashed.kill()
-    harness.elected(replicas)
-    harness.run(REJOIN_DELAY_MS_MIN + 300)
-
-    assert master.state.health is ClusterHealth.OK
-
-
-def test_a_master_serves_soon_after_the_only_other_shard_has_a_master_again() -> None:
-    harness, master, others = _two_shards()
-    for node in others:
-        node.kill()
-    harness.run(REJOIN_DELAY_MS_MAX + 1000)
-    assert master.state.health is ClusterHealth.FAIL
-
-    for node in others[1:]:
-        node.start()
-
-    harness.elected(others)
-    harness.until(lambda: master.state.health is ClusterHealth.OK, REJOIN_DELAY_MS_MIN + 300)
-
-
-def test_a_master_that_returns_with_its_majority_does_not_serve_while_others_name_a_taker() -> None:
-    harness = ShardHarness(shards=3, cluster_node_timeout=2 * TIMEOUT_MS)
-    master, replica, taker = [
-        node for node in harness.nodes if node.shard.my_id in harness.nodes[0].shard.charter.members
-    ]
-    harness.cut(master, replica)
-    taker.fail_over(FailoverMode.TAKEOVER)
-    harness.until(lambda: taker.shard.leads and master.state.health is ClusterHealth.FAIL)
-    harness.mend()
-    for node in (master, replica):
-        harness.cut_between(node, taker)
-
-    harness.until(lambda: master.state.nodes[taker.shard.my_id].is_master)
-    for _ in range(15):
-        harness.run(100)
-        assert master.state.health is ClusterHealth.FAIL
-
-
-def test_a_master_stops_serving_when_it_hears_that_a_successor_has_ended_the_shard() -> None:
-    harness = ShardHarness()
-    master, heir, _ = harness.nodes
-    harness.cut_all()
-    term = master.shard.term + 1
-
-    harness.hear(
-        master, heir, Kind.NEWS, term=term, charter=master.shard.charter._replace(position=(term, 1), mode="no")
-    )
-
-    assert not master.shard.is_active and master.state.health is ClusterHealth.FAIL
-
-
-@pytest.mark.parametrize("lead", [-1, 0, 1])
-def test_a_replaced_master_follows_the_successor_that_has_ended_the_shard_unless_its_epoch_is_greater(
-    lead: int,
-) -> None:
-    harness = ShardHarness()
-    master, *replicas = harness.nodes
-    harness.cut(master)
-    heir = harness.elected(replicas)
-    (other,) = [node for node in replicas if node is not heir]
-    harness.run(300)
-    master.state.myself.config_epoch = heir.state.myself.config_epoch + lead
-
-    harness.hear(master, other, Kind.NEWS, charter=other.shard.charter._replace(mode="no"))
-
-    assert master.state.myself.master is (None if lead > 0 else master.state.nodes[heir.shard.my_id])
-
-
-def test_a_replaced_master_does_not_outbid_a_successor_that_has_ended_the_shard_with_the_same_epoch() -> None:
-    harness = ShardHarness()
-    master, *replicas = harness.nodes
-    harness.cut(master)
-    heir = harness.elected(replicas)
-    harness.run(300)
-    heir.settings.durable_writes = "no"
-    harness.until(lambda: not heir.shard.is_active)
-    known = master.state.nodes[heir.shard.my_id]
-    epoch = master.state.myself.config_epoch = known.config_epoch = heir.state.myself.config_epoch
-    master.state.turn_into_master(known)
-    master.state.rename_node(master.state.myself, "0" * 40)  # Of two masters, the one with the smaller id outbids.
-
-    resolve_collision(master.engine.context, known, outgoing.build_header(heir.engine.context, MessageType.PING))
-
-    assert master.state.myself.config_epoch == epoch

@@ -1,0 +1,57 @@
+"""The time after which a durable master serves again, once it reaches a majority of masters."""
+
+from __future__ import annotations
+
+from cluster.failover.operations import FailoverMode
+from cluster.gossip.health import REJOIN_DELAY_MS_MAX, REJOIN_DELAY_MS_MIN
+from cluster.gossip.state import ClusterHealth
+from cluster.simulation.durable_node import DurableNode
+from tests.durability.harness import TIMEOUT_MS, ShardHarness
+
+
+def _two_shards() -> tuple[ShardHarness, DurableNode, list[DurableNode]]:
+    """Return a cluster with Redis's longest rejoin delay, the master of one shard, and the nodes of the other."""
+    harness = ShardHarness(shards=2, appendfsync="always", cluster_node_timeout=REJOIN_DELAY_MS_MAX)
+    master = harness.nodes[0]
+    return harness, master, [node for node in harness.nodes if node.shard.my_id not in master.shard.charter.members]
+
+
+def test_a_master_serves_soon_after_the_only_other_master_has_crashed_and_is_replaced() -> None:
+    harness, master, (crashed, *replicas) = _two_shards()
+    crashed.kill()
+    harness.elected(replicas)
+    harness.run(REJOIN_DELAY_MS_MIN + 300)
+
+    assert master.state.health is ClusterHealth.OK
+
+
+def test_a_master_serves_soon_after_the_only_other_shard_has_a_master_again() -> None:
+    harness, master, others = _two_shards()
+    for node in others:
+        node.kill()
+    harness.run(REJOIN_DELAY_MS_MAX + 1000)
+    assert master.state.health is ClusterHealth.FAIL
+
+    for node in others[1:]:
+        node.start()
+
+    harness.elected(others)
+    harness.until(lambda: master.state.health is ClusterHealth.OK, REJOIN_DELAY_MS_MIN + 300)
+
+
+def test_a_master_that_returns_with_its_majority_does_not_serve_while_others_name_a_taker() -> None:
+    harness = ShardHarness(shards=3, cluster_node_timeout=2 * TIMEOUT_MS)
+    master, replica, taker = [
+        node for node in harness.nodes if node.shard.my_id in harness.nodes[0].shard.charter.members
+    ]
+    harness.cut(master, replica)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    harness.until(lambda: taker.shard.leads and master.state.health is ClusterHealth.FAIL)
+    harness.mend()
+    for node in (master, replica):
+        harness.cut_between(node, taker)
+
+    harness.until(lambda: master.state.nodes[taker.shard.my_id].is_master)
+    for _ in range(15):
+        harness.run(100)
+        assert master.state.health is ClusterHealth.FAIL
