@@ -27,7 +27,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.admin.backup_manifest import read_manifest, verify
+from cluster.admin.backups.manifest import read_manifest, verify
 from cluster.persistence.rdb_reader import RdbParser, RdbSink, load_slices
 from tests.support.clusters import SLOTS, ClusterFixture, key_slot
 from tests.support.servers import Server, hashslot_cli, redis_cli

@@ -19,10 +19,10 @@ from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import Link, call_text, info_field
 from cluster.admin.console import Console
 from cluster.admin.errors import Refused, ReplyError, UsageError
-from cluster.admin.view import ClusterView, load_view, require_cluster_mode
+from cluster.admin.nodes.view import ClusterView, load_view, require_cluster_mode
 
 if TYPE_CHECKING:
-    from cluster.admin.slot_move import MoveOptions
+    from cluster.admin.slots.slot_move import MoveOptions
 
 _DIGITS_MAX: Final = 19
 _INVALID_CONTACT: Final = (
@@ -32,9 +32,9 @@ _INVALID_CONTACT: Final = (
 
 
 def run_create(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.allocation import master_count
-    from cluster.admin.create import create_cluster
-    from cluster.admin.plain_hints import describe_plain_ports
+    from cluster.admin.membership.allocation import master_count
+    from cluster.admin.membership.create import create_cluster
+    from cluster.admin.membership.plain_hints import describe_plain_ports
 
     if arguments.replicas < 0:
         raise UsageError("[ERR] The number of replicas cannot be negative.")
@@ -67,7 +67,7 @@ def _what_to_try(console: Console, address: Address, plain_ports: list[Address])
 
 
 def run_check(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin import check
+    from cluster.admin.inspection import check
 
     view = _load(context, arguments)
     healthy = check.run_check(context, view, arguments.search_multiple_owners).is_healthy
@@ -77,14 +77,14 @@ def run_check(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_info(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.overview import show_keys
+    from cluster.admin.inspection.overview import show_keys
 
     show_keys(context, _load(context, arguments))
     return True
 
 
 def run_fix(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.fix import FixOptions, fix_cluster
+    from cluster.admin.slots.fix import FixOptions, fix_cluster
 
     options = FixOptions(
         search_multiple_owners=arguments.search_multiple_owners,
@@ -95,7 +95,7 @@ def run_fix(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_reshard(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.reshard import ReshardRequest, reshard
+    from cluster.admin.slots.reshard import ReshardRequest, reshard
 
     request = ReshardRequest(
         arguments.slots, arguments.to, arguments.from_, accept=arguments.yes, ranges=arguments.ranges
@@ -105,7 +105,7 @@ def run_reshard(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_rebalance(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.rebalance import RebalanceOptions, parse_weights, rebalance
+    from cluster.admin.slots.rebalance import RebalanceOptions, parse_weights, rebalance
 
     options = RebalanceOptions(
         weights=parse_weights(arguments.weight or []),
@@ -119,41 +119,41 @@ def run_rebalance(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_meet(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.membership import meet
+    from cluster.admin.membership.additions import meet
 
     contact, *newcomers = [_address(word) for word in arguments.words]
     return meet(context, contact, newcomers)
 
 
 def run_replicate(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.membership import replicate
+    from cluster.admin.membership.additions import replicate
 
     return replicate(context, _address(arguments.words[0]), arguments.words[1])
 
 
 def run_add_node(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.membership import add_node
+    from cluster.admin.membership.additions import add_node
 
     newcomer, contact = _address(arguments.words[0]), _address(arguments.words[1])
     return add_node(context, newcomer, contact, arguments.slave or bool(arguments.master_id), arguments.master_id)
 
 
 def run_del_node(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.removal import delete_node
+    from cluster.admin.membership.removal import delete_node
 
     moving = _move_options(arguments) if arguments.move_slots else None
     return delete_node(context, _address(arguments.words[0]), arguments.words[1], moving)
 
 
 def run_hand_over(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.hand_over import hand_over
+    from cluster.admin.membership.hand_over import hand_over
 
     view = load_view(context, _address(arguments.words[0]))
     return hand_over(context, view, arguments.words[1:], arguments.yes)
 
 
 def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.restore import RestoreOptions, restore
+    from cluster.admin.loading.restore import RestoreOptions, restore
 
     first, *paths = arguments.words
     options = RestoreOptions(arguments.replace, arguments.check, not arguments.no_users)
@@ -165,7 +165,7 @@ def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_import(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin import importing
+    from cluster.admin.loading import importing
 
     contact = parse_contact(arguments.words)
     if contact is None:
@@ -174,8 +174,8 @@ def run_import(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_watch(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.live_model import LiveModel
-    from cluster.admin.live_sentinels import SentinelModel
+    from cluster.admin.watch.live_model import LiveModel
+    from cluster.admin.watch.live_sentinels import SentinelModel
 
     contact = parse_contact(arguments.words)
     if contact is None:
@@ -183,15 +183,15 @@ def run_watch(context: Context, arguments: argparse.Namespace) -> bool:
     model = SentinelModel(contact) if _is_sentinel(context, contact) else LiveModel(contact)
     context.close()  # The view would count this connection as a client.
     try:
-        from cluster.admin.live_poller import Poller, watch  # Only Textual needs asyncio.
+        from cluster.admin.watch.live_poller import Poller, watch  # Only Textual needs asyncio.
 
         reports = watch(model, Poller(context.credentials))
         if arguments.web:
-            from cluster.admin.live_web import serve  # Textual is optional.
+            from cluster.admin.watch.live_web import serve  # Textual is optional.
 
             serve(context.console, contact, reports, arguments.bind, arguments.port)
         else:
-            from cluster.admin.live_screen import LiveView  # Textual is optional.
+            from cluster.admin.watch.live_screen import LiveView  # Textual is optional.
 
             LiveView(reports).run()
     except ModuleNotFoundError as error:
@@ -226,7 +226,7 @@ def _has_sentinel_info(link: Link) -> bool:
 
 
 def run_set_timeout(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.overview import set_node_timeout
+    from cluster.admin.inspection.overview import set_node_timeout
 
     contact, timeout_text = _address(arguments.words[0]), arguments.words[1]
     # No timeout has more digits than 64 bits, and Python refuses to read thousands of them.
@@ -236,13 +236,13 @@ def run_set_timeout(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_doctor(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin import doctor
+    from cluster.admin.inspection import doctor
 
     return doctor.run_doctor(context, _load(context, arguments))
 
 
 def run_backup(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.backup import back_up
+    from cluster.admin.backups.backup import back_up
 
     if arguments.pause is not None and not 10 <= arguments.pause <= 60_000:
         raise UsageError("[ERR] The pause must be between 10 and 60000 milliseconds.")
@@ -250,7 +250,7 @@ def run_backup(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_history(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.history import show_history
+    from cluster.admin.inspection.history import show_history
 
     contact = parse_contact(arguments.words)
     if contact is None:
@@ -259,14 +259,14 @@ def run_history(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_copy_config(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.copy_config import copy_config
+    from cluster.admin.inspection.copy_config import copy_config
 
     source, *targets = [_address(word) for word in arguments.words]
     return copy_config(context, source, targets, arguments.setting, arguments.acl_user, arguments.library)
 
 
 def run_shutdown(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.shutdown import shut_down
+    from cluster.admin.membership.shutdown import shut_down
 
     if not 0 <= arguments.wait < 10**9:
         raise UsageError(f"[ERR] Not a number of seconds to wait: {arguments.wait}")
@@ -274,14 +274,14 @@ def run_shutdown(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_lost_writes(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.lost_writes import list_lost_writes
+    from cluster.admin.recovery.lost_writes import list_lost_writes
 
     contact, *paths = arguments.words
     return list_lost_writes(context, _address(contact), paths, write_back=arguments.write_back)
 
 
 def run_call(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.overview import call_everywhere
+    from cluster.admin.inspection.overview import call_everywhere
 
     view = load_view(context, _address(arguments.words[0]))
     only_masters, only_replicas = arguments.only_masters, arguments.only_replicas
@@ -308,7 +308,7 @@ def _address(text: str) -> Address:
 
 
 def _move_options(arguments: argparse.Namespace) -> MoveOptions:
-    from cluster.admin.slot_move import MoveOptions
+    from cluster.admin.slots.slot_move import MoveOptions
 
     if arguments.timeout < 1:
         raise UsageError("[ERR] The time-out must be at least 1 millisecond.")

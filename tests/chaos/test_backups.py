@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks.backups import TAGS, Load, fault_of, read_backup, repeating
-from cluster.admin.backup_manifest import read_manifest
+from cluster.admin.backups.manifest import read_manifest
 from tests.support.certificates import shared_certificates, tls_server
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.servers import hashslot_cli

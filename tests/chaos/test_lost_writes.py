@@ -13,7 +13,7 @@ import pytest
 
 from cluster.admin.address import Address
 from cluster.admin.connection import Argument, Connection
-from cluster.admin.lost_writes import list_lost_writes
+from cluster.admin.recovery.lost_writes import list_lost_writes
 from cluster.lost_writes_file import PREFIX, parse
 from cluster.node.replication import lost_writes
 from cluster.replication.lost_writes import LostStream

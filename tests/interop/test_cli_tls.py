@@ -13,8 +13,8 @@ import pytest
 
 from cluster.admin.address import Address
 from cluster.admin.connection import Credentials
-from cluster.admin.live_poller import Poller
 from cluster.admin.tls import TlsOptions
+from cluster.admin.watch.live_poller import Poller
 from tests.support import processes
 from tests.support.certificates import Certificates, shared_certificates
 from tests.support.clusters import ClusterFixture, key_slot

@@ -10,8 +10,8 @@ import pytest
 
 from cluster.admin.address import Address
 from cluster.admin.connection import Credentials, connect
-from cluster.admin.slot_costs import MEASURES
-from cluster.admin.view import read_myself
+from cluster.admin.nodes.view import read_myself
+from cluster.admin.slots.slot_costs import MEASURES
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.people import person_at
 from tests.support.clusters import ClusterFixture

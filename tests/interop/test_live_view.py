@@ -12,10 +12,10 @@ import pytest
 
 from cluster.admin.address import Address
 from cluster.admin.connection import Credentials
-from cluster.admin.live_model import LiveModel
-from cluster.admin.live_poller import Poller
-from cluster.admin.live_sentinels import SentinelModel
-from cluster.admin.live_text import verdict
+from cluster.admin.watch.live_model import LiveModel
+from cluster.admin.watch.live_poller import Poller
+from cluster.admin.watch.live_sentinels import SentinelModel
+from cluster.admin.watch.live_text import verdict
 from tests.support import processes
 from tests.support.clusters import ClusterFixture
 from tests.support.ports import lease_port

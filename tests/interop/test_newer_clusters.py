@@ -12,8 +12,8 @@ import pytest
 from cluster.admin.address import Address
 from cluster.admin.connection import Credentials, connect
 from cluster.admin.errors import Refused
-from cluster.admin.slot_move import MoveOptions, SlotMover
-from cluster.admin.view import ClusterView, read_myself
+from cluster.admin.nodes.view import ClusterView, read_myself
+from cluster.admin.slots.slot_move import MoveOptions, SlotMover
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.people import person_at
 from tests.support.clusters import NOT_YET, ClusterFixture, key_slot, nodes_seen_by

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster.admin import history_merge
+from cluster.admin.inspection import history_merge
 from cluster.causes import Cause, Loss
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.state import ClusterState

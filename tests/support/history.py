@@ -10,7 +10,7 @@ from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import Credentials
 from cluster.admin.console import Console
-from cluster.admin.history import show_history
+from cluster.admin.inspection.history import show_history
 from tests.support.waiting import eventually
 
 

@@ -1,0 +1,1 @@
+"""``backup``: its moment, its plan and its files."""

@@ -1,0 +1,174 @@
+"""``backup``: one moment of a cluster or of a single server, as RDB files with functions, users and a manifest.
+
+Reading order: ``backup_moment`` (the pause), ``backup_sources`` (one master), ``backup_plan`` (the slots of each file),
+``backup_folder`` and ``backup_manifest`` (the result).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
+
+import attrs
+
+from cluster.admin.address import Address
+from cluster.admin.backups.folder import NewFolder
+from cluster.admin.backups.manifest import (
+    FORMAT_VERSION,
+    FUNCTIONS_NAME,
+    MANIFEST_NAME,
+    USERS_NAME,
+    File,
+    Manifest,
+    ShardFile,
+    manifest_text,
+)
+from cluster.admin.backups.moment import Moment, catch_moment, cause_of
+from cluster.admin.backups.plan import ShardPlan
+from cluster.admin.backups.sources import Source
+from cluster.admin.cli_context import Context
+from cluster.admin.command_table import PROGRAM
+from cluster.admin.connection import Link, call, call_keys, call_text, info_field
+from cluster.admin.errors import AdminError, NodeError, Refused, ReplyError
+from cluster.admin.interrupt import interrupted_by_signals
+from cluster.admin.nodes.node_table import slots_text
+from cluster.admin.nodes.user_rules import portable_rules
+from cluster.admin.nodes.versions import version_text
+
+
+def back_up(context: Context, contact: Address, path: str, pause_ms: int | None = None) -> bool:
+    """Save the cluster or the single server at ``contact`` into a new folder."""
+    console = context.console
+    with interrupted_by_signals(), NewFolder(path) as folder:
+        console.info(f">>> Taking one moment of {contact}")
+        moment = catch_moment(context, contact, pause_ms)
+        try:
+            links = [context.connect(source.address) for _, source in moment.shards]
+            functions, users = _save_functions(context, links, folder), _save_users(context, links, folder)
+        except NodeError as failure:
+            raise Refused(f"[ERR] No backup: {cause_of(failure)}.") from None
+        files = _transfer(context, moment, folder)
+        shards = tuple(_describe(plan, file) for (plan, _), file in zip(moment.shards, files, strict=True))
+        manifest = Manifest(FORMAT_VERSION, moment.unix_ms, shards, functions, users)
+        folder.write(MANIFEST_NAME, [manifest_text(manifest).encode()])
+        folder.publish()
+    for shard in shards:
+        keys, slots = sum(shard.keys.values()), len(shard.owned_slots)
+        console.line(f"{shard.address} -> {shard.file.name} | {keys} keys | {slots} slots | {shard.file.size} bytes")
+    size = sum(file.size for file in manifest.files)
+    console.ok(f"[OK] Saved {manifest.key_count} keys of {len(shards)} shard(s) in {path}.")
+    console.verbose(f"All masters had paused and forked after {moment.pause_ms} ms.")
+    console.hint(f"To load it: {PROGRAM} restore {contact} {path}")
+    totals = {"folder": folder.path, "keys": manifest.key_count, "bytes": size, "pause_ms": moment.pause_ms}
+    console.result({**totals, **attrs.asdict(manifest)})
+    return True
+
+
+def _describe(plan: ShardPlan, file: File) -> ShardFile:
+    state = plan.state
+    return ShardFile(
+        file=file,
+        slots=plan.slots,
+        migrating=plan.migrating,
+        importing=plan.importing,
+        keys=state.keys,
+        node_id=plan.node_id,
+        address=str(state.address),
+        version=version_text(state.info),
+        used_memory=int(state.info.get("used_memory", "0")),
+    )
+
+
+# Functions and users
+
+
+def _save_functions(context: Context, links: Sequence[Link], folder: NewFolder) -> File | None:
+    """Save the libraries of the master that has the most. Each RDB file has those of its own master too."""
+    try:
+        # A library is a list of names and values, with its code last. The order of libraries differs between nodes.
+        codes = [sorted(library[-1] for library in call(link, "FUNCTION", "LIST", "WITHCODE")) for link in links]
+        chosen = max(codes, key=len)
+        link = links[codes.index(chosen)]
+        payload = call(link, "FUNCTION", "DUMP") if chosen else None
+    except ReplyError as error:
+        if not error.text.startswith(("NOPERM", "ERR unknown")):
+            raise
+        _warn(context, f"Functions are only in the RDB files, because {cause_of(error)}")
+        return None
+    if others := [str(other.address) for other, code in zip(links, codes, strict=True) if code != chosen]:
+        _warn(context, f"The functions of {', '.join(others)} differ. {FUNCTIONS_NAME} has those of {link.address}.")
+    return None if payload is None else folder.write(FUNCTIONS_NAME, [payload])
+
+
+def _save_users(context: Context, links: Sequence[Link], folder: NewFolder) -> File | None:
+    """Save the users of all masters. If masters differ about a user, the first one that knows it counts."""
+    try:
+        tables = [{line.split(b" ")[1]: line for line in call_keys(link, "ACL", "LIST")} for link in links]
+    except ReplyError as error:
+        if not error.text.startswith(("NOPERM", "ERR unknown")):
+            raise
+        _warn(context, f"The backup has no users, because {cause_of(error)}")
+        return None
+    users = {name: line for table in reversed(tables) for name, line in table.items()}
+    for link, table in zip(links, tables, strict=True):
+        differing = (name for name, line in users.items() if not is_same_user(table.get(name), line))
+        if names := sorted(name.decode("utf-8", "replace") for name in differing):
+            _warn(context, f"{link.address} lacks users of {USERS_NAME}, or has other rules: {', '.join(names)}")
+    return folder.write(USERS_NAME, [users[name] + b"\n" for name in sorted(users)])
+
+
+def is_same_user(line: bytes | None, other: bytes) -> bool:
+    """Return whether two lines of ACL LIST agree. Servers list their defaults in different ways."""
+    return line is not None and portable_rules(line.decode("latin-1")) == portable_rules(other.decode("latin-1"))
+
+
+def _warn(context: Context, text: str) -> None:
+    context.console.warn(f"*** WARNING: {text}")
+
+
+# The snapshots
+
+
+def _transfer(context: Context, moment: Moment, folder: NewFolder) -> list[File]:
+    """Write all snapshots at the same time. The first failure ends all transfers."""
+    received = [0] * len(moment.shards)
+
+    def counted(index: int, source: Source) -> Iterator[bytes]:
+        for chunk in source.chunks():
+            received[index] += len(chunk)
+            yield chunk
+
+    with ThreadPoolExecutor(len(received)) as pool, context.console.progress("Saving shards", len(received)) as bar:
+        try:
+            pending = futures = {
+                pool.submit(folder.write, f"shard-{index + 1}.rdb", counted(index, source)): plan
+                for index, (plan, source) in enumerate(moment.shards)
+            }
+            while pending:
+                bar.show(len(futures) - len(pending), f"{sum(received) / 1e6:.0f} MB")
+                for future in wait(pending, 0.1, FIRST_EXCEPTION).done:
+                    if isinstance(failure := future.exception(), NodeError):
+                        raise _broken_transfer(context, futures[future], failure)
+                    future.result()
+                    pending = {other: plan for other, plan in pending.items() if other is not future}
+            return [future.result() for future in futures]
+        finally:
+            for _, source in moment.shards:
+                source.interrupt()
+
+
+def _broken_transfer(context: Context, plan: ShardPlan, failure: NodeError) -> Refused:
+    """Return the error for a master that has stopped sending. The master's present state tells the cause."""
+    cause = cause_of(failure)
+    try:
+        info = call_text(context.connect(failure.address), "INFO", timeout_s=2)
+        if info_field(info, "role") != "master":
+            cause = f"{failure.address} has become a replica in a failover"
+        elif info_field(info, "run_id") != plan.state.info.get("run_id"):
+            cause = f"{failure.address} has restarted"
+        elif not isinstance(failure, ReplyError):
+            cause = f"{failure.address} has stopped sending, and its log has the reason, such as a full disk"
+    except AdminError as silence:
+        cause = f"the master {cause_of(silence)}"
+    slots = slots_text(slot for first, last in plan.slots for slot in range(first, last + 1))
+    return Refused(f"[ERR] No backup: the transfer of the slots {slots} has failed: {cause}.")

@@ -1,0 +1,91 @@
+"""The folder of a new backup, which appears complete or not at all.
+
+Invariants  Files are written into a hidden folder beside the target, synced, and the folder is then renamed.
+            From their creation, only the owner can read folder and files. No existing file is replaced.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import shutil
+import tempfile
+from collections.abc import Iterable, Iterator
+from typing import Self
+
+from cluster.admin.backups.manifest import File
+from cluster.admin.errors import Refused
+
+
+class NewFolder:
+    """A context manager for the folder. Without :meth:`publish`, leaving the block deletes all that was written."""
+
+    def __init__(self, path: str) -> None:
+        self._name = path
+        self.path = os.path.realpath(path)
+        self._temporary = ""
+
+    def __enter__(self) -> Self:
+        parent, name = os.path.split(self.path)
+        if not self._name:
+            raise Refused("[ERR] The name of the folder is empty.")
+        with self._naming_failures():
+            if os.path.exists(self.path):
+                hint = f"Name a new folder, such as {os.path.join(self._name, 'backup-1')}"
+                if not os.path.isdir(self.path):
+                    raise Refused(f"[ERR] {self._name} exists, and is not a folder.")
+                if os.listdir(self.path):
+                    raise Refused(f"[ERR] {self._name} exists, and is not empty.", hint)
+                if os.path.ismount(self.path) or os.path.samefile(self.path, os.curdir):
+                    raise Refused(f"[ERR] {self._name} is a mount point or the current folder.", hint)
+                if not os.access(parent, os.W_OK) and os.access(self.path, os.W_OK):
+                    raise Refused(f"[ERR] The backup would replace {self._name}, but {parent} is not writable.", hint)
+            self._temporary = tempfile.mkdtemp(prefix=f".{name[:50]}.", suffix=".partial", dir=parent)
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        if self._temporary:
+            shutil.rmtree(self._temporary, ignore_errors=True)
+
+    def write(self, name: str, chunks: Iterable[bytes]) -> File:
+        """Write and sync a file. Several threads may call this."""
+        digest, size = hashlib.sha256(), 0
+        path = os.path.join(self._temporary, name)
+        with self._naming_failures(), open(path, "xb", opener=_open_for_owner) as file:
+            for chunk in chunks:
+                file.write(chunk)
+                digest.update(chunk)
+                size += len(chunk)
+            file.flush()
+            os.fsync(file.fileno())
+        return File(name, size, digest.hexdigest())
+
+    def publish(self) -> None:
+        """Give the folder its name."""
+        with self._naming_failures():
+            _sync_folder(self._temporary)
+            os.rename(self._temporary, self.path)
+            self._temporary = self.path  # A failure to sync is a failure of the backup.
+            _sync_folder(os.path.dirname(self.path))
+            self._temporary = ""
+
+    @contextlib.contextmanager
+    def _naming_failures(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            raise Refused(f"[ERR] Cannot write the backup to {self._name}: {error.strerror}") from None
+
+
+def _open_for_owner(path: str, flags: int) -> int:
+    return os.open(path, flags, 0o600)
+
+
+def _sync_folder(path: str) -> None:
+    with contextlib.suppress(PermissionError):  # A folder can allow writing alone.
+        descriptor = os.open(path, os.O_RDONLY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)

@@ -1,0 +1,107 @@
+"""The plan of a backup: from the states of the paused masters, the slots whose keys count in each snapshot.
+
+Invariants  Pure functions. A plan has every slot exactly once; otherwise there is a :class:`NoMoment` with the cause.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+import attrs
+
+from cluster.admin.address import Address
+from cluster.admin.errors import AdminError
+from cluster.admin.nodes.node_table import ALL_SLOTS, NodeRow, slot_ranges, slots_text
+
+
+class NoMoment(AdminError):
+    """The cause for which an attempt has not caught one moment of the cluster. Another attempt may succeed."""
+
+
+@attrs.frozen
+class MasterState:
+    """The answers of a master while its writes were paused."""
+
+    address: Address
+    info: Mapping[str, str]
+    rows: Sequence[NodeRow]  # Empty for a single server.
+
+    @property
+    def myself(self) -> NodeRow:
+        return next(row for row in self.rows if row.is_myself)
+
+    @property
+    def keys(self) -> dict[int, int]:
+        """The number of keys in each database that has some."""
+        counts = {name[2:]: text.partition(",")[0].removeprefix("keys=") for name, text in self.info.items()}
+        return {int(name): int(count) for name, count in counts.items() if name.isdecimal() and count.isdecimal()}
+
+
+@attrs.frozen
+class ShardPlan:
+    """The part of one master in a backup. The fields are those of ``ShardFile``."""
+
+    state: MasterState
+    node_id: str
+    slots: tuple[tuple[int, int], ...]
+    migrating: tuple[int, ...] = ()
+    importing: tuple[int, ...] = ()
+
+
+def plan_shards(states: Sequence[MasterState]) -> list[ShardPlan]:
+    """Return the masters whose keys count, in the order of their slots. Raises NoMoment."""
+    for state in states:
+        if state.info.get("role") != "master":
+            raise NoMoment(f"{state.address} has become a replica in a failover")
+    if not states[0].rows:
+        return [ShardPlan(states[0], "", tuple(slot_ranges(ALL_SLOTS)))]
+    by_id = {state.myself.node_id: state for state in states}
+    _check_masters(by_id)
+    owned = {node_id: state.myself.slots for node_id, state in by_id.items()}
+    guests = {node_id: set(state.myself.importing) for node_id, state in by_id.items()}
+    for node_id, state in by_id.items():
+        for slot, target in state.myself.migrating.items():
+            if target not in by_id:
+                raise NoMoment(f"slot {slot} moves from {state.address} to {target}, which is no working master")
+            if slot in owned[target]:  # A move key by key gives the slot to the target first.
+                owned[node_id].discard(slot)
+                guests[node_id].add(slot)
+            else:
+                guests[target].add(slot)
+    _check_coverage(by_id, owned)
+    guests = {node_id: slots - owned[node_id] for node_id, slots in guests.items()}
+    open_slots = set[int]().union(*guests.values())
+    plans = [
+        ShardPlan(
+            state,
+            node_id,
+            tuple(slot_ranges(owned[node_id])),
+            migrating=tuple(sorted(owned[node_id] & open_slots)),
+            importing=tuple(sorted(guests[node_id])),
+        )
+        for node_id, state in by_id.items()
+        if owned[node_id] or guests[node_id]
+    ]
+    return sorted(plans, key=lambda plan: (not plan.slots, plan.slots))
+
+
+def _check_masters(by_id: Mapping[str, MasterState]) -> None:
+    """Refuse if a master knows an owner of slots that was not paused, such as the successor of a cut-off master."""
+    for state in by_id.values():
+        for row in state.rows:
+            if row.slot_ranges and row.node_id not in by_id:
+                raise NoMoment(
+                    f"{state.address} names {row.host}:{row.port} as the master of slots {slots_text(row.slots)}, "
+                    "so a failover is under way"
+                )
+
+
+def _check_coverage(by_id: Mapping[str, MasterState], owned: Mapping[str, set[int]]) -> None:
+    covered: set[int] = set()
+    for slots in owned.values():
+        if twice := covered & slots:
+            names = " and ".join(str(by_id[node_id].address) for node_id in owned if owned[node_id] & twice)
+            raise NoMoment(f"{names} claim the same slots: {slots_text(twice)}")
+        covered |= slots
+    if missing := ALL_SLOTS - covered:
+        raise NoMoment(f"no master has the slots {slots_text(missing)}")

@@ -1,0 +1,225 @@
+"""The two ways to get the snapshot of a paused master: Hashslot's own requests, or a full synchronisation.
+
+Order       ``prepare``; ``pause`` and ``paused_state``; ``start`` and ``confirm_start``; ``resume`` and
+            ``confirm_resume``; ``chunks``. The first of a pair only sends, so that all masters work at the same time.
+Invariants  A confirmed snapshot has the data set of the pause. Each pause ends by itself.
+            CLIENT UNPAUSE is never sent, because it would also end the pause of an operator.
+Units       Monotonic milliseconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from cluster.admin.backups.plan import MasterState, NoMoment
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import Argument, Connection, ErrorReply, Link, call, call_text, info_fields, raise_error
+from cluster.admin.errors import ReplyError, UnexpectedReply
+from cluster.admin.nodes.node_table import parse_nodes
+from cluster.admin.nodes.versions import is_hashslot, is_valkey
+from cluster.admin.nodes.view import read_myself
+
+PAUSE_MS: Final = 80
+"""The time in which all masters must confirm their pause. The rest of 100 ms is for a late timer."""
+ANSWER_TIMEOUT_S: Final = 5.0
+SILENCE_TIMEOUT_S: Final = 60.0
+"""The longest silence during a transfer; the default of repl-timeout."""
+CHILD_TIMEOUT_MS: Final = 600_000
+_READS_UNDER_WAY: Final = 4
+_MARK_BYTES: Final = 40
+_LINE_BYTES_MAX: Final = 4096
+
+
+class Source:
+    """A master that gives its snapshot by the requests of cluster/node/persistence/backups.py."""
+
+    def __init__(self, link: Connection, info: dict[str, str]) -> None:
+        self.link = link
+        self.address = link.address
+        self.info = info
+        self._questions: list[tuple[Argument, ...]] = [("INFO",)]
+        if info.get("cluster_enabled") == "1":
+            self._questions.append(("CLUSTER", "NODES"))
+
+    def prepare(self, context: Context) -> None:
+        """Do all that can be done before the pause."""
+
+    def wanted_pause_ms(self, failures: int) -> int:
+        """Return the pause that this master needs, after a number of attempts that took too long."""
+        return PAUSE_MS
+
+    def pause(self, pause_ms: int) -> None:
+        self.link.send_all([self._pause_command(pause_ms), *self._questions])
+
+    def _pause_command(self, pause_ms: int) -> tuple[Argument, ...]:
+        return "REPLCONF", "BACKUP-BEGIN", pause_ms
+
+    def paused_state(self) -> list[bytes]:
+        """Wait until the master is paused. Return its answers for :meth:`parse_state`."""
+        count = 1 + len(self._questions)
+        return [raise_error(self.link, self.link.receive(ANSWER_TIMEOUT_S)) for _ in range(count)][1:]
+
+    def parse_state(self, answers: list[bytes]) -> MasterState:
+        try:
+            info, *nodes = (answer.decode("utf-8", "replace") for answer in answers)
+            return MasterState(self.address, info_fields(info), parse_nodes(nodes[0]) if nodes else ())
+        except (AttributeError, ValueError):
+            raise UnexpectedReply(self.address, "INFO or CLUSTER NODES") from None
+
+    def start(self) -> None:
+        """Order the snapshot. Here the pause has ordered it."""
+
+    def confirm_start(self) -> None:
+        """Wait until the master has forked."""
+
+    def resume(self) -> None:
+        self.link.send("REPLCONF", "BACKUP", "RESUME")
+
+    def confirm_resume(self, state: MasterState, *, has_started_in_pause: bool) -> None:
+        """Raise an AdminError unless the snapshot has the data set of the pause."""
+        raise_error(self.link, self.link.receive(ANSWER_TIMEOUT_S))
+
+    def chunks(self) -> Iterator[bytes]:
+        """Yield the bytes of the RDB file."""
+        request = ("REPLCONF", "BACKUP", "READ")
+        self.link.send_all([request] * _READS_UNDER_WAY)
+        while chunk := raise_error(self.link, self.link.receive(SILENCE_TIMEOUT_S)):
+            yield chunk
+            self.link.send(*request)
+
+    def interrupt(self) -> None:
+        """Let :meth:`chunks` fail in another thread."""
+        self.link.interrupt()
+
+
+class SyncSource(Source):
+    """A master that gives its snapshot as to a replica: Redis, Valkey, or an earlier release of Hashslot."""
+
+    def __init__(self, link: Connection, info: dict[str, str], replica_link: Connection) -> None:
+        super().__init__(link, info)
+        self._replica_link = replica_link
+        self._received = b""
+        self._resync = ""
+
+    def prepare(self, context: Context) -> None:
+        options: list[tuple[Argument, Argument]] = [("rdb-only", 1)]
+        if is_valkey(self.info):
+            options.append(("version", self.info["valkey_version"]))
+        if self._streams_at_once():  # Otherwise the master saves to its disk, which it begins without a delay.
+            options.append(("capa", "eof"))
+        for option in options:
+            try:
+                call(self._replica_link, "REPLCONF", *option)
+            except ReplyError as error:
+                if "Unrecognized REPLCONF option" not in error.text:
+                    raise
+        if self._has_child():
+            context.console.line(f"Waiting for the end of a save or rewrite on {self.address}")
+            if not context.wait_until(lambda: not self._has_child(), CHILD_TIMEOUT_MS, 100, lambda _waited_ms: None):
+                raise ReplyError(self.address, "ERR Background save already in progress")
+
+    def _streams_at_once(self) -> bool:
+        self.link.send("CONFIG", "GET", "repl-diskless-sync-delay")
+        return bool(self.link.receive() == [b"repl-diskless-sync-delay", b"0"])
+
+    def _has_child(self) -> bool:
+        fields = info_fields(call_text(self.link, "INFO", "persistence"))
+        return any(fields.get(f"{name}_in_progress") == "1" for name in ("rdb_bgsave", "aof_rewrite", "module_fork"))
+
+    def wanted_pause_ms(self, failures: int) -> int:
+        fork_us = self.info.get("latest_fork_usec", "")
+        return (PAUSE_MS << min(failures, 4)) + (int(fork_us) // 1000 if fork_us.isdecimal() else 0)
+
+    def _pause_command(self, pause_ms: int) -> tuple[Argument, ...]:
+        return "CLIENT", "PAUSE", pause_ms, "WRITE"
+
+    def start(self) -> None:
+        self._replica_link.send("PSYNC", "?", -1)
+
+    def confirm_start(self) -> None:
+        self._resync = self._line(ANSWER_TIMEOUT_S)
+
+    def resume(self) -> None:
+        """Leave the pause to end by itself."""
+
+    def confirm_resume(self, state: MasterState, *, has_started_in_pause: bool) -> None:
+        match self._resync.split():
+            case ["+FULLRESYNC", replid, offset] if offset.isdecimal():
+                check_position(state, replid, int(offset), has_started_in_pause=has_started_in_pause)
+            case _:
+                raise UnexpectedReply(self.address, "PSYNC")
+        # A master deletes the keys of slots that it loses. Without a backlog, its offset does not show that.
+        if state.rows and state.info.get("repl_backlog_active") != "1":
+            if not state.myself.slots <= read_myself(self.link).slots:
+                raise NoMoment(f"{self.address} has given slots away during the pause")
+
+    def chunks(self) -> Iterator[bytes]:
+        header = self._line(SILENCE_TIMEOUT_S)
+        if header.startswith("$EOF:") and len(header) == len("$EOF:") + _MARK_BYTES:
+            mark = header[-_MARK_BYTES:].encode()
+            data = self._received
+            while not data.endswith(mark):
+                yield data[:-_MARK_BYTES]
+                data = data[-_MARK_BYTES:] + self._replica_link.receive_bytes(SILENCE_TIMEOUT_S)
+            yield data[:-_MARK_BYTES]
+        elif header.startswith("$") and header[1:].isdecimal():
+            left, data = int(header[1:]), self._received
+            while len(data) < left:
+                yield data
+                left, data = left - len(data), self._replica_link.receive_bytes(SILENCE_TIMEOUT_S)
+            yield data[:left]
+        else:
+            raise UnexpectedReply(self.address, "PSYNC")
+
+    def _line(self, timeout_s: float) -> str:
+        """Return the next line that is not empty. A master sends empty ones while it saves."""
+        while True:
+            self._received = self._received.lstrip(b"\n")
+            line, end, rest = self._received.partition(b"\r\n")
+            if end:
+                break
+            if len(line) > _LINE_BYTES_MAX:
+                raise UnexpectedReply(self.address, "PSYNC")
+            self._received += self._replica_link.receive_bytes(timeout_s)
+        self._received, text = rest, line.decode("utf-8", "replace")
+        if text.startswith("-"):
+            raise ReplyError(self.address, text[1:])
+        return text
+
+    def interrupt(self) -> None:
+        self._replica_link.interrupt()
+
+
+class TooSlow(NoMoment):
+    """An attempt that has failed because a pause ended too early."""
+
+
+def check_position(state: MasterState, replid: str, offset: int, *, has_started_in_pause: bool) -> None:
+    """Raise NoMoment unless the snapshot that +FULLRESYNC names has the data set of the pause."""
+    info = state.info
+    counts_writes = info.get("repl_backlog_active") == "1"  # The first replica creates the backlog, with a new id.
+    paused_offset = int(info.get("master_repl_offset", "0"))
+    if counts_writes and (replid, offset) == (info.get("master_replid"), paused_offset):
+        return
+    if offset < paused_offset:
+        raise NoMoment(f"{state.address} has offered an earlier snapshot, which it makes for a replica")
+    if not has_started_in_pause:
+        raise TooSlow(f"{state.address} has not begun its snapshot within the pause")
+    # In a pause, Hashslot's stream still grows by marks and by the deletions of a MIGRATE that the target has run.
+    if counts_writes and not (is_hashslot(info) and replid == info.get("master_replid")):
+        raise NoMoment(f"the replication stream of {state.address} has grown in spite of the pause")
+
+
+def open_source(context: Context, link: Link) -> Source:
+    """Return the source for the master behind a new connection."""
+    assert isinstance(link, Connection)
+    info = info_fields(call_text(link, "INFO", timeout_s=ANSWER_TIMEOUT_S))
+    link.send("REPLCONF", "BACKUP", "SUPPORTED")
+    reply = link.receive(ANSWER_TIMEOUT_S)
+    if isinstance(reply, ErrorReply) and "Unrecognized REPLCONF option" in str(reply):
+        replica_link = context.connect(link.address)
+        assert isinstance(replica_link, Connection)
+        return SyncSource(link, info, replica_link)
+    raise_error(link, reply)
+    return Source(link, info)

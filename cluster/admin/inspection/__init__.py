@@ -1,0 +1,1 @@
+"""The commands that ask every node: ``check``, ``doctor``, ``history``, ``info``, ``call`` and ``copy-config``."""

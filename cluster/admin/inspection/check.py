@@ -1,0 +1,187 @@
+"""``check``: whether the nodes agree, whether a slot is open, uncovered, or has two owners.
+
+An open whole move is named, and is no error: it ends by itself. The other checks leave its slots out.
+
+Source      clusterManagerCheckCluster in redis-cli.c. Slots are listed in ascending order; there the order is random.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Iterable, Sequence, Set
+
+import attrs
+
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import raise_error
+from cluster.admin.console import ProgressBar
+from cluster.admin.errors import UnexpectedReply
+from cluster.admin.nodes import durable_shards, failing_replicas
+from cluster.admin.nodes.databases import selected, used_databases
+from cluster.admin.nodes.node_table import ALL_SLOTS
+from cluster.admin.nodes.view import ClusterNode, ClusterView, describe_node, nodes_agree, read_myself, read_nodes
+from cluster.admin.slots.open_moves import read_open_moves, slots_in
+from cluster.slots.hashing import SLOT_COUNT
+
+_COUNTS_PER_BATCH = 1024
+
+
+@attrs.define
+class Findings:
+    """The findings of a check. With any of the ``errors``, a reshard is refused."""
+
+    errors: list[str] = attrs.field(factory=list)
+    open_slots: list[int] = attrs.field(factory=list)
+    uncovered: set[int] = attrs.field(factory=set)
+    multiple_owners: dict[int, list[ClusterNode]] = attrs.field(factory=dict)
+    moving: frozenset[int] = frozenset()
+    """The slots of open whole moves."""
+
+    @property
+    def is_healthy(self) -> bool:
+        return not self.errors and not self.multiple_owners
+
+
+def run_check(context: Context, view: ClusterView, search_multiple_owners: bool = False) -> Findings:
+    """Run the command ``check``."""
+    from cluster.admin.inspection.overview import show_keys  # noqa: PLC0415 - That module imports this one.
+
+    show_keys(context, view)
+    findings = check_cluster(context, view, search_multiple_owners=search_multiple_owners)
+    findings.errors += durable_shards.report(context, view)
+    findings.errors += failing_replicas.report(context, view)
+    return findings
+
+
+def check_cluster(
+    context: Context, view: ClusterView, quiet: bool = False, search_multiple_owners: bool = False
+) -> Findings:
+    """Run all checks. ``quiet`` leaves out the list of nodes."""
+    findings = Findings()
+    announce_check(context, view, quiet)
+    check_whole_moves(context, view, findings)
+    check_agreement(context, view, findings)
+    check_open_slots(context, view, findings)
+    check_coverage(context, view, findings)
+    if search_multiple_owners:
+        check_multiple_owners(context, view, findings)
+    return findings
+
+
+def announce_check(context: Context, view: ClusterView, quiet: bool) -> None:
+    context.console.info(f">>> Performing Cluster Check (using node {view.contact.address})")
+    if not quiet:
+        for node in view.nodes:
+            context.console.line(describe_node(node))
+
+
+def check_whole_moves(context: Context, view: ClusterView, findings: Findings) -> None:
+    """Name the whole moves that have not ended."""
+    moves = read_open_moves(view)
+    findings.moving = slots_in(moves)
+    for move in moves:
+        context.console.warn(f"*** {move}")
+
+
+def agree_outside(view: ClusterView, moving: Set[int]) -> bool:
+    """Return whether all nodes name the same owners of the slots that are not ``moving``."""
+    if not moving:
+        return nodes_agree(view.nodes)
+    tables = [
+        {slot: row.node_id for row in read_nodes(node.link) for slot in row.slots - moving} for node in view.nodes
+    ]
+    return all(table == tables[0] for table in tables)
+
+
+def uncovered_slots(view: ClusterView, moving: Set[int]) -> set[int]:
+    """Return the slots that no master claims, and that are not ``moving``."""
+    missing = set(ALL_SLOTS - view.covered_slots() - moving)
+    if missing:  # A whole move may have ended after the view was loaded.
+        for node in view.masters:
+            missing -= read_myself(node.link).slots
+    return missing
+
+
+def check_agreement(context: Context, view: ClusterView, findings: Findings) -> None:
+    """Check that all nodes name the same owners of slots."""
+    if agree_outside(view, findings.moving):
+        context.console.ok("[OK] All nodes agree about slots configuration.")
+    else:
+        _find(context, findings, "[ERR] Nodes don't agree about configuration!")
+
+
+def check_open_slots(context: Context, view: ClusterView, findings: Findings) -> None:
+    """Find slots that are being migrated or imported."""
+    context.console.info(">>> Check for open slots...")
+    open_slots: set[int] = set()
+    for node in view.nodes:
+        for state, slots in (("migrating", node.migrating), ("importing", node.importing)):
+            if slots:
+                open_slots.update(slots)
+                _find(context, findings, f"[WARNING] Node {node.address} has slots in {state} state {_listed(slots)}.")
+    findings.open_slots = sorted(open_slots)
+    if open_slots:
+        context.console.error(f"[WARNING] The following slots are open: {_listed(open_slots)}.")
+
+
+def check_coverage(context: Context, view: ClusterView, findings: Findings) -> None:
+    """Check that every slot has an owner."""
+    context.console.info(">>> Check slots coverage...")
+    findings.uncovered = uncovered_slots(view, findings.moving)
+    if findings.uncovered:
+        _find(context, findings, f"[ERR] Not all {SLOT_COUNT} slots are covered by nodes.\n")
+    else:
+        context.console.ok(f"[OK] All {SLOT_COUNT} slots covered.")
+
+
+def check_multiple_owners(context: Context, view: ClusterView, findings: Findings) -> None:
+    """Find slots that several masters own, and slots with keys in a master that does not own them."""
+    console = context.console
+    console.info(">>> Check for multiple slot owners...")
+    claims: dict[int, list[ClusterNode]] = {}
+    with console.progress("Counting keys", SLOT_COUNT * len(view.masters)) as bar:
+        for index, node in enumerate(view.masters):
+            counts = count_keys(node, range(SLOT_COUNT), functools.partial(_show_from, bar, index * SLOT_COUNT))
+            for slot in (node.slots | counts.keys()) - findings.moving:
+                claims.setdefault(slot, []).append(node)
+    findings.multiple_owners = {slot: owners for slot, owners in sorted(claims.items()) if len(owners) > 1}
+    for slot, owners in findings.multiple_owners.items():
+        console.error(f"[WARNING] Slot {slot} has {len(owners)} owners:")
+        for node in owners:
+            console.error(f"    {node.address}")
+    if not findings.multiple_owners:
+        console.ok("[OK] No multiple owners found.")
+
+
+def count_keys(
+    node: ClusterNode, slots: Sequence[int], on_progress: Callable[[int], None] = lambda _done: None
+) -> dict[int, dict[int, int]]:
+    """Return the number of keys that ``node`` holds, by slot and database. Zeros are left out."""
+    counts: dict[int, dict[int, int]] = {}
+    for index in used_databases(node):
+        with selected(node, index):
+            for start in range(0, len(slots), _COUNTS_PER_BATCH):
+                batch = slots[start : start + _COUNTS_PER_BATCH]
+                for slot in batch:
+                    node.link.send("CLUSTER", "COUNTKEYSINSLOT", slot)
+                for slot in batch:
+                    reply = raise_error(node.link, node.link.receive())
+                    if not isinstance(reply, int):
+                        raise UnexpectedReply(node.address, "CLUSTER COUNTKEYSINSLOT")
+                    if reply:
+                        counts.setdefault(slot, {})[index] = reply
+                on_progress(start + len(batch))
+    return counts
+
+
+def _show_from(bar: ProgressBar, base: int, done: int) -> None:
+    bar.show(base + done)
+
+
+def _find(context: Context, findings: Findings, text: str) -> None:
+    findings.errors.append(text)
+    context.console.error(text)
+
+
+def _listed(slots: Iterable[int]) -> str:
+    return ",".join(str(slot) for slot in sorted(slots))

@@ -1,0 +1,94 @@
+"""``copy-config``: give nodes the settings, users or function libraries of another node, without showing them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from cluster.admin.address import Address
+from cluster.admin.cli_context import Context
+from cluster.admin.command_table import PROGRAM
+from cluster.admin.connection import Link, call, call_text, info_field
+from cluster.admin.errors import NodeError, Refused, ReplyError, UsageError
+from cluster.admin.nodes.node_config import read_libraries, read_setting, read_users, shell_line
+from cluster.admin.nodes.user_rules import portable_rules
+from cluster.admin.passwords import without_hashes
+
+_OF_ONE_NODE: Final = re.compile(
+    r"(tls-|cluster-)?port|bind(-source-addr)?|(cluster|replica|slave)-announce-.*|(replica|slave)of"
+    r"|dir|(db|append)filename|appenddirname|tls-(client-)?(cert|key)-file"
+)
+"""Directives with a node's own address or files. A copy would cut the target off, or overwrite the source's files."""
+
+
+def copy_command(source: Address, targets: Iterable[Address], option: str, names: Iterable[str]) -> str:
+    """Return the shell command that copies the named things of one kind, such as ``--acl-user``."""
+    return shell_line((PROGRAM, "copy-config", *map(str, (source, *targets)), *(f"{option}={name}" for name in names)))
+
+
+def copy_config(
+    context: Context,
+    source: Address,
+    targets: Sequence[Address],
+    settings: Sequence[str],
+    users: Sequence[str],
+    libraries: Sequence[str],
+) -> bool:
+    """Run the command ``copy-config``. Return False if a target has refused."""
+    if not (settings or users or libraries):
+        raise UsageError("[ERR] Name what to copy, with --setting, --acl-user or --library.")
+    settings = [name.lower() for name in settings]
+    if own := [name for name in settings if _OF_ONE_NODE.fullmatch(name)]:
+        raise Refused(f"[ERR] Each node needs its own {' and '.join(own)}. Nothing was copied.")
+    link = context.connect(source)
+    values = {name: value for name in settings if (value := read_setting(link, name)) is not None}
+    if len(values) < len(set(settings)):
+        call(link, "CONFIG", "GET", settings[0])  # Raises if the cause is a refusal.
+    commands: dict[str, tuple[str, ...]] = {}
+    for name, value in _chosen(source, "setting", settings, values):
+        commands[f"setting {name}"] = ("CONFIG", "SET", name, value)
+    for name, code in _chosen(source, "library", libraries, read_libraries(link) if libraries else {}):
+        commands[f"library {name}"] = ("FUNCTION", "LOAD", "REPLACE", code)
+    for name, rules in _chosen(source, "user", users, read_users(link) if users else {}):
+        commands[f"user {name}"] = ("ACL", "SETUSER", name, "reset", *portable_rules(rules))
+    all_well = True
+    for address in targets:
+        copied: list[str] = []
+        try:
+            target = context.connect(address)
+            for subject, command in commands.items():
+                call(target, *command)
+                copied.append(subject)
+            is_kept = _keep(target, has_settings=bool(settings), has_users=bool(users))
+        except NodeError as error:
+            reason = f"{address} refuses: {error.text}" if isinstance(error, ReplyError) else str(error)
+            # The error for an unknown command repeats the arguments, which can be passwords.
+            context.console.error(f"[ERR] {without_hashes(reason.partition(', with args')[0])}")
+            if copied:
+                context.console.warn(f"*** {address} has the {' and the '.join(copied)}, but has not saved that.")
+            all_well = False
+        else:
+            context.console.ok(f"[OK] Copied from {source} to {address}.")
+            if not is_kept:
+                context.console.warn(f"*** {address} has no configuration file, so a restart undoes the change.")
+    return all_well
+
+
+def _chosen(source: Address, kind: str, names: Sequence[str], values: Mapping[str, str]) -> list[tuple[str, str]]:
+    for name in names:
+        if name not in values:
+            raise Refused(f"[ERR] {source} has no {kind} {name}.")
+    return [(name, values[name]) for name in names]
+
+
+def _keep(link: Link, *, has_settings: bool, has_users: bool) -> bool:
+    """Write the changes to the node's files. Return False if it has none."""
+    if has_users and read_setting(link, "aclfile"):
+        call(link, "ACL", "SAVE")
+        has_users = False
+    if has_settings or has_users:
+        if not info_field(call_text(link, "INFO", "server"), "config_file"):
+            return False
+        call(link, "CONFIG", "REWRITE")
+    return True

@@ -1,0 +1,331 @@
+"""``doctor``: find present and future problems of a cluster, and advise what to do.
+
+The command changes nothing. Every examination is a function from facts to findings; only ``gather`` connects to nodes.
+The comparisons between nodes are in doctor_differences.py.
+A finding states a problem, usually with advice. An ERROR makes the command fail, a WARNING does not.
+"""
+
+from __future__ import annotations
+
+import importlib
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import info_fields
+from cluster.admin.inspection.doctor_differences import differences
+from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity, gather
+from cluster.admin.nodes import failing_replicas
+from cluster.admin.nodes.databases import total_keys
+from cluster.admin.nodes.durable_shards import NO_MAJORITY_ADVICE, silent_member_advice
+from cluster.admin.nodes.node_config import read_setting
+from cluster.admin.nodes.node_table import ALL_SLOTS, NodeRow, ownership, slot_ranges, slots_text
+from cluster.admin.nodes.versions import version_text
+from cluster.admin.nodes.view import ClusterNode, ClusterView
+
+_LAG_REPORTED_BYTES = 10 * 1024 * 1024
+_MEMORY_NEARLY_FULL = 0.9
+
+
+def node_timeout_ms(node: ClusterNode) -> int | None:
+    text = read_setting(node.link, "cluster-node-timeout")
+    return int(text) if text is not None and text.isdecimal() else None
+
+
+# Examinations
+
+
+def examine(facts: Sequence[Facts], unreachable_masters: int = 0) -> list[Finding]:
+    """Run all examinations, and return their findings with the errors first."""
+    findings = [finding for examination in _EXAMINATIONS for finding in examination(facts)]
+    if unreachable_masters:
+        findings.append(
+            Finding(
+                Severity.ERROR, f"{unreachable_masters} masters do not answer", "start them, or wait for a failover"
+            )
+        )
+    return sorted(findings, key=lambda finding: finding.severity is not Severity.ERROR)
+
+
+def _coverage(facts: Sequence[Facts]) -> Iterator[Finding]:
+    missing = ALL_SLOTS - {slot for fact in facts for slot in fact.node.slots | fact.moving}
+    if missing:
+        yield Finding(Severity.ERROR, f"{len(missing)} slots have no owner: {slots_text(missing)}", "fix")
+
+
+def _agreement(facts: Sequence[Facts]) -> Iterator[Finding]:
+    if len({ownership(fact.rows) for fact in facts}) > 1:
+        yield Finding(
+            Severity.ERROR,
+            "the nodes name different owners for some slots",
+            "wait some seconds; if it stays so, look for nodes that cannot reach each other's bus port",
+        )
+
+
+def _open_slots(facts: Sequence[Facts]) -> Iterator[Finding]:
+    open_slots = {slot for fact in facts for slot in (*fact.node.migrating, *fact.node.importing)}
+    if open_slots:
+        yield Finding(Severity.ERROR, f"slots are left open by a migration: {slots_text(open_slots)}", "fix")
+
+
+def _durable_shards(facts: Sequence[Facts]) -> Iterator[Finding]:
+    for fact in facts:
+        if not fact.node.slots or not fact.text("durable_state"):
+            continue
+        shard = f"the durable shard of {fact.node.address}"
+        if fact.text("durable_state") != "ok":
+            advice = NO_MAJORITY_ADVICE if "," in fact.text("durable_members") else "add a replica"
+            yield Finding(Severity.ERROR, f"{shard} has no majority, and refuses queries", advice)
+            continue
+        for node_id in filter(None, fact.text("durable_silent_members").split(",")):
+            text = f"member {node_id} of {shard} does not answer, but counts for its majority"
+            yield Finding(Severity.WARNING, text, silent_member_advice(fact.node, node_id))
+
+
+def _state(facts: Sequence[Facts]) -> Iterator[Finding]:
+    for fact in facts:
+        if fact.text("cluster_state") != "ok":
+            yield Finding(
+                Severity.ERROR,
+                f"{fact.node.address} refuses queries: cluster_state is {fact.text('cluster_state') or 'unknown'}",
+                "see the errors about slots and failed masters; a node that has just started needs two seconds",
+            )
+
+
+def _links(facts: Sequence[Facts]) -> Iterator[Finding]:
+    """Find nodes that others report as failed or suspected, or to which they have no link."""
+    failed = Counter(_name(row) for fact in facts for row in fact.rows if "fail" in row.flags)
+    suspected = Counter(_name(row) for fact in facts for row in fact.rows if "fail?" in row.flags)
+    cut_off = Counter(
+        _name(row)
+        for fact in facts
+        for row in fact.rows
+        if not (row.is_connected or row.is_myself or {"fail", "fail?", "handshake", "noaddr"} & set(row.flags))
+    )
+    for name, count in failed.items():
+        yield Finding(Severity.WARNING, f"{name} is marked as failed by {count} nodes", "start it, or del-node it")
+    for name, count in suspected.items():
+        yield Finding(Severity.WARNING, f"{name} is suspected by {count} nodes", "is it busy, stopped or cut off?")
+    for name, count in cut_off.items():
+        yield Finding(
+            Severity.WARNING, f"{count} nodes have no bus link to {name}", "is its bus port open to all the others?"
+        )
+
+
+def _name(row: NodeRow) -> str:
+    return f"{row.host}:{row.port}" if row.host else row.node_id
+
+
+def _epochs(facts: Sequence[Facts]) -> Iterator[Finding]:
+    epochs = Counter(fact.node.config_epoch for fact in facts if fact.node.is_master and fact.node.slots)
+    for epoch, count in epochs.items():
+        if count > 1:
+            yield Finding(
+                Severity.WARNING, f"{count} masters share the config epoch {epoch}", "it resolves itself; look again"
+            )
+
+
+def _replicas(facts: Sequence[Facts]) -> Iterator[Finding]:
+    hosts = {fact.node.address.host for fact in facts}
+    by_id = {fact.node.node_id: fact.node for fact in facts}
+    followed = {fact.node.master_id for fact in facts}
+    for fact in facts:
+        node = fact.node
+        if node.is_master:
+            if node.slots and node.node_id not in followed:
+                yield Finding(
+                    Severity.WARNING,
+                    f"{node.address} has no replica: if it dies, its {len(node.slots)} slots are gone",
+                    f"add-node <new node> {node.address} --master-id {node.address}",
+                )
+            continue
+        master = by_id.get(node.master_id or "")
+        if master is not None and master.address.host == node.address.host and len(hosts) > 1:
+            yield Finding(Severity.WARNING, f"{node.address} is on the same host as its master {master.address}")
+        if failure := failing_replicas.failure_of(info_fields(fact.info)):
+            yield Finding(Severity.ERROR, f"{node.address} {failure}", failing_replicas.ADVICE)
+        elif fact.text("master_link_status") != "up":
+            yield Finding(
+                Severity.ERROR,
+                f"{node.address} is not connected to its master",
+                "do masterauth and requirepass match? Its log says why",
+            )
+
+
+def _lag(facts: Sequence[Facts]) -> Iterator[Finding]:
+    by_id = {fact.node.node_id: fact for fact in facts}
+    for fact in facts:
+        master = by_id.get(fact.node.master_id or "")
+        if master is not None:
+            lag_bytes = master.number("master_repl_offset") - fact.number("slave_repl_offset")
+            if lag_bytes > _LAG_REPORTED_BYTES:
+                yield Finding(Severity.WARNING, f"{fact.node.address} is {lag_bytes >> 20} MB behind its master")
+
+
+def _unexamined(facts: Sequence[Facts]) -> Iterator[Finding]:
+    """Find replicas that work for the cluster, but do not answer this tool. Such masters are counted elsewhere."""
+    examined = {fact.node.node_id for fact in facts}
+    for row in facts[0].rows if facts else ():
+        if row.is_replica and row.node_id not in examined and not {"fail", "fail?"} & set(row.flags):
+            yield Finding(Severity.WARNING, f"{_name(row)} was not examined", "does it run, with the same password?")
+
+
+def _bus(facts: Sequence[Facts]) -> Iterator[Finding]:
+    ports = sorted({fact.node.bus_port for fact in facts if fact.has_open_bus})
+    if not ports:
+        return
+    if len({fact.node.address.host for fact in facts}) == 1:
+        advice = "if all nodes stay on this machine, set in each redis.conf: bind 127.0.0.1 -::1"
+    else:
+        dports = ",".join(map(str, ports))
+        advice = (
+            "set tls-cluster yes, or let only the nodes reach it, for example if their network is 10.0.0.0/24:\n"
+            f"         iptables -I INPUT -p tcp -m multiport --dports {dports} ! -s 10.0.0.0/24 -j DROP"
+        )
+    yield Finding(
+        Severity.WARNING,
+        "other machines can join the cluster and change it, unless a firewall closes the bus port: it has no password",
+        advice,
+    )
+
+
+def _resources(facts: Sequence[Facts]) -> Iterator[Finding]:
+    for fact in facts:
+        limit_bytes = fact.number("maxmemory")
+        if limit_bytes and fact.number("used_memory") > _MEMORY_NEARLY_FULL * limit_bytes:
+            share = 100 * fact.number("used_memory") // limit_bytes
+            yield Finding(Severity.WARNING, f"{fact.node.address} uses {share}% of its maxmemory")
+        for field in ("rdb_last_bgsave_status", "aof_last_write_status", "aof_last_bgrewrite_status"):
+            if fact.text(field) not in ("", "ok"):
+                yield Finding(
+                    Severity.WARNING, f"{fact.node.address} could not save: {field} is {fact.text(field)}", "disk full?"
+                )
+
+
+_EXAMINATIONS = (
+    _coverage,
+    _agreement,
+    _open_slots,
+    _state,
+    _durable_shards,
+    _replicas,
+    _links,
+    _epochs,
+    _lag,
+    _unexamined,
+    differences,
+    _bus,
+    _resources,
+)
+
+
+def examine_installation() -> list[Finding]:
+    """Find problems of this installation of the package, which matter if nodes run with it."""
+    try:
+        importlib.import_module("crcmod")
+        compiled = bool(getattr(importlib.import_module("crcmod.crcmod"), "_usingExtension", False))
+    except ImportError:
+        return [Finding(Severity.WARNING, "crcmod is not installed here", "pip install crcmod")]
+    if compiled:
+        return []
+    return [
+        Finding(
+            Severity.WARNING,
+            "crcmod was installed here without its C extension: RDB checksums are some 30 times slower",
+            "install a C compiler, then: pip install --force-reinstall --no-binary :all: crcmod",
+        )
+    ]
+
+
+# Printing
+
+
+def table(facts: Sequence[Facts]) -> list[str]:
+    """Return a line for each node, in columns, with replicas below their masters."""
+    masters = [fact for fact in facts if fact.node.is_master]
+    ordered = [
+        fact
+        for master in masters
+        for fact in (master, *(other for other in facts if other.node.master_id == master.node.node_id))
+    ]
+    ordered += [fact for fact in facts if fact not in ordered]
+    rows = [("NODE", "ID", "ROLE", "STATE", "SLOTS", "KEYS", "MEMORY", "VERSION")]
+    for fact in ordered:
+        node = fact.node
+        rows.append(
+            (
+                str(node.address) if node.is_master else f"  {node.address}",
+                node.node_id[:8],
+                "master" if node.is_master else f"replica ({fact.text('master_link_status') or 'unknown'})",
+                fact.text("cluster_state"),
+                str(len(node.slots)) if node.is_master else "-",
+                str(total_keys(info_fields(fact.info))),
+                fact.text("used_memory_human"),
+                version_text(info_fields(fact.info))
+                + (f" (Hashslot {own})" if (own := fact.text("hashslot_version")) else ""),
+            )
+        )
+    widths = [max(len(row[column]) for row in rows) for column in range(len(rows[0]))]
+    return ["  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip() for row in rows]
+
+
+def run_doctor(context: Context, view: ClusterView) -> bool:
+    """Run the command ``doctor``. Return False if a finding is an error."""
+    console = context.console
+    facts = gather(context, view)
+    console.info(f">>> {len(facts)} nodes, seen from {view.contact.address}")
+    for line in table(facts):
+        console.line(line)
+    findings = examine(facts, view.unreachable_masters) + examine_installation()
+    console.info(">>> Findings")
+    for finding in findings:
+        show = console.error if finding.severity is Severity.ERROR else console.warn
+        show(f"[{finding.severity.value}] {finding.text}")
+        for advice in filter(None, (_as_command(finding.advice, view), *finding.commands)):
+            console.line(f"      -> {console.suggestion(advice)}")
+    console.result(
+        {
+            "nodes": [_node_as_json(fact) for fact in facts],
+            "findings": [_finding_as_json(context, view, finding) for finding in findings],
+        }
+    )
+    if not findings:
+        console.ok("[OK] No problems found.")
+    return not any(finding.severity is Severity.ERROR for finding in findings)
+
+
+def _node_as_json(fact: Facts) -> dict[str, object]:
+    node, info = fact.node, info_fields(fact.info)
+    return {
+        "address": str(node.address),
+        "id": node.node_id,
+        "role": "master" if node.is_master else "replica",
+        "master_id": node.master_id,
+        "state": fact.text("cluster_state"),
+        "slots": slot_ranges(node.slots),
+        "keys": total_keys(info),
+        "used_memory": fact.number("used_memory"),
+        "version": version_text(info),
+        "hashslot_version": fact.text("hashslot_version") or None,
+    }
+
+
+def _finding_as_json(context: Context, view: ClusterView, finding: Finding) -> dict[str, object]:
+    advice = _as_command(finding.advice, view)
+    commands = [advice] if finding.advice == "fix" else finding.commands
+    return {
+        "severity": finding.severity.name.lower(),
+        "text": finding.text,
+        "advice": context.console.suggestion(advice) or None,
+        "commands": [context.console.suggestion(command) for command in commands],
+        "nodes": [str(address) for address in finding.nodes],
+    }
+
+
+def _as_command(advice: str, view: ClusterView) -> str:
+    """Complete advice that is a command of this tool, so that it can be typed."""
+    if advice == "fix":
+        return f"redis-cluster-cli fix {view.contact.address}"
+    if advice.startswith("add-node "):
+        return f"redis-cluster-cli {advice}"
+    return advice

@@ -1,0 +1,326 @@
+"""The comparisons of ``doctor``: settings, users, functions and versions that differ between nodes.
+
+A node takes part in a comparison only if it has the setting and tells it. No finding contains a password or its hash.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from typing import Final, TypeAlias
+
+import attrs
+
+from cluster.admin.connection import info_fields
+from cluster.admin.inspection.copy_config import copy_command
+from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity
+from cluster.admin.nodes.node_config import redis_cli
+from cluster.admin.nodes.user_rules import meaning
+from cluster.admin.nodes.versions import version_text
+from cluster.admin.nodes.view import PLAIN_PORT_FIELD, ClusterNode
+from cluster.admin.printable import printable_name
+
+_NAMED_NODES_MAX: Final = 3
+_SIMILAR_SIZE: Final = 0.9
+Groups: TypeAlias = list[list[Facts]]
+Variants: TypeAlias = Mapping[ClusterNode, frozenset[tuple[str, Hashable]]]
+"""The aspects of a user or a library, with their values, on each node that has it."""
+
+
+def _grouped(facts: Iterable[Facts], key: Callable[[Facts], Hashable]) -> Groups:
+    """Group nodes by a value. The largest group is first, and of equal ones that with most masters."""
+    groups: dict[Hashable, list[Facts]] = {}
+    for fact in facts:
+        groups.setdefault(key(fact), []).append(fact)
+    return sorted(groups.values(), key=lambda group: (-len(group), -sum(fact.node.is_master for fact in group)))
+
+
+# The nodes that should agree
+
+
+def _all(facts: Sequence[Facts]) -> Groups:
+    return [list(facts)]
+
+
+def _by_durability(facts: Sequence[Facts]) -> Groups:
+    """Keep durable shards apart from plain ones, which rightly save less."""
+    return _grouped(facts, lambda fact: bool(fact.text("durable_writes")))
+
+
+def _with_append_only_file(facts: Sequence[Facts]) -> Groups:
+    return _by_durability([fact for fact in facts if fact.settings.get("appendonly") == "yes"])
+
+
+def _with_plain_port(facts: Sequence[Facts]) -> Groups:
+    return [[fact for fact in facts if fact.text(PLAIN_PORT_FIELD)]]
+
+
+def _without_plain_port(facts: Sequence[Facts]) -> Groups:
+    return [[fact for fact in facts if not fact.text(PLAIN_PORT_FIELD)]]
+
+
+def _by_size(facts: Sequence[Facts]) -> Groups:
+    """Keep shards apart that have clearly different numbers of slots."""
+    sizes = {fact.node.node_id: len(fact.node.slots) for fact in facts if fact.node.is_master}
+
+    def size_class(fact: Facts) -> int:
+        own = sizes.get(fact.node.master_id or fact.node.node_id, 0)
+        return min((size for size in sizes.values() if size >= _SIMILAR_SIZE * own), default=0)
+
+    return _grouped(facts, size_class)
+
+
+# The value that the others should get
+
+
+def _usual(_name: str, groups: Groups) -> list[Facts]:
+    return groups[0]
+
+
+def _safest(name: str, groups: Groups) -> list[Facts]:
+    """Choose the value that loses least data, however few nodes have it."""
+
+    def risk(group: list[Facts]) -> float:
+        value = group[0].settings[name]
+        seconds = [int(word) for word in value.split()[::2] if word.isdecimal()]
+        return {"always": 0, "yes": 0, "everysec": 1}.get(value, min(seconds, default=float("inf")))
+
+    return min(groups, key=risk)
+
+
+def _roomy(name: str, groups: Groups) -> list[Facts]:
+    """Choose the usual limit among those that evict no keys at once."""
+    used = max(fact.number("used_memory") for group in groups for fact in group)
+
+    def room(group: list[Facts]) -> int:
+        return min(int(group[0].settings[name]) or used, used)
+
+    return max(groups, key=room)
+
+
+def _most(name: str, groups: Groups) -> list[Facts]:
+    return max(groups, key=lambda group: int(group[0].settings[name]))
+
+
+def _working(_name: str, groups: Groups) -> list[Facts]:
+    """Choose the login with which most replicas are connected."""
+    return max(groups, key=lambda group: sum(fact.text("master_link_status") == "up" for fact in group))
+
+
+# The reason why a node cannot take the value yet
+
+
+def _always_ready(_fact: Facts, _value: str) -> str:
+    return ""
+
+
+def _cannot_save(fact: Facts, _value: str) -> str:
+    is_failing = fact.text("rdb_last_bgsave_status") == "err"
+    return "cannot save, and could refuse writes: let a BGSAVE succeed" if is_failing else ""
+
+
+def _lacks_replicas(fact: Facts, value: str) -> str:
+    is_short = fact.node.slots and value.isdecimal() and fact.number("connected_slaves") < int(value)
+    return "has too few replicas, and would refuse writes: add replicas" if is_short else ""
+
+
+def _lacks_hostname(fact: Facts, value: str) -> str:
+    is_nameless = value == "hostname" and not fact.settings.get("cluster-announce-hostname")
+    return "has no name for redirections: set cluster-announce-hostname" if is_nameless else ""
+
+
+@attrs.frozen
+class Setting:
+    """A directive that nodes should agree on."""
+
+    name: str
+    harm: str
+    peers: Callable[[Sequence[Facts]], Groups] = _all
+    choose: Callable[[str, Groups], list[Facts]] = _usual
+    obstacle: Callable[[Facts, str], str] = _always_ready
+    is_secret: bool = False
+    needs_restart: bool = False
+
+
+_SAVES: Final = "some nodes lose more data in a crash"
+_ACCEPTS: Final = "the nodes accept writes under different conditions"
+_EVICTS: Final = "the nodes evict or refuse writes differently"
+_FAILS_OVER: Final = "the nodes judge failures differently"
+_CLIENTS: Final = "clients are treated differently after a failover"
+_LOGS_IN: Final = "a node may be unable to replicate after a failover"
+SETTINGS: Final = (
+    Setting("appendonly", _SAVES, _by_durability, _safest),
+    Setting("appendfsync", _SAVES, _with_append_only_file, _safest),
+    Setting("no-appendfsync-on-rewrite", _SAVES, _with_append_only_file),
+    Setting("save", _SAVES, _by_durability, _safest, _cannot_save),
+    Setting(
+        "stop-writes-on-bgsave-error", "only some nodes refuse writes when they cannot save", obstacle=_cannot_save
+    ),
+    Setting("shutdown-on-sigterm", "the nodes stop in different ways"),
+    Setting("save-lost-writes", _SAVES, choose=_safest),
+    Setting("min-replicas-to-write", _ACCEPTS, _by_durability, obstacle=_lacks_replicas),
+    Setting("min-replicas-max-lag", _ACCEPTS, _by_durability),
+    Setting("maxmemory", _EVICTS, _by_size, _roomy),
+    Setting("maxmemory-policy", _EVICTS),
+    Setting("maxmemory-clients", _CLIENTS, _by_size),
+    Setting("replica-ignore-maxmemory", "some replicas evict keys that their masters have"),
+    Setting("cluster-node-timeout", _FAILS_OVER),
+    Setting("cluster-crash-timeout", _FAILS_OVER),
+    Setting("cluster-replica-validity-factor", _FAILS_OVER),
+    Setting("cluster-require-full-coverage", "only some nodes serve while a shard is down"),
+    Setting("cluster-allow-reads-when-down", "only some nodes serve while a shard is down"),
+    Setting("cluster-allow-pubsubshard-when-down", "only some nodes serve while a shard is down"),
+    Setting(
+        "cluster-preferred-endpoint-type", "redirections name different kinds of address", obstacle=_lacks_hostname
+    ),
+    Setting("cluster-databases", "some nodes cannot take the keys of others", _without_plain_port, needs_restart=True),
+    Setting("databases", "some nodes cannot take the keys of others", _with_plain_port, _most, needs_restart=True),
+    Setting("cluster-plain-name", "Sentinel clients fail after a failover", _with_plain_port, needs_restart=True),
+    Setting("repl-timeout", "the nodes give up replication links at different times"),
+    Setting("repl-ping-replica-period", _FAILS_OVER),
+    Setting("shutdown-timeout", "the nodes stop in different ways"),
+    Setting("timeout", _CLIENTS),
+    Setting("busy-reply-threshold", _CLIENTS),
+    Setting("maxclients", _CLIENTS, _by_size),
+    Setting("client-output-buffer-limit", _CLIENTS, _by_size),
+    Setting("client-query-buffer-limit", _CLIENTS),
+    Setting("proto-max-bulk-len", "some nodes refuse values that others accept"),
+    Setting("notify-keyspace-events", "subscribers miss the events of some nodes"),
+    Setting("acl-pubsub-default", "new users get different channels"),
+    Setting("masteruser", _LOGS_IN, choose=_working),
+    Setting("masterauth", _LOGS_IN, choose=_working, is_secret=True),
+)
+"""Left out are addresses, files, logs, tuning, and choices per replica such as cluster-replica-no-failover."""
+_SYNONYMS: Final = {"replica": "slave"}
+
+
+def differences(facts: Sequence[Facts]) -> Iterator[Finding]:
+    """Run all comparisons."""
+    for setting in SETTINGS:
+        for peers in setting.peers(facts):
+            yield from _setting(setting, [fact for fact in peers if setting.name in fact.settings])
+    yield from _plain_ports(facts)
+    yield from _users([fact for fact in facts if fact.users is not None])
+    yield from _libraries([fact for fact in facts if fact.libraries is not None and fact.node.is_master])
+    yield from _versions(facts)
+    for fact in facts:
+        for subject, reason in fact.refusals.items():
+            yield Finding(Severity.WARNING, f"the {subject} of {fact.node.address} are not compared: {reason}")
+
+
+def _setting(setting: Setting, facts: Sequence[Facts]) -> Iterator[Finding]:
+    name = setting.name
+    groups = _grouped(facts, lambda fact: _comparable(name, fact.settings[name]))
+    if len(groups) < 2:
+        return
+    model = setting.choose(name, groups)
+    value = model[0].settings[name]
+    others = [fact for group in groups if group is not model for fact in group]
+    if setting.is_secret:
+        text = f"{name} of {_names(others)} differs from that of {_names(model)}"
+        yield _finding(f"{text}: {setting.harm}", others, [_copy(model[0], others, "--setting", name)])
+        return
+    listed = "; ".join(f"{group[0].settings[name] or 'empty'} on {_names(group)}" for group in groups)
+    text = f"{name} differs ({listed}): {setting.harm}"
+    if setting.needs_restart:
+        yield _finding(text, others, advice=f"write '{name} {value}' into the redis.conf of each, and restart it")
+        return
+    commands, obstacles = [], []
+    for fact in others:
+        if obstacle := setting.obstacle(fact, value):
+            obstacles.append(f"{fact.node.address} {obstacle}, and run doctor again")
+            continue
+        commands.append(redis_cli(fact.node.address, "CONFIG", "SET", name, value))
+        if fact.text("config_file"):
+            commands.append(redis_cli(fact.node.address, "CONFIG", "REWRITE"))
+    yield _finding(text, others, commands, "; ".join(obstacles))
+
+
+def _plain_ports(facts: Sequence[Facts]) -> Iterator[Finding]:
+    """Name the nodes that lack the plain port of their shard. Redis and earlier releases have no such directive."""
+    for shard in _grouped(facts, lambda fact: fact.node.master_id or fact.node.node_id):
+        having = [fact for fact in shard if fact.text(PLAIN_PORT_FIELD)]
+        lacking = [fact for fact in shard if not fact.text(PLAIN_PORT_FIELD)]
+        if having and lacking:
+            yield _finding(
+                f"cluster-plain-port is on for {_names(having)}, but not for "
+                f"{', '.join(str(fact.node.address) for fact in lacking)}: such a node cannot follow all writes of "
+                "plain clients, and serves none of them after a failover",
+                lacking,
+                advice="restart each as a present Hashslot with cluster-plain-port, or remove it with del-node",
+            )
+
+
+def _comparable(name: str, value: str) -> Hashable:
+    """Return a value without the spelling and the order that a server has chosen."""
+    words = [_SYNONYMS.get(word, word) for word in value.split()]
+    forms: dict[str, Hashable] = {
+        "save": frozenset(zip(words[::2], words[1::2], strict=False)),
+        "notify-keyspace-events": frozenset(value),
+        "client-output-buffer-limit": tuple(words),
+    }
+    return forms.get(name, value)
+
+
+def _users(facts: Sequence[Facts]) -> Iterator[Finding]:
+    categories = next((fact.categories for fact in facts if fact.categories), {})
+    for name in sorted({name for fact in facts for name in fact.users or ()}):
+        rules = {fact.node: fact.users[name] for fact in facts if fact.users and name in fact.users}
+        meanings = {text: meaning(text, categories) for text in set(rules.values())}
+        variants = {node: frozenset(meanings[text].items()) for node, text in rules.items()}
+        yield from _named_thing(facts, "user", "--acl-user", name, variants)
+
+
+def _libraries(masters: Sequence[Facts]) -> Iterator[Finding]:
+    for name in sorted({name for fact in masters for name in fact.libraries or ()}):
+        codes = {fact.node: (fact.libraries or {}).get(name) for fact in masters}
+        variants: Variants = {node: frozenset({("code", code)}) for node, code in codes.items() if code is not None}
+        yield from _named_thing(masters, "function library", "--library", name, variants)
+
+
+def _named_thing(facts: Sequence[Facts], kind: str, option: str, name: str, variants: Variants) -> Iterator[Finding]:
+    """Compare one user or library. The nodes that lack it, or have another variant, should get the usual one."""
+    model, *others = _grouped((fact for fact in facts if fact.node in variants), lambda fact: variants[fact.node])
+    if lacking := [fact for fact in facts if fact.node not in variants]:
+        text = f"{kind} {name} is missing on {_names(lacking)}"
+        yield _finding(text, lacking, [_copy(model[0], lacking, option, name)])
+    for group in others:
+        aspects = sorted({aspect for aspect, _ in variants[model[0].node] ^ variants[group[0].node]})
+        text = f"{kind} {name} of {_names(group)} differs from that of {_names(model)} in its {' and '.join(aspects)}"
+        yield _finding(text, group, [_copy(model[0], group, option, name)])
+
+
+def _versions(facts: Sequence[Facts]) -> Iterator[Finding]:
+    versions = Counter(version_text(info_fields(fact.info)) for fact in facts)
+    if len(versions) > 1:
+        listed = ", ".join(f"{version or 'unknown'} on {count}" for version, count in sorted(versions.items()))
+        yield Finding(
+            Severity.WARNING,
+            f"the nodes run different versions: {listed} nodes",
+            "upgrade the older ones, the replicas first; for Hashslot, this is the version of compatible-with",
+        )
+    field = "hashslot_version"
+    groups = _grouped((fact for fact in facts if fact.text(field)), lambda fact: fact.text(field))
+    if len(groups) > 1:
+        groups.sort(key=lambda group: [int(number) for number in re.findall(r"\d{1,9}", group[0].text(field))])
+        older = sorted((fact for group in groups[:-1] for fact in group), key=lambda fact: fact.node.is_master)
+        listed = "; ".join(f"{group[0].text(field)} on {_names(group)}" for group in groups)
+        advice = (
+            f"install Hashslot {groups[-1][0].text(field)} for the older nodes, and restart one after another: "
+            + ", ".join(str(fact.node.address) for fact in older)
+        )
+        yield _finding(f"the nodes run different versions of Hashslot ({listed})", older, advice=advice)
+
+
+def _finding(text: str, nodes: Sequence[Facts], commands: Sequence[str] = (), advice: str = "") -> Finding:
+    addresses = tuple(fact.node.address for fact in nodes)
+    return Finding(Severity.WARNING, printable_name(text), advice, tuple(commands), addresses)
+
+
+def _copy(source: Facts, targets: Sequence[Facts], option: str, name: str) -> str:
+    return copy_command(source.node.address, (fact.node.address for fact in targets), option, [name])
+
+
+def _names(facts: Sequence[Facts]) -> str:
+    return f"{len(facts)} nodes" if len(facts) > _NAMED_NODES_MAX else ", ".join(str(f.node.address) for f in facts)

@@ -1,0 +1,118 @@
+"""The values of ``doctor``: the facts that it asks each node for, and its findings."""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+from collections.abc import Callable, Mapping
+
+import attrs
+
+from cluster.admin.address import Address
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import Link, call_text, info_field, info_fields
+from cluster.admin.errors import NodeError, ReplyError
+from cluster.admin.nodes.node_config import read_categories, read_libraries, read_settings, read_users
+from cluster.admin.nodes.node_table import NodeRow
+from cluster.admin.nodes.versions import release
+from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
+from cluster.admin.slots.open_moves import moves_of, slots_in
+
+_LOOPBACK = ("::1", "localhost")
+
+
+class Severity(enum.Enum):
+    """The severity of a finding."""
+
+    ERROR = "ERR"
+    WARNING = "WARNING"
+
+
+@attrs.frozen
+class Finding:
+    """A problem, with advice."""
+
+    severity: Severity
+    text: str
+    advice: str = ""
+    commands: tuple[str, ...] = ()  # Shell commands that mend the problem, in this order.
+    nodes: tuple[Address, ...] = ()  # The nodes that a comparison wants changed.
+
+
+@attrs.frozen
+class Facts:
+    """The information that one node gives about itself and about other nodes."""
+
+    node: ClusterNode
+    info: str
+    cluster_info: str
+    rows: tuple[NodeRow, ...]
+    has_open_bus: bool = False  # The bus accepts connections from other machines, without a certificate.
+    moving: frozenset[int] = frozenset()  # The slots of its open whole moves.
+    settings: Mapping[str, str] = attrs.field(factory=dict, repr=False)  # With passwords.
+    users: Mapping[str, str] | None = attrs.field(default=None, repr=False)  # None: the node does not tell.
+    libraries: Mapping[str, str] | None = None
+    categories: Mapping[str, frozenset[str]] = attrs.field(factory=dict)  # Only the oldest server is asked for them.
+    refusals: Mapping[str, str] = attrs.field(factory=dict)  # Such as "users" → the node's error.
+
+    def text(self, field: str) -> str:
+        """Return a field of INFO or CLUSTER INFO; empty if the node has no such field."""
+        return info_field(self.info, field) or info_field(self.cluster_info, field) or ""
+
+    def number(self, field: str) -> int:
+        """Return a numeric field; 0 if it is missing or no number."""
+        text = self.text(field)
+        return int(text) if text.lstrip("-").isdecimal() else 0
+
+
+def gather(context: Context, view: ClusterView) -> list[Facts]:
+    """Ask every node for its facts. A node that fails is reported and left out."""
+    facts: list[Facts] = []
+    with context.console.progress("Asking the nodes", len(view.nodes)) as bar:
+        for index, node in enumerate(view.nodes):
+            bar.show(index, str(node.address))
+            try:
+                facts.append(_facts_of(view, node))
+            except NodeError as error:
+                context.console.complain(str(error))
+    with_users = [fact for fact in facts if fact.users is not None]
+    for oldest in sorted(with_users, key=lambda fact: release(info_fields(fact.info))):
+        with contextlib.suppress(NodeError):
+            facts[facts.index(oldest)] = attrs.evolve(oldest, categories=read_categories(oldest.node.link))
+            break
+    return facts
+
+
+def _facts_of(view: ClusterView, node: ClusterNode) -> Facts:
+    info = call_text(node.link, "INFO")
+    refusals: dict[str, str] = {}
+
+    def ask(subject: str, read: Callable[[Link], dict[str, str]], since: tuple[int, ...]) -> dict[str, str] | None:
+        try:
+            return read(node.link)
+        except ReplyError as error:
+            if release(info_fields(info)) >= since:  # An older server does not refuse the command, but lacks it.
+                refusals[subject] = error.text.partition(", with args")[0]
+            return None
+
+    settings = ask("settings", read_settings, ()) or {}
+    return Facts(
+        node,
+        info=info,
+        cluster_info=call_text(node.link, "CLUSTER", "INFO"),
+        rows=tuple(read_nodes(node.link)),
+        has_open_bus=_has_open_bus(settings),
+        moving=slots_in(moves_of(view, node)),
+        settings=settings,
+        users=ask("users", read_users, (6, 0)),
+        libraries=ask("functions", read_libraries, (7, 0)) if node.is_master else None,
+        refusals=refusals,
+    )
+
+
+def _has_open_bus(settings: Mapping[str, str]) -> bool:
+    """Return whether the settings let other machines connect to the node's bus. False where CONFIG is not allowed."""
+    if "bind" not in settings or settings.get("tls-cluster") == "yes":
+        return False
+    addresses = [address.removeprefix("-") for address in settings["bind"].split()]
+    return not addresses or not all(address.startswith("127.") or address in _LOOPBACK for address in addresses)

@@ -1,0 +1,144 @@
+"""history: the failovers with their causes, the moves of slots, and the nodes that came and went.
+
+Role        Asks every node that answers for its events, and prints what history_merge.py makes of them. It names each
+            node that gives none, because the list can lack what only that node knows.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+
+import attrs
+
+from cluster import clock
+from cluster.admin.address import Address
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import ErrorReply, call_text, info_fields
+from cluster.admin.console import Console
+from cluster.admin.errors import AdminError
+from cluster.admin.inspection.history_merge import Testimony, merge, parse_testimony
+from cluster.admin.nodes.versions import is_hashslot, is_valkey, version_text
+from cluster.admin.nodes.view import ClusterNode, load_view, read_nodes
+from cluster.admin.printable import printable_name
+from cluster.history import wording
+from cluster.history.events import Event, Kind, Party
+
+
+@attrs.frozen
+class Gap:
+    """A node that gives no events."""
+
+    node: Party
+    reason: str
+    is_refusal: bool = False
+
+
+def show_history(context: Context, contact: Address, *, only_failovers: bool) -> bool:
+    """Print the history of the cluster. Return False if a node has refused the user its events."""
+    console = context.console
+    view = load_view(context, contact)
+    nodes = [*view.nodes, *view.failed_nodes]
+    answering = {node.node_id for node in nodes}
+    absent = [row for row in read_nodes(view.contact.link) if row.node_id not in answering and not row.is_in_handshake]
+    answers = [_ask(node) for node in nodes]
+    testimonies = [answer for answer in answers if isinstance(answer, Testimony)]
+    gaps = [answer for answer in answers if isinstance(answer, Gap)]
+    gaps += [Gap(Party(row.node_id, f"{row.host}:{row.port}" if row.port else ""), "does not answer") for row in absent]
+    events = [event for event in merge(testimonies) if event.kind is Kind.FAILOVER or not only_failovers]
+    for event in events:
+        _show(console, event)
+    if testimonies and not events:
+        console.line("No node knows of a failover." if only_failovers else "No node knows of an event.")
+    for remark in _remarks(testimonies, gaps):
+        console.warn(printable_name(remark))
+    console.result(
+        {
+            "events": [_as_json(event) for event in events],
+            "witnesses": [{**_party(one.node), "clock_ahead_ms": one.ahead_ms} for one in testimonies],
+            "without_events": [{**_party(gap.node), "reason": printable_name(gap.reason)} for gap in gaps],
+        }
+    )
+    return not any(gap.is_refusal for gap in gaps)
+
+
+def _ask(node: ClusterNode) -> Testimony | Gap:
+    party, asked_ms = Party(node.node_id, str(node.address)), clock.system_unix_ms()
+    try:
+        node.link.send("CLUSTER", "EVENTS")
+        reply = node.link.receive()
+        if testimony := parse_testimony(party, reply, asked_ms, clock.system_unix_ms()):
+            return testimony
+        if isinstance(reply, ErrorReply) and str(reply).startswith("NOPERM"):
+            return Gap(party, "refuses its events to a user without CLUSTER NODES and CLIENT LIST", is_refusal=True)
+        info = info_fields(call_text(node.link, "INFO", "server"))
+    except AdminError:
+        return Gap(party, "does not answer")
+    if is_hashslot(info):
+        product = "an earlier Hashslot, or has strict-compatibility yes,"
+    else:
+        product = version_text(info) if is_valkey(info) else f"Redis {version_text(info)}"
+    return Gap(party, f"runs {product} and gives no events. It started {info.get('uptime_in_seconds', '?')} s ago")
+
+
+def _remarks(testimonies: list[Testimony], gaps: list[Gap]) -> Iterator[str]:
+    for one in testimonies:
+        if one.ahead_ms:
+            lead = f"{abs(one.ahead_ms) / 1000:.1f} s {'ahead of' if one.ahead_ms > 0 else 'behind'}"
+            yield f"The clock of {one.node} is {lead} this machine's. Its times are corrected."
+    for gap in gaps:
+        yield f"{gap.node} {gap.reason}."
+    if gaps and testimonies:
+        yield "Only the new master knows all voters and a command's user, and only the former master the lost writes."
+    elif gaps and not any(gap.is_refusal for gap in gaps):
+        yield "Failovers and moves of this cluster are only in the logs of its nodes."
+
+
+def _show(console: Console, event: Event) -> None:
+    moment = _local_time(event.at_ms)
+    show = console.info if event.kind is Kind.FAILOVER else console.line
+    span = f" (until {_local_time(event.until_ms)})" if event.until_ms - event.at_ms >= 1000 else ""
+    show(printable_name(f"{moment}  {wording.headline(event)}{span}"))
+    for label, text in wording.details(event).items():
+        console.line(printable_name(f"    {label + ':':18}{text}"))
+    if event.kind is Kind.FAILOVER and not event.is_account:
+        console.line(f"    {'source:':18}other nodes, because the new master gives no events for it")
+
+
+def _local_time(unix_ms: int) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(unix_ms // 1000)) + f".{unix_ms % 1000:03}"
+
+
+def _party(party: Party) -> dict[str, str]:
+    return {"id": printable_name(party.node_id), "address": printable_name(party.address)}
+
+
+def _as_json(event: Event) -> dict[str, object]:
+    """Return the fields of an event. All events of a kind have the same ones, and null stands for "not known"."""
+    fields: dict[str, object] = {
+        "kind": event.kind.value,
+        "unix_ms": event.at_ms,
+        "text": printable_name(wording.summary(event)),
+        "node": _party(event.node),
+    }
+    if event.kind in (Kind.FAILOVER, Kind.FAILED, Kind.STARTED, Kind.STOPPED):
+        order = {"command": event.command, "user": event.user, "client": event.client}
+        fields |= {"cause": event.cause.value} | {name: printable_name(text) or None for name, text in order.items()}
+    if event.kind in (Kind.FAILOVER, Kind.SLOTS):
+        former = None if event.former is None else _party(event.former)
+        fields |= {"from": former, "slots": printable_name(event.slots), "slot_count": event.slot_count}
+    if event.kind is Kind.SLOTS:
+        fields["until_unix_ms"] = event.until_ms
+    if event.kind is Kind.FAILOVER:
+        fields |= {
+            "epoch": event.epoch,
+            "term": event.term or None,
+            "from_new_master": event.is_account,
+            "votes": event.votes,
+            "voters": [_party(voter) for voter in event.voters],
+            "without_master_ms": event.outage_ms,
+            "loss": event.loss.value,
+            "lost_writes": event.known_lost_writes,
+            "has_more_lost_writes": event.has_more_lost,
+        }
+    return fields

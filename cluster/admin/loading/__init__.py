@@ -1,0 +1,1 @@
+"""``restore`` and ``import``, which write keys to a running target."""

@@ -1,0 +1,364 @@
+"""``import``: move or copy the keys of a running server or cluster to another one.
+
+Invariants  A key is deleted at the source only when the target's master and its replicas have it, and only if its value
+            and expiry time are still those that were sent. A key that has changed meanwhile is sent again.
+            No key is deleted at the target.
+Source      clusterManagerCommandImport in redis-cli.c, which lets the source send each key with MIGRATE. Here the keys
+            pass through this program, which converts them for the target.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import getpass
+import hashlib
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+import attrs
+
+from cluster.admin.address import Address, Url, is_url, parse_address, parse_url
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import Credentials, ErrorReply, Reply, call, call_text
+from cluster.admin.errors import Refused, ReplyError, UnexpectedReply, UsageError
+from cluster.admin.interrupt import StopAtNextStep
+from cluster.admin.loading.key_loader import BATCH_KEYS, KeyLoader, Presence, bounded, key_text
+from cluster.admin.loading.key_router import Command, KeyRouter, Request
+from cluster.admin.loading.payloads import CannotHold, Entry, entry_of
+from cluster.admin.loading.restore_extras import load_libraries, missing_libraries, read_libraries
+from cluster.admin.loading.restore_room import free_bytes, memory_of, no_room
+from cluster.admin.nodes.databases import key_counts
+from cluster.admin.nodes.node_table import ownership
+from cluster.admin.nodes.plain_shards import has_plain_port
+from cluster.admin.nodes.versions import release
+from cluster.admin.tls import TlsOptions
+from cluster.clock import unix_ms
+from cluster.slots.hashing import key_slot
+
+_TRIES: Final = 10
+_NAMED_KEYS: Final = 10
+_GUESSED_BYTES: Final = 1 << 14
+"""The size of a key at a source that refuses MEMORY USAGE."""
+_TTL_ERROR_MS: Final = 2000
+"""The error of an expiry time from a source before Redis 7.0, which tells only the time that is left."""
+_DELETE_IF_SAME: Final = b"""if redis.replicate_commands then redis.replicate_commands() end
+local payload = redis.call('DUMP', KEYS[1])
+if not payload then return -1 end
+local time = redis.call(ARGV[2], KEYS[1])
+if redis.sha1hex(payload) ~= ARGV[1] or time < tonumber(ARGV[3]) or time > tonumber(ARGV[4]) then return 0 end
+return redis.call('DEL', KEYS[1])"""
+_GONE, _CHANGED = -1, 0
+"""The replies of that script if it deletes nothing."""
+
+
+@attrs.frozen
+class ImportOptions:
+    """The source and the options of the command."""
+
+    source: Address
+    credentials: Credentials
+    database: int = 0  # Of a single server. Its keys go to database 0. With 0, a target with a plain port gets all.
+    copy: bool = False
+    replace: bool = False
+    timeout_ms: int = 60_000
+
+
+class _Read(NamedTuple):
+    """A key as it was read at the source."""
+
+    entry: Entry
+    digest: bytes  # Of the reply to DUMP.
+    time: int  # The reply to PEXPIRETIME or PTTL.
+
+
+def parse_options(arguments: argparse.Namespace, target: Credentials) -> ImportOptions:
+    """Return the options. The source has its own login. A URL decides on TLS, or else --tls."""
+    if arguments.from_ is None:
+        raise UsageError("[ERR] Option '--cluster-from' is required for subcommand 'import'.")
+    if arguments.timeout < 1:
+        raise UsageError("[ERR] The time-out must be at least 1 millisecond.")
+    if is_url(arguments.from_):
+        url = parse_url(arguments.from_)
+    elif (address := parse_address(arguments.from_)) is not None:
+        url = Url(address, None, None, 0, target.tls is not None)
+    else:
+        raise UsageError("[ERR] Invalid --cluster-from host. You need to pass a valid address (ie. 120.0.0.1:7000).")
+    password = url.password if arguments.from_pass is None else arguments.from_pass
+    if arguments.from_askpass:
+        try:
+            password = getpass.getpass("Please input import source node password: ")
+        except EOFError:
+            raise UsageError("[ERR] No password was entered.") from None
+    tls = TlsOptions.of(arguments) if url.is_tls else None
+    login = Credentials(password, arguments.from_user or url.user, tls)
+    return ImportOptions(url.address, login, url.database, arguments.copy, arguments.replace, arguments.timeout)
+
+
+def import_keys(context: Context, contact: Address, options: ImportOptions) -> bool:
+    """Import the keys of the source. Raises Refused if some were left out."""
+    context.console.info(f">>> Importing data from {options.source} to cluster {contact}")
+    with (
+        contextlib.closing(KeyRouter(context, contact, context.credentials)) as target,
+        contextlib.closing(KeyRouter(context, options.source, options.credentials)) as source,
+    ):
+        source.timeout_s = target.timeout_s = options.timeout_ms / 1000
+        return _Import(source, KeyLoader(target), options).run()
+
+
+class _Import:
+    """One run of the command."""
+
+    def __init__(self, source: KeyRouter, loader: KeyLoader, options: ImportOptions) -> None:
+        self._console = source.context.console
+        self._source = source
+        self._loader = loader
+        self._options = options
+        source.require_all_slots()
+        self._infos = {address: source.info(address) for address in source.masters}
+        self._has_exact_times = all(release(info) >= (7, 0) for info in self._infos.values())
+        self._time_command = b"PEXPIRETIME" if self._has_exact_times else b"PTTL"
+        self._evicts = any(
+            free_bytes(info) is not None and info.get("maxmemory_policy") != "noeviction"
+            for info in loader.infos.values()
+        )
+        is_plain = any(map(has_plain_port, loader.infos.values()))
+        self._keeps_databases = source.is_cluster or (is_plain and not options.database)
+        self._counts = Counter(imported=0, left_out=0, deleted_meanwhile=0)
+
+    def run(self) -> bool:
+        self._check()
+        counts, layout = self._count_keys(), self._layout()
+        databases = sorted(counts) if self._keeps_databases else [self._options.database]
+        if self._keeps_databases and databases:
+            self._loader.require_database(databases[-1])
+        for database in sorted(counts.keys() - databases):
+            self._console.warn(f"*** WARNING: DB {database} is not imported (keys: {counts[database]}).")
+        self._copy_libraries()
+        try:
+            with StopAtNextStep(self._console, "batch") as stop:
+                for database in databases:
+                    self._import_database(database, counts[database], stop)
+        finally:
+            self._console.result({f"{name}_keys": count for name, count in self._counts.items()})
+        return self._conclude(databases, layout)
+
+    # Before and after
+
+    def _check(self) -> None:
+        """Raise Refused if the import cannot work."""
+        targets = {info.get("run_id") for info in self._loader.infos.values()}
+        histories = {info.get("master_replid") for info in self._loader.infos.values()}
+        for address, info in self._infos.items():
+            if info.get("run_id", "") in targets:
+                raise Refused(f"[ERR] {address} belongs to the source and to the target.")
+            if info.get("role") == "slave" and info.get("master_replid", "") in histories:
+                raise Refused(f"[ERR] The source {address} is a replica of the target.")
+            if info.get("master_link_status") == "down":
+                self._console.warn(f"*** WARNING: {address} has no link to its master, so keys may be old or missing.")
+            if self._options.copy:
+                continue
+            if info.get("role") != "master":
+                raise Refused(f"[ERR] The source {address} is not a master.", "--copy reads from a replica too.")
+            try:
+                call(self._source.link(address), "EVAL", "return 1", 0)
+            except ReplyError as error:
+                raise Refused(
+                    f"[ERR] Source {address} replied with error:\n{error.text}",
+                    "A script deletes each key that has not changed meanwhile. --copy needs no scripts.",
+                ) from None
+
+    def _count_keys(self) -> Counter[int]:
+        """Return the number of keys in each database of the source."""
+        counts: Counter[int] = Counter()
+        for address in self._source.masters:
+            counts.update(key_counts(call_text(self._source.link(address), "INFO", "keyspace")))
+        return counts
+
+    def _layout(self) -> object:
+        """Return the owners of the source's slots. While a slot is open, the result equals no other."""
+        rows = []
+        for address in self._source.masters if self._source.is_cluster else ():
+            self._source.refresh(address)
+            rows += [row for row in self._source.rows.values() if row.is_myself]
+        return object() if any(row.migrating or row.importing for row in rows) else ownership(rows)
+
+    def _copy_libraries(self) -> None:
+        """Give the target the function libraries of the source. The keys do not depend on the success."""
+        target = self._loader.router
+        try:
+            libraries = read_libraries(self._source.link(self._source.masters[0])) if self._has_exact_times else {}
+            if self._options.replace:
+                load_libraries(target, dict.fromkeys(target.masters, tuple(libraries.values())), "REPLACE")
+            else:
+                load_libraries(target, missing_libraries(target, libraries), "APPEND")
+        except (Refused, ReplyError) as error:
+            self._console.warn(f"*** WARNING: Functions are not imported. {str(error).removeprefix('[ERR] ')}")
+
+    def _conclude(self, databases: Sequence[int], layout: object) -> bool:
+        console, counts = self._console, self._counts
+        problems = []
+        if self._options.copy:
+            if layout != self._layout():
+                problems.append("Slots of the source were moving, so keys may be missing. Repeat the command.")
+            if counts["left_out"]:
+                problems.append(f"Keys that were left out: {counts['left_out']}.")
+        else:
+            self._source.refresh()
+            if left := sum(count for database, count in self._count_keys().items() if database in databases):
+                problems.append(f"Keys that are still at the source, left out or written meanwhile: {left}.")
+        if self._evicts and (evicted := self._loader.evicted_keys()):
+            problems.append(f"The target has evicted {evicted} keys, because maxmemory is too low.")
+        if problems:
+            raise Refused(f"[ERR] Imported {counts['imported']} keys. " + " ".join(problems))
+        console.ok(f"[OK] Imported {counts['imported']} keys.")
+        return True
+
+    # The keys
+
+    def _import_database(self, database: int, total: int, stop: StopAtNextStep) -> None:
+        self._console.warn(f"*** Importing {total} keys from DB {database}")
+        done = 0
+        with self._console.progress("Importing", total) as bar:
+            for keys in self._batches(database):
+                if stop.is_requested:
+                    raise Refused("[ERR] Interrupted. Repeat the command to import the other keys.")
+                self._move(database, keys)
+                done += len(keys)
+                bar.show(min(done, total))
+
+    def _batches(self, database: int) -> Iterator[list[bytes]]:
+        """Yield the keys of all masters, in batches whose values are small enough for this program's memory."""
+        for address in self._source.masters:
+            cursor = b"0"
+            while True:
+                match call(self._source.link(address, database), "SCAN", cursor, "COUNT", BATCH_KEYS):
+                    case [bytes(cursor), list(keys)]:
+                        replies = self._source.run(database, [(key, (b"MEMORY", b"USAGE", key)) for key in keys])
+                    case _:
+                        raise UnexpectedReply(address, "SCAN")
+                sizes = {
+                    key: size if type(size) is int else _GUESSED_BYTES for key, size in zip(keys, replies, strict=True)
+                }
+                yield from bounded(sizes, sizes.__getitem__)
+                if cursor == b"0":
+                    break
+
+    def _move(self, database: int, keys: list[bytes]) -> None:
+        """Import some keys. Raises Refused if the target has one of them with another value."""
+        written: set[bytes] = set()  # The target's copies of these keys come from this run.
+        conflicts: list[Entry] = []
+        for _ in range(_TRIES):
+            reads = self._read(database, keys, written)
+            conflicts += self._write([read.entry for read in reads], written)
+            reads = [read for read in reads if read.entry.key in written]
+            if self._loader.router.settle():
+                changed = [] if self._options.copy else self._delete(database, reads)
+                self._report_imported([read.entry for read in reads if read.entry.key not in changed])
+                keys = list(changed)
+            else:
+                keys = [read.entry.key for read in reads]
+            if not keys:
+                break
+        for key in keys:
+            entry = next(read.entry for read in reads if read.entry.key == key)
+            self._warn("left_out", entry, "stays at the source: it changes too often, or the target's master does")
+        if conflicts:
+            raise Refused(
+                f"[ERR] The target has another value for the key {key_text(conflicts[0])}: "
+                "BUSYKEY Target key name already exists.",
+                hint="--replace overwrites such keys.",
+            )
+
+    def _read(self, database: int, keys: Sequence[bytes], written: set[bytes]) -> list[_Read]:
+        """Read the keys that still exist, and that the target can hold."""
+        names = (b"DUMP", self._time_command)
+        replies = self._ask(database, [(key, (name, key)) for key in keys for name in names])
+        origin_ms = 0 if self._has_exact_times else unix_ms()
+        target_database = database if self._keeps_databases else 0
+        reads = []
+        for key, payload, time in zip(keys, replies[::2], replies[1::2], strict=True):
+            if payload is None or time == -2:
+                if key in written:
+                    self._warn_deleted(Entry(target_database, key, b"", 0, None, 0))
+                continue
+            entry = entry_of(target_database, key, payload, None if time < 0 else origin_ms + time)
+            try:
+                self._loader.check(entry)
+            except CannotHold as kind:
+                self._warn("left_out", entry, f"is left out: the target cannot hold {kind}")
+            else:
+                digest = b"" if self._options.copy else hashlib.sha1(payload).hexdigest().encode()
+                reads.append(_Read(entry, digest, time))
+        return reads
+
+    def _write(self, entries: list[Entry], written: set[bytes]) -> list[Entry]:
+        """Write keys, and add them to ``written``. Return those for which the target has another value."""
+        loader, replace = self._loader, self._options.replace
+        if self._evicts:
+            self._require_room(entries)
+        overwriting = [entry for entry in entries if replace or entry.key in written]
+        busy = loader.write([entry for entry in entries if not (replace or entry.key in written)], replace=False)
+        conflicts: list[Entry] = []
+        for entry, state in zip(busy, loader.compare(busy, 0 if self._has_exact_times else _TTL_ERROR_MS), strict=True):
+            if state is not Presence.SAME:
+                (conflicts if state is Presence.DIFFERENT else overwriting).append(entry)
+        loader.write(overwriting, replace=True)
+        written |= {entry.key for entry in entries} - {entry.key for entry in conflicts}
+        return conflicts
+
+    def _require_room(self, entries: Sequence[Entry]) -> None:
+        """Raise Refused before the target evicts keys: its own, or those that have left the source."""
+        target = self._loader.router
+        needs: Counter[Address | None] = Counter()
+        for entry in entries:
+            needs[target.owner(key_slot(entry.key))] += 2 * memory_of(entry)  # The request needs memory too.
+        for address in target.masters:
+            info = target.info(address, "memory")
+            free = free_bytes(info)
+            if free is not None and needs[address] > free:
+                raise no_room(address, info, needs[address], free)
+
+    def _delete(self, database: int, reads: Sequence[_Read]) -> set[bytes]:
+        """Delete the unchanged keys at the source. Return the others."""
+        now_ms, losses = unix_ms(), self._source.losses
+        replies = self._ask(database, [(read.entry.key, self._deletion(read, now_ms)) for read in reads])
+        for read, reply in zip(reads, replies, strict=True):
+            if reply == _GONE and losses == self._source.losses:  # Otherwise the script may have run twice.
+                self._warn_deleted(read.entry)
+        return {read.entry.key for read, reply in zip(reads, replies, strict=True) if reply == _CHANGED}
+
+    def _deletion(self, read: _Read, now_ms: int) -> Command:
+        entry, lowest = read.entry, read.time
+        if entry.expire_ms is not None and not self._has_exact_times:
+            lowest = max(entry.expire_ms - now_ms - _TTL_ERROR_MS, 0)
+        expected = read.digest, self._time_command, b"%d" % lowest, b"%d" % read.time
+        return b"EVAL", _DELETE_IF_SAME, b"1", entry.key, *expected
+
+    def _ask(self, database: int, requests: Sequence[Request]) -> list[Reply]:
+        replies = self._source.run(database, requests)
+        for reply in replies:
+            if isinstance(reply, ErrorReply):
+                raise Refused(f"[ERR] Source {self._options.source} replied with error:\n{reply}")
+        return replies
+
+    # Messages
+
+    def _report_imported(self, entries: Sequence[Entry]) -> None:
+        self._counts["imported"] += len(entries)
+        for entry in entries if self._console.is_verbose else ():
+            self._console.verbose(
+                f"Migrating {key_text(entry)} to {self._loader.router.owner(key_slot(entry.key))}: OK"
+            )
+
+    def _warn_deleted(self, entry: Entry) -> None:
+        if entry.expire_ms is None or entry.expire_ms > unix_ms():
+            self._warn("deleted_meanwhile", entry, "was deleted at the source while it moved. The target keeps it")
+
+    def _warn(self, counter: str, entry: Entry, text: str) -> None:
+        self._counts[counter] += 1
+        if self._counts[counter] <= _NAMED_KEYS or self._console.is_verbose:
+            self._console.warn(f"*** WARNING: The key {key_text(entry)} {text}.")
+        elif self._counts[counter] == _NAMED_KEYS + 1:
+            self._console.warn("*** WARNING: There are more such keys. --verbose names all.")

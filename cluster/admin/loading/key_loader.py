@@ -1,0 +1,245 @@
+"""Writing keys to a target, and comparing them with what the target has. ``restore`` and ``import`` share this.
+
+Invariants  Expiry times are absolute. A value that arrives in pieces has the expiry time ``UNFINISHED_MS`` until it is
+            complete, so that a later run knows that it may overwrite the key.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+import os
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Final, TypeVar
+
+from cluster.admin.address import Address
+from cluster.admin.connection import ErrorReply, Reply, call
+from cluster.admin.errors import Refused, ReplyError
+from cluster.admin.loading.key_router import Command, KeyRouter, Request
+from cluster.admin.loading.payloads import CannotHold, Entry, Format, entry_of, is_same_value, module_of, sealed
+from cluster.admin.nodes.versions import release, version_text
+from cluster.admin.printable import printable_name
+from cluster.clock import unix_ms
+from cluster.slots.hashing import SLOT_COUNT, key_slot
+
+T = TypeVar("T")
+
+UNFINISHED_MS: Final = 70_368_744_177_001
+BATCH_KEYS: Final = 1024
+BATCH_BYTES: Final = 1 << 20
+_SLOWEST_BYTES_PER_S: Final = 1 << 20
+_LIMITS: Final = {"proto-max-bulk-len": 512 << 20, "client-query-buffer-limit": 1 << 30}
+"""The defaults, for a target that refuses CONFIG."""
+_NAME_BYTES: Final = 100
+_EMPTY_STRING: Final = b"\0\0"
+_MODULE_TYPES: Final = {"vectorset": "a vector set", "hashslotV": "a vector set of Hashslot"}
+
+
+class Presence(enum.Enum):
+    """The states of a key at the target."""
+
+    ABSENT = enum.auto()
+    SAME = enum.auto()
+    UNFINISHED = enum.auto()
+    DIFFERENT = enum.auto()
+
+
+class KeyLoader:
+    """The writer of keys to a cluster or a single server."""
+
+    def __init__(self, router: KeyRouter) -> None:
+        """Ask the masters what they accept. Raises Refused if the target cannot take keys."""
+        self.router = router
+        router.require_all_slots()
+        self.infos = {address: router.info(address) for address in router.masters}
+        """INFO of each master, from before the first write."""
+        for address, info in self.infos.items():
+            if info.get("role") != "master":
+                raise Refused(f"[ERR] {address} is not a master.")
+            if release(info) < (7, 0):
+                raise Refused(f"[ERR] {address} has version {version_text(info)}. A target needs 7.0 or later.")
+        limits = (min(self._limit(address, name) for address in self.infos) for name in _LIMITS)
+        self.format = Format.of(list(self.infos.values()), *limits)
+        self._modules: dict[str, bool] = {}
+        self._changes: set[str] = set()
+
+    def _limit(self, address: Address, name: str) -> int:
+        link = self.router.link(address)
+        link.send("CONFIG", "GET", name)
+        match link.receive():
+            case [_, bytes(text)] if text.isdigit():
+                return int(text)
+        return _LIMITS[name]
+
+    def require_database(self, database: int) -> None:
+        """Raise Refused if a master lacks a database."""
+        for address in self.infos:
+            try:
+                self.router.link(address, database)
+            except ReplyError as error:
+                directive = "cluster-databases" if self.router.is_cluster else "databases"
+                raise Refused(
+                    f"[ERR] There are keys for database {database}, which {address} does not have: {error.text}",
+                    hint=f"It needs '{directive} {database + 1}'. A cluster of Redis has only database 0.",
+                ) from None
+
+    def check(self, entry: Entry) -> None:
+        """Raise CannotHold unless the target can store a value. Warn once of each kind of change."""
+        if self.format.is_surely_held(entry):
+            return
+        self.format.check(entry)
+        for change in self.format.changes(entry):
+            if change not in self._changes:
+                self._changes.add(change)
+                self.router.context.console.warn(f"*** WARNING: Streams such as {key_text(entry)} {change}.")
+        module = module_of(entry)
+        if module is None:
+            return
+        if module not in self._modules:
+            self._modules[module] = not str(self._try_value(entry.body, _unused_key())).startswith("ERR")
+        if not self._modules[module]:
+            raise CannotHold(_MODULE_TYPES.get(module, f"a value of the module type {module}"))
+
+    def require_writable(self) -> None:
+        """Raise Refused if a master takes no keys, for another reason than its memory."""
+        owners = set(map(self.router.owner, range(SLOT_COUNT)))
+        while owners:
+            key = _unused_key()
+            if (owner := self.router.owner(key_slot(key))) in owners:
+                _require_accepted(owner, "RESTORE", self._try_value(_EMPTY_STRING, key))
+                owners = (owners - {owner}) & set(map(self.router.owner, range(SLOT_COUNT)))  # Slots may have moved.
+
+    def require_flushable(self) -> None:
+        """Raise Refused if a master would refuse ``flush``. The command is queued, and never executed."""
+        for address in self.router.masters:
+            with contextlib.closing(self.router.new_link(address)) as link:
+                link.send("MULTI")
+                if link.receive() == b"OK":
+                    link.send("FLUSHALL", "SYNC")
+                    _require_accepted(address, "FLUSHALL", link.receive())
+
+    def _try_value(self, body: bytes, key: bytes) -> Reply:
+        """Send a value whose time has passed. A server decodes such a value, and stores nothing."""
+        return self.router.run(0, [(key, (b"RESTORE", key, b"1", sealed(body), b"ABSTTL"))])[0]
+
+    def write(self, entries: Sequence[Entry], *, replace: bool) -> list[Entry]:
+        """Write a batch of checked entries. Return those that were not written, because the target has their keys."""
+        options = (b"ABSTTL", b"REPLACE") if replace else (b"ABSTTL",)
+        small: list[Entry] = []
+        requests: list[Request] = []
+        busy: list[Entry] = []
+        for entry in entries:
+            payload = self.format.payload(entry)
+            if self.format.fits(entry.key, len(payload)):
+                time = b"0" if entry.expire_ms is None else b"%d" % max(entry.expire_ms, 1)
+                small.append(entry)
+                requests.append((entry.key, (b"RESTORE", entry.key, time, payload, *options)))
+            elif not replace and self._run_one(entry, (b"EXISTS", entry.key)):
+                busy.append(entry)
+            else:
+                self._write_in_pieces(entry)
+        for entry, reply in zip(small, self._run(entries, requests), strict=True):
+            if reply != b"OK":
+                if not str(reply).startswith("BUSYKEY"):
+                    raise self._refusal(entry, reply)
+                busy.append(entry)
+        return busy
+
+    def _write_in_pieces(self, entry: Entry) -> None:
+        """Build a value with one command after the other. A lost connection may repeat one, so begin again then."""
+        key, router = entry.key, self.router
+        last = (b"PERSIST", key) if entry.expire_ms is None else (b"PEXPIREAT", key, b"%d" % entry.expire_ms)
+        while True:
+            self._run_one(entry, (b"UNLINK", key))
+            losses = router.losses
+            for number, command in enumerate(self.format.pieces(entry)):
+                (reply,) = router.run(entry.database, [(key, tuple(command))])
+                if router.losses != losses:
+                    break
+                if isinstance(reply, ErrorReply):
+                    raise self._refusal(entry, reply)
+                if number == 0:
+                    self._run_one(entry, (b"PEXPIREAT", key, b"%d" % UNFINISHED_MS))
+            else:
+                self._run_one(entry, last)
+                return
+
+    def compare(self, entries: Sequence[Entry], tolerance_ms: int = 0) -> list[Presence]:
+        """Compare a batch with the keys at the target. Expiry times may differ by ``tolerance_ms``."""
+        requests = [(entry.key, (name, entry.key)) for entry in entries for name in (b"DUMP", b"PEXPIRETIME")]
+        replies, now_ms = self._run(entries, requests), unix_ms()
+        states = []
+        for entry, payload, expire_ms in zip(entries, replies[::2], replies[1::2], strict=True):
+            for reply in (payload, expire_ms):
+                if isinstance(reply, ErrorReply):
+                    raise self._refusal(entry, reply)
+            if payload is None or expire_ms == -2:
+                states.append(Presence.ABSENT)
+            elif expire_ms == UNFINISHED_MS:
+                states.append(Presence.UNFINISHED)
+            else:
+                is_same = abs(expire_ms - (entry.expire_ms or -1)) <= tolerance_ms and is_same_value(
+                    entry, entry_of(entry.database, entry.key, payload, None), now_ms
+                )
+                states.append(Presence.SAME if is_same else Presence.DIFFERENT)
+        return states
+
+    def evicted_keys(self) -> int:
+        """Return the number of keys that the masters have evicted since this loader was created."""
+        return sum(
+            max(_evicted(self.router.info(address, "stats")) - _evicted(self.infos[address]), 0)
+            for address in self.router.masters
+            if address in self.infos
+        )
+
+    def flush(self) -> None:
+        """Delete all keys. A key can move to a master that is done already, so every master gets the command twice."""
+        for address in self.router.masters * 2:
+            keys_s = int(self.infos.get(address, {}).get("used_memory", 0)) / _SLOWEST_BYTES_PER_S
+            call(self.router.link(address), "FLUSHALL", "SYNC", timeout_s=self.router.timeout_s + keys_s)
+
+    def _run(self, entries: Sequence[Entry], requests: Sequence[Request]) -> list[Reply]:
+        slow_s = sum(entry.size for entry in entries) / _SLOWEST_BYTES_PER_S
+        return self.router.run(entries[0].database, requests, slow_s=slow_s) if requests else []
+
+    def _run_one(self, entry: Entry, command: Command) -> Reply:
+        (reply,) = self.router.run(entry.database, [(entry.key, command)])
+        if isinstance(reply, ErrorReply):
+            raise self._refusal(entry, reply)
+        return reply
+
+    def _refusal(self, entry: Entry, reply: Reply) -> Refused:
+        return Refused(f"[ERR] The target refuses the key {key_text(entry)}: {reply}")
+
+
+def _unused_key() -> bytes:
+    return os.urandom(16).hex().encode()
+
+
+def _require_accepted(address: Address | None, name: str, reply: Reply) -> None:
+    if isinstance(reply, ErrorReply) and not str(reply).startswith("OOM"):
+        raise Refused(f"[ERR] {address} refuses {name}: {reply}", "Nothing was changed.")
+
+
+def _evicted(info: Mapping[str, str]) -> int:
+    return int(info.get("evicted_keys", 0))
+
+
+def key_text(entry: Entry) -> str:
+    """Return the name of a key for a message."""
+    name = printable_name(entry.key[:_NAME_BYTES]) + ("..." if len(entry.key) > _NAME_BYTES else "")
+    return f"'{name}'" + (f" in database {entry.database}" if entry.database else "")
+
+
+def bounded(items: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
+    """Yield lists of at most ``BATCH_KEYS`` items, each of which ends when it has ``BATCH_BYTES``."""
+    batch: list[T] = []
+    size = 0
+    for item in items:
+        batch.append(item)
+        size += size_of(item)
+        if len(batch) >= BATCH_KEYS or size >= BATCH_BYTES:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch

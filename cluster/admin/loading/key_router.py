@@ -1,0 +1,304 @@
+"""Commands for many keys, sent in pipelines to the masters of a cluster or to a single server.
+
+Role        The router follows MOVED and ASK, repeats a command after TRYAGAIN, CLUSTERDOWN and LOADING, and finds the
+            new master after a failover. It gives up after ``PATIENCE_MS``, with the last cause.
+Invariants  A command runs twice only if its connection was lost, which ``losses`` counts.
+            A failover can lose acknowledged writes. :meth:`KeyRouter.settle` tells whether that is possible.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Final, TypeAlias
+
+from cluster.admin.address import Address, parse_port
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import (
+    REPLY_TIMEOUT_S,
+    Connection,
+    Credentials,
+    ErrorReply,
+    Link,
+    Reply,
+    call,
+    call_text,
+    info_fields,
+)
+from cluster.admin.errors import CannotConnect, ConnectionLost, NodeError, Refused, ReplyError
+from cluster.admin.nodes.node_table import NodeRow
+from cluster.admin.nodes.view import read_nodes
+from cluster.slots.hashing import SLOT_COUNT, key_slot
+
+Command: TypeAlias = tuple[bytes, ...]
+Request: TypeAlias = tuple[bytes, Command]
+"""A key, and a command for the master of that key."""
+
+PATIENCE_MS: Final = 60_000
+_PAUSE_S: Final = 0.05
+_QUICK_TRIES: Final = 3
+_WAIT_MS: Final = 1000
+_PASSING: Final = ("MOVED", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "BUSY")
+"""The errors after which a command has not run, and may succeed later."""
+
+
+class KeyRouter:
+    """The connections to the masters of a cluster, or to a single server."""
+
+    def __init__(self, context: Context, contact: Address, credentials: Credentials) -> None:
+        """Connect to ``contact``, and read the owners of the slots."""
+        self.context = context
+        self.contact = contact
+        self.timeout_s = REPLY_TIMEOUT_S
+        self.losses = 0
+        """The number of connections that were lost."""
+        self.rows: dict[Address, NodeRow] = {}
+        """The nodes of the cluster. A single server has none."""
+        self._credentials = credentials
+        self._links: dict[Address, Link] = {}
+        self._selected: dict[Address, int] = {}
+        self._silent: set[Address] = set()  # The cluster may not know yet that these nodes have failed.
+        self._unsettled: set[Address] = set()
+        self._settled_losses = 0
+        self._owners: list[Address | None] = [contact] * SLOT_COUNT
+        self._contact_id = ""
+        self._turns = itertools.count()
+        try:
+            self.is_cluster = self.info(contact).get("cluster_enabled") == "1"
+            if self.is_cluster:
+                self._read_owners(contact)
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        for link in self._links.values():
+            link.close()
+
+    # Nodes
+
+    @property
+    def nodes(self) -> list[Address]:
+        """The masters and replicas that are not known to have failed."""
+        if not self.is_cluster:
+            return [self.contact]
+        failed = self._silent | {address for address, row in self.rows.items() if _has_failed(row)}
+        return [address for address, row in self.rows.items() if row.slot_ranges or address not in failed]
+
+    @property
+    def masters(self) -> list[Address]:
+        return [address for address in self.nodes if not (self.is_cluster and self.rows[address].is_replica)]
+
+    def owner(self, slot: int) -> Address | None:
+        return self._owners[slot]
+
+    def require_all_slots(self) -> None:
+        """Raise Refused if a slot has no master."""
+        if missing := self._owners.count(None):
+            raise Refused(
+                f"[ERR] Not all {SLOT_COUNT} slots are covered by nodes: {self.contact} lacks {missing}.",
+                hint=f"See: redis-cluster-cli check {self.contact}",
+            )
+
+    def link(self, address: Address, database: int | None = None) -> Link:
+        """Return the connection to a node, with a database selected if one is given."""
+        link = self._links.get(address)
+        if link is None:
+            link = self._links[address] = self.new_link(address)
+            self._selected[address] = 0
+            self._silent.discard(address)
+        if database is not None and database != self._selected[address]:
+            call(link, "SELECT", database)
+            self._selected[address] = database
+        return link
+
+    def new_link(self, address: Address) -> Link:
+        """Return a further connection to a node, which the caller closes."""
+        return self.context.open_link(address, self._credentials)
+
+    def info(self, address: Address, *sections: str) -> dict[str, str]:
+        return info_fields(call_text(self.link(address), "INFO", *sections))
+
+    def refresh(self, first: Address | None = None) -> None:
+        """Read the owners of the slots again: from ``first``, or from another node that answers."""
+        if not self.is_cluster:
+            return
+        for address in dict.fromkeys([*([first] if first else []), *self._links, *self.rows]):
+            try:
+                self._read_owners(address)
+            except ReplyError:
+                continue
+            except NodeError:
+                self._drop(address)
+            else:
+                return
+
+    def _read_owners(self, asked: Address) -> None:
+        rows = read_nodes(self.link(asked))
+        self._contact_id = self._contact_id or next(row.node_id for row in rows if row.is_myself)
+        self.rows = {}
+        self._owners = [None] * SLOT_COUNT
+        for row in rows:
+            if row.is_in_handshake or not (row.is_myself or (row.host and row.port)):
+                continue
+            if row.node_id == self._contact_id:
+                address = self.contact
+            else:
+                address = asked if row.is_myself else Address(row.host, row.port)
+            self.rows[address] = row
+            for first, last in row.slot_ranges:
+                self._owners[first : last + 1] = [address] * (last + 1 - first)
+
+    def _drop(self, address: Address) -> None:
+        self._silent.add(address)
+        link = self._links.pop(address, None)
+        if link is not None:
+            link.close()
+            self.losses += 1
+
+    # Commands
+
+    def run(self, database: int, requests: Sequence[Request], *, slow_s: float = 0.0) -> list[Reply]:
+        """Run the commands and return their replies, with errors as ErrorReply. Their order of running is open.
+
+        ``slow_s`` is the time that a reply may take in addition to the usual limit.
+        """
+        replies: list[Reply] = [None] * len(requests)
+        waiting: dict[int, Address | None] = dict.fromkeys(range(len(requests)))  # With the node that ASK has named.
+        tries, deadline_ms = 0, self.context.now_ms() + PATIENCE_MS
+        while waiting:
+            waiting, cause = self._try(database, requests, waiting, replies, self.timeout_s + slow_s)
+            tries += 1
+            if waiting and tries >= _QUICK_TRIES:
+                if self.context.now_ms() >= deadline_ms:
+                    raise Refused(f"[ERR] No master has served a key for {PATIENCE_MS // 1000} seconds. {cause}")
+                self.context.sleep_s(_PAUSE_S)
+        return replies
+
+    def _try(
+        self,
+        database: int,
+        requests: Sequence[Request],
+        waiting: dict[int, Address | None],
+        replies: list[Reply],
+        timeout_s: float,
+    ) -> tuple[dict[int, Address | None], str]:
+        """Send each waiting command once. Return those to send again, and a cause."""
+        groups: dict[Address | None, list[int]] = defaultdict(list)
+        owners = self._owners
+        if self.is_cluster:
+            for index, asked in waiting.items():
+                groups[asked or owners[key_slot(requests[index][0])]].append(index)
+        else:
+            groups[self.contact] = list(waiting)
+        again: dict[int, Address | None] = dict.fromkeys(groups.pop(None, ()))
+        cause, is_stale, informant = "Its slot has no master.", bool(again), None
+        sent: list[tuple[Link, list[int]]] = []
+        for address, indexes in groups.items():
+            assert address is not None
+            commands: list[Command] = []
+            for index in indexes:
+                if waiting[index] is not None:
+                    commands.append((b"ASKING",))
+                commands.append(requests[index][1])
+            try:
+                link = self.link(address, database)
+                _send(link, commands)
+                sent.append((link, indexes))
+            except (CannotConnect, ConnectionLost) as error:
+                self._drop(address)
+                again.update(dict.fromkeys(indexes))
+                cause, is_stale = str(error), True
+        for link, indexes in sent:
+            try:
+                _receive(link, indexes, waiting, replies, timeout_s)
+            except ConnectionLost as error:
+                self._drop(link.address)
+                again.update(dict.fromkeys(indexes))
+                cause, is_stale = str(error), True
+                continue
+            refused = [index for index in indexes if type(replies[index]) is ErrorReply]
+            if len(refused) < len(indexes):
+                self._unsettled.add(link.address)
+            for index in refused:
+                word, *rest = str(replies[index]).split(" ")
+                if word == "ASK" or word in _PASSING:
+                    again[index] = self._asked_node(link.address, rest) if word == "ASK" else None
+                    cause = f"{link.address} answers: {replies[index]}"
+                    is_stale |= word != "ASK"
+                    informant = link.address if word == "MOVED" else informant
+        if is_stale:
+            self.refresh(informant or self._next_node())
+        return again, cause
+
+    def _next_node(self) -> Address:
+        """Return the nodes in turn, because a node that is cut off never hears of its successor."""
+        nodes = self.nodes or [self.contact]
+        return nodes[next(self._turns) % len(nodes)]
+
+    def _asked_node(self, asker: Address, words: list[str]) -> Address | None:
+        """Return the node of an ASK. An empty host is that of the node that has answered."""
+        host, _, port_text = "".join(words[1:2]).rpartition(":")
+        port = parse_port(port_text)
+        return None if port is None else Address(host or asker.host, port)
+
+    def settle(self) -> bool:
+        """Wait until the replicas have the writes since the last call. Return False if some may be lost."""
+        addresses, self._unsettled = self._unsettled, set()
+        is_safe = all(map(self._is_replicated, addresses)) and self.losses == self._settled_losses
+        if not is_safe:
+            self.refresh()
+        self._settled_losses = self.losses
+        return is_safe
+
+    def _is_replicated(self, address: Address) -> bool:
+        """Wait for the replicas of a master. Return False if the node is gone, or is no master now."""
+        if address in self.rows and "fail" in self.rows[address].flags:
+            return False
+        deadline_ms = self.context.now_ms() + PATIENCE_MS
+        try:
+            while True:
+                info = self.info(address, "replication")
+                if info.get("role") != "master":
+                    return False
+                replicas = sum("state=online" in text for text in info.values())
+                if not replicas:
+                    return True
+                link = self.link(address)
+                link.send("WAIT", replicas, _WAIT_MS)
+                confirmed = link.receive()
+                if not isinstance(confirmed, int):  # The node has a new role, or the user may not send WAIT.
+                    return self.info(address, "replication").get("role") == "master"
+                if confirmed >= replicas:
+                    return True
+                if self.context.now_ms() >= deadline_ms:
+                    raise Refused(f"[ERR] A replica of {address} does not confirm the keys that were written.")
+        except (CannotConnect, ConnectionLost):
+            self._drop(address)
+            return False
+
+
+def _has_failed(row: NodeRow) -> bool:
+    return not {"fail", "fail?", "noaddr"}.isdisjoint(row.flags) or not row.is_connected
+
+
+def _send(link: Link, commands: Sequence[Command]) -> None:
+    if isinstance(link, Connection):
+        link.send_bytes(commands)
+    else:
+        for command in commands:
+            link.send(*command)
+
+
+def _receive(
+    link: Link, indexes: list[int], asked: dict[int, Address | None], replies: list[Reply], timeout_s: float
+) -> None:
+    if isinstance(link, Connection) and not any(map(asked.get, indexes)):
+        for index, reply in zip(indexes, link.receive_many(len(indexes), timeout_s), strict=True):
+            replies[index] = reply
+        return
+    for index in indexes:
+        if asked[index] is not None:
+            link.receive(timeout_s)  # The reply to ASKING.
+        replies[index] = link.receive(timeout_s)

@@ -1,0 +1,224 @@
+"""Values in the form that a target reads: as the payload of RESTORE, or as commands if they are too large for that.
+
+Invariants  A value's bytes pass unchanged if the target reads their layout. Other values are decoded and written anew.
+            A value that the target cannot hold raises CannotHold. ``Format.changes`` names what a stream loses.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+import attrs
+
+from cluster.admin.nodes.versions import is_hashslot, is_valkey, release
+from cluster.dialects.families import Family
+from cluster.errors import RdbError
+from cluster.keyspace.consumer_groups import RELEASED
+from cluster.keyspace.expiring_hashes import ExpiringHash, has_times
+from cluster.keyspace.hashes import HashValue
+from cluster.keyspace.producers import PRODUCERS_GROUP
+from cluster.keyspace.sets import SetValue
+from cluster.keyspace.sorted_sets import SortedSetValue
+from cluster.keyspace.streams import StreamValue
+from cluster.keyspace.vector_sets import VectorSetValue
+from cluster.persistence.aof_base_writer import commands_of
+from cluster.persistence.crc64 import crc64
+from cluster.persistence.dump_payload import FOOTER_BYTES, dump, restore, version_of
+from cluster.persistence.rdb_cursor import Cursor
+from cluster.persistence.rdb_entries import Entry
+from cluster.persistence.rdb_format import (
+    RDB_VERSION,
+    REDIS_8_VERSION,
+    VALKEY_9_VERSION,
+    RdbType,
+    lacking_feature,
+    module_type_name,
+)
+
+__all__ = ["CannotHold", "Entry", "Format", "entry_of", "is_same_value", "module_of", "sealed"]
+
+_REDIS_7_2_VERSION: Final = 11
+_FIRST_VERSIONS: Final[dict[int, int]] = {
+    **dict.fromkeys(range(RdbType.SET_LISTPACK), RDB_VERSION),
+    RdbType.SET_LISTPACK: _REDIS_7_2_VERSION,
+    RdbType.STREAM_LISTPACKS_3: _REDIS_7_2_VERSION,
+    RdbType.HASH_METADATA: REDIS_8_VERSION,
+    RdbType.HASH_LISTPACK_EX: REDIS_8_VERSION,
+}
+"""The lowest version, from that of Redis 7.0 on, that has a type. Other types keep the version of their source."""
+_USUAL_TYPES: Final = frozenset(range(RdbType.SET_LISTPACK + 1)) - {RdbType.MODULE, RdbType.MODULE_2}
+_SMALL_BYTES: Final = 1 << 18
+"""A size that fits the lowest limits of requests, also after a conversion."""
+_REDIS_VERSIONS: Final = {(7, 0): 10, (7, 2): 11, (7, 4): 12, (8, 6): 13, (8, 8): 14}
+"""The releases of Redis with a new version of the format."""
+_REQUEST_ROOM: Final = 1 << 16
+"""The part of the query buffer that is left for the other words of a request, and for the next request."""
+_TEXT_PIECE_BYTES: Final = 1 << 19
+_WORDS_PER_ELEMENT: Final = {b"RPUSH": 1, b"SADD": 1, b"HMSET": 2, b"ZADD": 2}
+_CLOCK_ERROR_MS: Final = 5000
+
+
+class CannotHold(Exception):
+    """A value that the target cannot store. The text names the kind of value."""
+
+
+@attrs.frozen
+class Format:
+    """The payloads that all masters of a target accept."""
+
+    versions: frozenset[int]
+    is_hashslot: bool
+    bulk_bytes: int  # proto-max-bulk-len
+    request_bytes: int  # client-query-buffer-limit
+
+    @classmethod
+    def of(cls, infos: Sequence[Mapping[str, str]], bulk_bytes: int, request_bytes: int) -> Format:
+        """Return the format for masters with these fields of INFO."""
+        versions = frozenset.intersection(*map(_versions_read_by, infos))
+        return cls(versions, any(map(is_hashslot, infos)), bulk_bytes, request_bytes - _REQUEST_ROOM)
+
+    def payload(self, entry: Entry) -> bytes:
+        """Return the payload for RESTORE. Raises CannotHold."""
+        code = entry.body[0]
+        version = _FIRST_VERSIONS.get(code, entry.version)
+        if self._has_reserved_names(entry):
+            return dump(self._value(entry))
+        if version == RDB_VERSION:
+            return sealed(entry.body, version)
+        if self.is_hashslot:
+            # A node passes version 11 on as it is, which a replica of Redis 7.0 cannot read. It converts later ones.
+            version = REDIS_8_VERSION if code == RdbType.STREAM_LISTPACKS_3 else version
+            if code not in _FIRST_VERSIONS:
+                _decoded(entry)
+        if version in self.versions:
+            return sealed(entry.body, version)
+        value = self._value(entry)
+        if has_times(value) and self.versions.isdisjoint((REDIS_8_VERSION, VALKEY_9_VERSION)):
+            raise CannotHold("a hash with expiring fields")
+        return dump(value, family=Family.REDIS if REDIS_8_VERSION in self.versions else Family.VALKEY)
+
+    def _has_reserved_names(self, entry: Entry) -> bool:
+        """Return whether a stream of Hashslot may have a group or a consumer that the target would not hide."""
+        is_stream = entry.body[0] == RdbType.STREAM_LISTPACKS_2
+        return is_stream and not self.is_hashslot and (PRODUCERS_GROUP in entry.body or RELEASED in entry.body)
+
+    def _value(self, entry: Entry) -> Any:
+        value = _decoded(entry)
+        return value if self.is_hashslot else _without_records(value)
+
+    def changes(self, entry: Entry) -> Iterator[str]:
+        """Yield the differences that clients of the target see in a value, as the ends of sentences."""
+        is_converted = entry.body[0] not in _FIRST_VERSIONS and entry.version not in self.versions
+        if self.is_hashslot or not (is_converted or self._has_reserved_names(entry)) or module_of(entry):
+            return
+        value = _decoded(entry)
+        groups = value.groups if isinstance(value, StreamValue) else {}
+        if PRODUCERS_GROUP in groups:
+            yield "lose the records of their idempotent producers"
+        if any(RELEASED in group.consumers and len(group.consumers[RELEASED].pending) for group in groups.values()):
+            yield f"get the consumer {RELEASED.decode()} for their released entries"
+
+    def is_surely_held(self, entry: Entry) -> bool:
+        """Return whether a value has a usual type and size. Only the others need ``check``."""
+        is_small = len(entry.key) + len(entry.body) + entry.size < _SMALL_BYTES
+        return is_small and entry.body[0] in _USUAL_TYPES and not self._has_reserved_names(entry)
+
+    def check(self, entry: Entry) -> None:
+        """Raise CannotHold unless the target can store the value. Only the target knows whether it has a module."""
+        if self.is_hashslot and entry.body[0] == RdbType.MODULE_2:
+            _decoded(entry)
+        if not self.fits(entry.key, len(self.payload(entry))):
+            for _ in self.pieces(entry):
+                pass
+
+    def fits(self, key: bytes, payload_bytes: int) -> bool:
+        """Return whether one RESTORE can carry a payload."""
+        return payload_bytes <= self.bulk_bytes >= len(key) and len(key) + payload_bytes <= self.request_bytes
+
+    def pieces(self, entry: Entry) -> Iterator[Sequence[bytes]]:
+        """Yield commands that build a large value at an unused key, without its expiry time. Raises CannotHold."""
+        for command in self._small_commands(entry.key, self._value(entry)):
+            if max(map(len, command)) > self.bulk_bytes or sum(map(len, command)) > self.request_bytes:
+                raise CannotHold("a value with a part above proto-max-bulk-len or client-query-buffer-limit")
+            yield command
+
+    def _small_commands(self, key: bytes, value: Any) -> Iterator[Sequence[bytes]]:
+        if isinstance(value, bytes):
+            if len(value) > self.bulk_bytes:
+                raise CannotHold("a string above proto-max-bulk-len")
+            for start in range(0, len(value) + 1, _TEXT_PIECE_BYTES):
+                yield b"APPEND", key, value[start : start + _TEXT_PIECE_BYTES]
+            return
+        for command in commands_of(key, value, None):
+            step = _WORDS_PER_ELEMENT.get(command[0])
+            if step is None or sum(map(len, command)) <= self.request_bytes:
+                yield command
+            else:
+                yield from ((*command[:2], *command[start : start + step]) for start in range(2, len(command), step))
+
+
+def _versions_read_by(info: Mapping[str, str]) -> frozenset[int]:
+    if is_hashslot(info):
+        return frozenset({*_REDIS_VERSIONS.values(), VALKEY_9_VERSION}) - {_REDIS_7_2_VERSION}
+    if is_valkey(info):
+        return frozenset({RDB_VERSION, _REDIS_7_2_VERSION, *([VALKEY_9_VERSION] if release(info) >= (9,) else [])})
+    return frozenset(version for first, version in _REDIS_VERSIONS.items() if release(info) >= first)
+
+
+def sealed(body: bytes, version: int = RDB_VERSION) -> bytes:
+    """Return a payload: the body with its footer."""
+    body += version.to_bytes(2, "little")
+    return body + crc64(body).to_bytes(8, "little")
+
+
+def entry_of(database: int, key: bytes, payload: bytes, expire_ms: int | None) -> Entry:
+    """Return the entry for a reply to DUMP."""
+    return Entry(database, key, payload[:-FOOTER_BYTES], version_of(payload), expire_ms, len(payload))
+
+
+def module_of(entry: Entry) -> str | None:
+    """Return the name of the module's type that a value has, or None for a type of the server itself."""
+    return module_type_name(Cursor(entry.body, 1).length()) if entry.body[0] == RdbType.MODULE_2 else None
+
+
+def _decoded(entry: Entry) -> Any:
+    if lacking := lacking_feature(entry.body[0], entry.version):
+        raise CannotHold(f"{lacking} of Redis 8")
+    try:
+        return restore(sealed(entry.body, entry.version), check_crc=False)
+    except RdbError as error:
+        cause = str(error.__cause__ or error).rpartition(" -> ")[2]
+        raise CannotHold(f"a value of type {entry.body[0]} in RDB version {entry.version} ({cause})") from None
+
+
+def _without_records(value: Any) -> Any:
+    """Remove what only Hashslot hides in a stream. Released entries keep their consumer, so that they stay pending."""
+    if isinstance(value, StreamValue):
+        value.groups.pop(PRODUCERS_GROUP, None)
+        for group in value.groups.values():
+            if RELEASED in group.consumers and not len(group.consumers[RELEASED].pending):
+                del group.consumers[RELEASED]
+    return value
+
+
+def is_same_value(first: Entry, second: Entry, now_ms: int) -> bool:
+    """Return whether clients see no difference between two values, whatever their encodings."""
+    try:
+        return first.body == second.body or _content(_decoded(first), now_ms) == _content(_decoded(second), now_ms)
+    except CannotHold:
+        return False
+
+
+def _content(value: Any, now_ms: int) -> object:
+    if isinstance(value, HashValue):
+        times = value.times if isinstance(value, ExpiringHash) else {}
+        fields = ((field, text, times.get(field)) for field, text in value.fields.items())
+        return "hash", {row for row in fields if row[2] is None or row[2] > now_ms + _CLOCK_ERROR_MS}
+    if isinstance(value, SetValue):
+        return "set", set(value)
+    if isinstance(value, SortedSetValue):
+        return "zset", dict(value.scores.items())
+    if isinstance(value, VectorSetValue):
+        return value.shape, dict(value.items())
+    return list(commands_of(b"", _without_records(value), None))

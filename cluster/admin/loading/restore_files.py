@@ -1,0 +1,246 @@
+"""The files that ``restore`` reads: a backup, a folder of plain RDB files, or single files.
+
+Invariants  :meth:`Files.entries` yields each key once. If several files have a key, the copy with the highest rank
+            counts, and among equal ranks that of the last file. The names of such keys are kept on disk.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import sqlite3
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final
+
+import attrs
+
+from cluster.admin.backups.manifest import MANIFEST_NAME, Manifest, read_manifest
+from cluster.admin.errors import Refused, UsageError
+from cluster.errors import RdbError
+from cluster.persistence.dump_payload import verify
+from cluster.persistence.function_payload import dump_libraries, restore_libraries
+from cluster.persistence.rdb_entries import Entry, EntryParser
+from cluster.slots.hashing import SLOT_COUNT, key_slot
+
+__all__ = ["Files", "dump_libraries", "find_files", "library_name"]
+
+_NODES_NAME: Final = "nodes.json"
+_CHECKSUM_BYTES: Final = 8
+_IGNORED, _STRAY, _IMPORTING, _OWNED = range(4)
+"""The ranks of a key in a file, by the state of its slot on the node that has written the file."""
+
+
+@attrs.define
+class RdbFile:
+    """A file, and the rank of its keys in each slot."""
+
+    path: str
+    ranks: bytes = bytes([_OWNED]) * SLOT_COUNT
+    slots: set[int] = attrs.field(factory=set)
+    """The slots in which it has keys that are not ignored. ``Files.survey`` finds them."""
+
+
+@attrs.define
+class Files:
+    """The data of a restore."""
+
+    files: list[RdbFile]
+    folder: str = ""
+    manifest: Manifest | None = None
+    libraries: dict[bytes, bytes] = attrs.field(factory=dict)
+    """The sources of the function libraries by their names. ``survey`` finds them."""
+    warnings: list[str] = attrs.field(factory=list)
+    _shared_slots: set[int] = attrs.field(factory=set)
+    _winners: sqlite3.Connection | None = None
+
+    @property
+    def total_bytes(self) -> int:
+        with _reading(self.folder):
+            return sum(os.path.getsize(file.path) for file in self.files)
+
+    @property
+    def has_shared_slots(self) -> bool:
+        """Whether several files have keys of one slot, so that ``survey`` may have yielded a key twice."""
+        return bool(self._shared_slots)
+
+    def close(self) -> None:
+        if self._winners is not None:
+            self._winners.close()
+
+    def survey(self, on_progress: Callable[[int], None]) -> Iterator[tuple[int, Entry]]:
+        """Check all files, and yield each key with its slot. This comes before ``entries``. Raises Refused."""
+        strays = 0
+        for index, slot, entry in self._read(on_progress, is_first=True):
+            file = self.files[index]
+            file.slots.add(slot)
+            strays += file.ranks[slot] == _STRAY
+            yield slot, entry
+        if strays:
+            self.warnings.append(f"Keys in slots that {_NODES_NAME} gives to another node are loaded too: {strays}.")
+        if self.manifest is not None and self.manifest.functions is not None:
+            path = os.path.join(self.folder, self.manifest.functions.name)
+            with _reading(path), open(path, "rb") as stream:
+                payload = stream.read()
+                verify(payload)
+                self.libraries = {library_name(source): source for source in restore_libraries(payload)}
+        counts = Counter(slot for file in self.files for slot in file.slots)
+        self._shared_slots = {slot for slot, count in counts.items() if count > 1}
+        if self._shared_slots:
+            with _reading("a temporary file"):
+                self._choose_winners(on_progress)
+
+    def _choose_winners(self, on_progress: Callable[[int], None]) -> None:
+        winners = self._winners = sqlite3.connect("")  # A temporary file, of which little is in memory.
+        winners.execute("CREATE TABLE copies (key BLOB PRIMARY KEY, score INTEGER, count INTEGER) WITHOUT ROWID")
+        winners.executemany(
+            "INSERT INTO copies VALUES (?, ?, 1) "
+            "ON CONFLICT (key) DO UPDATE SET score = max(score, excluded.score), count = count + 1",
+            (
+                (_full_name(entry), self._score(index, slot))
+                for index, slot, entry in self._read(on_progress)
+                if slot in self._shared_slots
+            ),
+        )
+        (doubles,) = winners.execute("SELECT count(*) FROM copies WHERE count > 1").fetchone()
+        if doubles and self.manifest is None:
+            self.warnings.append(
+                f"Keys that are in several files: {doubles}. The file of the slot's owner counts, or else the last one."
+            )
+
+    def _score(self, index: int, slot: int) -> int:
+        return self.files[index].ranks[slot] * len(self.files) + index
+
+    def entries(self, on_progress: Callable[[int], None]) -> Iterator[tuple[int, Entry]]:
+        """Yield the keys that count, with their slots. ``on_progress`` gets the number of bytes that have been read."""
+        for index, slot, entry in self._read(on_progress):
+            if self._winners is not None and slot in self._shared_slots:
+                found = self._winners.execute("SELECT score FROM copies WHERE key = ?", (_full_name(entry),))
+                if found.fetchone() != (self._score(index, slot),):
+                    continue
+            yield slot, entry
+
+    def _read(self, on_progress: Callable[[int], None], *, is_first: bool = False) -> Iterator[tuple[int, int, Entry]]:
+        """Yield the index of the file, the slot and the entry for all keys that are not ignored."""
+        done = 0
+        for index, file in enumerate(self.files):
+            with _reading(file.path), open(file.path, "rb") as stream:
+                size = stream.seek(0, os.SEEK_END)
+                if not size:
+                    raise Refused(f"[ERR] {file.path} is empty.")
+                stream.seek(max(size - _CHECKSUM_BYTES, 0))
+                has_checksum = any(stream.read()) or self.manifest is not None
+                stream.seek(0)
+                parser = EntryParser(size, decodes=is_first and not has_checksum)
+                for portion in parser.portions(stream):
+                    on_progress(done + parser.offset)
+                    for entry in portion:
+                        slot = key_slot(entry.key)
+                        if file.ranks[slot] != _IGNORED:
+                            yield index, slot, entry
+                if (parser.leftover() + stream.read(1)).startswith((b"*", b"#")):
+                    raise Refused(f"[ERR] {file.path} is an append-only file: it has commands after its RDB part.")
+            done += size
+            if is_first:
+                self._add_libraries(parser.libraries)
+
+    def _add_libraries(self, sources: Iterable[bytes]) -> None:
+        for source in sources:
+            name = library_name(source)
+            if self.libraries.setdefault(name, source) != source and self.manifest is None:
+                text = name.decode("utf-8", "replace")
+                self.warnings.append(f"The files differ in the function library '{text}'. The first file counts.")
+
+    def user_lines(self) -> list[bytes]:
+        """Return the lines of the backup's ACL file."""
+        if self.manifest is None or self.manifest.users is None:
+            return []
+        path = os.path.join(self.folder, self.manifest.users.name)
+        with _reading(path), open(path, "rb") as stream:
+            return stream.read().splitlines()
+
+
+def library_name(source: bytes) -> bytes:
+    """Return the name in the first line of a function library."""
+    words = source.partition(b"\n")[0].split()
+    return next((word[5:].strip(b"\"'") for word in words if word.lower().startswith(b"name=")), b"")
+
+
+def _full_name(entry: Entry) -> bytes:
+    return b"%d %b" % (entry.database, entry.key)
+
+
+@contextlib.contextmanager
+def _reading(path: str) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise Refused(f"[ERR] Cannot read {error.filename or path}: {error.strerror or error}") from None
+    except (RdbError, sqlite3.Error) as error:
+        raise Refused(f"[ERR] Cannot use {path}: {error}") from None
+
+
+def find_files(paths: Sequence[str]) -> Files:
+    """Return the files of one folder, or the named files. Raises Refused if a part of a backup is missing."""
+    if not any(map(os.path.isdir, paths)):
+        return Files([RdbFile(path) for path in dict.fromkeys(paths)])
+    if len(paths) > 1:
+        raise UsageError("[ERR] Name one folder, or any number of RDB files.")
+    folder = paths[0]
+    with _reading(folder):
+        names = sorted(os.listdir(folder))
+    if MANIFEST_NAME in names:
+        manifest = read_manifest(folder)
+        files = [
+            RdbFile(os.path.join(folder, shard.file.name), _ranks(shard.owned_slots, shard.importing, _IGNORED))
+            for shard in manifest.shards
+        ]
+        return Files(files, folder, manifest)
+    if any(name.endswith(".incr.aof") for name in names):
+        raise Refused(
+            f"[ERR] {folder} has an append-only file, whose RDB part lacks the later writes.",
+            hint="Start a server on it, and use backup or import.",
+        )
+    names_of_files = [name for name in names if name.endswith(".rdb")]
+    if not names_of_files:
+        raise Refused(f"[ERR] {folder} has neither {MANIFEST_NAME} nor files whose names end with .rdb.")
+    if _NODES_NAME in names:
+        return _files_of_redis_cli(folder, names_of_files)
+    warning = f"{folder} has no {MANIFEST_NAME}, so nothing tells whether a file is missing."
+    return Files([RdbFile(os.path.join(folder, name)) for name in names_of_files], folder, warnings=[warning])
+
+
+def _files_of_redis_cli(folder: str, names: list[str]) -> Files:
+    """Return the files of ``redis-cli --cluster backup``. Slots may have moved during it, so no key is ignored."""
+    path = os.path.join(folder, _NODES_NAME)
+    found, covered = Files([], folder), set[int]()
+    try:
+        with _reading(path), open(path, "rb") as stream:
+            masters = [node for node in json.load(stream) if node["replicate"] is None]
+        for node in masters:
+            name = next((name for name in names if name.endswith(f"-{node['name']}.rdb")), None)
+            if name is None:
+                raise Refused(f"[ERR] {folder} lacks the file of the master {node['host']}:{node['port']}.")
+            owned = {slot for ends in node["slots"] for slot in range(ends[0], min(ends[-1], SLOT_COUNT - 1) + 1)}
+            ranks = _ranks(owned, map(int, node.get("importing", ())), _STRAY)
+            found.files.append(RdbFile(os.path.join(folder, name), ranks))
+            covered |= owned
+    except (ValueError, TypeError, LookupError, RecursionError) as error:
+        raise Refused(f"[ERR] {path} is damaged: {error!r}") from None
+    if len(covered) < SLOT_COUNT:
+        raise Refused(
+            f"[ERR] The backup is incomplete: in {path}, {SLOT_COUNT - len(covered)} slots have no master.",
+            hint="To load its files anyway, name them instead of the folder.",
+        )
+    if len(names) > len(found.files):
+        found.warnings.append(f"Files that {_NODES_NAME} does not name are ignored: {len(names) - len(found.files)}.")
+    return found
+
+
+def _ranks(owned: Iterable[int], importing: Iterable[int], others: int) -> bytes:
+    ranks = bytearray([others]) * SLOT_COUNT
+    for slots, rank in ((importing, _IMPORTING), (owned, _OWNED)):
+        for slot in slots:
+            ranks[slot] = rank
+    return bytes(ranks)

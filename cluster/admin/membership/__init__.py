@@ -1,0 +1,1 @@
+"""The commands that make a cluster, and that add, replace, remove and stop its nodes."""

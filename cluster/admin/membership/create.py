@@ -1,0 +1,200 @@
+"""``create``: make a cluster of empty nodes.
+
+Invariants  Nothing changes before the user (or ``--yes``) has accepted the plan. The result is True only if the
+            finished cluster passes the check.
+Source      clusterManagerCommandCreate in redis-cli.c. Differences: a refused plan and a failed check are failures; the
+            wait for the nodes polls ten times a second instead of once; at the end, the command waits until all nodes
+            report cluster_state:ok.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import Sequence
+from itertools import permutations
+
+from cluster.admin.address import Address, parse_address
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import call, call_text, info_field, raise_error
+from cluster.admin.errors import Aborted, AdminError, NodeError, Refused, ReplyError, UsageError
+from cluster.admin.inspection.check import check_cluster
+from cluster.admin.membership.allocation import (
+    MINIMUM_MASTERS,
+    SAME_HOST_AS_MASTER,
+    CreationPlan,
+    NewNode,
+    master_count,
+    plan_creation,
+)
+from cluster.admin.membership.join import introduce, wait_for_join
+from cluster.admin.nodes import durable_shards
+from cluster.admin.nodes.databases import key_counts
+from cluster.admin.nodes.node_table import slots_text
+from cluster.admin.nodes.plain_shards import require_can_follow
+from cluster.admin.nodes.view import ClusterNode, load_view, read_myself, require_cluster_mode
+
+_STATE_OK_TIMEOUT_MS = 15_000
+_STATE_POLL_MS = 100
+_START_OVER = (
+    "The nodes may be configured in part. To start over, empty each one first:\n"
+    "  redis-cli -h <host> -p <port> CLUSTER RESET"
+)
+_NOT_EMPTY = (
+    "is not empty. Either the node already knows other nodes (check with CLUSTER NODES) or contains some key in "
+    "database 0."
+)
+
+
+def create_cluster(
+    context: Context, texts: Sequence[str], replicas_per_master: int, accept: bool, rng: random.Random
+) -> bool:
+    """Run the command ``create``. ``texts`` are the addresses as typed."""
+    nodes = survey(context, texts)
+    if master_count(len(nodes), replicas_per_master) == 1:
+        for one, other in permutations(nodes, 2):  # Each node can become the master.
+            require_can_follow(one, other)
+    # Fewer than three masters cannot elect one another's successors. Durable shards of three nodes elect their own.
+    is_small = replicas_per_master >= 2 and 0 < master_count(len(nodes), replicas_per_master) < MINIMUM_MASTERS
+    needs_durability = is_small and durable_shards.can_be_durable(nodes)
+    if needs_durability:
+        context.console.info(">>> With fewer than 3 masters, shards elect their own master: durable-writes will be on")
+        context.console.info(">>> docs/durability.md has the promise of durable shards, and its limits")
+    else:
+        require_enough(nodes, replicas_per_master)
+    context.console.info(f">>> Performing hash slots allocation on {len(nodes)} nodes...")
+    plan = plan_creation([NewNode(node.address, node.node_id) for node in nodes], replicas_per_master, rng)
+    show_plan(context, plan, nodes)
+    if not accept and not context.console.confirm("Can I set the above configuration?"):
+        raise Aborted("*** Not accepted. Nothing was changed.")
+    sizes = Counter((plan.master_of(new_node) or new_node).node_id for new_node in plan.nodes)
+    masters = [node for node in nodes if node.node_id in sizes]
+    try:
+        carry_out(context, plan, nodes)
+        if needs_durability:
+            durable_shards.turn_on(context, masters)
+        has_members = durable_shards.wait_for_members(context, [(node, sizes[node.node_id]) for node in masters])
+    except AdminError as error:
+        error.hint = "\n".join(filter(None, (error.hint, _START_OVER)))
+        raise
+    except KeyboardInterrupt:
+        raise Aborted("*** Interrupted.", hint=_START_OVER) from None
+    view = load_view(context, nodes[0].address)
+    is_healthy = check_cluster(context, view).is_healthy
+    wait_for_state_ok(context, nodes)
+    return is_healthy and has_members
+
+
+def survey(context: Context, texts: Sequence[str]) -> list[ClusterNode]:
+    """Connect to the nodes. Raises AdminError if one cannot be part of a new cluster."""
+    nodes: list[ClusterNode] = []
+    for text in texts:
+        address = parse_address(text)
+        if address is None:
+            raise UsageError(f"Invalid address format: {text}")
+        node = connect_empty_node(context, address)
+        twin = next((other for other in nodes if other.node_id == node.node_id), None)
+        if twin is not None:
+            raise Refused(f"[ERR] Node {address} is the same node as {twin.address}.")
+        nodes.append(node)
+    return nodes
+
+
+def connect_empty_node(context: Context, address: Address) -> ClusterNode:
+    """Connect to a node. Raises Refused unless it is in cluster mode, knows no other node and holds no keys."""
+    link = context.connect(address)
+    info = require_cluster_mode(link)
+    node = read_myself(link)
+    try:
+        knows_others = info_field(call_text(link, "CLUSTER", "INFO"), "cluster_known_nodes") != "1"
+    except ReplyError as error:
+        raise Refused(f"[ERR] Node {address} {error.text}") from None
+    if knows_others or key_counts(info):
+        raise Refused(f"[ERR] Node {address} {_NOT_EMPTY}")
+    return node
+
+
+def require_enough(nodes: Sequence[ClusterNode], replicas_per_master: int) -> None:
+    """Raise Refused if there are not enough nodes for three masters with their replicas."""
+    if master_count(len(nodes), replicas_per_master) < MINIMUM_MASTERS:
+        raise Refused(
+            "*** ERROR: Invalid configuration for cluster creation.\n"
+            f"*** Redis Cluster requires at least {MINIMUM_MASTERS} master nodes.\n"
+            f"*** This is not possible with {len(nodes)} nodes and {replicas_per_master} replicas per node.\n"
+            f"*** At least {MINIMUM_MASTERS * (replicas_per_master + 1)} nodes are required."
+        )
+
+
+def show_plan(context: Context, plan: CreationPlan, nodes: Sequence[ClusterNode]) -> None:
+    """Print the plan in redis-cli's words."""
+    console = context.console
+    for index, share in enumerate(plan.shares):
+        console.line(f"Master[{index}] -> Slots {share.first} - {share.last}")
+    for choice in plan.first_choice:
+        console.line(f"Adding replica {choice.replica.address} to {choice.master.address}")
+    if plan.extra_choice:
+        console.line("Adding extra replicas...")
+    for choice in plan.extra_choice:
+        console.line(f"Adding replica {choice.replica.address} to {choice.master.address}")
+    if plan.was_optimised:
+        console.info(">>> Trying to optimize slaves allocation for anti-affinity")
+        if plan.score == 0:
+            console.ok("[OK] Perfect anti-affinity obtained!")
+        elif plan.score >= SAME_HOST_AS_MASTER:
+            console.warn("[WARNING] Some slaves are in the same host as their master")
+        else:
+            console.warn("[WARNING] Some slaves of the same master are in the same host")
+    for new_node, node in zip(plan.nodes, nodes, strict=True):
+        console.line(_describe_planned(plan, new_node, node))
+
+
+def _describe_planned(plan: CreationPlan, new_node: NewNode, node: ClusterNode) -> str:
+    master = plan.master_of(new_node)
+    if master is not None:
+        return f"S: {new_node.node_id} {new_node.address}\n   replicates {master.node_id}"
+    share = plan.share_of(new_node)
+    slots = share.slots if share is not None else range(0)
+    flags = ",".join(flag for flag in node.flags if flag != "myself")
+    return f"M: {new_node.node_id} {new_node.address}\n   slots:{slots_text(slots)} ({len(slots)} slots) {flags}"
+
+
+def carry_out(context: Context, plan: CreationPlan, nodes: Sequence[ClusterNode]) -> None:
+    """Execute the plan: assign slots and epochs while every node is alone, then join the nodes, then make replicas."""
+    console = context.console
+    node_of = {node.node_id: node for node in nodes}
+    owners = [node_of[share.master.node_id] for share in plan.shares]
+    for owner, share in zip(owners, plan.shares, strict=True):
+        owner.link.send("CLUSTER", "ADDSLOTS", *share.slots)
+    for owner in owners:
+        raise_error(owner.link, owner.link.receive())
+    console.info(">>> Nodes configuration updated")
+
+    # With different epochs from the start, the masters need not resolve collisions later.
+    console.info(">>> Assign a different config epoch to each node")
+    for epoch, node in enumerate(nodes, start=1):
+        node.link.send("CLUSTER", "SET-CONFIG-EPOCH", epoch)
+    for node in nodes:
+        node.link.receive()  # A node that has an epoch already refuses this and keeps its own, which is fine.
+
+    console.info(">>> Sending CLUSTER MEET messages to join the cluster")
+    introduce(nodes[0], nodes[1:])
+    wait_for_join(context, nodes)
+
+    for choice in plan.replicas:
+        call(node_of[choice.replica.node_id].link, "CLUSTER", "REPLICATE", choice.master.node_id)
+
+
+def wait_for_state_ok(context: Context, nodes: Sequence[ClusterNode]) -> bool:
+    """Wait until every node serves its slots. Before that, clients can get CLUSTERDOWN."""
+    with context.console.progress("Starting to serve", len(nodes)) as bar:
+
+        def all_serve() -> bool:
+            states = [info_field(call_text(node.link, "CLUSTER", "INFO"), "cluster_state") for node in nodes]
+            bar.show(states.count("ok"))
+            return states.count("ok") == len(nodes)
+
+        try:
+            return context.wait_until(all_serve, _STATE_OK_TIMEOUT_MS, _STATE_POLL_MS, lambda _waited_ms: None)
+        except NodeError as error:
+            context.console.complain(str(error))
+            return False

@@ -1,0 +1,412 @@
+"""``hand-over``: replace the nodes of a running cluster by others while clients read and write.
+
+Role        Moves a cluster from Hashslot to redis-server or back, to a new version, or to new machines.
+Invariants  Every slot has a master at any time, and the old nodes redirect clients until the operator stops them. After
+            an interruption the command can be repeated. It skips the steps that are done. If a new node cannot copy its
+            data, the new nodes leave the cluster again, except those of finished shards.
+Order       1. The new nodes meet the cluster. 2. They replicate their masters, shard by shard. 3. In each shard, one of
+            them takes over by a coordinated failover, and the others replicate it. 4. All remaining nodes forget the
+            old ones. This is the last step, because a forgotten node gets no news of other shards and could not
+            redirect clients to them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import attrs
+
+from cluster.admin.address import parse_address
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import call, call_text, info_field, info_fields
+from cluster.admin.errors import Aborted, AdminError, Refused, ReplyError, UsageError
+from cluster.admin.inspection.check import check_cluster
+from cluster.admin.inspection.doctor import node_timeout_ms
+from cluster.admin.interrupt import StopAtNextStep
+from cluster.admin.membership.create import connect_empty_node, wait_for_state_ok
+from cluster.admin.membership.hand_over_plan import (
+    Member,
+    Newcomer,
+    Replacement,
+    ShardHandOver,
+    needs_bridge,
+    objections,
+    pair_nodes,
+    plan_shards,
+)
+from cluster.admin.membership.hand_over_undo import withdraw
+from cluster.admin.membership.join import introduce, wait_for_join
+from cluster.admin.nodes import durable_shards
+from cluster.admin.nodes.databases import require_databases
+from cluster.admin.nodes.failing_replicas import failure_of
+from cluster.admin.nodes.node_table import ownership
+from cluster.admin.nodes.plain_shards import has_plain_port
+from cluster.admin.nodes.versions import is_hashslot, version_text
+from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_myself, read_nodes
+from cluster.admin.slots.move_checks import require_known_types
+
+_POLL_MS = 100
+# A copy may take hours. A replica that neither copies nor follows for so long has a reason, which is in its log.
+_IDLE_REPLICA_MS = 30_000
+_SYNC_TIMEOUT_MS = 24 * 3600 * 1000
+_FAILED_COPIES_MAX = 3
+# Redis gives a coordinated failover 5 seconds. On a busy machine the replica may need another try.
+_FAILOVER_TIMEOUT_MS = 8_000
+_FAILOVER_ATTEMPTS = 3
+_NODE_TIMEOUT_MS = 15_000  # Where CONFIG is not allowed.
+_AGREEMENT_TIMEOUT_MS = 60_000
+
+
+class CannotCopy(Refused):
+    """The failure of a new node to get all data of its master."""
+
+
+def hand_over(context: Context, view: ClusterView, words: Sequence[str], accept: bool) -> bool:
+    """Replace nodes of the cluster. ``words`` are new nodes for all of its nodes, or pairs ``old=new``."""
+    console = context.console
+    _require_complete(view)
+    if not check_cluster(context, view).is_healthy:
+        raise UsageError(
+            "*** Please fix your cluster problems before the hand-over",
+            hint=f"Try: redis-cluster-cli fix {view.contact.address}",
+        )
+    work = _survey(context, view, words)
+    console.info(">>> Nodes and their replacements")
+    asked: set[tuple[str, str, bool]] = set()  # A master's keys are scanned once for each kind of new node.
+    for one in work.replacements:
+        old, new = work.node(one.old_id), work.node(one.new_id)
+        console.line(f"{'M' if old.is_master else 'S'}: {old.address} -> {new.address}")
+        old_info, new_info = _info(old), _info(new)
+        if needs_bridge(old_info, new_info):
+            raise Refused(
+                f"[ERR] {new.address} ({version_text(new_info)}) cannot replace {old.address} "
+                f"({version_text(old_info)}): Redis and Valkey have different formats.",
+                hint="Hand the cluster over to nodes of Hashslot first, and from those to the new nodes.",
+            )
+        require_databases(old, new)
+        master = work.node(old.master_id or old.node_id)
+        durable_shards.require_eligible(master, new)
+        if (
+            master is not new
+            and (question := (master.node_id, version_text(new_info), is_hashslot(new_info))) not in asked
+        ):
+            asked.add(question)
+            require_known_types(master, new, master.slots)
+        for objection in objections(old_info, new_info):
+            console.warn(f"   [WARNING] {new.address}: {objection}")
+        if has_plain_port(old_info) and not has_plain_port(new_info):
+            console.warn(f"   [WARNING] {new.address}: has no cluster-plain-port, so plain clients cannot use it")
+    if not accept and not console.confirm("Can I replace these nodes?"):
+        raise Aborted("*** Not accepted. Nothing was changed.")
+    try:
+        work.carry_out()
+    except AdminError as error:
+        undoes = isinstance(error, CannotCopy) or not (work.has_ordered_failover or isinstance(error, Aborted))
+        error.hint = "\n".join(filter(None, (error.hint, work.undo() if undoes else work.how_to_go_on())))
+        raise
+    except KeyboardInterrupt:
+        raise Aborted("*** Interrupted.", hint=work.how_to_go_on()) from None
+    is_healthy = check_cluster(context, load_view(context, work.remaining[0].address), quiet=True).is_healthy
+    console.ok(f"[OK] {len(work.replacements)} nodes replaced.")
+    console.line("The old nodes still run, and redirect clients to the new ones. Subscribers get no messages there.")
+    console.line("Stop them as soon as your clients know the new nodes:")
+    for one in work.replacements:
+        address = work.node(one.old_id).address
+        console.line(f"  redis-cli -h {address.host} -p {address.port} SHUTDOWN NOSAVE")
+    return is_healthy
+
+
+def _require_complete(view: ClusterView) -> None:
+    """Raise Refused if a node is unreachable. When it returned, its gossip would add the old nodes again."""
+    for row in read_nodes(view.contact.link):
+        if view.by_id(row.node_id) is None:
+            raise Refused(
+                f"[ERR] Node {row.host}:{row.port} is part of the cluster and does not answer.",
+                hint="Start it, or remove it:\n"
+                f"  redis-cluster-cli call {view.contact.address} CLUSTER FORGET {row.node_id}",
+            )
+
+
+def _survey(context: Context, view: ClusterView, words: Sequence[str]) -> HandOver:
+    """Connect to the new nodes, and choose the old node that each of them replaces."""
+    are_pairs = ["=" in word for word in words]
+    if any(are_pairs) and not all(are_pairs):
+        raise UsageError("[ERR] Give either new nodes for the whole cluster, or old=new for each node to replace.")
+    old: list[ClusterNode] = []
+    new: list[ClusterNode] = []
+    for word in words:
+        old_name, _, new_name = word.rpartition("=")
+        if old_name:
+            node = view.find(old_name)
+            if node is None:
+                raise Refused(f"[ERR] No such node ID {old_name}")
+            old.append(node)
+        new.append(_connect_new_node(context, view, new_name))
+    _require_distinct([*old, *new])
+    for node in old or view.masters:
+        if node.is_master and not node.slots:
+            raise Refused(
+                f"[ERR] {node.address} is a master without slots: there is nothing to hand over.",
+                hint=f"Remove it first:\n  redis-cluster-cli del-node {view.contact.address} {node.address}",
+            )
+    newcomers = [node for node in new if view.by_id(node.node_id) is None]
+    if old:
+        replacements = [Replacement(one.node_id, other.node_id) for one, other in zip(old, new, strict=True)]
+    elif len(new) == len(view.nodes) == len(newcomers):
+        replacements = pair_nodes(
+            _members(view.nodes), [Newcomer(node.node_id, node.address.host) for node in newcomers]
+        )
+    else:
+        raise UsageError(
+            f"[ERR] The cluster has {len(view.nodes)} nodes, and {len(newcomers)} new ones were given.",
+            hint="To replace some of them, name both:\n"
+            f"  redis-cluster-cli hand-over {view.contact.address} <old host:port>=<new host:port> ...",
+        )
+    unused = [node for node in new if node.is_master and not node.slots]
+    return HandOver(context, [*view.nodes, *newcomers], newcomers, replacements, unused)
+
+
+def _connect_new_node(context: Context, view: ClusterView, text: str) -> ClusterNode:
+    """Connect to a node that is empty, or that an earlier hand-over has brought into this cluster."""
+    address = parse_address(text)
+    if address is None:
+        raise UsageError(f"Invalid address format: {text}")
+    known = view.by_id(read_myself(context.connect(address)).node_id)
+    return known or connect_empty_node(context, address)
+
+
+def _require_distinct(nodes: Sequence[ClusterNode]) -> None:
+    seen: dict[str, ClusterNode] = {}
+    for node in nodes:
+        twin = seen.setdefault(node.node_id, node)
+        if twin is not node or nodes.count(node) > 1:
+            raise UsageError(f"[ERR] Node {node.address} is named more than once.")
+
+
+def _members(nodes: Sequence[ClusterNode]) -> list[Member]:
+    return [Member(node.node_id, node.address.host, node.master_id) for node in nodes]
+
+
+@attrs.define
+class HandOver:
+    """A hand-over in progress."""
+
+    context: Context
+    nodes: list[ClusterNode]  # All nodes, old and new.
+    newcomers: list[ClusterNode]  # Those that the cluster does not know yet.
+    replacements: list[Replacement]
+    unused: list[ClusterNode]  # The new nodes that had no role at the start, and that no shard needs yet.
+    has_ordered_failover: bool = False
+
+    @property
+    def remaining(self) -> list[ClusterNode]:
+        """The nodes that stay in the cluster."""
+        old_ids = {one.old_id for one in self.replacements}
+        return [node for node in self.nodes if node.node_id not in old_ids]
+
+    def node(self, node_id: str) -> ClusterNode:
+        return next(node for node in self.nodes if node.node_id == node_id)
+
+    def carry_out(self) -> None:
+        """Execute all steps. The first Ctrl-C stops the work between two shards."""
+        console = self.context.console
+        if self.newcomers:
+            console.info(">>> Sending CLUSTER MEET messages to join the cluster")
+            known = next(node for node in self.nodes if node not in self.newcomers)
+            introduce(known, self.newcomers)
+            wait_for_join(self.context, self.nodes)
+            self.newcomers.clear()
+        with StopAtNextStep(console, "shard") as stop:
+            shards = plan_shards(_members([read_myself(node.link) for node in self.nodes]), self.replacements)
+            for step in (self._copy_shard, self._switch_shard):
+                for shard in shards:
+                    if stop.is_requested:
+                        raise Aborted("*** Stopped between two shards. The cluster works.")
+                    step(shard)
+            if stop.is_requested:
+                raise Aborted("*** Stopped before the old nodes were removed. The cluster works.")
+        self._forget_old_nodes()
+
+    def undo(self) -> str:
+        """Take the unused new nodes out of the cluster again. Return the advice for the operator."""
+        staying = [node for node in self.nodes if node not in self.unused]
+        is_undone = bool(self.unused) and withdraw(self.context, self.unused, staying)
+        if is_undone and len(self.unused) == len(self.replacements) and not self.has_ordered_failover:
+            return "The cluster is as it was, and the new nodes are empty."
+        return self.how_to_go_on()
+
+    def _new_replicas(self, shard: ShardHandOver) -> list[ClusterNode]:
+        return [self.node(one.new_id) for one in shard.replacements if one.new_id != shard.master_id]
+
+    def _copy_shard(self, shard: ShardHandOver) -> None:
+        master, new_nodes = self.node(shard.master_id), self._new_replicas(shard)
+        self.context.console.info(
+            f">>> Copying the data of {master.address} to {', '.join(str(node.address) for node in new_nodes)}"
+        )
+        for node in new_nodes:
+            if read_myself(node.link).master_id != master.node_id:
+                call(node.link, "CLUSTER", "REPLICATE", master.node_id)
+        self._wait_for_sync(master, new_nodes)
+        wait_for_state_ok(self.context, new_nodes)
+        durable_shards.wait_for_change(self.context, master, {node.node_id for node in new_nodes}, set())
+
+    def _switch_shard(self, shard: ShardHandOver) -> None:
+        master, new_nodes = self.node(shard.master_id), self._new_replicas(shard)
+        self._wait_for_sync(master, new_nodes)  # A command may have failed while other shards were copied.
+        if shard.successor_id is not None:
+            successor = self.node(shard.successor_id)
+            self._wait_for_voters(successor, master)
+            self._fail_over(successor, master)
+            self.unused = [node for node in self.unused if node is not successor]
+            self._wait_for_agreement()
+            self._wait_for_sync(successor, [node for node in new_nodes if node is not successor])
+        self.unused = [node for node in self.unused if node not in new_nodes]
+
+    def _wait_for_sync(self, master: ClusterNode, replicas: Sequence[ClusterNode]) -> None:
+        """Wait until each replica has reached the offset that the master had one poll earlier."""
+        watches = [SyncWatch() for _ in replicas]
+        with self.context.console.progress("Copying the data", len(replicas)) as bar:
+
+            def are_in_sync() -> bool:
+                written_bytes = int(_info(master).get("master_repl_offset", 0))
+                now_ms = self.context.now_ms()
+                done = 0
+                for node, watch in zip(replicas, watches, strict=True):
+                    info = _info(node)
+                    done += watch.is_in_sync(info, now_ms)
+                    if watch.has_given_up or info.get("master_sync_in_progress") != "1":  # A new copy may succeed.
+                        _require_no_failure(node, info)
+                    if watch.has_given_up:
+                        raise CannotCopy(
+                            f"[ERR] {node.address} cannot copy the data of {master.address}.",
+                            hint="Its log says why. Do masterauth and requirepass match? Can it read this version?",
+                        )
+                    watch.wanted_bytes = written_bytes
+                bar.show(done)
+                return done == len(replicas)
+
+            self.context.wait_until(are_in_sync, _SYNC_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None)
+
+    def _wait_for_voters(self, successor: ClusterNode, master: ClusterNode) -> None:
+        """Wait until ``master`` and most voters know the role of ``successor``, or the time is up.
+
+        They ignore its requests until then. Redis announces a new role only with its next pings.
+        """
+        owners = {line.node_id for line in read_nodes(master.link) if line.slots}
+        voters = [node for node in self.nodes if node.node_id in owners]
+
+        def knows_role(voter: ClusterNode) -> bool:
+            masters = {line.node_id: line.master_id for line in read_nodes(voter.link)}
+            return masters.get(successor.node_id) == master.node_id
+
+        def can_win() -> bool:
+            return knows_role(master) and sum(map(knows_role, voters)) > len(voters) // 2
+
+        self.context.wait_until(can_win, _AGREEMENT_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None)
+
+    def _fail_over(self, successor: ClusterNode, master: ClusterNode) -> None:
+        """Make ``successor`` take over the slots of ``master``, which holds back writes meanwhile."""
+        self.context.console.info(f">>> {successor.address} takes over from {master.address}")
+
+        def has_taken_over() -> bool:
+            myself = read_myself(successor.link)
+            return myself.is_master and bool(myself.slots)
+
+        # A master that has voted for this shard votes again after twice the node timeout. Until then another try would
+        # only hold back the clients' writes.
+        pause_ms = 2 * (node_timeout_ms(successor) or _NODE_TIMEOUT_MS)
+        for attempt in range(1, _FAILOVER_ATTEMPTS + 1):
+            epoch = _current_epoch(successor)
+            _require_no_failure(successor, _info(successor))
+            self.has_ordered_failover = True
+            call(successor.link, "CLUSTER", "FAILOVER")
+            if self.context.wait_until(has_taken_over, _FAILOVER_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None):
+                return
+            if attempt < _FAILOVER_ATTEMPTS and _current_epoch(successor) != epoch:
+                self.context.console.complain(
+                    f"*** The votes for {successor.address} were late. Next try in {pause_ms // 1000} seconds."
+                )
+                if self.context.wait_until(has_taken_over, pause_ms, _POLL_MS, lambda _waited_ms: None):
+                    return
+        raise Refused(
+            f"[ERR] {successor.address} did not take over from {master.address}.",
+            hint="Its log says why: a coordinated failover needs the votes of most masters.",
+        )
+
+    def _wait_for_agreement(self) -> None:
+        """Wait until all nodes, the old ones too, redirect clients to the same owners."""
+
+        def agree() -> bool:
+            try:
+                return len({ownership(read_nodes(node.link)) for node in self.nodes}) == 1
+            except ReplyError as error:
+                if error.text.startswith("LOADING"):  # A replica that copies its new master's data.
+                    return False
+                raise
+
+        if not self.context.wait_until(agree, _AGREEMENT_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None):
+            raise Refused("[ERR] The nodes do not agree about the new owner of the slots.")
+
+    def _forget_old_nodes(self) -> None:
+        """Remove the old nodes from the tables of all others."""
+        self.context.console.info(">>> Sending CLUSTER FORGET messages to the cluster...")
+        for node in self.remaining:
+            for one in self.replacements:
+                try:
+                    call(node.link, "CLUSTER", "FORGET", one.old_id)
+                except ReplyError as error:
+                    if "Unknown node" not in error.text:  # An earlier attempt removed it already.
+                        raise
+        for node in self.remaining:
+            if read_myself(node.link).is_master:
+                durable_shards.wait_for_change(self.context, node, set(), {one.old_id for one in self.replacements})
+
+    def how_to_go_on(self) -> str:
+        """Return the advice after an interruption, with the command that continues."""
+        pairs = " ".join(
+            f"{self.node(one.old_id).address}={self.node(one.new_id).address}" for one in self.replacements
+        )
+        contact = self.node(self.replacements[0].old_id).address
+        return f"The cluster works with old and new nodes. To go on:\n  redis-cluster-cli hand-over {contact} {pairs}"
+
+
+@attrs.define
+class SyncWatch:
+    """The progress of one replica, according to its INFO."""
+
+    wanted_bytes: int | None = None  # The replication offset to reach; None until the master was asked once.
+    has_given_up: bool = False
+    _was_copying: bool = False
+    _failed_copies: int = 0
+    _idle_since_ms: int | None = None
+
+    def is_in_sync(self, info: dict[str, str], now_ms: int) -> bool:
+        """Return whether the replica has reached ``wanted_bytes``. Set ``has_given_up`` if it makes no progress."""
+        if info.get("master_link_status") == "up":
+            self._idle_since_ms = None
+            self._was_copying = False
+            return self.wanted_bytes is not None and int(info.get("slave_repl_offset", 0)) >= self.wanted_bytes
+        is_copying = info.get("master_sync_in_progress") == "1" or info.get("loading") == "1"
+        if is_copying:
+            self._idle_since_ms = None
+        elif self._idle_since_ms is None:
+            self._idle_since_ms = now_ms
+        self._failed_copies += self._was_copying and not is_copying
+        self._was_copying = is_copying
+        is_idle = self._idle_since_ms is not None and now_ms - self._idle_since_ms >= _IDLE_REPLICA_MS
+        self.has_given_up = is_idle or self._failed_copies >= _FAILED_COPIES_MAX
+        return False
+
+
+def _require_no_failure(node: ClusterNode, info: dict[str, str]) -> None:
+    if failure := failure_of(info):
+        raise CannotCopy(f"[ERR] {node.address} {failure}.")
+
+
+def _current_epoch(node: ClusterNode) -> str | None:
+    """Return the epoch of the last election that the node knows of."""
+    return info_field(call_text(node.link, "CLUSTER", "INFO"), "cluster_current_epoch")
+
+
+def _info(node: ClusterNode) -> dict[str, str]:
+    return info_fields(call_text(node.link, "INFO"))

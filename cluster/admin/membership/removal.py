@@ -1,0 +1,134 @@
+"""``del-node``: remove a node from its cluster, whether it answers or not.
+
+Invariants  No node with slots or in a whole move is removed. About the slots of a silent node, all others are asked.
+            A server that has another id than the cluster expects at its address gets no order. A second run finishes
+            a removal.
+Source      clusterManagerCommandDeleteNode in redis-cli.c, which knows only the nodes that answer.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from cluster.admin.address import Address
+from cluster.admin.cli_context import Context
+from cluster.admin.command_table import PROGRAM
+from cluster.admin.connection import call
+from cluster.admin.errors import NodeError, Refused, ReplyError
+from cluster.admin.inspection.check import check_cluster
+from cluster.admin.nodes.durable_shards import remove_member
+from cluster.admin.nodes.node_table import NodeRow
+from cluster.admin.nodes.view import SHORTEST_ID_PREFIX, ClusterNode, ClusterView, load_view, read_nodes
+from cluster.admin.slots.move_jobs import jobs_of
+from cluster.admin.slots.rebalance import Transfer, after_open_jobs, carry_out, lowest_slots
+from cluster.admin.slots.slot_move import MoveOptions
+from cluster.admin.slots.transfers import describe_job
+
+
+def delete_node(context: Context, contact: Address, name: str, moving: MoveOptions | None = None) -> bool:
+    """Make every other node forget a node without slots, and reset that node if it answers.
+
+    With ``moving``, the other masters get the node's slots first.
+    """
+    console = context.console
+    console.info(f">>> Removing node {name} from cluster {contact}")
+    view = load_view(context, contact)
+    if moving is not None and view.find(name) is not None:
+        _empty(context, after_open_jobs(context, view, moving), name, moving)
+        view = load_view(context, contact)
+    listed = {row.node_id: row for row in read_nodes(view.contact.link) if not row.is_in_handshake}
+    members = {node.node_id: node for node in (*view.nodes, *view.failed_nodes) if node.node_id in listed}
+    rows = [row for member in members.values() for row in read_nodes(member.link) if not row.is_in_handshake]
+    node_id = _id_of(name, members, rows)
+    node = members.pop(node_id, None)
+    if node is not None and node.slots:
+        console.hint("With --move-slots, the other masters get its slots first.")
+        raise Refused(f"[ERR] Node {node.address} is not empty! Reshard data away and try again.")
+    for job in jobs_of(view.masters) if node is not None else ():
+        if job.is_open and node_id in (job.source_id, job.target_id):
+            raise Refused(f"[ERR] {describe_job(view, job)}.", hint="Try again after its end, or add --move-slots.")
+    if node is None:
+        _refuse_slots(node_id, rows, contact)
+    masters = [master for master in view.masters if master.node_id in members]
+    if not masters and any(other.master_id == node_id for other in members.values()):
+        raise Refused(f"[ERR] No other master answers, so the replicas of node {name} would have none.")
+    console.info(">>> Sending CLUSTER FORGET messages to the cluster...")
+    remove_member(context, masters, node_id)
+    outcomes = [_forget(context, other, node_id, masters) for other in members.values()]
+    if node is None:
+        console.warn(f"*** Node {node_id} does not answer, and was not reset. Delete its nodes.conf before it returns.")
+    elif all(outcomes):
+        console.info(">>> Sending CLUSTER RESET SOFT to the deleted node.")
+        call(node.link, "CLUSTER", "RESET", "SOFT")
+    for row in listed.values():
+        if row.node_id != node_id and row.node_id not in members:
+            console.warn(
+                f"*** Node {row.node_id} ({Address(row.host, row.port)}) does not answer, and still knows the removed "
+                "node. Repeat this command when it is back."
+            )
+    return all(outcomes)
+
+
+def _empty(context: Context, view: ClusterView, name: str, options: MoveOptions) -> None:
+    """Give the slots of a node to the masters that have the fewest, but some."""
+    node = view.find(name)
+    if node is None or not node.slots:
+        return
+    if check_cluster(context, view, quiet=True).errors:
+        raise Refused(
+            "*** Please fix your cluster problems before moving slots",
+            hint=f"Try: {PROGRAM} fix {view.contact.address}",
+        )
+    others = [other for other in view.masters if other is not node]
+    sizes = {other.node_id: len(other.slots) for other in [other for other in others if other.slots] or others}
+    if not sizes:
+        raise Refused(f"[ERR] No other master can take the slots of {node.address}.")
+    gains: Counter[str] = Counter()
+    for _ in node.slots:
+        gains[min(sizes, key=lambda node_id: sizes[node_id] + gains[node_id])] += 1
+    transfers = [Transfer(node.node_id, node_id, count) for node_id, count in gains.items()]
+    carry_out(context, view, lowest_slots({node.node_id: node.slots}, transfers), options)
+
+
+def _id_of(name: str, members: dict[str, ClusterNode], rows: list[NodeRow]) -> str:
+    """Return the id of the node with this id, ``host:port``, or unique beginning of an id. Raises Refused."""
+    ids = {row.node_id for row in rows}
+    found = (
+        ids & {name.lower()}
+        or {node.node_id for node in members.values() if str(node.address) == name}
+        or {row.node_id for row in rows if row.host and str(Address(row.host, row.port)) == name}
+        or {node_id for node_id in ids if len(name) >= SHORTEST_ID_PREFIX and node_id.startswith(name.lower())}
+    )
+    if len(found) != 1:
+        hint = f"It fits several nodes. Name one by its id: {', '.join(sorted(found))}" if found else ""
+        raise Refused(f"[ERR] No such node ID {name}", hint)
+    return found.pop()
+
+
+def _refuse_slots(node_id: str, rows: list[NodeRow], contact: Address) -> None:
+    """Raise Refused if one of the rows assigns slots to a node that does not answer."""
+    slots = {slot for row in rows if row.node_id == node_id for slot in row.slots}
+    if slots:
+        raise Refused(
+            f"[ERR] Node {node_id} is not empty! It does not answer, and still has {len(slots)} slots.",
+            hint="Start it again, or let one of its replicas take over with CLUSTER FAILOVER FORCE or TAKEOVER.\n"
+            f"If its data is gone for good: {PROGRAM} fix {contact} --fix-with-unreachable-masters",
+        )
+
+
+def _forget(context: Context, other: ClusterNode, node_id: str, masters: list[ClusterNode]) -> bool:
+    """Make ``other`` forget a node. A replica of that node gets another master first. Return whether that succeeded."""
+    try:
+        if other.master_id == node_id:
+            master = min(masters, key=lambda master: master.replica_count)
+            context.console.info(f">>> {other.address} as replica of {master.address}")
+            call(other.link, "CLUSTER", "REPLICATE", master.node_id)
+            master.replica_count += 1
+        call(other.link, "CLUSTER", "FORGET", node_id)
+    except NodeError as error:
+        if isinstance(error, ReplyError) and error.text == f"ERR Unknown node {node_id}":
+            return True  # An earlier run or the cluster's gossip has told it.
+        context.console.error(str(error))
+        context.console.error(f"[ERR] {other.address} still knows the node. Repeat this command.")
+        return False
+    return True

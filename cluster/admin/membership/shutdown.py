@@ -1,0 +1,326 @@
+"""``shutdown``: stop all nodes with their roles and data, so that a plain start brings back the same cluster.
+
+Steps       Check the nodes (shutdown_plan.py). Let each save in the background, as a trial. Pause writes until the
+            replicas have them all. Then send SHUTDOWN SAVE NOW to all nodes, and only then read the answers.
+Invariants  All nodes save at the same time, and none looks at its peers afterwards. So a snapshot that takes longer
+            than the node timeout causes no failover, and a durable master never sees its majority leave.
+            No node that goes on running stays paused. If this process is killed, the pause ends by itself.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from typing import Final
+
+import attrs
+
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import call, call_text, info_fields
+from cluster.admin.errors import Aborted, AdminError, CannotConnect, ConnectionLost, NodeError, Refused, ReplyError
+from cluster.admin.interrupt import interrupted_by_signals
+from cluster.admin.membership.shutdown_plan import FILE_SETTINGS, Obstacle, Report, obstacles, roles
+from cluster.admin.nodes.databases import total_keys
+from cluster.admin.nodes.node_config import read_setting, redis_cli
+from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
+from cluster.admin.slots.open_moves import moves_of, slots_in
+from cluster.causes import CLUSTER_STOPPER
+
+_POLL_MS: Final = 50
+_OBSTACLE_POLL_MS: Final = 250
+_PAUSE_MS: Final = 30_000
+_CATCH_UP_MS: Final = 20_000
+_EXIT_MS: Final = 10_000
+_SAVE_MS: Final = 24 * 3600 * 1000
+_STOPS_WRITES: Final = "stop-writes-on-bgsave-error"
+_UNTOUCHED: Final = "No node was stopped."
+
+
+@attrs.define
+class _Stop:
+    """The progress of one node."""
+
+    node: ClusterNode
+    report: Report
+    state: str = "running"  # Or "down", or "unknown" between the order and the proof.
+    reason: str = ""
+    is_paused: bool = False
+
+
+def shut_down(context: Context, view: ClusterView, accept: bool, wait_ms: int) -> bool:
+    """Run the command ``shutdown``. ``wait_ms`` limits each wait for obstacles that usually pass."""
+    with interrupted_by_signals():
+        return _shut_down(context, view, accept, wait_ms)
+
+
+def _shut_down(context: Context, view: ClusterView, accept: bool, wait_ms: int) -> bool:
+    console = context.console
+    nodes = [*view.nodes, *view.failed_nodes]
+    console.info(f">>> Checking {len(nodes)} nodes")
+    reports = _wait_until_ready(context, view, nodes, wait_ms)
+    _show_plan(context, reports)
+    stops = [_Stop(node, report) for node, report in zip(nodes, reports, strict=True)]
+    try:
+        if not accept and not console.confirm("Stop all these nodes?"):
+            raise Aborted(f"*** {_UNTOUCHED}")
+        _try_saving(context, nodes)
+        for stop, report in zip(stops, _wait_until_ready(context, view, nodes, wait_ms), strict=True):
+            stop.report = report
+        _bring_in_step(context, stops)
+        reports = [_report(view, node) for node in nodes]
+        if roles(reports) != roles([stop.report for stop in stops]):
+            raise _refusal([Obstacle("roles or slots have just changed", "Run the command again.")])
+        if found := obstacles(reports):
+            raise _refusal(found)
+        _stop_all(context, stops)
+    finally:
+        _end_pauses(context, stops)
+        _show_outcome(context, stops)
+    if running := [stop for stop in stops if stop.state != "down"]:
+        commands = "".join(f"\n  {redis_cli(stop.node.address, *stop.report.stop_command)}" for stop in running)
+        raise Refused(
+            f"[ERR] {len(running)} of {len(stops)} nodes did not stop.",
+            hint=f"Start the others again. Or remove the cause, which the node's log names, and finish with:{commands}",
+        )
+    console.ok(f"[OK] All {len(stops)} nodes have saved and stopped. Start them together, in any order.")
+    return True
+
+
+# Checking
+
+
+def _report(view: ClusterView, node: ClusterNode) -> Report:
+    link = node.link
+    link.send("SHUTDOWN", "NO-SUCH-OPTION")  # A node that would obey the command complains of its syntax.
+    answer = str(link.receive())
+    return Report(
+        node.address,
+        tuple(read_nodes(link)),
+        info_fields(call_text(link, "INFO")) | info_fields(call_text(link, "CLUSTER", "INFO")),
+        tuple(read_setting(link, name) for name in FILE_SETTINGS),
+        refusal="" if "syntax error" in answer else answer,
+        moving=slots_in(moves_of(view, node)) if node.is_master else frozenset(),
+    )
+
+
+def _wait_until_ready(context: Context, view: ClusterView, nodes: Sequence[ClusterNode], wait_ms: int) -> list[Report]:
+    """Return the reports of all nodes as soon as nothing is in the way. Raises Refused."""
+    deadline_ms = context.now_ms() + wait_ms
+    told: set[Obstacle] = set()
+    while found := obstacles(reports := [_report(view, node) for node in nodes]):
+        if lasting := [obstacle for obstacle in found if not obstacle.may_pass]:
+            raise _refusal(lasting)
+        if context.now_ms() >= deadline_ms:
+            raise _refusal([*found, Obstacle(f"that has not ended within {wait_ms // 1000} seconds (--wait)")])
+        for obstacle in found:
+            if obstacle not in told:
+                context.console.line(f"Waiting: {obstacle.text}")
+        told.update(found)
+        context.sleep_s(_OBSTACLE_POLL_MS / 1000)
+    return reports
+
+
+def _refusal(found: Sequence[Obstacle]) -> Refused:
+    remedies = dict.fromkeys(obstacle.remedy for obstacle in found if obstacle.remedy)
+    return Refused(f"[ERR] {_UNTOUCHED[:-1]}: {'; '.join(each.text for each in found)}.", hint="\n".join(remedies))
+
+
+def _try_saving(context: Context, nodes: Sequence[ClusterNode]) -> None:
+    """Let every node write a snapshot while it serves. Raises Refused if one cannot.
+
+    After a failed snapshot, a master with save points refuses writes, and such a replica ends at the next one. The
+    trial must not cause that, so it turns stop-writes-on-bgsave-error off. That stays so on a node that has failed.
+    """
+    console = context.console
+    console.info(">>> Trying a snapshot on every node")
+    console.line(f"    Meanwhile {_STOPS_WRITES} is off.")
+    console.flush()  # A killed process leaves it off.
+    waiting, saving = list(nodes), list[ClusterNode]()
+    failures: dict[ClusterNode, str] = {}
+    relaxed: list[ClusterNode] = []
+
+    def advance() -> bool:
+        for node in nodes:  # All of them, so that no connection is closed as idle.
+            info = info_fields(call_text(node.link, "INFO", "persistence"))
+            if "1" in (info.get("rdb_bgsave_in_progress"), info.get("aof_rewrite_in_progress")):
+                continue
+            if node in saving:
+                saving.remove(node)
+                console.verbose(f"{node.address} has ended its snapshot: {info.get('rdb_last_bgsave_status')}")
+                if info.get("rdb_last_bgsave_status") != "ok":
+                    failures[node] = "its log says why"
+            elif node in waiting:
+                if node not in relaxed and info.get("rdb_last_bgsave_status") == "ok" and _stops_writes(node):
+                    relax(node)
+                start(node)
+        return not waiting and not saving
+
+    def relax(node: ClusterNode) -> None:
+        relaxed.append(node)  # Ctrl-C can come between the command and its reply.
+        try:
+            call(node.link, "CONFIG", "SET", _STOPS_WRITES, "no")
+        except ReplyError:
+            relaxed.remove(node)
+
+    def start(node: ClusterNode) -> None:
+        try:
+            call(node.link, "BGSAVE")
+            saving.append(node)
+        except ReplyError as error:
+            if "in progress" in error.text or "child process" in error.text:
+                return
+            if error.text.startswith(("NOPERM", "ERR unknown command")):
+                console.warn(f"*** {node.address} refuses BGSAVE, so only its stop will show whether it can save.")
+            else:
+                failures[node] = error.text
+        waiting.remove(node)
+
+    try:
+        with console.progress("Saving", len(nodes)) as bar:
+            if not context.wait_until(
+                advance, _SAVE_MS, _POLL_MS, lambda _ms: bar.show(len(nodes) - len(waiting) - len(saving))
+            ):
+                failures |= dict.fromkeys([*waiting, *saving], "its snapshot does not end")
+    finally:
+        for node in relaxed:
+            if node in failures or not _tell(context, node, "CONFIG", "SET", _STOPS_WRITES, "yes"):
+                command = console.suggestion(redis_cli(node.address, "CONFIG", "SET", _STOPS_WRITES, "yes"))
+                console.warn(f"*** {node.address} now accepts writes even if it cannot save. When it can: {command}")
+    if failures:
+        raise _refusal([Obstacle(f"{node.address} cannot save ({reason})") for node, reason in failures.items()])
+
+
+def _stops_writes(node: ClusterNode) -> bool:
+    """Return whether a failed snapshot would make the node refuse writes."""
+    return bool(read_setting(node.link, "save")) and read_setting(node.link, _STOPS_WRITES) == "yes"
+
+
+def _tell(context: Context, node: ClusterNode, *command: str) -> bool:
+    """Send a command that undoes a step, and return whether it has worked. The old connection can be in any state."""
+    try:
+        with contextlib.closing(context.open_link(node.address, context.credentials)) as link:
+            call(link, *command)
+    except AdminError:
+        return False
+    return True
+
+
+# Stopping
+
+
+def _bring_in_step(context: Context, stops: Sequence[_Stop]) -> None:
+    """Pause writes, and wait until every replica has all of its master's. Raises Refused."""
+    context.console.info(">>> Pausing writes until the replicas have them all")
+    for stop in stops:
+        if "durable_state" in stop.report.fields:  # After its start, such a replica leaves the election to its master.
+            with contextlib.suppress(ReplyError):
+                call(stop.node.link, "CLIENT", "SETNAME", CLUSTER_STOPPER)
+        if not stop.report.myself.is_replica and stop.report.can_pause_writes:
+            stop.is_paused = True
+            try:
+                call(stop.node.link, "CLIENT", "PAUSE", _PAUSE_MS, "WRITE")
+            except ReplyError as error:
+                stop.is_paused = False
+                raise _refusal([Obstacle(f"{stop.node.address} refuses CLIENT PAUSE: {error.text}")]) from None
+    ends = {stop.node.node_id: _offset(stop.node, "master_repl_offset") for stop in stops if stop.is_paused}
+    behind = [stop for stop in stops if stop.report.myself.master_id in ends]
+
+    def are_in_step() -> bool:
+        behind[:] = [
+            stop
+            for stop in behind
+            if _offset(stop.node, "slave_repl_offset") < ends[stop.report.myself.master_id or ""]
+        ]
+        return not behind
+
+    if not context.wait_until(are_in_step, _CATCH_UP_MS, _POLL_MS, lambda _waited_ms: None):
+        raise _refusal([Obstacle(f"{stop.node.address} does not catch up with its master") for stop in behind])
+
+
+def _offset(node: ClusterNode, field: str) -> int:
+    text = info_fields(call_text(node.link, "INFO", "replication")).get(field, "")
+    return int(text) if text.isdecimal() else 0
+
+
+def _stop_all(context: Context, stops: Sequence[_Stop]) -> None:
+    context.console.info(">>> Saving and stopping all nodes")
+    # The replicas get their order first, so that none of them sees its master leave.
+    for stop in sorted(stops, key=lambda stop: not stop.report.myself.is_replica):
+        stop.state, stop.reason = "unknown", "it has the order to stop"
+        with contextlib.suppress(ConnectionLost):
+            stop.node.link.send(*stop.report.stop_command)
+    with context.console.progress("Stopping", len(stops)) as bar:
+        for index, stop in enumerate(stops):
+            bar.show(index, str(stop.node.address))
+            try:
+                stop.state, stop.reason = "running", str(stop.node.link.receive(_SAVE_MS / 1000))
+            except ConnectionLost as error:
+                stop.reason = error.reason
+                _confirm(context, stop)
+
+
+def _confirm(context: Context, stop: _Stop) -> None:
+    """Find out whether a node has stopped. A node that stops sends no reply, but a connection can also just break."""
+
+    def is_gone() -> bool:
+        try:
+            with contextlib.closing(context.open_link(stop.node.address, context.credentials)) as link:
+                run_id = info_fields(call_text(link, "INFO", "server")).get("run_id")
+        except NodeError as error:
+            stop.state = "unknown"
+            reason = error.reason if isinstance(error, (CannotConnect, ConnectionLost)) else ""
+            # A proxy in front of the node accepts the connection, and closes it.
+            return any(word in reason.lower() for word in ("refused", "closed", "reset", "broken pipe", "eof"))
+        stop.state = "running"
+        if run_id != stop.report.fields.get("run_id"):
+            context.console.warn(f"*** {stop.node.address} has stopped, but another program has started it again.")
+            return True
+        return False
+
+    if context.wait_until(is_gone, _EXIT_MS, _POLL_MS, lambda _waited_ms: None):
+        stop.state, stop.reason = "down", ""
+
+
+def _end_pauses(context: Context, stops: Sequence[_Stop]) -> None:
+    """End the pause of each node that goes on. The writes of a node that is still saving would not be in its file."""
+    for stop in stops:
+        if stop.is_paused and stop.state != "down":
+            if stop.state == "unknown" or not _tell(context, stop.node, "CLIENT", "UNPAUSE"):
+                seconds = _PAUSE_MS // 1000
+                context.console.warn(f"*** If {stop.node.address} goes on, its pause ends within {seconds} seconds.")
+
+
+# Printing
+
+
+def _show_plan(context: Context, reports: Sequence[Report]) -> None:
+    addresses = {report.myself.node_id: report.address for report in reports}
+    context.console.info(">>> These nodes will save their data and stop")
+    for report in sorted(reports, key=lambda report: report.myself.is_replica):
+        row = report.myself
+        role = f"master of {len(row.slots)} slots"
+        if row.is_replica:
+            role = f"replica of {addresses.get(row.master_id or '', row.master_id)}"
+        context.console.line(f"    {report.address}  {role}, {total_keys(report.fields)} keys")
+
+
+def _show_outcome(context: Context, stops: Sequence[_Stop]) -> None:
+    """Say which nodes are down, unless that is all of them or none has got the order."""
+    console = context.console
+    console.result({"nodes": [_as_json(stop) for stop in stops]})
+    if any(stop.reason for stop in stops):
+        for stop in stops:
+            console.line(f"    {stop.node.address}  {stop.state}" + (f": {stop.reason}" if stop.reason else ""))
+
+
+def _as_json(stop: _Stop) -> dict[str, object]:
+    row = stop.report.myself
+    return {
+        "address": str(stop.node.address),
+        "id": row.node_id,
+        "role": "replica" if row.is_replica else "master",
+        "master_id": row.master_id,
+        "slots": row.slot_ranges,
+        "state": stop.state,
+        "reason": stop.reason or None,
+    }

@@ -1,0 +1,144 @@
+"""The checks of ``shutdown``: functions from the nodes' own reports to the obstacles of a stop."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import combinations
+from typing import Final
+
+import attrs
+
+from cluster.admin.address import Address
+from cluster.admin.command_table import PROGRAM
+from cluster.admin.nodes.node_table import NodeRow, ownership, slots_text
+from cluster.admin.nodes.versions import release
+
+FILE_SETTINGS: Final = ("dir", "dbfilename", "cluster-config-file")
+_BUSY: Final = (
+    ("loading", "1", "loads its data"),
+    ("async_loading", "1", "loads its data"),
+    ("master_link_status", "down", "is not connected to its master"),
+    ("aof_rewrite_in_progress", "1", "rewrites its append-only file"),
+    ("aof_rewrite_scheduled", "1", "is about to rewrite its append-only file"),
+    ("durable_state", "fail", "is in a durable shard that does not serve"),
+)
+"""Fields of INFO and CLUSTER INFO, each with a value that usually passes, and its meaning."""
+
+
+@attrs.frozen
+class Report:
+    """The state of one node, as the node reports it."""
+
+    address: Address
+    rows: tuple[NodeRow, ...]
+    fields: Mapping[str, str]  # INFO and CLUSTER INFO.
+    files: tuple[str | None, ...] = (None, None, None)  # The values of FILE_SETTINGS; None if CONFIG is refused.
+    refusal: str = ""  # The reason why the node would refuse SHUTDOWN.
+    moving: frozenset[int] = frozenset()  # The slots of its open whole moves.
+
+    @property
+    def myself(self) -> NodeRow:
+        return next(row for row in self.rows if row.is_myself)
+
+    @property
+    def can_pause_writes(self) -> bool:
+        return release(self.fields) >= (6, 2)
+
+    @property
+    def stop_command(self) -> tuple[str, ...]:
+        """With NOW, a master neither waits for its replicas nor passes its role on. Redis 6 does neither anyway."""
+        return ("SHUTDOWN", "SAVE", "NOW") if release(self.fields) >= (7, 0) else ("SHUTDOWN", "SAVE")
+
+
+@attrs.frozen
+class Obstacle:
+    """A reason not to stop the cluster now."""
+
+    text: str
+    remedy: str = ""
+    may_pass: bool = False  # It usually ends by itself.
+
+
+def obstacles(reports: Sequence[Report]) -> list[Obstacle]:
+    """Return all reasons why a start after a stop might not bring back the same cluster."""
+    checks = (_absent_nodes, _refusals, _files, _moves, _busy_nodes, _opinions)
+    return list(dict.fromkeys(obstacle for check in checks for obstacle in check(reports)))
+
+
+def roles(reports: Sequence[Report]) -> list[tuple[object, ...]]:
+    """Return the master and the slots of each node, for a comparison with a later state."""
+    return [(report.myself.master_id, report.myself.slot_ranges) for report in reports]
+
+
+def _absent_nodes(reports: Sequence[Report]) -> Iterator[Obstacle]:
+    present = {report.myself.node_id for report in reports}
+    absent = {row.node_id: row for report in reports for row in report.rows if row.node_id not in present}
+    for row in absent.values():
+        name = f"{row.host}:{row.port}" if row.host else row.node_id
+        if row.is_in_handshake:
+            yield Obstacle(f"{name} is joining the cluster", may_pass=True)
+        else:
+            remedy = f"Start {name}, or remove it: {PROGRAM} del-node {reports[0].address} {row.node_id}"
+            yield Obstacle(f"{name} does not answer", remedy)
+
+
+def _refusals(reports: Sequence[Report]) -> Iterator[Obstacle]:
+    for report in reports:
+        if report.refusal:
+            yield Obstacle(f"{report.address} refuses SHUTDOWN: {report.refusal}")
+
+
+def _files(reports: Sequence[Report]) -> Iterator[Obstacle]:
+    for report in reports:
+        if report.fields.get("aof_enabled") == "1" and report.fields.get("aof_last_write_status", "ok") != "ok":
+            yield Obstacle(f"{report.address} cannot write its append-only file", "Its log says why.")
+    for one, other in combinations(reports, 2):
+        if _share_snapshot(one, other):
+            yield Obstacle(
+                f"{one.address} and {other.address} would overwrite each other's {one.files[0]}/{one.files[1]}",
+                "Give each node its own dir or dbfilename.",
+            )
+
+
+def _share_snapshot(one: Report, other: Report) -> bool:
+    """Return whether two nodes save to one file, and one of them would load it.
+
+    Containers of one host can have equal paths. Nodes that really share a folder differ in their process ids, and in
+    cluster-config-file, which each node locks.
+    """
+    return (
+        one.address.host == other.address.host
+        and None not in one.files
+        and one.files[:2] == other.files[:2]
+        and one.files[2] != other.files[2]
+        and one.fields.get("process_id") != other.fields.get("process_id")
+        and not one.fields.get("aof_enabled") == other.fields.get("aof_enabled") == "1"
+    )
+
+
+def _moves(reports: Sequence[Report]) -> Iterator[Obstacle]:
+    masters = [report.myself for report in reports if not report.myself.is_replica]
+    if open_slots := {slot for row in masters for slot in (*row.migrating, *row.importing)}:
+        remedy = f"Wait for the end of the resharding. If none runs: {PROGRAM} fix {reports[0].address}"
+        yield Obstacle(f"slots are open: {slots_text(open_slots)}", remedy)
+    if moving := {slot for report in reports for slot in report.moving}:
+        yield Obstacle(f"slots are moving as a whole: {slots_text(moving)}", may_pass=True)
+
+
+def _busy_nodes(reports: Sequence[Report]) -> Iterator[Obstacle]:
+    in_use = {report.myself.node_id for report in reports if report.myself.slot_ranges}
+    for report in reports:
+        has_slots = (report.myself.master_id or report.myself.node_id) in in_use
+        for field, value, meaning in _BUSY:
+            if report.fields.get(field) == value and (has_slots or field != "durable_state"):
+                yield Obstacle(f"{report.address} {meaning}", may_pass=True)
+
+
+def _opinions(reports: Sequence[Report]) -> Iterator[Obstacle]:
+    """Find entries of nodes.conf that could cause a failover after the start."""
+    if len({ownership(report.rows) for report in reports}) > 1:
+        yield Obstacle("the nodes name different owners for some slots", may_pass=True)
+    suspected = {row.node_id for report in reports for row in report.rows if {"fail", "fail?"} & set(row.flags)}
+    for report in reports:
+        if report.myself.node_id in suspected:
+            yield Obstacle(f"{report.address} is suspected or marked as failed", may_pass=True)

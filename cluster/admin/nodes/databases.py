@@ -1,0 +1,85 @@
+"""The numbered databases of a node. Valkey 9 and Hashslot have several in cluster mode (cluster-databases).
+
+Invariant: a connection has database 0 selected, except within :func:`selected`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Iterator, Mapping
+
+from cluster.admin.connection import Argument, call, call_int, call_text
+from cluster.admin.errors import AdminError, Refused, ReplyError
+from cluster.admin.nodes.view import ClusterNode
+
+_KEYSPACE_LINE = re.compile(r"^db(\d{1,10}):keys=(\d{1,20})", re.MULTILINE)
+
+
+def key_counts(info: str) -> dict[int, int]:
+    """Return the number of keys in each database that the text of INFO lists."""
+    return {int(index): int(count) for index, count in _KEYSPACE_LINE.findall(info)}
+
+
+def total_keys(info: Mapping[str, str]) -> int:
+    """Return the number of keys in all databases, from the fields of INFO."""
+    return sum(key_counts("\n".join(f"{name}:{text}" for name, text in info.items() if name[:2] == "db")).values())
+
+
+def database_count(node: ClusterNode) -> int:
+    """Return cluster-databases of a node; 0 if the node refuses CONFIG."""
+    if node.database_count is None:
+        node.link.send("CONFIG", "GET", "cluster-databases")
+        match node.link.receive():
+            case []:
+                node.database_count = 1
+            case [_, bytes(text)] if text.isdigit():
+                node.database_count = int(text)
+            case _:
+                node.database_count = 0
+    return node.database_count
+
+
+def used_databases(node: ClusterNode) -> list[int]:
+    """Return 0, and the other databases that have keys now."""
+    if database_count(node) == 1:
+        return [0]
+    return sorted({0, *key_counts(call_text(node.link, "INFO", "keyspace"))})
+
+
+@contextlib.contextmanager
+def selected(node: ClusterNode, index: int) -> Iterator[None]:
+    """Select a database for the commands in the block."""
+    if index:
+        call(node.link, "SELECT", index)
+    try:
+        yield
+    finally:
+        if index:
+            with contextlib.suppress(AdminError):  # The next command reports a lost connection.
+                call(node.link, "SELECT", 0)
+
+
+def sum_over_databases(node: ClusterNode, *command: Argument) -> int:
+    """Run a command that counts keys in each database, and return the sum."""
+    total = 0
+    for index in used_databases(node):
+        with selected(node, index):
+            total += call_int(node.link, *command)
+    return total
+
+
+def require_databases(source: ClusterNode, target: ClusterNode) -> None:
+    """Raise Refused if ``target`` lacks a database in which ``source`` has keys."""
+    if database_count(source) == 1 or 0 < database_count(source) <= database_count(target):
+        return
+    highest = used_databases(source)[-1]
+    try:
+        with selected(target, highest):
+            pass
+    except ReplyError:
+        raise Refused(
+            f"[ERR] {source.address} has keys in database {highest}, which {target.address} does not have.",
+            hint=f"It needs 'cluster-databases {database_count(source) or highest + 1}'. "
+            "A cluster of Redis has only database 0.",
+        ) from None

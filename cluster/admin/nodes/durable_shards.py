@@ -1,0 +1,176 @@
+"""Durable shards in the CLI: turning them on, changes of their members, and the failures that each one survives."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence, Set
+from functools import partial
+
+from cluster.admin.cli_context import Context
+from cluster.admin.command_table import PROGRAM
+from cluster.admin.connection import call, call_text, info_field
+from cluster.admin.errors import Refused, ReplyError
+from cluster.admin.nodes.view import ClusterNode, ClusterView
+
+_MEMBERS_TIMEOUT_MS = 60_000
+_REMOVAL_TIMEOUT_MS = 5000
+_LINK_TIMEOUT_MS = 10_000
+_POLL_MS = 100
+_TURN_ON = ("CONFIG", "SET", "durable-writes", "yes")
+NO_MAJORITY_ADVICE = (
+    "start its members; if most are gone for good, send CLUSTER FAILOVER TAKEOVER to the node with the greatest "
+    "durable_position"
+)
+_POWER_FAILURES = {
+    "memory": "A crash of most of its nodes loses writes, and needs an operator (appendonly no).",
+    "written": "A power failure of most of its nodes can lose the latest writes (appendfsync is not always).",
+    "synced": "It survives a power failure of all its nodes.",
+}
+"""The consequences of ``durable_storage``, from the weakest to the safest."""
+
+
+def can_be_durable(nodes: Sequence[ClusterNode]) -> bool:
+    """Return whether all nodes know ``durable-writes``."""
+    try:
+        return all(call(node.link, "CONFIG", "GET", "durable-writes") for node in nodes)
+    except ReplyError:
+        return False
+
+
+def is_durable(node: ClusterNode) -> bool:
+    """Return whether the shard of a node has durable writes."""
+    return _field(node, "writes") is not None
+
+
+def turn_on(context: Context, masters: Sequence[ClusterNode]) -> None:
+    """Set ``durable-writes yes`` on masters that have it off. Their replicas take it over, and nodes.conf keeps it."""
+    for node in masters:
+        if _field(node, "writes") is None:
+            if not context.wait_until(partial(_accepts, node), _LINK_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None):
+                call(node.link, *_TURN_ON)
+
+
+def _accepts(master: ClusterNode) -> bool:
+    """Try the setting. A master renews its link to a new replica, and counts that replica as away meanwhile."""
+    try:
+        call(master.link, *_TURN_ON)
+    except ReplyError as error:
+        if " is away" not in error.text:
+            raise
+        return False
+    return True
+
+
+def wait_for_members(context: Context, shards: Sequence[tuple[ClusterNode, int]]) -> bool:
+    """Wait until each durable master serves with this number of members. Return False if that takes too long."""
+    durable = [(node, size) for node, size in shards if _field(node, "writes") is not None]
+    if not durable:
+        return True
+    context.console.info(">>> Waiting for the members of the durable shards")
+
+    def are_complete() -> bool:
+        return all(len(_members(node)) >= size and _field(node, "state") == "ok" for node, size in durable)
+
+    has_replicas = all(size > 1 for _, size in durable)
+    if has_replicas and context.wait_until(are_complete, _MEMBERS_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None):
+        return True
+    context.console.error("[ERR] A durable shard lacks replicas. Without one, it refuses queries.")
+    return False
+
+
+def require_eligible(master: ClusterNode, replica: ClusterNode) -> None:
+    """Raise Refused if the shard of ``master`` is durable, and cannot take ``replica`` as a member."""
+    if len(_members(master)) > 2 and _field(master, "state") != "ok":
+        raise Refused(
+            f"[ERR] The durable shard of {master.address} has no majority, so it cannot take a new member.",
+            hint=f"To repair it, {NO_MAJORITY_ADVICE}.",
+        )
+    if _field(master, "writes") is not None and not can_be_durable([replica]):
+        raise Refused(
+            f"[ERR] {replica.address} does not know durable-writes, and the shard of {master.address} is durable.",
+            hint="To give up durable writes in this shard:\n"
+            f"  redis-cli -h {master.address.host} -p {master.address.port} CONFIG SET durable-writes no",
+        )
+
+
+def wait_for_change(context: Context, master: ClusterNode, joining: Set[str], leaving: Set[str]) -> None:
+    """Wait until the nodes with these ids have joined and left the shard of ``master``, if that is durable."""
+
+    def is_done() -> bool:
+        members = set(_members(master))
+        return joining <= members and not leaving & members and _field(master, "state") == "ok"
+
+    if _members(master) and not context.wait_until(is_done, _MEMBERS_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None):
+        raise Refused(
+            f"[ERR] The durable shard of {master.address} did not change its members.",
+            hint="It needs a majority for that. CLUSTER INFO shows durable_members and durable_state.",
+        )
+
+
+def remove_member(context: Context, masters: Sequence[ClusterNode], node_id: str) -> None:
+    """Let the durable shard that has this member remove it, before any other node forgets it. Raises Refused."""
+    master = next((node for node in masters if node_id in _members(node)), None)
+    if master is None:
+        return
+    try:
+        call(master.link, "CLUSTER", "FORGET", node_id)
+    except ReplyError as error:
+        if not error.text.startswith("ERR Unknown node"):
+            raise Refused(f"[ERR] {master.address} refuses: {error.text.removeprefix('ERR ')}.") from None
+    context.wait_until(lambda: node_id not in _members(master), _REMOVAL_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None)
+
+
+def silent_member_advice(master: ClusterNode, node_id: str) -> str:
+    """Return the remedy for a member that does not answer."""
+    return f"start it, or add a new replica and run: {PROGRAM} del-node {master.address} {node_id}"
+
+
+def report(context: Context, view: ClusterView) -> list[str]:
+    """Print which failures each shard survives, if any shard is durable. Return the errors among the lines."""
+    masters = [node for node in view.masters if node.slots]
+    modes = [_field(node, "writes") for node in masters]
+    if not any(modes):
+        return []
+    console, errors = context.console, []
+    console.info(">>> Check durable shards...")
+    for master, mode in zip(masters, modes, strict=True):
+        if mode is None:
+            console.warn(f"[WARNING] The shard of {master.address} is not durable: a failover can lose writes.")
+        elif _field(master, "state") != "ok":
+            errors.append(f"[ERR] The durable shard of {master.address} has no majority, and refuses queries.")
+            console.error(errors[-1])
+            console.line(f"   To repair it, {NO_MAJORITY_ADVICE if len(_members(master)) > 1 else 'add a replica'}.")
+        else:
+            _describe(context, view, master, mode)
+    return errors
+
+
+def _describe(context: Context, view: ClusterView, master: ClusterNode, mode: str) -> None:
+    console, members = context.console, _members(master)
+    found = [node for node in map(view.by_id, members) if node is not None]
+    working = [node for node in found if node is master or _field(node, "state") == "ok"]
+    spare = len(working) - (len(members) // 2 + 1)
+    head = f"The shard of {master.address} (durable-writes {mode}) has {len(working)} of {len(members)} members."
+    if spare > 0:
+        console.ok(f"[OK] {head} It survives the failure of {spare} of them.")
+        for host, count in Counter(node.address.host for node in working).items():
+            if count > spare:
+                console.line(f"   It stops if host {host} fails, which has {count} of them.")
+    else:
+        console.warn(f"[WARNING] {head} It stops if one of them fails.")
+    for node_id in members:
+        if all(node.node_id != node_id for node in working):
+            console.warn(f"[WARNING] Member {node_id} does not work: {silent_member_advice(master, node_id)}")
+    storages = {_field(node, "storage") for node in working}
+    console.line("   " + next((text for name, text in _POWER_FAILURES.items() if name in storages), ""))
+
+
+def _members(node: ClusterNode) -> list[str]:
+    return [name for name in (_field(node, "members") or "").split(",") if name]
+
+
+def _field(node: ClusterNode, name: str) -> str | None:
+    try:
+        return info_field(call_text(node.link, "CLUSTER", "INFO"), f"durable_{name}")
+    except ReplyError:
+        return None  # The node loads its data, or the user may not ask.

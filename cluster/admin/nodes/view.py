@@ -1,0 +1,217 @@
+"""The nodes of a cluster, found through one of them and each asked about itself.
+
+Invariants  The contact node is first; no node is listed twice; every node listed has answered. Masters that did not
+            answer are counted in ``unreachable_masters``.
+Source      clusterManagerLoadInfoFromNode and clusterManagerNodeInfo in redis-cli.c.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import attrs
+
+from cluster.admin.address import Address
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import Link, call_text, info_field
+from cluster.admin.errors import AdminError, CannotConnect, ConnectionLost, Refused, ReplyError, UnexpectedReply
+from cluster.admin.nodes.node_table import NodeRow, ownership, parse_nodes, slots_text
+
+# The field of INFO that a node has while its plain port is on.
+PLAIN_PORT_FIELD = "hashslot_plain_port"
+# The length from which the beginning of a node id is accepted for the id.
+SHORTEST_ID_PREFIX = 4
+# It is short, because users inspect a cluster when nodes are stopped or unreachable, and each of them adds this time.
+_LOOK_TIMEOUT_S = 5.0
+
+
+@attrs.define(eq=False)
+class ClusterNode:
+    """A node that answers: the connection to it, and its description of itself."""
+
+    link: Link
+    node_id: str
+    bus_port: int
+    flags: tuple[str, ...]
+    master_id: str | None
+    config_epoch: int
+    slots: set[int]
+    migrating: dict[int, str]
+    importing: dict[int, str]
+    replica_count: int = 0
+    database_count: int | None = None  # None: not asked yet. See databases.py.
+
+    @classmethod
+    def from_row(cls, link: Link, row: NodeRow) -> ClusterNode:
+        """Create the node behind ``link`` from its own row in CLUSTER NODES."""
+        return cls(
+            link=link,
+            node_id=row.node_id,
+            bus_port=row.bus_port,
+            flags=row.flags,
+            master_id=row.master_id if row.is_replica else None,
+            config_epoch=row.config_epoch,
+            slots=row.slots,
+            # A replica of Valkey repeats the open slots of its master, and no tool can close them there.
+            migrating={} if row.is_replica else dict(row.migrating),
+            importing={} if row.is_replica else dict(row.importing),
+        )
+
+    @property
+    def address(self) -> Address:
+        return self.link.address
+
+    @property
+    def is_replica(self) -> bool:
+        return "slave" in self.flags
+
+    @property
+    def is_master(self) -> bool:
+        return not self.is_replica
+
+
+@attrs.define
+class ClusterView:
+    """The nodes that answered, in the order in which the contact node lists them."""
+
+    nodes: list[ClusterNode]
+    unreachable_masters: int = 0
+    failed_nodes: list[ClusterNode] = attrs.field(factory=list)
+    """The nodes that answered although the cluster marks them as failed. They are not among ``nodes``."""
+
+    @property
+    def contact(self) -> ClusterNode:
+        return self.nodes[0]
+
+    @property
+    def masters(self) -> list[ClusterNode]:
+        return [node for node in self.nodes if node.is_master]
+
+    def by_id(self, node_id: str) -> ClusterNode | None:
+        """Return the node with this id, in upper or lower case, or None."""
+        node_id = node_id.lower()
+        return next((node for node in self.nodes if node.node_id == node_id), None)
+
+    def find(self, name: str) -> ClusterNode | None:
+        """Return the node with this id, ``host:port``, or unique beginning of an id, or None."""
+        found = self.by_id(name) or next((node for node in self.nodes if str(node.address) == name), None)
+        if found is None and len(name) >= SHORTEST_ID_PREFIX:
+            matches = [node for node in self.nodes if node.node_id.startswith(name.lower())]
+            found = matches[0] if len(matches) == 1 else None
+        return found
+
+    def covered_slots(self) -> set[int]:
+        """Return the slots that have an owner."""
+        return set().union(*(node.slots for node in self.nodes))
+
+    def master_with_fewest_replicas(self) -> ClusterNode:
+        """Return the master with the fewest replicas; the first one if several have the same number."""
+        return min(self.masters, key=lambda node: node.replica_count)
+
+
+def read_nodes(link: Link) -> list[NodeRow]:
+    """Ask a node for its view of the cluster."""
+    text = call_text(link, "CLUSTER", "NODES", timeout_s=_LOOK_TIMEOUT_S)
+    try:
+        return parse_nodes(text)
+    except ValueError:
+        raise UnexpectedReply(link.address, "CLUSTER NODES") from None
+
+
+def read_myself(link: Link) -> ClusterNode:
+    """Ask a node about itself."""
+    return ClusterNode.from_row(link, next(row for row in read_nodes(link) if row.is_myself))
+
+
+def require_cluster_mode(link: Link) -> str:
+    """Return the node's INFO. Raises Refused if it is not in cluster mode, or refuses the command."""
+    try:
+        info = call_text(link, "INFO", timeout_s=_LOOK_TIMEOUT_S)
+    except ReplyError as error:
+        raise Refused(f"[ERR] Node {link.address} {error.text}") from None
+    if info_field(info, "cluster_enabled") != "1":
+        if info_field(info, PLAIN_PORT_FIELD) is not None:
+            raise Refused(
+                f"[ERR] {link.address} is a plain port, which hides the cluster.",
+                hint="Give the node's client port, which the directive 'port' or 'tls-port' sets.",
+            )
+        raise Refused(
+            f"[ERR] Node {link.address} is not configured as a cluster node.",
+            hint="Start it with 'cluster-enabled yes' in its redis.conf.",
+        )
+    return info
+
+
+def load_view(context: Context, contact: Address) -> ClusterView:
+    """Load the cluster of the node at ``contact``. Nodes that do not answer are reported and left out."""
+    link = context.connect(contact)
+    require_cluster_mode(link)
+    rows = read_nodes(link)
+    first = ClusterNode.from_row(link, next(row for row in rows if row.is_myself))
+    view = ClusterView([first])
+    for row in rows:
+        if row.is_myself:
+            continue
+        node = _load_other(context, row)
+        if node is not None and "fail" in row.flags:
+            context.console.warn(f"*** WARNING: {node.address} answers, but is marked as failed in the cluster.")
+            view.failed_nodes.append(node)
+            node = None
+        if node is None:
+            view.unreachable_masters += not row.is_replica
+        elif view.by_id(node.node_id) is None:
+            view.nodes.append(node)
+    _count_replicas(context, view)
+    return view
+
+
+def _load_other(context: Context, row: NodeRow) -> ClusterNode | None:
+    """Connect to a node that the contact node lists. If that fails, print the reason and return None."""
+    if not row.host or not row.port:
+        return None
+    address = Address(row.host, row.port)
+    try:
+        return read_myself(context.connect(address))
+    except (CannotConnect, ConnectionLost) as error:
+        context.console.complain(str(error))
+    except AdminError as error:
+        if isinstance(error, ReplyError):
+            context.console.error(str(error))
+        context.console.error(f"[ERR] Unable to load info for node {address}")
+    return None
+
+
+def _count_replicas(context: Context, view: ClusterView) -> None:
+    for node in view.nodes:
+        if node.master_id is None:
+            continue
+        master = view.by_id(node.master_id)
+        if master is None:
+            context.console.warn(f"*** WARNING: {node.address} claims to be slave of unknown node ID {node.master_id}.")
+        else:
+            master.replica_count += 1
+
+
+def nodes_agree(nodes: Iterable[ClusterNode]) -> bool:
+    """Return whether all nodes name the same owners of slots. For a single node this is True."""
+    nodes = list(nodes)
+    if len(nodes) <= 1:
+        return True
+    views = {ownership(read_nodes(node.link)) for node in nodes}
+    return len(views) == 1 and views != {frozenset()}
+
+
+def describe_node(node: ClusterNode, indent: int = 0) -> str:
+    """Return the two or three lines that redis-cli prints for a node."""
+    margin = " " * indent
+    letter = "M" if node.is_master else "S"
+    flags = ",".join(flag for flag in node.flags if flag != "myself")
+    lines = [
+        f"{margin}{letter}: {node.node_id} {node.address}",
+        f"{margin}   slots:{slots_text(node.slots)} ({len(node.slots)} slots) {flags}",
+    ]
+    if node.master_id is not None:
+        lines.append(f"{margin}   replicates {node.master_id}")
+    elif node.replica_count:
+        lines.append(f"{margin}   {node.replica_count} additional replica(s)")
+    return "\n".join(lines)

@@ -1,0 +1,1 @@
+"""``lost-writes``: the writes that a failover lost, and their way back."""

@@ -1,0 +1,262 @@
+"""lost-writes: list the writes that were lost in failovers, and write those back whose keys have not changed since.
+
+Role        The servers save these writes in files (cluster/lost_writes_file.py). This command reads the files that are
+            on this machine, or that the user names, and asks the present masters about the keys.
+Invariants  In doubt, a write is listed with the reason, and not written. lost_write_groups.py finds the reasons in the
+            file, and successor.py those at the master.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import glob
+import os
+import time
+from collections import Counter
+from collections.abc import Sequence
+
+import attrs
+
+from cluster.admin.address import Address
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import Link, call, call_text, info_field
+from cluster.admin.console import Console
+from cluster.admin.errors import AdminError, Refused, ReplyError
+from cluster.admin.nodes.view import load_view
+from cluster.admin.printable import printable_name
+from cluster.admin.recovery.lost_write_groups import CHANGED, Group, doubt_about_file, group_writes
+from cluster.admin.recovery.successor import Successor, Unproven, digests_of, names_of_keys, replica_fields
+from cluster.lost_writes_file import PREFIX, LostKey, LostWritesFile, parse, quote
+from cluster.slots.hashing import key_slot
+from cluster.touched_keys import Key
+
+_LISTED_KEYS = 100
+"""The most keys of a file that a terminal shows. A pipe gets all."""
+
+
+@attrs.define
+class Servers:
+    """The servers to ask: the one that the user names, and those that belong to it."""
+
+    links: list[Link]
+    masters: dict[int, Link] = attrs.field(factory=dict)
+    """The master of each slot; empty without a cluster."""
+    master: Link | None = None
+    """The master without a cluster."""
+
+    def master_of(self, name: bytes) -> Link | None:
+        """Return the connection to the master that serves a key, or None if no node does."""
+        return self.masters.get(key_slot(name)) if self.masters else self.master
+
+
+@attrs.define
+class Review:
+    """The content of a file, compared with the present masters."""
+
+    content: LostWritesFile
+    states: dict[Key, str]
+    """The present state of each key, in the words of the file."""
+    groups: list[Group]
+    writable: dict[Group, Successor] = attrs.field(factory=dict)
+    """The groups without a doubt, and their masters."""
+    has_failed: bool = False
+    """True if a master has refused a command or was lost."""
+
+
+def list_lost_writes(context: Context, contact: Address, paths: Sequence[str], *, write_back: bool) -> bool:
+    """List the lost writes in files; with ``write_back``, write back what can be. Return whether that succeeded."""
+    console = context.console
+    servers = _find_servers(context, contact)
+    are_named = bool(paths)
+    paths = paths or _find_files(context, servers)
+    if not paths:
+        console.ok("No file with lost writes was found on this machine.")
+    is_complete = True
+    for path in paths:
+        try:
+            with open(path, "rb") as file:
+                content = parse(file.read())
+        except OSError as error:
+            if are_named:
+                raise Refused(f"[ERR] Cannot read {path}: {error.strerror}") from None
+            console.error(f"[ERR] Cannot read {path}: {error.strerror}")
+            is_complete = False
+            continue
+        with contextlib.ExitStack() as streams:
+            review = _review(context, servers, content, streams)
+            _show(console, path, review)
+            if write_back:
+                _write_back(console, path, review)
+                is_complete = is_complete and not review.has_failed
+        _show_doubts(console, review)
+        if review.writable and not write_back:
+            console.hint("\nTo write back what has not changed, add --write-back.")
+    return is_complete
+
+
+# --- servers and files ------------------------------------------------------------------------------------------------
+
+
+def _find_servers(context: Context, contact: Address) -> Servers:
+    link = context.connect(contact)
+    if info_field(call_text(link, "INFO", "cluster"), "cluster_enabled") == "1":
+        view = load_view(context, contact)
+        masters = {slot: node.link for node in view.masters for slot in node.slots}
+        return Servers([node.link for node in view.nodes], masters)
+    info = call_text(link, "INFO", "replication")
+    host, port = info_field(info, "master_host"), info_field(info, "master_port")
+    master = context.connect(Address(host, int(port))) if host and port else link
+    links = [master]
+    info = call_text(master, "INFO", "replication")
+    for number in range(int(info_field(info, "connected_slaves") or 0)):
+        fields = replica_fields(info_field(info, f"slave{number}") or "")
+        try:
+            links.append(context.connect(Address(fields["ip"], int(fields["port"]))))
+        except (AdminError, KeyError):
+            continue  # Not every replica needs to be a server that can be reached from here.
+    return Servers(links, master=master)
+
+
+def _find_files(context: Context, servers: Servers) -> list[str]:
+    """Return the files of the servers on this machine, oldest first. Name the servers whose files are elsewhere."""
+    paths: set[str] = set()
+    for link in servers.links:
+        reply = call(link, "CONFIG", "GET", "dir")
+        folder = os.fsdecode(reply[1]) if isinstance(reply, list) and len(reply) == 2 else ""
+        found = glob.glob(os.path.join(glob.escape(folder), f"{PREFIX}*.txt"))
+        paths.update(found)
+        lost = info_field(call_text(link, "INFO", "replication"), "lost_writes")
+        if lost and not found:
+            context.console.warn(
+                f"{link.address} has lost {lost} writes. Its files are not readable here: {folder}/{PREFIX}*.txt"
+            )
+    return sorted(paths, key=os.path.basename)
+
+
+# --- comparing --------------------------------------------------------------------------------------------------------
+
+
+def _review(context: Context, servers: Servers, content: LostWritesFile, streams: contextlib.ExitStack) -> Review:
+    """Find the state of each key and the doubt about each group. ``streams`` closes the masters' streams."""
+    review = Review(content, _states(servers, content.keys), [])
+    if doubt := doubt_about_file(content):
+        writes = [command for _, command in content.commands if command[0].upper() not in (b"MULTI", b"EXEC")]
+        review.groups = [Group(commands=writes, doubt=doubt)]
+        return review
+    assert content.history is not None
+    names = names_of_keys(servers.links[0], [command for _, command in content.commands])
+    review.groups = group_writes(content, names, has_slots=bool(servers.masters))
+    by_master: dict[int, tuple[Link, list[Group]]] = {}
+    for group in review.groups:
+        if not group.doubt:
+            link = servers.master_of(next(iter(group.keys))[1])
+            if link is None:
+                group.doubt = "no master that answers serves the slot"
+            else:
+                by_master.setdefault(id(link), (link, []))[1].append(group)
+    for link, groups in by_master.values():
+        successor = Successor(context, link, content.history, [key for group in groups for key in group.keys])
+        streams.callback(successor.close)
+        try:
+            _compare(review, groups, successor)
+        except AdminError as error:
+            review.has_failed = review.has_failed or not isinstance(error, Unproven)
+            for group in groups:
+                group.doubt = _reason(error)
+                review.states.update({key: "unknown" for key in group.keys if review.states[key] == "unchanged"})
+        else:
+            review.writable.update({group: successor for group in groups if not group.doubt})
+    return review
+
+
+def _states(servers: Servers, keys: Sequence[LostKey]) -> dict[Key, str]:
+    """Return the states of the file, corrected for keys that have another value now."""
+    states = {(key.database, key.name): key.state for key in keys}
+    by_link: dict[int, tuple[Link, list[LostKey]]] = {}
+    for key in keys:
+        link = servers.master_of(key.name)
+        if link is None:
+            states[key.database, key.name] = "unknown"
+        elif key.state == "unchanged":
+            by_link.setdefault(id(link), (link, []))[1].append(key)
+    for link, its_keys in by_link.values():
+        digests = digests_of(link, [(key.database, key.name) for key in its_keys])
+        for key, digest in zip(its_keys, digests, strict=True):
+            if digest != key.digest:
+                states[key.database, key.name] = "changed" if digest else "unknown"
+    return states
+
+
+def _compare(review: Review, groups: list[Group], successor: Successor) -> None:
+    """Note which keys of the groups have changed at their master."""
+    successor.catch_up()
+    for group in groups:
+        review.states.update({key: "changed" for key in group.keys if successor.has_changed(key)})
+        states = {review.states[key] for key in group.keys}
+        if "changed" in states:
+            group.doubt = CHANGED
+        elif "unknown" in states:
+            group.doubt = "the master does not show a key: its slot is moving, or DUMP is refused"
+        else:
+            group.doubt = successor.doubt_about_expiry(group)
+
+
+def _reason(error: AdminError) -> str:
+    return str(error).replace("\n", " ")
+
+
+# --- listing ----------------------------------------------------------------------------------------------------------
+
+
+def _show(console: Console, path: str, review: Review) -> None:
+    console.info(printable_name(path))
+    for remark in review.content.remarks:
+        if not remark.startswith("For each key"):
+            console.line(remark)
+    doubts = {key: group.doubt for group in review.groups for key in group.keys}
+    keys = review.content.keys
+    listed = keys[:_LISTED_KEYS] if console.is_terminal else keys
+    for key in listed:
+        state, doubt = review.states[key.database, key.name], doubts.get((key.database, key.name))
+        place = f" in database {key.database}" if key.database else ""
+        remark = f"; left out: {doubt}" if doubt and state == "unchanged" else ""
+        console.line(f"  {quote(key.name).decode()}: {_counted(key.writes)}{place}, {state}{remark}")
+    if len(keys) > len(listed):
+        console.line(f"  and {len(keys) - len(listed)} more keys")
+
+
+def _show_doubts(console: Console, review: Review) -> None:
+    counts = Counter[str]()
+    for group in review.groups:
+        if group.doubt:
+            counts[group.doubt] += len(group.commands)
+    for doubt, count in counts.items():
+        console.warn(f"{_counted(count)} cannot be written back: {doubt}.")
+
+
+def _counted(writes: int) -> str:
+    return f"{writes} write{'' if writes == 1 else 's'}"
+
+
+# --- writing back -----------------------------------------------------------------------------------------------------
+
+
+def _write_back(console: Console, path: str, review: Review) -> None:
+    """Write back the groups without a doubt. A group that is left out after all gets one."""
+    digests = {(key.database, key.name): key.digest for key in review.content.keys}
+    ended: dict[Successor, str] = {}
+    for group, successor in review.writable.items():
+        try:
+            group.doubt = ended.get(successor) or successor.write(group, digests)
+        except AdminError as error:
+            console.error(f"[ERR] {_reason(error)}")
+            group.doubt, review.has_failed = _reason(error), True
+            if not isinstance(error, ReplyError):
+                ended[successor] = group.doubt
+    written = sum(len(group.commands) for group in review.groups if not group.doubt)
+    left_out = sum(len(group.commands) for group in review.groups) - written
+    console.ok(f"{written} writes written back, {left_out} left out.")
+    if written:
+        # The remark is for the next reader. The master's stream prevents a repetition, so the file may be read-only.
+        with contextlib.suppress(OSError), open(path, "a") as file:
+            file.write(f"# {written} writes were written back at {time.strftime('%Y-%m-%d %H:%M:%S')}.\n")

@@ -1,0 +1,1 @@
+"""The commands that move slots, and ``fix``, which repairs them."""

@@ -1,0 +1,317 @@
+"""``fix``: repair open slots, slots without an owner, and slots with several owners.
+
+Steps       Check, read the evidence, plan (fix_plan.py), ask, and only then change nodes. All slots get their owner
+            before any key moves, because a cluster with an uncovered slot refuses MIGRATE.
+Invariants  The value that clients see is never deleted or overwritten. Slots of open whole moves are left alone.
+            If masters with slots are unreachable, these slots look uncovered and would get other owners. So nothing is
+            repaired then, unless the user insists. A master that was replaced has no slots, and may be unreachable.
+Source      The lines are those of clusterManagerFixOpenSlot, clusterManagerFixSlotsCoverage and
+            clusterManagerFixMultipleSlotOwners in redis-cli.c.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+
+import attrs
+
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import ErrorReply, call
+from cluster.admin.errors import Refused, ReplyError
+from cluster.admin.inspection.check import Findings, agree_outside, check_cluster, count_keys, uncovered_slots
+from cluster.admin.inspection.overview import show_keys
+from cluster.admin.nodes.node_table import slots_text
+from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_myself
+from cluster.admin.printable import printable_name
+from cluster.admin.slots.fix_evidence import has_changed, read_evidence
+from cluster.admin.slots.fix_plan import Node, Obstacle, Repair, plan_repairs
+from cluster.admin.slots.open_moves import read_open_moves, slots_in
+from cluster.admin.slots.slot_move import NOT_A_MASTER, MoveOptions, SlotMover, set_slot
+
+_SETTLE_TIMEOUT_MS = 5_000
+_SETTLE_POLL_MS = 100
+_CLAIM_POLL_MS = 5
+_QUESTIONS = (
+    ("no keys across the cluster", "covering with a random node"),
+    ("keys in just one node", "covering with those nodes"),
+    ("keys in multiple nodes", "moving keys into a single node"),
+)
+"""The words for uncovered slots, by the number of masters that have keys."""
+
+
+@attrs.frozen
+class FixOptions:
+    """The options of ``fix``."""
+
+    search_multiple_owners: bool = False
+    with_unreachable_masters: bool = False
+    move: MoveOptions = attrs.field(factory=MoveOptions)
+
+
+def fix_cluster(context: Context, view: ClusterView, options: FixOptions, rng: random.Random) -> bool:
+    """Run the command ``fix``: check, plan, repair, and check again. Return True if no problem is left."""
+    show_keys(context, view)
+    findings = check_cluster(context, view, search_multiple_owners=options.search_multiple_owners)
+    if findings.moving:
+        context.console.info(f">>> Leaving {slots_text(findings.moving)} alone: a whole move ends by itself.")
+    if findings.is_healthy:
+        return True
+    # In a migration, clients get the source's copy of a key that both ends have. So that copy replaces the other.
+    fixer = _Fixer(context, view, SlotMover(context, view, attrs.evolve(options.move, replace=True)))
+    fixer.run(_checked_repairs(context, view, findings, options, rng), findings)
+    return _is_repaired(context, view) and not (options.search_multiple_owners and fixer.has_left_keys)
+
+
+def _checked_repairs(
+    context: Context, view: ClusterView, findings: Findings, options: FixOptions, rng: random.Random
+) -> list[Repair]:
+    """Return the repairs that can run and that the user accepts. Raises Refused if any slot cannot be repaired."""
+    slots = {*findings.open_slots, *findings.uncovered, *findings.multiple_owners} - findings.moving
+    if not slots:
+        return []
+    if view.unreachable_masters and findings.uncovered and not options.with_unreachable_masters:
+        raise Refused(
+            f"*** Fixing {'open slots' if findings.open_slots else 'slots coverage'} with {view.unreachable_masters} "
+            "unreachable masters is dangerous: redis-cluster-cli will assume that slots about masters that are not "
+            "reachable are not covered, and will try to reassign them to the reachable nodes. This can cause data loss "
+            "and is rarely what you want to do.",
+            hint="Start these masters again, or let their replicas take over. Then run fix.",
+        )
+    nodes = read_evidence(view, slots)
+    plan = plan_repairs(nodes, slots, rng, gives_up=options.with_unreachable_masters)
+    if plan.obstacles:
+        raise _refusal(plan.obstacles)
+    unowned = [repair for repair in plan.repairs if _is_uncovered(repair, findings)]
+    declined = _declined_slots(context, unowned)
+    if has_changed(view, nodes, slots) or slots & slots_in(read_open_moves(view)):
+        raise Refused(
+            "[ERR] The slots have changed while fix looked at them. Nothing was changed by fix.",
+            hint="Wait until no reshard and no failover is running. Then run fix.",
+        )
+    return [repair for repair in plan.repairs if repair.slot not in declined]
+
+
+def _is_uncovered(repair: Repair, findings: Findings) -> bool:
+    """Return whether the slot lacks an owner, and is no open slot."""
+    return not repair.owner.claims(repair.slot) and not repair.opened and repair.slot in findings.uncovered
+
+
+def _refusal(obstacles: Sequence[Obstacle]) -> Refused:
+    slots: dict[str, list[int]] = {}
+    for obstacle in obstacles:
+        slots.setdefault(obstacle.cause, []).append(obstacle.slot)
+    lines = [f"[ERR] Cannot fix {slots_text(group)}: {cause}." for cause, group in slots.items()]
+    remedies = dict.fromkeys(obstacle.remedy for obstacle in obstacles)
+    return Refused("\n".join([*lines, "Nothing was changed."]), hint=" ".join(remedies))
+
+
+def _declined_slots(context: Context, uncovered: Sequence[Repair]) -> set[int]:
+    """Ask for consent to each kind of cover. As in redis-cli, --yes is no answer, because they decide about data."""
+    console = context.console
+    if uncovered:
+        console.info(">>> Fixing slots coverage...")
+    kinds: dict[int, list[int]] = {}
+    for repair in uncovered:
+        holders = sum(repair.slot in node.keys for node in (repair.owner, *repair.holders))
+        kinds.setdefault(min(holders, 2), []).append(repair.slot)
+    declined: set[int] = set()
+    for kind, slots in sorted(kinds.items()):
+        keys, remedy = _QUESTIONS[kind]
+        console.line(f"The following uncovered slots have {keys}:\n{slots_text(slots)}")
+        if not console.confirm(f"Fix these slots by {remedy}?"):
+            declined.update(slots)
+    return declined
+
+
+def _is_repaired(context: Context, view: ClusterView) -> bool:
+    """Load the cluster again, report remaining problems, and return whether there are none."""
+    console = context.console
+
+    def agree(nodes: ClusterView) -> bool:
+        return agree_outside(nodes, slots_in(read_open_moves(nodes)))
+
+    with console.progress("Waiting for the nodes to agree", 1):
+        context.wait_until(lambda: agree(view), _SETTLE_TIMEOUT_MS, _SETTLE_POLL_MS, lambda _waited: None)
+    fresh = load_view(context, view.contact.address)
+    open_slots = sorted({slot for node in fresh.nodes for slot in (*node.migrating, *node.importing)})
+    if open_slots:
+        console.error(f"[ERR] Still open: {slots_text(open_slots)}")
+    missing = uncovered_slots(fresh, slots_in(read_open_moves(fresh)))
+    if missing:
+        console.error(f"[ERR] Still not covered: {slots_text(missing)}")
+    is_agreed = agree(fresh)
+    if not is_agreed:
+        console.error("[ERR] Nodes still don't agree about configuration!")
+    return is_agreed and not open_slots and not missing
+
+
+@attrs.define
+class _Fixer:
+    """The execution of a checked plan."""
+
+    context: Context
+    view: ClusterView
+    mover: SlotMover
+    has_left_keys: bool = False
+
+    def run(self, repairs: Sequence[Repair], findings: Findings) -> None:
+        for repair in repairs:
+            self._announce_owner(repair, findings)
+            self._settle_owner(repair)
+        for repair in repairs:
+            if repair.opened:
+                self._announce_open_slot(repair)
+            if repair.opened or repair.holders:
+                self._settle_keys(repair)
+
+    def _settle_owner(self, repair: Repair) -> None:
+        # The rivals come first: a master deletes the keys of a slot that it loses to a greater epoch.
+        slot, owner = repair.slot, self._node(repair.owner)
+        for node in repair.rivals:
+            disown_slot(self._node(node), slot)
+        for node in repair.misinformed:
+            set_slot(self._node(node), slot, "NODE", owner)
+        if repair.rivals:
+            call(owner.link, "CLUSTER", "BUMPEPOCH")
+        elif repair.takes_slot:
+            own_slot(owner, slot)
+
+    def _settle_keys(self, repair: Repair) -> None:
+        slot, owner = repair.slot, self._node(repair.final_owner)
+        for node in (repair.owner, repair.target, *repair.holders):
+            if node:
+                self._refresh(self._node(node))
+        if repair.target:
+            source = self._node(repair.owner)
+            with self._shown_move(slot, source, owner) as on_keys:
+                self.mover.move(slot, source, owner, on_keys)
+            self._wait_for_claim(slot, owner)
+        # An owner that migrates the slot would answer the keys of the holders with ASK.
+        for node in repair.opened:
+            if node not in repair.holders:
+                self._close(slot, self._node(node))
+        for node in repair.holders:
+            self._collect(slot, self._node(node), owner)
+        if not repair.target:
+            self.mover.tell_other_masters(slot, owner, owner)
+
+    def _wait_for_claim(self, slot: int, target: ClusterNode) -> None:
+        """Wait until the target owns the slot. It takes that of a durable source only after the source's commit."""
+        if not self.context.wait_until(
+            lambda: slot in read_myself(target.link).slots, _SETTLE_TIMEOUT_MS, _CLAIM_POLL_MS, lambda _waited: None
+        ):
+            raise Refused(f"[ERR] {target.address} has not taken slot {slot} yet.", hint="Run fix again.")
+
+    def _collect(self, slot: int, holder: ClusterNode, owner: ClusterNode) -> None:
+        console = self.context.console
+        if count_keys(holder, [slot]):
+            if slot not in holder.importing:
+                set_slot(holder, slot, "IMPORTING", owner)  # Otherwise MIGRATE gets a redirection.
+            with self._shown_move(slot, holder, owner) as on_keys:
+                left = self.mover.return_keys(slot, holder, owner, on_keys)
+            if left:
+                self.has_left_keys = True
+                console.warn(
+                    f"*** Leaving {len(left)} key(s) of slot {slot} on {holder.address}. "
+                    f"The owner {owner.address} has other values, which clients see:"
+                )
+            for index, key in left:
+                console.warn(f"    - {printable_name(key)}" + (f" (database {index})" if index else ""))
+        console.info(f">>> Setting {slot} as STABLE in {holder.address}")
+        self._close(slot, holder)
+
+    # Lines
+
+    def _announce_owner(self, repair: Repair, findings: Findings) -> None:
+        console, slot, address = self.context.console, repair.slot, repair.owner.address
+        if _is_uncovered(repair, findings):
+            console.info(f">>> Covering slot {slot} {'moving keys to' if repair.holders else 'with'} {address}")
+        elif not repair.opened:
+            console.info(f">>> Fixing multiple owners for slot {slot}...")
+            console.info(f">>> Setting slot {slot} owner: {address}")
+        elif repair.takes_slot:
+            console.warn(f"*** Configuring {address} as the slot owner")
+
+    def _announce_open_slot(self, repair: Repair) -> None:
+        console, slot, owner = self.context.console, repair.slot, repair.owner.address
+        console.info(f">>> Fixing open slot {slot}")
+        migrating = [node for node in repair.opened if slot in node.migrating]
+        importing = [node for node in repair.opened if slot in node.importing]
+        for state, nodes in (("migrating", migrating), ("importing", importing)):
+            if nodes:
+                console.line(f"Set as {state} in: {_addresses(nodes)}")
+        for node in repair.holders:
+            if slot in node.keys:
+                console.warn(f"*** Found keys about slot {slot} in non-owner node {node.address}!")
+        if repair.given_up:
+            console.warn(f"*** Giving up the keys of slot {slot} that have moved to {repair.given_up.address}.")
+        if repair.target and repair.holders:
+            console.info(
+                f">>> Case 3: Moving slot {slot} from {owner} to {repair.target.address} and closing it on all the "
+                "other importing nodes."
+            )
+        elif repair.target:
+            console.info(f">>> Case 1: Moving slot {slot} from {owner} to {repair.target.address}")
+        elif migrating and importing and not any(slot in node.keys for node in repair.holders):
+            console.info(f">>> Case 3: Closing slot {slot} on both migrating and importing nodes.")
+        elif repair.holders:
+            console.info(f">>> Case 2: Moving all the {slot} slot keys to its owner {owner}")
+        else:
+            console.info(f">>> Case 4: Closing slot {slot} on {_addresses(repair.opened)}")
+
+    @contextmanager
+    def _shown_move(self, slot: int, source: ClusterNode, target: ClusterNode) -> Iterator[Callable[[int], None]]:
+        """Print a line that names the move, with a dot for each key."""
+        console = self.context.console
+        console.part(f"Moving slot {slot} from {source.address} to {target.address}: ")
+        try:
+            yield lambda count: console.part("." * count)
+        finally:
+            console.line()
+
+    # Nodes
+
+    def _node(self, node: Node) -> ClusterNode:
+        found = self.view.by_id(node.node_id)
+        assert found is not None, "a plan without obstacles has steps only for nodes that answer"
+        return found
+
+    def _refresh(self, node: ClusterNode) -> None:
+        now = read_myself(node.link)
+        node.migrating, node.importing = now.migrating, now.importing
+
+    def _close(self, slot: int, node: ClusterNode) -> None:
+        try:
+            call(node.link, "CLUSTER", "SETSLOT", slot, "STABLE")
+        except ReplyError as error:
+            if not error.text.startswith(NOT_A_MASTER):  # A source that gives its last slot away becomes a replica.
+                raise
+
+
+def own_slot(node: ClusterNode, slot: int) -> None:
+    """Give ``slot`` to ``node``, and raise its config epoch above all others, so that the other nodes accept it."""
+    call(node.link, "MULTI")
+    call(node.link, "CLUSTER", "DELSLOTS", slot)  # It fails if the slot has no owner there, which is fine.
+    call(node.link, "CLUSTER", "ADDSLOTS", slot)
+    call(node.link, "CLUSTER", "BUMPEPOCH")
+    replies = call(node.link, "EXEC")
+    added = replies[1] if isinstance(replies, list) and len(replies) > 1 else None
+    if isinstance(added, ErrorReply):
+        raise ReplyError(node.address, str(added))
+    node.slots.add(slot)
+
+
+def disown_slot(node: ClusterNode, slot: int) -> None:
+    """Make ``node`` forget the owner of ``slot``. It is no error if it knows none."""
+    try:
+        call(node.link, "CLUSTER", "DELSLOTS", slot)
+    except ReplyError as error:
+        if "already unassigned" not in error.text:
+            raise
+    node.slots.discard(slot)
+
+
+def _addresses(nodes: Iterable[Node]) -> str:
+    return ",".join(node.address for node in nodes)

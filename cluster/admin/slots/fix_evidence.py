@@ -1,0 +1,73 @@
+"""Reading the facts from which ``fix`` plans. Nothing here changes a node."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+
+from cluster.admin.connection import call_text, info_field
+from cluster.admin.errors import ReplyError
+from cluster.admin.inspection.check import count_keys
+from cluster.admin.nodes.databases import selected
+from cluster.admin.nodes.durable_shards import is_durable
+from cluster.admin.nodes.node_table import NodeRow
+from cluster.admin.nodes.view import PLAIN_PORT_FIELD, ClusterNode, ClusterView, read_myself, read_nodes
+from cluster.admin.slots.fix_plan import Node
+
+
+def read_evidence(view: ClusterView, slots: Collection[int]) -> list[Node]:
+    """Return the facts about all nodes that any node knows, with the keys of ``slots``."""
+    tables = {node: read_nodes(node.link) for node in view.nodes}
+    keys = {node: count_keys(node, sorted(slots)) for node in view.masters}
+    in_use = {index for by_slot in keys.values() for counts in by_slot.values() for index in counts}
+    nodes = [_answering(node, rows, keys.get(node, {}), in_use) for node, rows in tables.items()]
+    rows = sorted((row for rows in tables.values() for row in rows), key=lambda row: (row.config_epoch, row.is_replica))
+    newest = {row.node_id: row for row in rows if view.by_id(row.node_id) is None}
+    return nodes + [_absent(row) for row in newest.values()]
+
+
+def has_changed(view: ClusterView, nodes: Iterable[Node], slots: Collection[int]) -> bool:
+    """Return whether a node has another role than in the evidence, or claims or opens other ones of ``slots``."""
+    for before in nodes:
+        if node := view.by_id(before.node_id):
+            now = read_myself(node.link)
+            if now.master_id != before.master_id or any(
+                (slot in now.slots, slot in now.migrating, slot in now.importing)
+                != (before.claims(slot), slot in before.migrating, slot in before.importing)
+                for slot in slots
+            ):
+                return True
+    return False
+
+
+def _answering(node: ClusterNode, rows: Sequence[NodeRow], keys: dict[int, dict[int, int]], in_use: set[int]) -> Node:
+    myself = ClusterNode.from_row(node.link, next(row for row in rows if row.is_myself))
+    info = call_text(node.link, "INFO")
+    return Node(
+        node.node_id,
+        str(node.address),
+        master_id=myself.master_id,
+        epoch=myself.config_epoch,
+        owners={slot: row.node_id for row in rows for slot in row.slots},
+        known_masters=frozenset(row.node_id for row in rows if "master" in row.flags),
+        migrating=myself.migrating,
+        importing=myself.importing,
+        keys=keys,
+        databases=frozenset(index for index in in_use if _has_database(node, index)),
+        was_replica=bool((info_field(info, "master_replid2") or "").strip("0")),
+        is_durable=is_durable(node),
+        has_plain_port=info_field(info, PLAIN_PORT_FIELD) is not None,
+    )
+
+
+def _absent(row: NodeRow) -> Node:
+    address = f"{row.host}:{row.port}" if row.host and row.port else row.node_id
+    master_id = row.master_id if row.is_replica else None
+    return Node(row.node_id, address, answers=False, master_id=master_id, epoch=row.config_epoch)
+
+
+def _has_database(node: ClusterNode, index: int) -> bool:
+    try:
+        with selected(node, index):
+            return True
+    except ReplyError:
+        return False

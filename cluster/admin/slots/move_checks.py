@@ -1,0 +1,174 @@
+"""The checks before slots move: whether the target can read the keys that the source has in these slots."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+
+from cluster.admin.connection import ErrorReply, call_each, call_text, info_fields
+from cluster.admin.errors import Refused
+from cluster.admin.nodes.databases import require_databases, selected, used_databases
+from cluster.admin.nodes.versions import is_hashslot, is_redis_from, is_valkey, release, version_text
+from cluster.admin.nodes.view import ClusterNode
+from cluster.admin.printable import printable_name
+from cluster.admin.slots.slot_costs import keys_by_slot
+from cluster.slots.hashing import key_slot
+
+_REDIS_7_FORMAT, _SHARED_FORMAT, _REDIS_8_FORMAT, _VALKEY_9_FORMAT = 10, 11, 12, 80
+"""Versions of the RDB format. The shared one is the last that Redis and Valkey have in common."""
+_FORMATS_WITHOUT_FUNCTIONS = {4: 8, 5: 9, 6: 9}
+"""The format of each major version of Redis that lacks FUNCTION DUMP."""
+_FOOTER_BYTES = 10
+_REDIS_8_8_FORMAT = 14
+_USELESS_PAYLOAD_OF_8_8 = bytes.fromhex("000e002fc0843f5c4cb6ab")
+"""A payload with the version 14 and a right checksum, which holds no function."""
+_KNOWN_TYPES = frozenset(b"none string list set zset hash stream vectorset".split())
+_BUILT_IN_MODULES = frozenset((b"vectorset", b"lua"))
+_EXPIRING_HASHES = re.compile(r"(?:subexpiry|keys_with_volatile_items)=(\d{1,20})")
+_SCAN_COUNT = 500
+
+
+def require_readable(source: ClusterNode, target: ClusterNode, slots: Set[int], *, is_whole: bool) -> None:
+    """Raise Refused if ``target`` cannot take the keys of these slots."""
+    require_databases(source, target)
+    giver, taker = (info_fields(call_text(node.link, "INFO")) for node in (source, target))
+    if _product(giver) == _product(taker):
+        return
+    refusal = _refusal(source, giver, target, taker)
+    # A whole move sends commands, and MIGRATE sends payloads in the source's format.
+    if not is_whole and not _reads_format(source, giver, target, taker) and any(keys_by_slot(source, slots).values()):
+        raise Refused(
+            f"{refusal}: their formats differ.",
+            hint="Nothing was changed. Choose a target with the source's version. Between Redis 8.0 and Valkey, move "
+            "the slots to a node of Hashslot first.",
+        )
+    _require_types(source, giver, slots, taker, refusal)
+
+
+def require_known_types(source: ClusterNode, target: ClusterNode, slots: Set[int]) -> None:
+    """Raise Refused if these slots have a kind of data that ``target`` cannot hold."""
+    giver, taker = (info_fields(call_text(node.link, "INFO")) for node in (source, target))
+    if _product(giver) != _product(taker):
+        _require_types(source, giver, slots, taker, _refusal(source, giver, target, taker))
+
+
+def _refusal(source: ClusterNode, giver: Mapping[str, str], target: ClusterNode, taker: Mapping[str, str]) -> str:
+    return f"[ERR] {target.address} ({_product(taker)}) cannot read the data of {source.address} ({_product(giver)})"
+
+
+def _require_types(
+    source: ClusterNode, giver: Mapping[str, str], slots: Set[int], taker: Mapping[str, str], refusal: str
+) -> None:
+    if is_hashslot(taker):
+        if (key := _key_of_unknown_type(source, giver, slots)) is not None:
+            raise Refused(
+                f"{refusal}: {printable_name(key)} is an array or the value of a module.",
+                hint="Nothing was changed. Delete such keys first.",
+            )
+        return
+    has_vector_sets = is_hashslot(giver) or (is_redis_from(giver, (8, 0)) and not is_redis_from(taker, (8, 0)))
+    if has_vector_sets and (key := _find(source, slots, "vectorset", lambda _node, keys: keys[0])) is not None:
+        raise Refused(
+            f"{refusal}: {printable_name(key)} is a vector set.", hint="Nothing was changed. Delete such keys first."
+        )
+    takes_expiring = is_redis_from(taker, (7, 4)) or (is_valkey(taker) and release(taker) >= (9, 0))
+    if not takes_expiring and _may_have_expiring_fields(giver):
+        if (key := _find(source, slots, "hash", _with_expiring_field)) is not None:
+            raise Refused(
+                f"{refusal}: the hash {printable_name(key)} has fields that expire.",
+                hint="Nothing was changed. Remove such times with HPERSIST first.",
+            )
+
+
+def _key_of_unknown_type(node: ClusterNode, info: Mapping[str, str], slots: Set[int]) -> bytes | None:
+    """Return a key whose type Hashslot lacks, or None."""
+    node.link.send("MODULE", "LIST")
+    modules = node.link.receive()
+    if isinstance(modules, list) and any(module[1] not in _BUILT_IN_MODULES for module in modules):
+        return _find(node, slots, "", _with_unknown_type)
+    return _find(node, slots, "array", _with_unknown_type) if is_redis_from(info, (8, 8)) else None
+
+
+def _with_unknown_type(node: ClusterNode, keys: Sequence[bytes]) -> bytes | None:
+    for key, kind in zip(keys, call_each(node.link, [("TYPE", key) for key in keys]), strict=True):
+        if not isinstance(kind, ErrorReply) and kind not in _KNOWN_TYPES:
+            return key
+    return None
+
+
+def _product(info: Mapping[str, str]) -> str:
+    if is_hashslot(info):
+        return "Hashslot"
+    return version_text(info) if is_valkey(info) else f"Redis {version_text(info)}"
+
+
+def _reads_format(source: ClusterNode, giver: Mapping[str, str], target: ClusterNode, taker: Mapping[str, str]) -> bool:
+    written = _REDIS_7_FORMAT if is_hashslot(giver) else _format_of(source, giver)
+    if is_hashslot(taker):
+        if _REDIS_8_FORMAT < written <= _REDIS_8_8_FORMAT:  # Earlier releases refuse the version itself.
+            target.link.send("FUNCTION", "RESTORE", _USELESS_PAYLOAD_OF_8_8)
+            return "payload version" not in repr(target.link.receive())
+        return written <= _REDIS_8_FORMAT or written == _VALKEY_9_FORMAT
+    own = _format_of(target, taker)
+    if not own or written == own:
+        return True
+    if is_valkey(taker):
+        target.link.send("CONFIG", "GET", "rdb-version-check")
+        if target.link.receive() == [b"rdb-version-check", b"relaxed"]:
+            return True
+    return written < own and (is_valkey(giver) or not is_valkey(taker) or written <= _SHARED_FORMAT)
+
+
+def _format_of(node: ClusterNode, info: Mapping[str, str]) -> int:
+    """Return the version of the node's payloads, or 0 if it is unknown."""
+    node.link.send("FUNCTION", "DUMP")
+    payload = node.link.receive()
+    if isinstance(payload, bytes) and len(payload) >= _FOOTER_BYTES:
+        return int.from_bytes(payload[-_FOOTER_BYTES:][:2], "little")
+    return _FORMATS_WITHOUT_FUNCTIONS.get((*release(info), 0)[0], 0)
+
+
+def _may_have_expiring_fields(info: Mapping[str, str]) -> bool:
+    counts = _EXPIRING_HASHES.findall(" ".join(text for name, text in info.items() if name.startswith("db")))
+    return any(map(int, counts)) if counts else is_hashslot(info)  # It lists no count under redis-7.0.
+
+
+def _find(
+    node: ClusterNode, slots: Set[int], kind: str, choose: Callable[[ClusterNode, Sequence[bytes]], bytes | None]
+) -> bytes | None:
+    """Return the first key that ``choose`` finds in these slots, among those of this type if one is given."""
+    for index in used_databases(node):
+        with selected(node, index):
+            for batch in _scan(node, kind):
+                keys = [key for key in batch if key_slot(key) in slots]
+                if keys and (found := choose(node, keys)) is not None:
+                    return found
+    return None
+
+
+def _scan(node: ClusterNode, kind: str) -> Iterator[list[bytes]]:
+    cursor = b"0"
+    while True:
+        node.link.send("SCAN", cursor, "COUNT", _SCAN_COUNT, *(("TYPE", kind) if kind else ()))
+        reply = node.link.receive()
+        if isinstance(reply, ErrorReply):
+            return  # The node lacks the type, or this user may not look.
+        cursor, keys = reply
+        yield keys
+        if cursor == b"0":
+            return
+
+
+def _with_expiring_field(node: ClusterNode, keys: Sequence[bytes]) -> bytes | None:
+    cursors = dict.fromkeys(keys, b"0")
+    while cursors:
+        replies = call_each(node.link, [("HSCAN", key, at, "COUNT", _SCAN_COUNT) for key, at in cursors.items()])
+        pages = {key: reply for key, reply in zip(cursors, replies, strict=True) if isinstance(reply, list)}
+        for key, (_, words) in pages.items():
+            if words:
+                node.link.send("HPTTL", key, "FIELDS", len(words) // 2, *words[::2])
+                times = node.link.receive()
+                if isinstance(times, list) and max(times, default=-1) >= 0:
+                    return key
+        cursors = {key: at for key, (at, _) in pages.items() if at != b"0"}
+    return None

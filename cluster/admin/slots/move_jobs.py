@@ -1,0 +1,83 @@
+"""The reply of CLUSTER GETSLOTMIGRATIONS as values: the whole moves that a master gives to other shards."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import attrs
+
+from cluster.admin.connection import Link, Reply
+from cluster.admin.nodes.view import ClusterNode
+from cluster.slots.ranges import parse_range
+
+_ENDS = ("success", "failed", "cancelled")
+_TIMEOUT_S = 5.0
+_UNKNOWN = -1
+
+
+@attrs.frozen
+class Job:
+    """A whole move, as its source lists it. Valkey lists no keys, bytes or time; unknown numbers are -1."""
+
+    name: str
+    source_id: str
+    target_id: str
+    slot_ranges: tuple[tuple[int, int], ...]
+    state: str
+    message: str = ""
+    created_s: int = 0
+    keys_total: int = _UNKNOWN
+    keys_done: int = _UNKNOWN
+    bytes_done: int = _UNKNOWN
+    remaining_ms: int = _UNKNOWN
+
+    @property
+    def slots(self) -> set[int]:
+        return {slot for first, last in self.slot_ranges for slot in range(first, last + 1)}
+
+    @property
+    def is_open(self) -> bool:
+        return self.state not in _ENDS
+
+    @property
+    def share_done(self) -> float:
+        """The copied share of the keys, from 0 to 1."""
+        return min(max(self.keys_done, 0) / self.keys_total, 1.0) if self.keys_total > 0 else 0.0
+
+
+def parse_jobs(reply: Reply) -> list[Job] | None:
+    """Return the exports in a reply. Return None for any other reply, such as the error of a node without them."""
+    if not isinstance(reply, list):
+        return None
+    try:
+        listed = [dict(zip(words[::2], words[1::2], strict=True)) for words in reply]
+        return [_parse_job(fields) for fields in listed if fields[b"operation"] == b"EXPORT"]
+    except (ValueError, TypeError, KeyError, AttributeError):
+        return None
+
+
+def _parse_job(fields: dict[bytes, Reply]) -> Job:
+    def text(name: bytes) -> str:
+        return str(fields.get(name, b"").decode("utf-8", "replace"))
+
+    numbers = (b"create_time", b"keys_total", b"keys_done", b"bytes_done", b"remaining_ms")
+    return Job(
+        text(b"name"),
+        text(b"source_node"),
+        text(b"target_node"),
+        tuple(map(parse_range, text(b"slot_ranges").split())),
+        text(b"state"),
+        text(b"message").strip(),
+        *(int(fields.get(name, _UNKNOWN)) for name in numbers),
+    )
+
+
+def read_jobs(link: Link) -> list[Job] | None:
+    """Ask a node for its exports. Return None if the node has no whole moves, or does not let this user see them."""
+    link.send("CLUSTER", "GETSLOTMIGRATIONS")
+    return parse_jobs(link.receive(_TIMEOUT_S))
+
+
+def jobs_of(masters: Iterable[ClusterNode]) -> list[Job]:
+    """Return the exports of these masters. The source of each is the master that lists it."""
+    return [attrs.evolve(job, source_id=node.node_id) for node in masters for job in read_jobs(node.link) or ()]

@@ -1,0 +1,70 @@
+"""The whole moves that have not ended, according to CLUSTER GETSLOTMIGRATIONS."""
+
+from __future__ import annotations
+
+import re
+
+import attrs
+
+from cluster.admin.nodes.node_table import slots_text
+from cluster.admin.nodes.view import ClusterNode, ClusterView
+from cluster.slots.hashing import SLOT_COUNT
+
+_ENDS = frozenset({"success", "failed", "cancelled"})
+_RANGE = re.compile(r"(\d{1,5})(?:-(\d{1,5}))?")
+
+
+@attrs.frozen
+class OpenMove:
+    """One whole move, as one of its ends reports it."""
+
+    slots: frozenset[int]
+    is_export: bool
+    source: str
+    target: str
+    state: str
+    message: str
+
+    def __str__(self) -> str:
+        state = f"{self.state}: {self.message}" if self.message else self.state
+        return f"Slots {slots_text(self.slots)} are moving as a whole from {self.source} to {self.target} ({state})."
+
+
+def read_open_moves(view: ClusterView) -> list[OpenMove]:
+    """Ask all masters for their open moves. A move that both ends report is listed once, as its source reports it."""
+    moves = [move for node in view.masters for move in moves_of(view, node)]
+    exported = slots_in([move for move in moves if move.is_export])
+    return [move for move in moves if move.is_export or not move.slots <= exported]
+
+
+def slots_in(moves: list[OpenMove]) -> frozenset[int]:
+    """Return the slots of all these moves."""
+    return frozenset(slot for move in moves for slot in move.slots)
+
+
+def moves_of(view: ClusterView, node: ClusterNode) -> list[OpenMove]:
+    """Ask one node for its open moves."""
+    node.link.send("CLUSTER", "GETSLOTMIGRATIONS")
+    reply = node.link.receive()
+    if not isinstance(reply, list):  # Redis does not know the command.
+        return []
+    moves = []
+    for job in reply:
+        words = [word.decode(errors="replace") if isinstance(word, bytes) else str(word) for word in job]
+        fields = dict(zip(words[::2], words[1::2], strict=False))
+        if (state := fields.get("state", "")) in _ENDS:
+            continue
+        slots = frozenset(
+            slot
+            for first, last in _RANGE.findall(fields.get("slot_ranges", ""))
+            for slot in range(int(first), min(int(last or first) + 1, SLOT_COUNT))
+        )
+        source, target = (_name(view, fields.get(end, "")) for end in ("source_node", "target_node"))
+        is_export = fields.get("operation") == "EXPORT"
+        moves.append(OpenMove(slots, is_export, source, target, state, fields.get("message", "")))
+    return moves
+
+
+def _name(view: ClusterView, node_id: str) -> str:
+    node = view.by_id(node_id)
+    return str(node.address) if node else node_id or "an unknown node"

@@ -1,0 +1,284 @@
+"""``rebalance``: give every master its share of the slots, or of their cost, by weight.
+
+Source      clusterManagerCommandRebalance in redis-cli.c.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence, Set
+from typing import TypeAlias
+
+import attrs
+
+from cluster.admin.cli_context import Context
+from cluster.admin.console import ProgressBar
+from cluster.admin.errors import Aborted, AdminError, Refused
+from cluster.admin.inspection.check import check_cluster
+from cluster.admin.interrupt import StopAtNextStep
+from cluster.admin.nodes.view import ClusterView, load_view
+from cluster.admin.slots.cost_plan import loads_of, plan_by_cost
+from cluster.admin.slots.move_jobs import jobs_of
+from cluster.admin.slots.reshard import maybe_open
+from cluster.admin.slots.rounding import single
+from cluster.admin.slots.slot_costs import MEASURES
+from cluster.admin.slots.slot_move import MoveOptions, SlotMover
+from cluster.admin.slots.transfers import Route, Transfers, describe_job
+from cluster.admin.slots.whole_move import Cancelled
+from cluster.slots.hashing import SLOT_COUNT
+from cluster.slots.ranges import compress
+
+DEFAULT_THRESHOLD_PERCENT = 2.0
+_RANGES_SHOWN = 12
+_WEIGHT_MAX = 1e30
+"""The limit within which shares can be computed with C's ``float``, as redis-cli does."""
+_AGAIN = "Run the command again to continue."
+
+Plan: TypeAlias = dict[tuple[str, str], list[int]]
+"""The slots that move, by the ids of source and target."""
+
+
+@attrs.frozen
+class RebalanceOptions:
+    """The options of ``rebalance``."""
+
+    weights: Mapping[str, float] = attrs.field(factory=dict)  # By id, id prefix or host:port.
+    use_empty_masters: bool = False
+    threshold_percent: float = DEFAULT_THRESHOLD_PERCENT
+    simulate: bool = False
+    by: str = "slots"  # Or a key of MEASURES.
+
+
+@attrs.frozen
+class Transfer:
+    """A number of slots that move from one node to another."""
+
+    source_id: str
+    target_id: str
+    slot_count: int
+
+
+def plan_rebalance(
+    slot_counts: Mapping[str, int], weights: Mapping[str, float], threshold_percent: float
+) -> list[Transfer] | None:
+    """Plan transfers from nodes with too many slots to nodes with too few.
+
+    Return None if all nodes are within the threshold.
+    """
+    total_weight = sum(weights.values())
+    expected = {node_id: int(single(single(SLOT_COUNT / total_weight) * weights[node_id])) for node_id in slot_counts}
+    if not any(_is_off(slot_counts[node_id], expected[node_id], threshold_percent) for node_id in slot_counts):
+        return None
+    balance = {node_id: slot_counts[node_id] - expected[node_id] for node_id in slot_counts}
+    # Because of rounding down some slots remain. Distribute them, so that every given slot has a receiver.
+    surplus = sum(balance.values())
+    takers = [node_id for node_id, excess in balance.items() if excess <= 0]
+    for turn in range(surplus if takers else 0):
+        balance[takers[turn % len(takers)]] -= 1
+    ordered = sorted(balance, key=lambda node_id: balance[node_id])
+    transfers: list[Transfer] = []
+    taker, giver = 0, len(ordered) - 1
+    while taker < giver:
+        target_id, source_id = ordered[taker], ordered[giver]
+        slot_count = min(abs(balance[target_id]), abs(balance[source_id]))
+        if slot_count > 0:
+            transfers.append(Transfer(source_id, target_id, slot_count))
+        balance[target_id] += slot_count
+        balance[source_id] -= slot_count
+        taker += balance[target_id] == 0
+        giver -= balance[source_id] == 0
+    return transfers
+
+
+def _is_off(slot_count: int, expected: int, threshold_percent: float) -> bool:
+    if threshold_percent <= 0:
+        return False
+    if slot_count == 0:
+        return expected > 1
+    return abs(100 - 100.0 * expected / slot_count) > threshold_percent
+
+
+def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, move_options: MoveOptions) -> bool:
+    """Run the command ``rebalance``."""
+    console = context.console
+    weights = _weights_by_id(view, options.weights)
+    if options.simulate:
+        for job in jobs_of(view.masters):
+            if job.is_open:
+                console.complain(f"*** {describe_job(view, job)}. The plan does not count on it.")
+    else:
+        view = after_open_jobs(context, view, move_options)
+    slots_of = {node.node_id: set(node.slots) for node in view.masters if node.slots or options.use_empty_masters}
+    weights = {node_id: weights.get(node_id, 1.0) for node_id in slots_of}
+    if check_cluster(context, view, quiet=True).errors:
+        raise Refused(
+            "*** Please fix your cluster problems before rebalancing",
+            hint=f"Try: redis-cluster-cli fix {view.contact.address}",
+        )
+    total_weight = sum(weights.values())
+    if total_weight <= 0:
+        raise Refused("*** The weights add up to nothing: no master could keep the slots.")
+    plan: Plan | None = None
+    if options.by in MEASURES:
+        costs = MEASURES[options.by].read(context, view.masters)
+        plan = plan_by_cost(slots_of, costs, weights, options.threshold_percent)
+        _show_costs(context, view, options.by, slots_of, costs, plan or {})
+    else:
+        slot_counts = {node_id: len(slots) for node_id, slots in slots_of.items()}
+        if (transfers := plan_rebalance(slot_counts, weights, options.threshold_percent)) is not None:
+            plan = lowest_slots(slots_of, transfers)
+    if plan is None:
+        console.warn(f"*** No rebalancing needed! All nodes are within the {options.threshold_percent:.2f}% threshold.")
+        return True
+    if not plan and options.by in MEASURES:
+        console.warn("*** No move improves the balance: single slots cost too much, and a slot cannot be split.")
+        return True
+    console.info(f">>> Rebalancing across {len(slots_of)} nodes. Total weight = {total_weight:.2f}")
+    _show_balances(context, view, slots_of, plan)
+    carry_out(context, view, plan, move_options, simulate=options.simulate)
+    return True
+
+
+def after_open_jobs(context: Context, view: ClusterView, options: MoveOptions) -> ClusterView:
+    """Wait for the whole moves that are under way, and return the cluster as it is afterwards."""
+    jobs = [job for job in jobs_of(view.masters) if job.is_open]
+    if not jobs:
+        return view
+    try:
+        Transfers(context, view, options).finish(jobs)
+    except Cancelled:
+        raise Aborted("*** Stopped: the move was cancelled, no slot left open.", hint=_AGAIN) from None
+    return load_view(context, view.contact.address)
+
+
+def lowest_slots(slots_of: Mapping[str, Set[int]], transfers: Sequence[Transfer]) -> Plan:
+    """Choose the slots for each transfer: the lowest that its source has left."""
+    left = {node_id: sorted(slots) for node_id, slots in slots_of.items()}
+    plan: Plan = {}
+    for transfer in transfers:
+        plan[transfer.source_id, transfer.target_id] = left[transfer.source_id][: transfer.slot_count]
+        del left[transfer.source_id][: transfer.slot_count]
+    return plan
+
+
+def _show_balances(context: Context, view: ClusterView, slots_of: Mapping[str, Set[int]], plan: Plan) -> None:
+    """Print how many slots each master has too many, with --verbose."""
+    balances = dict.fromkeys(slots_of, 0)
+    for (source_id, target_id), slots in plan.items():
+        balances[source_id] += len(slots)
+        balances[target_id] -= len(slots)
+    addresses = {node.node_id: node.address for node in view.nodes}
+    for node_id in sorted(balances, key=lambda node_id: balances[node_id]):
+        context.console.verbose(f"{addresses[node_id]} balance is {balances[node_id]} slots")
+
+
+def _show_costs(
+    context: Context, view: ClusterView, by: str, slots_of: Mapping[str, Set[int]], costs: Mapping[int, int], plan: Plan
+) -> None:
+    console, text = context.console, MEASURES[by].text
+    addresses = {node.node_id: node.address for node in view.nodes}
+    before = loads_of(slots_of, costs)
+    after, lines = dict(before), []
+    for (source_id, target_id), slots in plan.items():
+        cost, ranges = sum(costs.get(slot, 0) for slot in slots), compress(slots)
+        after[source_id] -= cost
+        after[target_id] += cost
+        listed = ",".join(map(str, ranges[:_RANGES_SHOWN])) + (",..." if ranges[_RANGES_SHOWN:] else "")
+        lines.append(f"    {addresses[source_id]} gives {addresses[target_id]} {text(cost)} in slots {listed}")
+    console.info(f">>> Load by {by}, now and with the plan")
+    for node_id, load in before.items():
+        console.line(f"    {addresses[node_id]}: {text(load)} -> {text(after[node_id])}")
+    for line in lines:
+        console.line(line)
+
+
+def carry_out(context: Context, view: ClusterView, plan: Plan, options: MoveOptions, *, simulate: bool = False) -> None:
+    """Check all transfers of a plan, and then make one after the other."""
+    console = context.console
+    transfers, mover = Transfers(context, view, options), SlotMover(context, view, options)
+    routes = [transfers.route(source_id, target_id, slots) for (source_id, target_id), slots in plan.items()]
+    with StopAtNextStep(console) as stop:
+        for route in routes:
+            count = len(route.slots)
+            transfers.begin(route)
+            console.line(f"Moving {count} slots from {route.source.master.address} to {route.target.master.address}")
+            if simulate:
+                console.line("#" * count)
+                continue
+            with console.progress("Moving slots", count) as bar:
+                if not _move_whole(transfers, route, bar, stop):
+                    _move_key_by_key(mover, route, bar, stop)
+                elif not bar.replaces_lines:
+                    console.part("#" * count)
+            if not bar.replaces_lines:
+                console.line()
+
+
+def _move_whole(transfers: Transfers, route: Route, bar: ProgressBar, stop: StopAtNextStep) -> bool:
+    try:
+        return transfers.move_whole(route, bar, 0, stop)
+    except Cancelled:
+        raise _stopped(route, 0) from None
+    except KeyboardInterrupt:
+        raise Aborted("*** Interrupted.", hint=f"The nodes may go on with this step. {_AGAIN}") from None
+    except AdminError as error:
+        error.hint = error.hint or _AGAIN
+        raise
+
+
+def _move_key_by_key(mover: SlotMover, route: Route, bar: ProgressBar, stop: StopAtNextStep) -> None:
+    source, target, done = route.source.master, route.target.master, 0
+    while done < len(route.slots):
+        if stop.is_requested:
+            raise _stopped(route, done)
+        slots = [route.slots[done]]
+        bar.show(done, f"slot {slots[0]}")
+        try:
+            slots = mover.group(route.slots[done : done + 100], source, target)
+            if len(slots) == 1:
+                mover.move(slots[0], source, target)
+            elif mover.move_together(slots, source, target) is None:
+                continue  # A node takes only one slot at a time, and the mover knows that now.
+        except AdminError as error:
+            error.hint = _what_next(mover.view, slots)
+            raise
+        except KeyboardInterrupt:
+            raise Aborted("*** Interrupted.", hint=_what_next(mover.view, slots)) from None
+        done += len(slots)
+        if not bar.replaces_lines:
+            mover.context.console.part("#" * len(slots))
+
+
+def _stopped(route: Route, done: int) -> Aborted:
+    return Aborted(f"*** Stopped: {done} of {len(route.slots)} slots of this step moved, none left open.", hint=_AGAIN)
+
+
+def _what_next(view: ClusterView, slots: Sequence[int]) -> str:
+    return (
+        f"{maybe_open(slots)}. As soon as all nodes answer, repair this:\n"
+        f"  redis-cluster-cli fix {view.contact.address}\nthen rebalance again."
+    )
+
+
+def _weights_by_id(view: ClusterView, weights: Mapping[str, float]) -> dict[str, float]:
+    by_id: dict[str, float] = {}
+    for name, weight in weights.items():
+        node = view.find(name)
+        if node is None:
+            raise Refused(f"*** No such master node {name}")
+        by_id[node.node_id] = weight
+    return by_id
+
+
+def parse_weights(texts: Sequence[str]) -> dict[str, float]:
+    """Parse arguments of the form ``node=weight``."""
+    weights: dict[str, float] = {}
+    for text in texts:
+        name, equals, number = text.rpartition("=")
+        try:
+            weight = float(number)
+        except ValueError:
+            weight = -1.0
+        if not equals or not (weight == 0 or 1 / _WEIGHT_MAX <= weight <= _WEIGHT_MAX):
+            raise Refused(f"*** invalid input {text}")
+        weights[name] = weight
+    return weights

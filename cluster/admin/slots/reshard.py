@@ -1,0 +1,435 @@
+"""``reshard``: move a number of slots from some masters to another.
+
+Invariants  A plan is made only for a cluster that passes the check. If the work stops early, the report says how many
+            slots were moved, whether a slot may be open, and what to do next. A command that finds its own job open
+            or cancelled continues its plan, and makes no second one.
+Source      clusterManagerCommandReshard and clusterManagerComputeReshardTable in redis-cli.c.
+"""
+
+from __future__ import annotations
+
+import functools
+import math
+from collections.abc import Iterator, Mapping, Sequence, Set
+from itertools import groupby
+
+import attrs
+
+from cluster.admin.cli_context import Context
+from cluster.admin.console import Console, ProgressBar
+from cluster.admin.errors import Aborted, AdminError, Refused, UsageError
+from cluster.admin.inspection.check import check_cluster
+from cluster.admin.interrupt import StopAtNextStep
+from cluster.admin.nodes.node_table import slot_ranges
+from cluster.admin.nodes.view import ClusterNode, ClusterView, describe_node
+from cluster.admin.slots.move_jobs import Job, jobs_of
+from cluster.admin.slots.rounding import single
+from cluster.admin.slots.slot_costs import keys_by_slot
+from cluster.admin.slots.slot_move import MoveOptions, SlotMover
+from cluster.admin.slots.transfers import Route, Transfers, describe_job
+from cluster.admin.slots.whole_move import Cancelled, OutOfSight
+from cluster.slots.hashing import SLOT_COUNT
+from cluster.slots.ranges import SlotRangeError, compress, expand, parse_range
+
+# On a terminal a longer list of slots is printed as ranges.
+_SLOTS_LISTED_ON_TERMINAL = 20
+
+
+@attrs.frozen
+class SlotMove:
+    """A slot that is to move, with the id of its present owner."""
+
+    slot: int
+    source_id: str
+
+
+@attrs.frozen
+class ReshardPlan:
+    """The moves to one target, in their order."""
+
+    target_id: str
+    moves: tuple[SlotMove, ...]
+    is_by_ranges: bool = False
+    """True if the user has named the slots."""
+
+    def by_source(self) -> dict[str, list[int]]:
+        """Return the slots that each source gives."""
+        runs = groupby(self.moves, lambda move: move.source_id)
+        return {source_id: [move.slot for move in moves] for source_id, moves in runs}
+
+
+@attrs.frozen
+class ReshardRequest:
+    """The options of ``reshard``. The user is asked for those that are None."""
+
+    slot_count: int | None = None
+    target: str | None = None
+    sources: str | None = None  # Ids separated by commas, or "all".
+    accept: bool = False
+    ranges: str | None = None  # Such as 0-99,120. It replaces slot_count and sources.
+
+
+def choose_slots(slots_of: Mapping[str, Set[int]], count: int) -> tuple[SlotMove, ...]:
+    """Choose ``count`` slots: from each node in proportion to its slots, the lowest first.
+
+    The share of the largest node is rounded up, the others are rounded down. The precision is that of C's ``float``.
+    """
+    total = sum(len(slots) for slots in slots_of.values())
+    moves: list[SlotMove] = []
+    by_size = sorted(slots_of.items(), key=lambda item: -len(item[1]))
+    for rank, (node_id, slots) in enumerate(by_size):
+        share = single(single(single(count) / single(total)) * len(slots)) if total else 0.0
+        wanted = math.ceil(share) if rank == 0 else math.floor(share)
+        wanted = min(wanted, count - len(moves))
+        moves += [SlotMove(slot, node_id) for slot in sorted(slots)[: max(wanted, 0)]]
+    return tuple(moves)
+
+
+def reshard(context: Context, view: ClusterView, request: ReshardRequest, options: MoveOptions) -> bool:
+    """Run the command ``reshard``."""
+    console = context.console
+    jobs = jobs_of(view.masters)
+    problems = UsageError(
+        "*** Please fix your cluster problems before resharding",
+        hint=f"Try: redis-cluster-cli fix {view.contact.address}",
+    )
+    has_problems = bool(check_cluster(context, view).errors)
+    if has_problems and not any(job.is_open for job in jobs):  # Nodes disagree while a job's slots change hands.
+        raise problems
+    plan = (_plan_by_count if request.ranges is None else _plan_by_ranges)(context, view, request, jobs)
+    if plan is None:
+        return False
+    if not _continues_job(view, plan, jobs) and has_problems:
+        raise problems
+    transfers = Transfers(context, view, options)
+    routes = [transfers.route(source_id, plan.target_id, slots) for source_id, slots in plan.by_source().items()]
+    if not request.accept and console.ask("Do you want to proceed with the proposed reshard plan (yes/no)? ") != "yes":
+        raise Aborted("*** Not accepted. Nothing was changed.")
+    return carry_out(transfers, plan, routes)
+
+
+def _plan_by_count(
+    context: Context, view: ClusterView, request: ReshardRequest, jobs: Sequence[Job]
+) -> ReshardPlan | None:
+    """Ask for missing options, and show the plan. If a name is wrong, print that and return None."""
+    slot_count = request.slot_count if request.slot_count is not None else ask_slot_count(context)
+    if not 1 <= slot_count <= SLOT_COUNT:
+        raise UsageError(f"*** The number of slots must be from 1 to {SLOT_COUNT}.")
+    target = find_master(context, view, request.target if request.target is not None else ask_target(context))
+    if target is None:
+        return None
+    sources = choose_sources(context, view, target, request.sources)
+    if sources is None:
+        return None
+    if not sources:
+        raise UsageError("*** No source nodes given, operation aborted.")
+    slots_of = {node.node_id: node.slots for node in sources}
+    moves = rest_of_plan(slots_of, slot_count, [job for job in jobs if _goes_to(view, job, target.node_id)])
+    if moves is None:
+        moves = choose_slots(slots_of, slot_count)
+    else:
+        context.console.complain(f"*** Continuing an interrupted reshard: {len(moves)} of {slot_count} slots are left.")
+        slot_count = len(moves)
+    plan = ReshardPlan(target.node_id, moves)
+    show_plan(context, plan, slot_count, sources, target)
+    return plan
+
+
+def rest_of_plan(slots_of: Mapping[str, Set[int]], count: int, jobs: Sequence[Job]) -> tuple[SlotMove, ...] | None:
+    """Return the moves that an interrupted run of the same command has left, or None if there was no such run.
+
+    ``jobs`` are those to the target. They are taken back on paper; the plan for that state must begin with them.
+    """
+    ordered = sorted(jobs, key=lambda job: (job.is_open, job.created_s, job.state == "success"))
+    latest = list({job.source_id: job for job in ordered if job.source_id in slots_of}.values())
+    finished = sorted((job for job in latest if job.state == "success"), key=lambda job: job.created_s)
+    for last in (job for job in latest if job.state != "success"):
+        if not last.is_open and (not last.slots <= slots_of[last.source_id] or _any_after(finished, last)):
+            continue
+        for skipped in range(len(finished) + 1):
+            run = {job.source_id: job.slots for job in (*finished[skipped:], last)}
+            moves = choose_slots({name: slots | run.get(name, set()) for name, slots in slots_of.items()}, count)
+            done = sum(map(len, run.values()))
+            begun = {SlotMove(slot, name) for name, slots in run.items() for slot in slots}
+            is_whole_share = all(move.source_id not in run for move in moves[done:])
+            if set(moves[:done]) == begun and is_whole_share and moves[done - 1].source_id == last.source_id:
+                rest = moves[done - len(last.slots) :]
+                return rest if last.is_open or len(rest) < len(moves) else None
+    return None
+
+
+def _any_after(jobs: Sequence[Job], other: Job) -> bool:
+    return any(job.created_s > other.created_s for job in jobs)
+
+
+def _plan_by_ranges(
+    context: Context, view: ClusterView, request: ReshardRequest, jobs: Sequence[Job]
+) -> ReshardPlan | None:
+    """Show the plan for ``--ranges``. It leaves out the slots that have arrived, so a second run moves no others."""
+    if request.slot_count is not None or request.sources is not None:
+        raise UsageError("*** --ranges names the slots, so --slots and --from must be left out.")
+    try:
+        wanted = set(expand(map(parse_range, (request.ranges or "").split(","))))
+    except SlotRangeError as error:
+        raise UsageError(f"*** {error}") from None
+    target = find_master(context, view, request.target if request.target is not None else ask_target(context))
+    if target is None:
+        return None
+    owners = {slot: node.node_id for node in view.masters for slot in node.slots & wanted}
+    owners |= {slot: job.source_id for job in jobs if job.is_open for slot in job.slots & wanted}
+    sources = [node for node in view.masters if node is not target and node.node_id in set(owners.values())]
+    moves = [
+        SlotMove(slot, node.node_id) for node in sources for slot in sorted(owners) if owners[slot] == node.node_id
+    ]
+    plan = ReshardPlan(target.node_id, tuple(moves), is_by_ranges=True)
+    show_plan(context, plan, len(moves), sources, target)
+    return plan
+
+
+def _goes_to(view: ClusterView, job: Job, master_id: str) -> bool:
+    node = view.by_id(job.target_id)
+    return node is not None and master_id in (node.node_id, node.master_id)
+
+
+def _continues_job(view: ClusterView, plan: ReshardPlan, jobs: Sequence[Job]) -> bool:
+    """Return whether an open job is a part of the plan. Raises Refused if the plan's masters have another one."""
+    shares = plan.by_source()
+    ends = {plan.target_id, *shares}
+    related = [
+        job for job in jobs if job.is_open and (job.source_id in ends or any(_goes_to(view, job, end) for end in ends))
+    ]
+    for job in related:
+        if not _goes_to(view, job, plan.target_id) or job.slots != set(shares.get(job.source_id, ())):
+            raise Refused(
+                f"*** {describe_job(view, job)}. Nothing was changed.",
+                hint=f"To wait for its end:\n  {_ranges_command(view, job.target_id, job.slots)}",
+            )
+    return bool(related)
+
+
+def ask_slot_count(context: Context) -> int:
+    while True:
+        answer = context.console.ask(f"How many slots do you want to move (from 1 to {SLOT_COUNT})? ")
+        digits = answer.lstrip("0")
+        if answer.isascii() and answer.isdecimal() and len(digits) < 6 and 1 <= int(digits or "0") <= SLOT_COUNT:
+            return int(digits)
+
+
+def ask_target(context: Context) -> str:
+    while True:
+        answer = context.console.ask("What is the receiving node ID? ")
+        if answer:
+            return answer
+
+
+def find_master(context: Context, view: ClusterView, name: str) -> ClusterNode | None:
+    """Return the master called ``name``. If there is none, print that and return None."""
+    node = view.find(name)
+    if node is None or node.is_replica:
+        context.console.error(f"*** The specified node ({name}) is not known or not a master, please retry.")
+        return None
+    return node
+
+
+def choose_sources(
+    context: Context, view: ClusterView, target: ClusterNode, named: str | None
+) -> list[ClusterNode] | None:
+    """Return the masters that give slots away: those ``named``, or those that the user enters.
+
+    If a name is wrong, print that and return None.
+    """
+    sources: list[ClusterNode] = []
+    for name in named.split(",") if named is not None else _ask_sources(context, sources):
+        if name == "all":
+            return [node for node in view.masters if node is not target]
+        if not name:
+            continue
+        node = find_master(context, view, name)
+        if node is None:
+            return None
+        if node is target:
+            context.console.error("*** It is not possible to use the target node as source node.")
+        elif node not in sources:
+            sources.append(node)
+    return sources
+
+
+def _ask_sources(context: Context, chosen: Sequence[ClusterNode]) -> Iterator[str]:
+    """Ask for one source after another until the user enters ``done``. ``chosen`` are the sources accepted so far."""
+    context.console.line(
+        "Please enter all the source node IDs.\n"
+        "  Type 'all' to use all the nodes as source nodes for the hash slots.\n"
+        "  Type 'done' once you entered all the source nodes IDs."
+    )
+    while (answer := context.console.ask(f"Source node #{len(chosen) + 1}: ")) != "done":
+        yield answer
+
+
+def show_plan(
+    context: Context, plan: ReshardPlan, slot_count: int, sources: Sequence[ClusterNode], target: ClusterNode
+) -> None:
+    """Print the plan in redis-cli's words."""
+    console = context.console
+    console.line(f"\nReady to move {slot_count} slots.")
+    console.line("  Source nodes:")
+    for node in sources:
+        console.line(describe_node(node, indent=4))
+    console.line("  Destination node:")
+    console.line(describe_node(target, indent=4))
+    console.line("  Resharding plan:")
+    if not console.is_terminal or len(plan.moves) <= _SLOTS_LISTED_ON_TERMINAL:
+        for move in plan.moves:
+            console.line(f"    Moving slot {move.slot} from {move.source_id}")
+        return
+    for source in sources:
+        for first, last in slot_ranges(move.slot for move in plan.moves if move.source_id == source.node_id):
+            console.line(f"    Moving slots {first:>5} - {last:>5} ({last - first + 1} slots) from {source.node_id}")
+
+
+def carry_out(transfers: Transfers, plan: ReshardPlan, routes: Sequence[Route]) -> bool:
+    """Move the slots. The first Ctrl-C cancels a whole move, or stops between two slots, so that none is left open."""
+    context = transfers.context
+    console = context.console
+    started_ms = context.now_ms()
+    with console.progress("Moving slots", len(plan.moves)) as bar, StopAtNextStep(console) as stop:
+        work = _Work(transfers, plan, SlotMover(context, transfers.view, transfers.options), bar, stop)
+        for route in routes:
+            if not work.move_whole(route):
+                work.move_key_by_key(route)
+        bar.show(len(plan.moves))
+    if bar.replaces_lines:
+        seconds = (context.now_ms() - started_ms) / 1000
+        target = routes[-1].target.master if routes else _known(transfers.view, plan.target_id)
+        console.ok(f"[OK] {work.done} slots with {work.key_count} keys moved to {target.address} in {seconds:.1f} s.")
+    return True
+
+
+@attrs.define
+class _Work:
+    """A plan in progress."""
+
+    transfers: Transfers
+    plan: ReshardPlan
+    mover: SlotMover
+    bar: ProgressBar
+    stop: StopAtNextStep
+    done: int = 0
+    key_count: int = 0
+
+    def move_whole(self, route: Route) -> bool:
+        """Move the slots in one job. Return False if they must go key by key."""
+        view, plan = self.transfers.view, self.plan
+        try:
+            self.transfers.begin(route)
+            counts = keys_by_slot(route.source.master, route.slots) if route.is_whole else {}
+            if not self.transfers.move_whole(route, self.bar, self.done, self.stop):
+                return False
+        except Cancelled:
+            plan = attrs.evolve(plan, target_id=route.target.master.node_id)
+            raise _stopped_early(view, plan, self.done) from None
+        except KeyboardInterrupt:
+            raise Aborted("*** Interrupted.", hint=self._how_to_go_on(route, is_open=True)) from None
+        except AdminError as error:
+            advice = self._how_to_go_on(route, is_open=isinstance(error, OutOfSight))
+            error.hint = "\n".join(filter(None, (error.hint, advice)))
+            raise
+        self._report(route, counts)
+        self.done += len(route.slots)
+        return True
+
+    def _how_to_go_on(self, route: Route, *, is_open: bool) -> str:
+        left = {move.slot for move in self.plan.moves[self.done :]}
+        state = f"The nodes may go on with {len(route.slots)} more." if is_open else "None is left open."
+        command = _ranges_command(self.transfers.view, route.target.master.node_id, left)
+        return f"{self.done} of {len(self.plan.moves)} slots were moved. {state} To continue:\n  {command}"
+
+    def move_key_by_key(self, route: Route) -> None:
+        console, view, mover = self.transfers.context.console, self.transfers.view, self.mover
+        source, target, first = route.source.master, route.target.master, self.done
+        while following := route.slots[self.done - first : self.done - first + 100]:
+            if self.stop.is_requested:
+                raise _stopped_early(view, self.plan, self.done)
+            slots = [following[0]]
+            self.bar.show(self.done, f"slot {slots[0]}, {self.key_count} keys")
+            try:
+                slots = mover.group(following, source, target)
+                if len(slots) == 1:
+                    is_shown = not self.bar.replaces_lines
+                    self.key_count += _move_one(console, mover, slots[0], source, target, is_shown=is_shown)
+                else:
+                    counts = mover.move_together(slots, source, target)
+                    if counts is None:
+                        continue  # A node takes only one slot at a time, and the mover knows that now.
+                    self._report(route, counts)
+            except AdminError as error:
+                error.hint = "\n".join(filter(None, (error.hint, _what_next(view, self.plan, self.done, slots))))
+                raise
+            except KeyboardInterrupt:
+                raise Aborted("*** Interrupted.", hint=_what_next(view, self.plan, self.done, slots)) from None
+            self.done += len(slots)
+
+    def _report(self, route: Route, counts: Mapping[int, int]) -> None:
+        self.key_count += sum(counts.values())
+        if not self.bar.replaces_lines:
+            ends = f"from {route.source.master.address} to {route.target.master.address}"
+            for slot, count in counts.items():
+                self.transfers.context.console.line(f"Moving slot {slot} {ends}: {'.' * count}")
+
+
+def _ranges_command(view: ClusterView, target_id: str, slots: Set[int]) -> str:
+    ranges = ",".join(map(str, compress(slots)))
+    return f"redis-cluster-cli reshard {view.contact.address} --to {target_id} --ranges {ranges}"
+
+
+def _move_one(
+    console: Console, mover: SlotMover, slot: int, source: ClusterNode, target: ClusterNode, *, is_shown: bool
+) -> int:
+    """Move a slot, and show each of its keys as a dot. Return their number."""
+    if not is_shown:
+        return mover.move(slot, source, target)
+    console.part(f"Moving slot {slot} from {source.address} to {target.address}: ")
+    try:
+        return mover.move(slot, source, target, functools.partial(_dots, console))
+    finally:
+        console.line()
+
+
+def _dots(console: Console, count: int) -> None:
+    console.part("." * count)
+
+
+def _stopped_early(view: ClusterView, plan: ReshardPlan, done: int) -> Aborted:
+    """Return the error for a stop by Ctrl-C between two slots."""
+    left = plan.moves[done:]
+    sources = ",".join(dict.fromkeys(move.source_id for move in left))
+    options = f"--from {sources} --to {plan.target_id} --slots {len(left)}"
+    command = f"redis-cluster-cli reshard {view.contact.address} {options}"
+    if plan.is_by_ranges:  # --slots would take the lowest slots.
+        command = _ranges_command(view, plan.target_id, {move.slot for move in left})
+    return Aborted(
+        f"*** Stopped: {done} of {len(plan.moves)} slots moved, none left open.",
+        hint=f"To move the rest:\n  {command}",
+    )
+
+
+def _what_next(view: ClusterView, plan: ReshardPlan, done: int, slots: Sequence[int]) -> str:
+    """Return the advice after a failure while ``slots`` were moved."""
+    return (
+        f"{done} of {len(plan.moves)} slots were moved. {maybe_open(slots)}, with keys on both sides;\n"
+        "clients still find them. As soon as all nodes answer, repair this:\n"
+        f"  redis-cluster-cli fix {view.contact.address}\n"
+        "then move the rest with another reshard."
+    )
+
+
+def maybe_open(slots: Sequence[int]) -> str:
+    """Return the beginning of a warning after a failure while ``slots`` were moved."""
+    if len(slots) == 1:
+        return f"Slot {slots[0]} may be left open"
+    return f"Some of the slots {slots[0]} to {slots[-1]} may be left open"
+
+
+def _known(view: ClusterView, node_id: str) -> ClusterNode:
+    node = view.by_id(node_id)
+    assert node is not None, "a plan names nodes of its own view"
+    return node

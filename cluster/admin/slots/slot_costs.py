@@ -1,0 +1,124 @@
+"""The costs of a master's slots: their keys, their memory, and the processor time of their requests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, NamedTuple
+
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import ErrorReply, call_each, raise_error
+from cluster.admin.errors import Refused, UnexpectedReply
+from cluster.admin.nodes.databases import selected, used_databases
+from cluster.admin.nodes.view import ClusterNode
+from cluster.admin.watch.live_text import short_bytes, short_count
+from cluster.slots.hashing import SLOT_COUNT
+
+SAMPLED_KEYS: Final = 32
+"""The number of keys of each slot and database whose memory is measured."""
+SAMPLE_S: Final = 5
+"""The time for which requests are measured."""
+_SLOTS_AT_ONCE: Final = 256
+
+
+def keys_by_slot(node: ClusterNode, slots: Iterable[int]) -> dict[int, int]:
+    """Return the number of keys in each of these slots, in all databases."""
+    counts = dict.fromkeys(slots, 0)
+    for index in used_databases(node):
+        with selected(node, index):
+            for slot, count in _count(node, list(counts)).items():
+                counts[slot] += count
+    return counts
+
+
+def _count(node: ClusterNode, slots: Sequence[int]) -> dict[int, int]:
+    replies = call_each(node.link, [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots])
+    if not all(isinstance(raise_error(node.link, reply), int) for reply in replies):
+        raise UnexpectedReply(node.address, "CLUSTER COUNTKEYSINSLOT")
+    return dict(zip(slots, replies, strict=True))
+
+
+def _keys(_context: Context, masters: Sequence[ClusterNode]) -> dict[int, int]:
+    return {slot: count for node in masters for slot, count in keys_by_slot(node, node.slots).items()}
+
+
+def _memory(context: Context, masters: Sequence[ClusterNode]) -> dict[int, int]:
+    costs: dict[int, int] = {}
+    with context.console.progress("Measuring slots", SLOT_COUNT) as bar:
+        for node in masters:
+            costs |= _statistic(node, b"memory-bytes") or {}
+            slots = sorted(node.slots - costs.keys())
+            for start in range(0, len(slots), _SLOTS_AT_ONCE):
+                bar.show(len(costs))
+                costs |= _sample_memory(node, slots[start : start + _SLOTS_AT_ONCE])
+    return costs
+
+
+def _sample_memory(node: ClusterNode, slots: Sequence[int]) -> dict[int, int]:
+    costs = dict.fromkeys(slots, 0)
+    for index in used_databases(node):
+        with selected(node, index):
+            counts = {slot: count for slot, count in _count(node, slots).items() if count}
+            replies = call_each(node.link, [("CLUSTER", "GETKEYSINSLOT", slot, SAMPLED_KEYS) for slot in counts])
+            samples = [raise_error(node.link, reply) for reply in replies]
+            sizes = iter(call_each(node.link, [("MEMORY", "USAGE", key) for keys in samples for key in keys]))
+        for (slot, count), keys in zip(counts.items(), samples, strict=True):
+            found = [next(sizes) for _ in keys]
+            if error := next((size for size in found if isinstance(size, ErrorReply)), None):
+                raise Refused(f"[ERR] {node.address} cannot tell the memory of its slots. MEMORY USAGE: {error}")
+            costs[slot] += sum(size or 0 for size in found) * count // max(len(keys), 1)
+    return costs
+
+
+def _requests(context: Context, masters: Sequence[ClusterNode]) -> dict[int, int]:
+    before = _processor_time(masters)
+    context.console.info(f">>> Measuring requests for {SAMPLE_S} seconds")
+    context.console.flush()
+    context.sleep_s(SAMPLE_S)
+    after = _processor_time(masters)
+    costs = {slot: max(total - before.get(slot, 0), 0) for slot, total in after.items()}
+    if any(costs.values()):
+        return costs
+    context.console.warn("*** No requests meanwhile. Using all that the nodes have counted for their present slots.")
+    return after
+
+
+def _processor_time(masters: Sequence[ClusterNode]) -> dict[int, int]:
+    costs: dict[int, int] = {}
+    for node in masters:
+        found = _statistic(node, b"cpu-usec") if node.slots else {}
+        if found is None:
+            raise Refused(
+                f"[ERR] {node.address} cannot tell the requests of its slots: CLUSTER SLOT-STATS has no cpu-usec.",
+                hint="Hashslot and Valkey 9 count them after:\n"
+                f"  redis-cluster-cli call {node.address} CONFIG SET cluster-slot-stats-enabled yes\n"
+                "--by keys and --by memory work with every node.",
+            )
+        costs |= found
+    return costs
+
+
+def _statistic(node: ClusterNode, metric: bytes) -> dict[int, int] | None:
+    """Return a metric of CLUSTER SLOT-STATS by slot, or None if the node lacks it."""
+    costs: dict[int, int] = {}
+    for first in range(0, SLOT_COUNT, _SLOTS_AT_ONCE):
+        node.link.send("CLUSTER", "SLOT-STATS", "SLOTSRANGE", first, first + _SLOTS_AT_ONCE - 1)
+        try:
+            for slot, words in node.link.receive():
+                costs[int(slot)] = int(words[words.index(metric) + 1])
+        except (TypeError, ValueError, IndexError):
+            return None
+    return costs
+
+
+class Measure(NamedTuple):
+    """A kind of cost: the function that reads it for all slots, and its text for users."""
+
+    read: Callable[[Context, Sequence[ClusterNode]], dict[int, int]]
+    text: Callable[[int], str]
+
+
+MEASURES: Final = {
+    "keys": Measure(_keys, lambda count: f"{short_count(count)} keys"),
+    "memory": Measure(_memory, short_bytes),
+    "requests": Measure(_requests, lambda microseconds: f"{microseconds / 1000:.1f} ms"),
+}

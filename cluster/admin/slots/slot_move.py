@@ -1,0 +1,450 @@
+"""Moving one slot with its keys from one master to another, while clients read and write.
+
+Role        The step that ``reshard``, ``rebalance`` and ``fix`` repeat. Between nodes of this project, which take
+            several slots in one command, ``reshard`` and ``rebalance`` move many slots in each step.
+Invariants  Because of the order of the steps, clients reach every key at any time through redirections. The slot also
+            has an owner if the tool or a node dies between two steps:
+
+            1. Target: SETSLOT IMPORTING. It accepts clients that send ASKING.
+            2. Source: SETSLOT MIGRATING. It answers ASK for keys that it does not have.
+            3. MIGRATE the keys until the source has none, in any database.
+            4. Target: SETSLOT NODE. It takes a new config epoch and announces it.
+            5. Source: SETSLOT NODE. If this came before step 4, a failure of the target could leave the slot without
+               an owner.
+            6. Other masters: SETSLOT NODE. It saves their clients a redirection.
+
+Spec        Redis Cluster specification, "Live reconfiguration"; clusterManagerMoveSlot and
+            clusterManagerMigrateKeysInSlot in redis-cli.c.
+Units       timeout_ms: milliseconds, as in MIGRATE: the longest silence of the target, not the total time.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+
+import attrs
+
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import (
+    Argument,
+    Credentials,
+    ErrorReply,
+    Reply,
+    call,
+    call_int,
+    call_keys,
+    raise_error,
+)
+from cluster.admin.errors import AdminError, NodeError, Refused, ReplyError
+from cluster.admin.nodes.databases import require_databases, selected, used_databases
+from cluster.admin.nodes.node_table import slot_ranges
+from cluster.admin.nodes.view import ClusterNode, ClusterView
+from cluster.admin.printable import printable_name
+from cluster.slots.hashing import key_slot
+
+MIGRATE_TIMEOUT_MS = 60_000
+MIGRATE_PIPELINE = 10
+NOT_A_MASTER = "ERR Please use SETSLOT only with masters."
+_CLUSTER_IS_DOWN = "CLUSTERDOWN The cluster is down"
+# A failover takes less than this with the default node timeout of 15 seconds.
+_DOWN_PATIENCE_MS = 30_000
+_DOWN_POLL_MS = 100
+_DOWN_TOLD_AFTER_MS = 1_000
+_SLOTS_TOGETHER = 60
+"""With more open slots, nodes.conf would need more than one block, and writing it would take much longer."""
+_KEYS_TOGETHER = 1000
+"""The most keys in a group of slots. They also fit into one MIGRATE, unless the user has chosen another number."""
+_ONE_SLOT_ONLY = "ERR Invalid or out of range slot"
+_ABSENT = b"0" * 40  # DEBUG DIGEST-VALUE of a key that does not exist.
+# Expired keys are listed, and MIGRATE removes them instead of moving them. If the source still lists keys after so many
+# rounds, the command gives up.
+_FRUITLESS_ROUNDS_MAX = 100
+
+
+@attrs.frozen
+class MoveOptions:
+    """The options for moving keys."""
+
+    timeout_ms: int = MIGRATE_TIMEOUT_MS
+    pipeline: int = MIGRATE_PIPELINE  # Keys per MIGRATE.
+    replace: bool = False  # Overwrite a key that the target has with another value.
+    key_by_key: bool = False  # Use no whole moves, even if both nodes have them.
+
+    @property
+    def reply_timeout_s(self) -> float:
+        """The time limit for a MIGRATE. Connecting, sending and the target's answer can each take the timeout."""
+        return 4 * self.timeout_ms / 1000 + 30
+
+
+@attrs.define
+class SlotMover:
+    """The mover of slots within one cluster."""
+
+    context: Context
+    view: ClusterView
+    options: MoveOptions
+    _silent_masters: set[str] = attrs.field(factory=set)
+    _one_by_one: set[str] = attrs.field(factory=set)
+    """The ids of nodes that take only one slot in a command, as Redis does."""
+    _database: int = 0
+    """The database whose keys are being moved."""
+    _listed: tuple[list[int], list[bytes]] = ([], [])
+    """The last group, and the keys that it had."""
+
+    def move(
+        self, slot: int, source: ClusterNode, target: ClusterNode, on_keys: Callable[[int], None] = lambda _count: None
+    ) -> int:
+        """Move ``slot`` with all its keys, and return their number. ``on_keys`` gets the size of each batch."""
+        is_open = slot in source.migrating or slot in target.importing
+        if not is_open:  # Otherwise fix has checked the databases of this slot.
+            require_databases(source, target)
+        if target.importing.get(slot) != source.node_id:
+            set_slot(target, slot, "IMPORTING", source)
+        try:
+            if source.migrating.get(slot) != target.node_id:
+                set_slot(source, slot, "MIGRATING", target)
+        except NodeError:
+            if not is_open:  # No key has moved yet, so end the import on the target.
+                self._close_quietly(target, slot)
+            raise
+        key_count = self.move_keys(slot, source, target, on_keys)
+        self._hand_over(slot, source, target)
+        source.slots.discard(slot)
+        target.slots.add(slot)
+        for node in (source, target):
+            node.migrating.pop(slot, None)
+            node.importing.pop(slot, None)
+        return key_count
+
+    def group(self, slots: Sequence[int], source: ClusterNode, target: ClusterNode) -> list[int]:
+        """Return the first slots that should move together: one, or many that have few keys.
+
+        It is one if a node has refused several slots in one command.
+        """
+        if len(slots) < 2 or not self._one_by_one.isdisjoint((source.node_id, target.node_id)):
+            return list(slots[:1])
+        group = list(slots[:_SLOTS_TOGETHER])
+        source.link.send(*_list_command(group, _KEYS_TOGETHER + 1))
+        keys = source.link.receive()
+        if not isinstance(keys, list):
+            self._one_by_one.add(source.node_id)
+            return group[:1]
+        if len(keys) > _KEYS_TOGETHER:
+            # The last slot in the list may have further keys.
+            group = group[: max(group.index(key_slot(keys[-1])), 1)]
+            members = set(group)
+            keys = [key for key in keys if key_slot(key) in members]
+        self._listed = group, keys
+        return group
+
+    def move_together(self, slots: Sequence[int], source: ClusterNode, target: ClusterNode) -> dict[int, int] | None:
+        """Move slots with all their keys, and return the number of keys by slot.
+
+        Return None, with nothing changed, if one of the nodes takes only one slot in a command.
+        """
+        require_databases(source, target)
+        text = _slots_text(slots)
+        if not self._set_several(target, text, "IMPORTING", source):
+            return None
+        try:
+            if not self._set_several(source, text, "MIGRATING", target):
+                self._close_quietly(target, text)
+                return None
+        except NodeError:
+            self._close_quietly(target, text)
+            raise
+        counts = Counter(dict.fromkeys(slots, 0))
+        for index in used_databases(source):
+            with self._in_database(index, source, target):
+                counts.update(self._move_keys_together(slots, source, target))
+        self._hand_over(text, source, target)
+        source.slots.difference_update(slots)
+        target.slots.update(slots)
+        for node in (source, target):
+            for slot in slots:
+                node.migrating.pop(slot, None)
+                node.importing.pop(slot, None)
+        return counts
+
+    def _set_several(self, node: ClusterNode, slots: str, state: str, other: ClusterNode) -> bool:
+        """Send CLUSTER SETSLOT for several slots; return False if the node does not know that."""
+        try:
+            set_slot(node, slots, state, other)
+        except ReplyError as error:
+            if error.text != _ONE_SLOT_ONLY:
+                raise
+            self._one_by_one.add(node.node_id)
+            return False
+        return True
+
+    def _move_keys_together(self, slots: Sequence[int], source: ClusterNode, target: ClusterNode) -> dict[int, int]:
+        counts = dict.fromkeys(slots, 0)
+        at_once = _KEYS_TOGETHER if self.options.pipeline == MIGRATE_PIPELINE else self.options.pipeline
+        group, keys = self._listed
+        if group != slots or self._database or not keys:
+            keys = call_keys(source.link, *_list_command(slots, at_once))
+        fruitless_rounds = 0
+        while keys:
+            batch = keys[:at_once]
+            self._send_migrate(source, target, batch, replace=False)
+            if len(batch) == len(keys):
+                # Keys were created before the slots were open, or there were too many for one list.
+                source.link.send(*_list_command(slots, at_once))
+            reply = source.link.receive(self.options.reply_timeout_s)
+            keys = raise_error(source.link, source.link.receive()) if len(batch) == len(keys) else keys[at_once:]
+            if reply == b"OK":
+                for slot, count in Counter(map(key_slot, batch)).items():
+                    counts[slot] += count
+                continue
+            fruitless_rounds += 1
+            if reply != b"NOKEY" or fruitless_rounds > _FRUITLESS_ROUNDS_MAX:
+                # An error needs a decision for each slot.
+                for slot in slots:
+                    counts[slot] += self._move_keys_of_database(slot, source, target, lambda _count: None)
+                break
+        return counts
+
+    def move_keys(
+        self, slot: int, source: ClusterNode, target: ClusterNode, on_keys: Callable[[int], None] = lambda _count: None
+    ) -> int:
+        """Move the keys of ``slot`` without changing its owner, and return their number."""
+        moved = 0
+        for index in _databases_of_slot(source, slot):
+            with self._in_database(index, source, target):
+                moved += self._move_keys_of_database(slot, source, target, on_keys)
+        return moved
+
+    def return_keys(
+        self, slot: int, holder: ClusterNode, owner: ClusterNode, on_keys: Callable[[int], None]
+    ) -> list[tuple[int, bytes]]:
+        """Give the owner of ``slot`` the keys that it lacks. ``holder`` must import the slot.
+
+        A copy with the owner's value is deleted. A copy with another value stays; return these by database and name.
+        """
+        left = []
+        for index in _databases_of_slot(holder, slot):
+            with self._in_database(index, holder, owner):
+                count = call_int(holder.link, "CLUSTER", "COUNTKEYSINSLOT", slot)
+                keys = call_keys(holder.link, "CLUSTER", "GETKEYSINSLOT", slot, count)
+                for start in range(0, len(keys), self.options.pipeline):
+                    batch = keys[start : start + self.options.pipeline]
+                    differing = self._return_batch(holder, owner, batch)
+                    left += [(index, key) for key in differing]
+                    on_keys(len(batch) - len(differing))
+        return left
+
+    def _return_batch(self, holder: ClusterNode, owner: ClusterNode, keys: Sequence[bytes]) -> list[bytes]:
+        """Send keys to their owner, and return those that stay."""
+        differing: list[bytes] = []
+        for _ in range(_FRUITLESS_ROUNDS_MAX):
+            reply = self._migrate_patiently(holder, owner, keys)
+            if not isinstance(reply, ErrorReply) or "BUSYKEY" not in str(reply):
+                raise_error(holder.link, reply)
+                return differing
+            values = list(zip(keys, _fingerprints(holder, keys), _fingerprints(owner, keys), strict=True))
+            for key, copy, value in values:
+                if copy is not None and copy == value:
+                    call(holder.link, "ASKING")
+                    call(holder.link, "UNLINK", key)
+                elif copy is not None and value is not None:
+                    differing.append(key)
+            keys = [key for key, copy, value in values if copy is not None and value is None]
+            if not keys:
+                break
+        return [*differing, *keys]
+
+    @contextlib.contextmanager
+    def _in_database(self, index: int, source: ClusterNode, target: ClusterNode) -> Iterator[None]:
+        self._database = index
+        with selected(target, index), selected(source, index):
+            yield
+
+    def _move_keys_of_database(
+        self, slot: int, source: ClusterNode, target: ClusterNode, on_keys: Callable[[int], None]
+    ) -> int:
+        moved = 0
+        fruitless_rounds = 0
+        while keys := call_keys(source.link, "CLUSTER", "GETKEYSINSLOT", slot, self.options.pipeline):
+            if self._migrate_batch(source, target, keys) == b"NOKEY":
+                fruitless_rounds += 1
+                if fruitless_rounds > _FRUITLESS_ROUNDS_MAX:
+                    raise Refused(f"*** {source.address} lists keys in slot {slot} that it cannot migrate.")
+                continue
+            fruitless_rounds = 0
+            moved += len(keys)
+            on_keys(len(keys))
+        return moved
+
+    def _hand_over(self, slot: int | str, source: ClusterNode, target: ClusterNode) -> None:
+        set_slot(target, slot, "NODE", target)
+        source.link.send("CLUSTER", "SETSLOT", slot, "NODE", target.node_id)
+        self.tell_other_masters(slot, source, target)  # Meanwhile, the source does its part.
+        try:
+            raise_error(source.link, source.link.receive())
+        except ReplyError as error:
+            # The target has announced that it owns the source's last slot, and the source has become its replica.
+            if not error.text.startswith(NOT_A_MASTER):
+                raise
+
+    def tell_other_masters(self, slot: int | str, source: ClusterNode, target: ClusterNode) -> None:
+        """Tell the other masters the new owner. A failure is not serious, because gossip tells them too."""
+        told: list[ClusterNode] = []
+        for node in self.view.masters:
+            if node in (source, target) or node.node_id in self._silent_masters:
+                continue
+            try:
+                node.link.send("CLUSTER", "SETSLOT", slot, "NODE", target.node_id)
+            except NodeError as error:
+                self._give_up_on(node, error)
+            else:
+                told.append(node)
+        for node in told:
+            try:
+                raise_error(node.link, node.link.receive())
+            except NodeError as error:
+                self._give_up_on(node, error)
+
+    def _give_up_on(self, node: ClusterNode, error: NodeError) -> None:
+        self._silent_masters.add(node.node_id)
+        if isinstance(error, ReplyError) and error.text.startswith((NOT_A_MASTER, _ONE_SLOT_ONLY)):
+            return  # It was replaced by its replica meanwhile, or it is a Redis node, which gossip tells in time.
+        self.context.console.complain(f"{error}\n*** Going on without {node.address}: gossip will tell it.")
+
+    def _close_quietly(self, node: ClusterNode, slot: int | str) -> None:
+        try:
+            call(node.link, "CLUSTER", "SETSLOT", slot, "STABLE")
+        except AdminError:
+            pass  # The caller reports the first failure.
+
+    def _migrate_batch(self, source: ClusterNode, target: ClusterNode, keys: Sequence[bytes]) -> Reply:
+        """Send MIGRATE for ``keys``, and repeat it after an error that the options allow to resolve."""
+        reply = self._migrate_patiently(source, target, keys)
+        if not isinstance(reply, ErrorReply):
+            return reply
+        if "BUSYKEY" not in str(reply):
+            raise ReplyError(source.address, str(reply))
+        console = self.context.console
+        console.warn("\n*** Target key exists")
+        if not self.options.replace:
+            console.warn("*** Checking key values on both nodes...")
+            refuse_different_values(source, target, keys)
+        console.warn("*** Replacing target keys...")
+        return raise_error(source.link, self._migrate(source, target, keys, replace=True))
+
+    def _migrate_patiently(self, source: ClusterNode, target: ClusterNode, keys: Sequence[bytes]) -> Reply:
+        """Send MIGRATE, and repeat it while a node answers CLUSTERDOWN.
+
+        That happens during a failover of another master, and while the target is starting.
+        """
+        reply: Reply = None
+        is_told = False
+
+        def is_answered() -> bool:
+            nonlocal reply
+            reply = self._migrate(source, target, keys, replace=False)
+            return not (isinstance(reply, ErrorReply) and _CLUSTER_IS_DOWN in str(reply))
+
+        def on_wait(waited_ms: int) -> None:
+            nonlocal is_told
+            if waited_ms >= _DOWN_TOLD_AFTER_MS and not is_told:
+                is_told = True
+                self.context.console.complain("*** The cluster is down for the moment: waiting for it to come back.")
+
+        self.context.wait_until(is_answered, _DOWN_PATIENCE_MS, _DOWN_POLL_MS, on_wait)
+        return reply
+
+    def _migrate(self, source: ClusterNode, target: ClusterNode, keys: Sequence[bytes], replace: bool) -> Reply:
+        self._send_migrate(source, target, keys, replace)
+        return source.link.receive(self.options.reply_timeout_s)
+
+    def _send_migrate(self, source: ClusterNode, target: ClusterNode, keys: Sequence[bytes], replace: bool) -> None:
+        source.link.send(
+            *migrate_command(target, keys, self.options.timeout_ms, replace, self.context.credentials, self._database)
+        )
+
+
+def _databases_of_slot(node: ClusterNode, slot: int) -> list[int]:
+    """Return 0, and the other databases in which ``node`` has keys of the slot."""
+    indexes = [0]
+    for index in used_databases(node)[1:]:
+        with selected(node, index):
+            if call_int(node.link, "CLUSTER", "COUNTKEYSINSLOT", slot):
+                indexes.append(index)
+    return indexes
+
+
+def _slots_text(slots: Sequence[int]) -> str:
+    return ",".join(f"{first}-{last}" for first, last in slot_ranges(slots))
+
+
+def _list_command(slots: Sequence[int], count: int) -> tuple[Argument, ...]:
+    """Return the command that lists keys of several slots. Redis refuses it."""
+    return ("CLUSTER", "GETKEYSINSLOT", _slots_text(slots), count)
+
+
+def migrate_command(
+    target: ClusterNode,
+    keys: Sequence[bytes],
+    timeout_ms: int,
+    replace: bool,
+    credentials: Credentials,
+    database: int = 0,
+) -> list[Argument]:
+    """Return a MIGRATE command with KEYS. The source logs in at the target with the tool's credentials."""
+    command: list[Argument] = ["MIGRATE", target.address.host, target.address.port, "", database, timeout_ms]
+    if replace:
+        command.append("REPLACE")
+    if credentials.password is not None:
+        if credentials.user is not None:
+            command += ["AUTH2", credentials.user, credentials.password]
+        else:
+            command += ["AUTH", credentials.password]
+    return [*command, "KEYS", *keys]
+
+
+def set_slot(node: ClusterNode, slot: int | str, state: str, other: ClusterNode) -> None:
+    """Send CLUSTER SETSLOT to ``node``."""
+    call(node.link, "CLUSTER", "SETSLOT", slot, state, other.node_id)
+
+
+def refuse_different_values(source: ClusterNode, target: ClusterNode, keys: Sequence[bytes]) -> None:
+    """Raise Refused, with the names of the keys, if a key has different values on both nodes."""
+    differing = [
+        key
+        for key, one, other in zip(keys, _fingerprints(source, keys), _fingerprints(target, keys), strict=True)
+        if one is not None and other is not None and one != other
+    ]
+    if differing:
+        listed = "\n".join(f"    - {printable_name(key)}" for key in differing)
+        raise Refused(
+            f"*** Found {len(differing)} key(s) in both source node and target node having different values.\n"
+            f"    Source node: {source.address}\n"
+            f"    Target node: {target.address}\n"
+            f"    Keys(s):\n{listed}\n"
+            "Please fix the above key(s) manually and try again or relaunch the command \n"
+            "with --replace option to force key overriding."
+        )
+
+
+def _fingerprints(node: ClusterNode, keys: Sequence[bytes]) -> list[bytes | None]:
+    """Return a digest or payload for each key, to compare values; None for a key that the node does not have.
+
+    redis-cli uses DEBUG DIGEST-VALUE, which Redis 7 refuses unless enable-debug-command allows it. DUMP is always
+    allowed. Equal payloads mean equal values. Equal values can also have different payloads; then the user decides.
+    """
+    node.link.send("DEBUG", "DIGEST-VALUE", *keys)
+    digests = node.link.receive()
+    if isinstance(digests, list) and len(digests) == len(keys):
+        return [None if digest == _ABSENT else bytes(digest) for digest in digests]
+    for key in keys:
+        node.link.send("ASKING")  # The target does not own the slot yet.
+        node.link.send("DUMP", key)
+    payloads: list[Reply] = []
+    for _ in keys:
+        node.link.receive()
+        payloads.append(node.link.receive())
+    for payload in payloads:
+        raise_error(node.link, payload)
+    return payloads

@@ -1,0 +1,192 @@
+"""The part that ``reshard``, ``rebalance`` and ``del-node`` share: the way in which slots go from shard to shard.
+
+Invariants  All transfers are checked before the first begins. The target has the source's functions before it gets a
+            slot. Notes go to standard error, because scripts read the lines of redis-cli on standard output.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+import attrs
+
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import call, call_text, info_fields
+from cluster.admin.console import ProgressBar
+from cluster.admin.errors import Refused, ReplyError
+from cluster.admin.interrupt import StopAtNextStep
+from cluster.admin.nodes.durable_shards import is_durable
+from cluster.admin.nodes.plain_shards import require_port_unused
+from cluster.admin.nodes.versions import is_hashslot
+from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself
+from cluster.admin.printable import printable_name
+from cluster.admin.slots.move_checks import require_readable
+from cluster.admin.slots.move_jobs import Job, read_jobs
+from cluster.admin.slots.slot_costs import keys_by_slot
+from cluster.admin.slots.slot_move import MoveOptions
+from cluster.admin.slots.whole_move import Obstacle, Shard, WholeMove, stray_keys
+from cluster.admin.watch.live_text import progress_text
+
+_CANCELLING = "Cancelling the move, unless its slots are changing hands"
+
+
+@attrs.define
+class Route:
+    """Some slots, their two shards, and the way in which they move."""
+
+    source: Shard
+    target: Shard
+    slots: Sequence[int]
+    is_whole: bool = True
+
+
+@attrs.define
+class Transfers:
+    """The transfers of one command."""
+
+    context: Context
+    view: ClusterView
+    options: MoveOptions
+    _shards: list[Shard] = attrs.field(factory=list)
+    _named: set[str] = attrs.field(factory=set)
+    """The nodes of which the user has been warned."""
+
+    def route(self, source_id: str, target_id: str, slots: Sequence[int]) -> Route:
+        """Choose the way for some slots, and change nothing. Raises Refused if the slots cannot move."""
+        route = Route(self._shard(source_id), self._shard(target_id), slots)
+        source, target = route.source.master, route.target.master
+        require_port_unused(self.view, source)
+        lacking = [node for node in (source, target) if read_jobs(node.link) is None]
+        if lacking:
+            cause = f"{lacking[0].address} does not have them"
+            self._go_key_by_key(route, cause, lacking, "Replace that node by a present Hashslot first: see hand-over.")
+        elif self.options.key_by_key:
+            self._go_key_by_key(route, "--key-by-key forbids them", [], "Leave out that option.")
+        elif _has_stray_keys(route):
+            self._give_way(route, stray_keys(target))
+        for node in (*route.source.members, *route.target.members) if route.is_whole else ():
+            if node.is_replica and node.node_id not in self._named and read_jobs(node.link) is None:
+                self._named.add(node.node_id)
+                self.context.console.complain(f"*** {node.address} has no whole moves. It cannot finish one as master.")
+        require_readable(source, target, set(slots), is_whole=route.is_whole)
+        if target.node_id not in self._named and is_durable(source) and not is_durable(target):
+            self._named.add(target.node_id)
+            self.context.console.complain(
+                f"*** The shard of {target.address} is not durable, unlike that of {source.address}. "
+                "A failover there can lose writes."
+            )
+        return route
+
+    def _go_key_by_key(self, route: Route, cause: str, lacking: Sequence[ClusterNode], remedy: str) -> None:
+        for node in (route.source.master, route.target.master):
+            if not is_durable(node):
+                continue
+            if node not in lacking:
+                raise Refused(
+                    f"[ERR] The shard of {node.address} is durable and needs whole moves, but {cause}.",
+                    hint=f"{remedy}\nOr give up durable writes in this shard:\n"
+                    f"  redis-cli -h {node.address.host} -p {node.address.port} CONFIG SET durable-writes no",
+                )
+            self.context.console.complain(
+                f"*** The durable shard of {node.address} has no whole moves. A failover meanwhile can lose writes."
+            )
+        route.is_whole = False
+
+    def _give_way(self, route: Route, obstacle: Obstacle) -> None:
+        self._go_key_by_key(route, str(obstacle), [], obstacle.hint)
+        self.context.console.complain(f"*** Moving key by key instead of whole slots, because {obstacle}.")
+
+    def _shard(self, node_id: str) -> Shard:
+        shard = next((shard for shard in self._shards if shard.has(node_id)), None)
+        if shard is None:
+            node = self.view.by_id(node_id)
+            assert node is not None, "a plan names nodes of its own view"
+            self._shards.append(shard := Shard.around(self.view, node))
+        return shard
+
+    def begin(self, route: Route) -> None:
+        """Find the present masters for a whole move."""
+        if route.is_whole:
+            self._move(route).find_masters()
+
+    def _move(self, route: Route) -> WholeMove:
+        return WholeMove(self.context, self.view, route.source, route.target, set(route.slots))
+
+    def move_whole(self, route: Route, bar: ProgressBar, done: int, stop: StopAtNextStep) -> bool:
+        """Bring the functions to the target, and move the slots as a whole. Return False if they must go key by key.
+
+        The bar counts slots, of which ``done`` have moved earlier.
+        """
+        self._bring_functions(route.source.master, route.target.master)
+        if not route.is_whole:
+            return False
+        try:
+            self._carry_out(route, bar, done, stop)
+        except Obstacle as obstacle:
+            self._give_way(route, obstacle)
+        return route.is_whole
+
+    def _carry_out(self, route: Route, bar: ProgressBar, done: int, stop: StopAtNextStep) -> None:
+        told = {""}
+
+        def show(job: Job) -> None:
+            if job.message not in told:
+                told.add(job.message)
+                self.context.console.complain(f"*** The source tries again: {job.message}")
+            bar.show(done + min(int(job.share_done * len(route.slots)), len(route.slots) - 1), progress_text(job))
+
+        self.context.console.flush()
+        with stop.announcing(_CANCELLING):
+            self._move(route).carry_out(stop, show)
+
+    def finish(self, jobs: Iterable[Job]) -> None:
+        """Follow open jobs to their ends."""
+        console = self.context.console
+        for job in jobs:
+            if self.view.by_id(job.target_id) is None:
+                raise Refused(f"*** {describe_job(self.view, job)}, and its target does not answer. Try again later.")
+            console.complain(f"*** {describe_job(self.view, job)}. Waiting for its end.")
+            route = Route(self._shard(job.source_id), self._shard(job.target_id), sorted(job.slots))
+            with console.progress("Moving slots", len(route.slots)) as bar, StopAtNextStep(console) as stop:
+                self._carry_out(route, bar, 0, stop)
+
+    def _bring_functions(self, source: ClusterNode, target: ClusterNode) -> None:
+        """Load the source's libraries into the target. Their code, unlike FUNCTION DUMP, suits every version."""
+        console = self.context.console
+        libraries = _libraries(source)
+        present = _libraries(target) if libraries else {}
+        for name, code in libraries.items():
+            if present.get(name) == code:
+                continue
+            library = f"the library {printable_name(name)} of {source.address}"
+            try:
+                call(target.link, "FUNCTION", "LOAD", "REPLACE", code)
+            except ReplyError as error:
+                console.complain(f"*** {target.address} refuses {library}: {error.text}")
+            else:
+                if name in present:
+                    console.complain(f"*** {target.address} had other code under this name, and now has {library}.")
+
+
+def _has_stray_keys(route: Route) -> bool:
+    """Return whether a target of Valkey has keys in the slots. Hashslot would refuse the job by itself."""
+    source, target = route.source.master, route.target.master
+    if is_hashslot(info_fields(call_text(target.link, "INFO", "server"))):
+        return False
+    if any(job.is_open for job in read_jobs(source.link) or ()):
+        return False  # Valkey counts the keys that it imports.
+    return any(keys_by_slot(target, set(route.slots) - read_myself(target.link).slots).values())
+
+
+def _libraries(node: ClusterNode) -> dict[bytes, bytes]:
+    """Return the code of each library of functions, by name. Redis 6 has none."""
+    node.link.send("FUNCTION", "LIST", "WITHCODE")
+    reply = node.link.receive()
+    listed = [dict(zip(words[::2], words[1::2], strict=False)) for words in reply] if isinstance(reply, list) else []
+    return {fields[b"library_name"]: fields[b"library_code"] for fields in listed if b"library_code" in fields}
+
+
+def describe_job(view: ClusterView, job: Job) -> str:
+    """Return the beginning of a sentence about an open job."""
+    source, target = (node.address if (node := view.by_id(one)) else one for one in (job.source_id, job.target_id))
+    return f"A move of {len(job.slots)} slots from {source} to {target} is under way"

@@ -1,0 +1,251 @@
+"""Whole moves: the source copies slots to the target by itself, and the tool starts and follows that job.
+
+Invariants  A job belongs to two shards, and the tool looks for their present masters. It starts a job again only if the
+            source's master has the slots and lists no open job for them.
+Valkey      A failover of either side ends Valkey's job. The tool then starts another one.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Callable, Set
+
+import attrs
+
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import call
+from cluster.admin.errors import AdminError, ConnectionLost, NodeError, Refused, ReplyError
+from cluster.admin.interrupt import StopAtNextStep
+from cluster.admin.nodes.node_table import slot_ranges
+from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself, read_nodes
+from cluster.admin.slots.move_jobs import Job, read_jobs
+
+PATIENCE_MS = 90_000
+"""The time for which a shard may have no master. With the default node timeout, a failover takes a quarter of it."""
+_AGREEMENT_MS = 30_000
+_POLL_MS = 100
+_FIRST_POLL_MS = 5
+_SEARCH_EVERY_MS = 1000
+_STARTS_MAX = 3
+_LOGIN_FAILURE = re.compile(r"NOAUTH|\bAUTH\b|WRONGPASS|unauthenticated")
+_LOST_PEER = re.compile(r"connect|no longer|primary|demoted|does not (know|agree)|already being imported", re.I)
+"""The messages of Valkey's jobs that a failover or a restart has ended."""
+_PASSING_REFUSAL = re.compile(r"TRYAGAIN|CLUSTERDOWN|LOADING|BUSY|UNBLOCKED|.*(primary|already migrating)")
+
+
+class Obstacle(Refused):
+    """A cause that prevents a whole move, but not a move key by key. The text is a part of a sentence."""
+
+
+def stray_keys(target: ClusterNode) -> Obstacle:
+    """Return the obstacle for a target that has keys in the slots."""
+    remedy = f"Run: redis-cluster-cli fix --search-multiple-owners {target.address}"
+    return Obstacle(f"{target.address} has keys in these slots already", remedy)
+
+
+class Cancelled(AdminError):
+    """A move that has ended at the user's request. Its slots have stayed."""
+
+
+class OutOfSight(AdminError):
+    """A move whose end the tool has not seen. The nodes may go on with it."""
+
+
+@attrs.define(eq=False)
+class Shard:
+    """The nodes of a shard, and the one that was last found to be their master."""
+
+    master: ClusterNode
+    members: list[ClusterNode]
+
+    @classmethod
+    def around(cls, view: ClusterView, node: ClusterNode) -> Shard:
+        """Return the shard of a master or replica."""
+        master = view.by_id(node.master_id or "") or node
+        return cls(master, [master, *(other for other in view.nodes if other.master_id == master.node_id)])
+
+    def has(self, node_id: str | None) -> bool:
+        return any(node.node_id == node_id for node in self.members)
+
+
+@attrs.define
+class WholeMove:
+    """The move of some slots between two shards."""
+
+    context: Context
+    view: ClusterView
+    source: Shard
+    target: Shard
+    slots: Set[int]
+    _name: str = ""
+    _starts: int = 0
+    _is_waiting: bool = False
+    """True while a node fails or refuses."""
+    _is_cancelled: bool = False
+
+    def find_masters(self) -> None:
+        """Wait until both shards have a master. They may have failed over since the plan was made."""
+
+        def are_found() -> bool:
+            return self._find_master(self.target) and self._find_master(self.source)
+
+        self.context.wait_until(are_found, PATIENCE_MS, _POLL_MS, lambda _waited_ms: None)
+
+    def carry_out(self, stop: StopAtNextStep, on_progress: Callable[[Job], None]) -> None:
+        """Start the job unless it is open, and wait until all nodes name the new owner. Ctrl-C cancels the job."""
+        context = self.context
+        began_ms = well_ms = context.now_ms()
+        search_ms, pause_ms = began_ms + _SEARCH_EVERY_MS, _FIRST_POLL_MS
+        while True:
+            try:
+                leaderless = []
+                if self._is_waiting or context.now_ms() >= search_ms:
+                    leaderless = [shard for shard in (self.target, self.source) if not self._find_master(shard)]
+                    search_ms = context.now_ms() + _SEARCH_EVERY_MS
+                if self._step(stop, on_progress):
+                    break
+                if leaderless:
+                    address = leaderless[0].master.address
+                    raise NodeError(address, f"The shard of {address} has no master.")
+                self._is_waiting, well_ms = False, context.now_ms()
+            except NodeError as error:
+                if stop.is_requested and not self._starts and not self._name:
+                    raise Cancelled("*** Stopped.") from None
+                if not self._is_waiting:
+                    context.console.complain(f"{error}\n*** Waiting for the shards, to go on with the move.")
+                self._is_waiting = True
+                if context.now_ms() - well_ms > PATIENCE_MS:
+                    raise OutOfSight(f"[ERR] Gave up after {PATIENCE_MS // 1000} seconds. {error}") from None
+            context.sleep_s(pause_ms / 1000)
+            pause_ms = min(2 * pause_ms, _POLL_MS)
+        self._wait_for_agreement()
+        for node in self.view.nodes:
+            node.slots -= self.slots
+        self.target.master.slots |= self.slots
+
+    def _step(self, stop: StopAtNextStep, on_progress: Callable[[Job], None]) -> bool:
+        """Look at the job, and start or cancel it. Return whether the slots have moved."""
+        source = self.source.master
+        jobs = read_jobs(source.link)
+        running = [job for job in jobs or () if job.is_open]
+        job = next((job for job in running if job.slots & self.slots), None)
+        if job is not None:
+            self._name = job.name
+            on_progress(job)
+            # The command cancels all jobs of the node.
+            if stop.is_requested and not self._is_cancelled and running == [job] and job.state != "failover-granted":
+                self._is_cancelled = True
+                with contextlib.suppress(ReplyError):  # The job has just ended.
+                    call(source.link, "CLUSTER", "CANCELSLOTMIGRATIONS")
+            return False
+        ended = next((job for job in jobs or () if job.name == self._name), None)
+        if ended is not None and ended.state == "success":
+            return True
+        has_target = self._refresh(self.target.master) and self.target.master.is_master
+        if has_target and self.slots <= self.target.master.slots:
+            return True
+        if not self.slots <= read_myself(source.link).slots:
+            raise NodeError(source.address, f"Neither {source.address} nor its target has all slots of the move.")
+        if stop.is_requested:
+            raise Cancelled("*** Stopped.")
+        if ended is not None:
+            self._judge(ended)
+        if not has_target:
+            raise NodeError(self.target.master.address, f"The shard of {self.target.master.address} has no master.")
+        self._start(jobs or [])
+        return False
+
+    def _judge(self, job: Job) -> None:
+        """Raise the error for a job that has not moved its slots, unless another attempt can succeed."""
+        source, target = self.source.master.address, self.target.master.address
+        pair = f"from {source} to {target}"
+        if job.state == "cancelled":
+            raise Refused(f"[ERR] The move {pair} was cancelled.")
+        if "NOPERM" in job.message:
+            raise Obstacle(
+                f"the masteruser of {source} lacks permissions at {target} ({job.message})",
+                "Allow that user CLUSTER SYNCSLOTS, SELECT, FUNCTION LOAD and writes to all keys, with ACL SETUSER.",
+            )
+        if _LOGIN_FAILURE.search(job.message):
+            raise Obstacle(
+                f"{source} cannot log in at {target} ({job.message})",
+                "Set masterauth, and masteruser if needed, on all nodes.",
+            )
+        if "has keys in these slots" in job.message:
+            raise stray_keys(self.target.master)
+        if re.search(r"\bOOM\b", job.message):
+            raise Refused(
+                f"[ERR] The move {pair} has failed: {job.message}",
+                hint=f"Raise maxmemory of {target}. If it is a cache that may evict keys instead, add --key-by-key.",
+            )
+        # A source of Hashslot, which counts keys, has tried again by itself.
+        if job.keys_total >= 0 or not _LOST_PEER.search(job.message) or self._starts >= _STARTS_MAX:
+            raise Refused(f"[ERR] The move {pair} has failed: {job.message}")
+        self._name = ""
+        raise NodeError(self.source.master.address, f"The move {pair} was interrupted: {job.message}")
+
+    def _start(self, earlier: list[Job]) -> None:
+        source, target = self.source.master, self.target.master
+        if self._starts >= _STARTS_MAX:
+            raise Refused(f"[ERR] The shard of {source.address} has lost the move {self._starts} times.")
+        bounds = [slot for one in slot_ranges(self.slots) for slot in one]
+        self._starts += 1
+        try:
+            call(source.link, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *bounds, "NODE", target.node_id)
+        except ReplyError as error:
+            self._starts -= 1
+            if error.text.startswith("NOPERM"):
+                raise Obstacle(f"{source.address} refuses them ({error.text})", "Log in as another user.") from None
+            if _PASSING_REFUSAL.match(error.text):
+                raise
+            raise Refused(str(error)) from None
+        known = {job.name for job in earlier}
+        new = (job for job in read_jobs(source.link) or () if job.name not in known and job.slots & self.slots)
+        self._name = next((job.name for job in new), "")
+
+    def _find_master(self, shard: Shard) -> bool:
+        """Ask the members of a shard for their roles. Return whether the shard has a master."""
+        answering = [node for node in shard.members if self._refresh(node)]
+        masters = [node for node in answering if node.is_master]
+        if not masters and shard is self.source:  # After giving away its last slot, a shard follows the target.
+            masters = [node for node in answering if self.target.has(node.master_id)]
+        if masters:
+            shard.master = max(masters, key=lambda node: (bool(node.slots), node.config_epoch))
+        return bool(masters)
+
+    def _refresh(self, node: ClusterNode) -> bool:
+        """Read the role of a node again, on a new connection if necessary. Return whether the node answers."""
+        try:
+            try:
+                found = read_myself(node.link)
+            except ConnectionLost as error:
+                if error.reason.startswith("no answer"):
+                    raise
+                node.link = self.context.connect(node.address)
+                found = read_myself(node.link)
+        except NodeError:
+            return False
+        if found.node_id != node.node_id:
+            return False
+        node.flags, node.master_id, node.config_epoch = found.flags, found.master_id, found.config_epoch
+        node.slots = found.slots
+        return True
+
+    def _wait_for_agreement(self) -> None:
+        waiting = list(self.view.nodes)
+
+        def all_agree() -> bool:
+            waiting[:] = [node for node in waiting if self._names_old_owner(node)]
+            return not waiting
+
+        if not self.context.wait_until(all_agree, _AGREEMENT_MS, _POLL_MS // 5, lambda _waited_ms: None):
+            names = ", ".join(str(node.address) for node in waiting)
+            self.context.console.complain(f"*** The slots have moved, but {names} did not hear of it in time.")
+
+    def _names_old_owner(self, node: ClusterNode) -> bool:
+        try:
+            rows = read_nodes(node.link)
+        except NodeError:
+            return False  # Gossip tells it when it is back.
+        return not self.slots <= {slot for row in rows if self.target.has(row.node_id) for slot in row.slots}

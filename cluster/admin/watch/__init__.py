@@ -1,0 +1,1 @@
+"""``watch``: the live view of a cluster or of a Sentinel set."""

@@ -1,0 +1,79 @@
+"""The replies of a server to the questions of ``watch``, as values."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+import attrs
+
+from cluster.admin.address import Address
+from cluster.admin.inspection.history_merge import Testimony
+from cluster.admin.nodes.node_table import NodeRow, parse_nodes
+from cluster.admin.slots.move_jobs import Job
+
+
+@attrs.frozen
+class Instance:
+    """A master, replica or Sentinel, as a Sentinel describes it."""
+
+    address: Address
+    run_id: str = ""
+    flags: tuple[str, ...] = ()
+    is_link_up: bool = False  # Of a replica, to its master.
+
+    @classmethod
+    def parse(cls, fields: Mapping[str, str]) -> Instance:
+        address = Address(fields["ip"], int(fields["port"]))
+        flags = tuple(fields["flags"].split(","))
+        return cls(address, fields["runid"], flags, fields.get("master-link-status") == "ok")
+
+
+@attrs.frozen
+class Monitored:
+    """The report of one Sentinel on one master."""
+
+    name: str
+    quorum: int
+    config_epoch: int
+    master: Instance
+    replicas: tuple[Instance, ...]
+    sentinels: tuple[Instance, ...]  # The other Sentinels.
+
+
+@attrs.frozen
+class Answer:
+    """The replies of one server to all questions of a round."""
+
+    info: Mapping[str, str]  # Empty if the server refused the login.
+    at_ms: int  # Unix time.
+    cluster_info: Mapping[str, str] = attrs.field(factory=dict)
+    rows: tuple[NodeRow, ...] = ()  # Empty outside of cluster mode.
+    sentinel_id: str = ""
+    monitored: tuple[Monitored, ...] = ()
+    jobs: tuple[Job, ...] | None = None  # The whole moves of a master; None: it was not asked.
+    testimony: Testimony | None = None  # None: the node gives no events.
+
+    @classmethod
+    def parse(cls, texts: Sequence[str], at_ms: int) -> Answer:
+        """Parse the replies to INFO, CLUSTER INFO and CLUSTER NODES. Raises ValueError for any other replies."""
+        info, cluster_info, nodes = texts
+        return cls(info_fields(info), at_ms, info_fields(cluster_info), tuple(parse_nodes(nodes)))
+
+    @property
+    def myself(self) -> NodeRow:
+        return next(row for row in self.rows if row.is_myself)
+
+    @property
+    def question_count(self) -> int:
+        """The number of requests that a master or replica has counted for this answer."""
+        return 3 + (self.jobs is not None) + (self.testimony is not None) if self.rows else 1
+
+    def number(self, field: str) -> int:
+        """Return a numeric field of INFO; 0 if it is missing."""
+        text = self.info.get(field, "")
+        return int(text) if text.isdecimal() and len(text) <= 20 else 0
+
+
+def info_fields(text: str) -> dict[str, str]:
+    """Parse the reply of INFO or CLUSTER INFO."""
+    return dict(line.split(":", 1) for line in text.splitlines() if ":" in line and not line.startswith("#"))

@@ -1,0 +1,493 @@
+"""The state of a running cluster for ``watch``: the nodes' answers, merged into one picture and a list of events.
+
+Role        Processes the answers of each round, and names the nodes to ask in the next one. It has no connections and
+            no clock.
+Events      Those of ``history``, and what only the rounds show, such as a node that does not answer. If no node
+            gives events, failovers, moves and changes of nodes are derived from the rounds too.
+Invariants  A node is part of the picture while more than half of the answering nodes list it. A node's own description
+            overrides that of others. If two nodes claim a slot, the greater config epoch counts.
+Units       *_ms: unix milliseconds; *_bytes; *_per_s.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections import Counter, deque
+from collections.abc import Iterator, Mapping, Sequence
+
+import attrs
+
+from cluster.admin.address import Address
+from cluster.admin.inspection.history_merge import Testimony, merge
+from cluster.admin.nodes.databases import total_keys
+from cluster.admin.nodes.node_table import NodeRow
+from cluster.admin.printable import printable_name
+from cluster.admin.slots.move_jobs import Job
+from cluster.admin.watch.live_answers import Answer
+from cluster.causes import Cause
+from cluster.history import events as noted
+from cluster.history import wording
+from cluster.slots.hashing import SLOT_COUNT
+
+EVENTS_KEPT = 500
+ROUNDS_KEPT = 300  # For the curves.
+# The slots of one reshard are one event, whose number grows as long as the moves are not further apart than this.
+_SAME_EVENT_MS = 5_000
+
+
+class Severity(enum.Enum):
+    """The severity of an event, which sets its colour."""
+
+    GOOD = "good"
+    NOTE = "note"
+    BAD = "bad"
+
+
+@attrs.frozen
+class Event:
+    """A line of the timeline."""
+
+    at_ms: int
+    severity: Severity
+    text: str
+
+
+@attrs.frozen
+class NodeState:
+    """The state of one node at one moment."""
+
+    node_id: str
+    address: Address
+    master_id: str | None  # None for a master.
+    slot_count: int
+    colour: int  # Equal for the nodes of a shard, also after a failover.
+    is_answering: bool = False
+    is_locked: bool = False  # It answers, but refuses the login.
+    is_failed: bool = False
+    suspected_by: int = 0
+    is_link_up: bool = False  # Of a replica, to its master.
+    lag_bytes: int = 0  # Of a replica: how much of its master's data stream is missing.
+    key_count: int = 0
+    memory_bytes: int = 0
+    memory_limit_bytes: int = 0
+    client_count: int = 0  # Without this program, and without a replica's master.
+    requests_per_s: int = 0
+    run_id: str = ""
+
+    @property
+    def is_working(self) -> bool:
+        return self.is_answering and not self.is_failed
+
+    @property
+    def is_master(self) -> bool:
+        return self.master_id is None
+
+
+@attrs.frozen
+class Shard:
+    """A master with its replicas."""
+
+    master: NodeState
+    replicas: tuple[NodeState, ...]
+
+
+@attrs.frozen
+class Group:
+    """A master's name, with the Sentinels that monitor it."""
+
+    name: str
+    master_id: str
+    quorum: int
+    sentinels: Mapping[Address, bool]  # Whether each answers.
+
+    @property
+    def can_fail_over(self) -> bool:
+        return sum(self.sentinels.values()) >= max(self.quorum, len(self.sentinels) // 2 + 1)
+
+
+@attrs.frozen
+class Totals:
+    """The sums of one round. Replicas repeat the writes and the data of masters, so only their clients count."""
+
+    requests_per_s: int
+    client_count: int
+    key_count: int
+    memory_bytes: int
+    memory_limit_bytes: int  # 0 unless every master has a limit.
+
+
+@attrs.frozen
+class Picture:
+    """The state of the whole cluster or Sentinel set at one moment."""
+
+    nodes: Mapping[str, NodeState]
+    owners: Sequence[str | None]  # slot → id of its master
+    open_slots: frozenset[int]  # Slots that are being migrated.
+    is_serving: bool
+    groups: tuple[Group, ...] | None = None  # None for a cluster.
+    moves: tuple[Job, ...] = ()  # The whole moves that are under way.
+
+    def masters(self) -> list[NodeState]:
+        """Return the masters that hold data: in a cluster, those with slots."""
+        return [node for node in self.nodes.values() if node.is_master and (node.slot_count or self.groups)]
+
+    def masters_without_replica(self) -> list[NodeState]:
+        """Return the working masters that no working replica is connected to."""
+        followed = {node.master_id for node in self.nodes.values() if node.is_working and node.is_link_up}
+        return [node for node in self.masters() if node.is_working and node.node_id not in followed]
+
+    def sentinels(self) -> dict[Address, bool]:
+        """Return for each Sentinel whether it answers."""
+        return {address: answers for group in self.groups or () for address, answers in group.sentinels.items()}
+
+    def totals(self) -> Totals:
+        masters = self.masters()
+        limits = [node.memory_limit_bytes for node in masters]
+        return Totals(
+            requests_per_s=sum(node.requests_per_s for node in masters),
+            client_count=sum(node.client_count for node in self.nodes.values()),
+            key_count=sum(node.key_count for node in masters),
+            memory_bytes=sum(node.memory_bytes for node in masters),
+            memory_limit_bytes=sum(limits) if all(limits) else 0,
+        )
+
+    def shards(self) -> list[Shard]:
+        """Return the shards in the order of their first slots, with masters without slots last."""
+        first_slot = {owner: slot for slot, owner in reversed(list(enumerate(self.owners)))}
+        masters = sorted(
+            (node for node in self.nodes.values() if node.is_master or node.master_id not in self.nodes),
+            key=lambda node: (first_slot.get(node.node_id, SLOT_COUNT), node.colour, str(node.address)),
+        )
+        return [
+            Shard(
+                master,
+                tuple(
+                    sorted(
+                        (node for node in self.nodes.values() if node.master_id == master.node_id),
+                        key=lambda node: str(node.address),
+                    )
+                ),
+            )
+            for master in masters
+        ]
+
+
+EMPTY = Picture({}, (None,) * SLOT_COUNT, frozenset(), False)
+
+
+@attrs.frozen
+class Report:
+    """The contents of a screen. Events and history begin with the oldest."""
+
+    picture: Picture
+    events: tuple[Event, ...]
+    history: tuple[Totals, ...]
+
+
+@attrs.define
+class LiveModel:
+    """The latest picture of the cluster, and the events so far."""
+
+    contact: Address
+    picture: Picture = EMPTY
+    events: deque[Event] = attrs.field(factory=lambda: deque(maxlen=EVENTS_KEPT))
+    _history: deque[Totals] = attrs.field(factory=lambda: deque(maxlen=ROUNDS_KEPT))
+    _earlier: Mapping[Address, Answer] = attrs.field(factory=dict)  # The answers of the round before.
+    _seen: set[Address] = attrs.field(factory=set)  # The servers that have answered in any earlier round.
+    _addresses: dict[str, Address] = attrs.field(factory=dict)  # Node id → where it is asked.
+    _colours: dict[str, int] = attrs.field(factory=dict)
+    _claims: object = None
+    _growing: tuple[str, str, int] | None = None  # The slots moved by the newest event: from, to, number.
+    _testimonies: dict[str, Testimony] = attrs.field(factory=dict)  # By node id. Those of a silent node stay.
+    _noted: Sequence[Event] = ()  # The merged events of the nodes.
+
+    def addresses(self) -> list[Address]:
+        """Return the nodes to ask in the next round."""
+        return list(dict.fromkeys(self._addresses.values())) or [self.contact]
+
+    def update(self, answers: Mapping[Address, Answer], now_ms: int) -> Picture:
+        """Process the answers of a round, and return the new picture. Nodes missing in ``answers`` did not answer."""
+        before = self.picture
+        self.picture = self._merge(answers)
+        self._take_testimonies(answers)
+        if before.nodes:
+            for event in self._differences(before, self.picture, answers, now_ms):
+                self.events.append(event)
+            self._history.append(self.picture.totals())
+        self._earlier = answers
+        self._seen.update(answers)
+        return self.picture
+
+    def report(self) -> Report:
+        events = sorted((*self._noted, *self.events), key=lambda event: event.at_ms) if self._noted else self.events
+        return Report(self.picture, tuple(events)[-EVENTS_KEPT:], tuple(self._history))
+
+    def _take_testimonies(self, answers: Mapping[Address, Answer]) -> None:
+        latest = {one.node.node_id: one for answer in answers.values() if (one := answer.testimony) is not None}
+        kept = {node_id: one for node_id, one in (self._testimonies | latest).items() if node_id in self.picture.nodes}
+        if kept != self._testimonies:
+            self._testimonies = kept
+            self._noted = [_timeline_event(event) for event in merge(list(kept.values()))]
+
+    # Merging
+
+    def _merge(self, answers: Mapping[Address, Answer]) -> Picture:
+        answers = {address: answer for address, answer in answers.items() if answer.rows}
+        if not answers:
+            silent = {
+                node_id: attrs.evolve(node, is_answering=False, requests_per_s=0, client_count=0)
+                for node_id, node in self.picture.nodes.items()
+            }
+            return attrs.evolve(self.picture, nodes=silent, moves=())
+        own = {answer.myself.node_id: (address, answer) for address, answer in answers.items()}
+        listed = Counter(row.node_id for answer in answers.values() for row in answer.rows if not row.is_in_handshake)
+        members = [node_id for node_id, count in listed.items() if 2 * count > len(answers)]
+        rows: dict[str, NodeRow] = {}
+        for node_id in members:
+            if node_id in own:
+                rows[node_id] = own[node_id][1].myself
+            else:
+                rows[node_id] = max(
+                    (row for answer in answers.values() for row in answer.rows if row.node_id == node_id),
+                    key=lambda row: row.config_epoch,
+                )
+        self._addresses = {
+            node_id: own[node_id][0] if node_id in own else Address(row.host, row.port)
+            for node_id, row in rows.items()
+            if node_id in own or (row.host and row.port)
+        }
+        self._choose_colours(rows)
+        opinions: dict[str, Counter[str]] = {node_id: Counter() for node_id in members}
+        for answer in answers.values():
+            for row in answer.rows:
+                if row.node_id in opinions:
+                    opinions[row.node_id].update(row.flags)
+        offsets = {node_id: answer.number("master_repl_offset") for node_id, (_, answer) in own.items()}
+        owners = self._owners(rows)
+        counts = Counter(owners)
+        nodes = {}
+        for node_id, row in rows.items():
+            address = self._addresses.get(node_id, Address(row.host or "?", row.port))
+            master_id = row.master_id if row.is_replica else None
+            node = NodeState(node_id, address, master_id, counts[node_id], self._colours.get(node_id, 0))
+            nodes[node_id] = self._measured(
+                node, own[node_id][1] if node_id in own else None, opinions[node_id], offsets
+            )
+        serving = sum(answer.cluster_info.get("cluster_state") == "ok" for answer in answers.values())
+        moves = tuple(
+            attrs.evolve(job, source_id=node_id)
+            for node_id, (_, answer) in own.items()
+            for job in answer.jobs or ()
+            if job.is_open and node_id in nodes
+        )
+        open_slots = frozenset(slot for row in rows.values() for slot in (*row.migrating, *row.importing))
+        return Picture(
+            nodes,
+            owners,
+            open_slots.union(*(job.slots for job in moves)),
+            is_serving=2 * serving > len(answers),
+            moves=moves,
+        )
+
+    def _owners(self, rows: Mapping[str, NodeRow]) -> Sequence[str | None]:
+        """Return the owner of each slot. If no claim has changed, this is the same list object as before."""
+        claims = sorted((row.config_epoch, row.node_id, row.slot_ranges) for row in rows.values() if row.slot_ranges)
+        if claims == self._claims:
+            return self.picture.owners
+        self._claims = claims
+        owners: list[str | None] = [None] * SLOT_COUNT
+        for _epoch, node_id, ranges in claims:
+            for first, last in ranges:
+                owners[first : last + 1] = [node_id] * (last + 1 - first)
+        return owners
+
+    def _choose_colours(self, rows: Mapping[str, NodeRow]) -> None:
+        """Give each shard a colour of its own. A replica that becomes master keeps the colour."""
+        for node_id, row in sorted(rows.items(), key=lambda item: item[1].slot_ranges[:1] or ((SLOT_COUNT, 0),)):
+            if not row.is_replica and node_id not in self._colours:
+                used = set(self._colours.values())
+                self._colours[node_id] = next(number for number in range(len(used) + 1) if number not in used)
+        for node_id, row in rows.items():
+            if row.is_replica and row.master_id in self._colours:
+                self._colours[node_id] = self._colours[row.master_id]
+
+    def _measured(
+        self, node: NodeState, answer: Answer | None, flags: Counter[str], offsets: Mapping[str, int]
+    ) -> NodeState:
+        """Add the flags that others give a node, and its own figures. A silent node keeps its last sizes."""
+        earlier = self.picture.nodes.get(node.node_id, node)
+        state = attrs.evolve(
+            node,
+            is_answering=answer is not None,
+            is_locked=answer is not None and not answer.info,
+            is_failed=flags["fail"] > 0,
+            suspected_by=flags["fail?"],
+            key_count=earlier.key_count,
+            memory_bytes=earlier.memory_bytes,
+            memory_limit_bytes=earlier.memory_limit_bytes,
+            run_id=earlier.run_id,
+        )
+        if answer is None or state.is_locked:
+            return state
+        is_link_up = not node.is_master and answer.info.get("master_link_status") == "up"
+        own_offset = answer.number("slave_repl_offset")
+        return attrs.evolve(
+            state,
+            is_link_up=is_link_up,
+            lag_bytes=max(offsets.get(node.master_id or "", own_offset) - own_offset, 0),
+            key_count=total_keys(answer.info),
+            client_count=max(answer.number("connected_clients") - 1 - is_link_up, 0),
+            memory_bytes=answer.number("used_memory"),
+            memory_limit_bytes=answer.number("maxmemory"),
+            requests_per_s=self._requests_per_s(node.address, answer),
+            run_id=answer.info.get("run_id", ""),
+        )
+
+    def _requests_per_s(self, address: Address, answer: Answer) -> int:
+        """Return the requests per second since the last round, without the questions of this program."""
+        earlier = self._earlier.get(address)
+        if earlier is None or not earlier.info or answer.at_ms <= earlier.at_ms:
+            return 0
+        field = "total_commands_processed"
+        count = answer.number(field) - earlier.number(field) - answer.question_count
+        return max(round(count * 1000 / (answer.at_ms - earlier.at_ms)), 0)
+
+    # Events
+
+    def _differences(
+        self, before: Picture, after: Picture, answers: Mapping[Address, Answer], now_ms: int
+    ) -> Iterator[Event]:
+        events = [
+            *self._membership(before, after),
+            *self._health(before, after),
+            *self._roles(before, after),
+            *self._whole_moves(before, after, answers),
+        ]
+        if before.is_serving != after.is_serving:
+            events.append(
+                (Severity.GOOD, "The cluster serves requests")
+                if after.is_serving
+                else (Severity.BAD, "The cluster refuses requests")
+            )
+        if events:
+            self._growing = None
+        for severity, text in events:
+            yield Event(now_ms, severity, text)
+        if after.owners is not before.owners:
+            yield from self._moved_slots(before, after, now_ms)
+
+    def _membership(self, before: Picture, after: Picture) -> Iterator[tuple[Severity, str]]:
+        if self._testimonies:
+            return
+        if len(before.nodes) == 1 < len(after.nodes):
+            return  # The first round asks only the contact node.
+        for node_id in after.nodes.keys() - before.nodes.keys():
+            yield Severity.NOTE, f"{after.nodes[node_id].address} joined"
+        for node_id in before.nodes.keys() - after.nodes.keys():
+            yield Severity.NOTE, f"{before.nodes[node_id].address} left"
+
+    def _health(self, before: Picture, after: Picture) -> Iterator[tuple[Severity, str]]:
+        for node_id, now in after.nodes.items():
+            then = before.nodes.get(node_id)
+            if then is None:
+                continue
+            if then.is_answering and not now.is_answering:
+                yield Severity.BAD, f"{now.address} does not answer"
+            if now.is_answering and then.run_id and now.run_id != then.run_id:
+                if node_id not in self._testimonies:
+                    yield Severity.NOTE, f"{now.address} was restarted"
+            elif now.is_answering and not then.is_answering and then.run_id:
+                yield Severity.GOOD, f"{now.address} answers again"
+            if now.suspected_by and not then.suspected_by and not now.is_failed:
+                yield Severity.BAD, f"{now.address} is suspected to have failed"
+            if now.is_failed and not then.is_failed and not self._testimonies:
+                yield Severity.BAD, f"{now.address} has failed"
+            is_noted = then.is_failed and bool(self._testimonies)
+            if (then.is_failed or then.suspected_by) and not is_noted and now.is_working and not now.suspected_by:
+                yield Severity.GOOD, f"{now.address} works again"
+            if now.is_answering and then.is_answering and now.master_id and now.master_id == then.master_id:
+                if then.is_link_up and not now.is_link_up:
+                    yield Severity.BAD, f"{now.address} lost the connection to its master"
+                if now.is_link_up and not then.is_link_up:
+                    yield Severity.GOOD, f"{now.address} has its master's data"
+
+    def _roles(self, before: Picture, after: Picture) -> Iterator[tuple[Severity, str]]:
+        for node_id, now in after.nodes.items():
+            then = before.nodes.get(node_id)
+            if then is None or then.master_id == now.master_id:
+                continue
+            if now.master_id is None:
+                if self._testimonies and now.slot_count:
+                    continue
+                old_master = before.nodes.get(then.master_id or "")
+                name = old_master.address if old_master else then.master_id
+                yield Severity.GOOD, f"{now.address} took over from {name}"
+            elif now.master_id in after.nodes and not _follows_takeover(then, now, before):
+                yield Severity.NOTE, f"{now.address} is a replica of {after.nodes[now.master_id].address}"
+
+    def _whole_moves(
+        self, before: Picture, after: Picture, answers: Mapping[Address, Answer]
+    ) -> Iterator[tuple[Severity, str]]:
+        """Yield the beginnings and the failures of whole moves. A success appears as moved slots."""
+        were_open = {job.name for job in before.moves}
+        for address, answer in answers.items():
+            earlier = self._earlier.get(address)
+            had_ended = {job.name for job in (earlier.jobs if earlier else None) or () if not job.is_open}
+            is_watched = earlier is not None and earlier.jobs is not None
+            for job in answer.jobs or ():
+                if job.state == "success" or job.name in had_ended or (job.is_open and job.name in were_open):
+                    continue
+                slots = _slots(sum(last + 1 - first for first, last in job.slot_ranges))
+                move = f"A move of {slots} from {address} to {self._name(job.target_id, after)}"
+                if job.is_open:
+                    yield Severity.NOTE, f"{move} is under way"
+                elif is_watched or job.name in were_open:
+                    is_failed = job.state == "failed"
+                    yield (
+                        (Severity.BAD, f"{move} failed: {job.message}")
+                        if is_failed
+                        else (Severity.NOTE, f"{move} was cancelled")
+                    )
+
+    def _moved_slots(self, before: Picture, after: Picture, now_ms: int) -> Iterator[Event]:
+        moves = Counter(
+            (old, new) for old, new in zip(before.owners, after.owners, strict=True) if old != new and old and new
+        )
+        lost = sum(old is not None and new is None for old, new in zip(before.owners, after.owners, strict=True))
+        if lost:
+            yield Event(now_ms, Severity.BAD, f"{_slots(lost)} without owner")
+        for (old, new), count in () if self._testimonies else moves.items():
+            then = before.nodes.get(new)
+            if then is not None and then.master_id == old:
+                continue  # A failover, which has an event of its own.
+            total = count
+            newest = self.events[-1] if self.events else None
+            if self._growing and self._growing[:2] == (old, new) and newest and len(moves) == 1:
+                if now_ms - newest.at_ms <= _SAME_EVENT_MS:
+                    total += self._growing[2]
+                    self.events.pop()
+            self._growing = (old, new, total)
+            source, target = (self._name(node_id, before, after) for node_id in (old, new))
+            yield Event(now_ms, Severity.NOTE, f"{_slots(total)} moved from {source} to {target}")
+
+    def _name(self, node_id: str, *pictures: Picture) -> str:
+        return next((str(picture.nodes[node_id].address) for picture in pictures if node_id in picture.nodes), node_id)
+
+
+def _timeline_event(event: noted.Event) -> Event:
+    """Return an event of ``history`` as a line of the timeline."""
+    is_bad = event.kind is noted.Kind.FAILED or (event.kind is noted.Kind.STARTED and event.cause is Cause.CRASH)
+    is_good = event.kind in (noted.Kind.FAILOVER, noted.Kind.BACK)
+    facts = "".join(f"; {label}: {text}" for label, text in wording.details(event).items())
+    severity = Severity.BAD if is_bad else Severity.GOOD if is_good else Severity.NOTE
+    return Event(event.at_ms, severity, printable_name(wording.headline(event) + facts))
+
+
+def _follows_takeover(then: NodeState, now: NodeState, before: Picture) -> bool:
+    """Return whether a replica only follows the new master of its own shard."""
+    new_master = before.nodes.get(now.master_id or "")
+    return then.master_id is not None and new_master is not None and new_master.master_id == then.master_id
+
+
+def _slots(count: int) -> str:
+    return f"{count} slot{'' if count == 1 else 's'}"

@@ -1,0 +1,179 @@
+"""The connections of the live view, which ask all servers at the same time, once a second.
+
+Uses asyncio, because Textual does. A silent node does not delay the answers of others.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Iterable
+from typing import Any
+
+import attrs
+import hiredis
+
+from cluster.admin.address import Address
+from cluster.admin.connection import Credentials
+from cluster.admin.inspection.history_merge import Testimony, parse_testimony
+from cluster.admin.nodes.versions import is_hashslot, is_valkey
+from cluster.admin.slots.move_jobs import parse_jobs
+from cluster.admin.tls import make_context
+from cluster.admin.watch.live_answers import Answer, Instance, Monitored, info_fields
+from cluster.admin.watch.live_model import LiveModel, Report
+from cluster.history.events import Party
+from cluster.resp.replies import INCOMPLETE, ReplyReader
+
+_ROUND_S = 1.0
+_READ_BYTES = 65536
+_REPLY_BYTES_MAX = 16 << 20  # CLUSTER NODES has 4 MB for 1000 nodes that own every other slot.
+
+
+async def watch(model: LiveModel, poller: Poller) -> AsyncIterator[Report]:
+    """Ask the servers once a second, and yield a report after each round."""
+    try:
+        while True:
+            started_s = time.monotonic()
+            for _ in range(2):  # A server that was just discovered is asked at once, or it would appear as silent.
+                asked = model.addresses()
+                model.update(await poller.ask(asked, _ROUND_S), time.time_ns() // 1_000_000)
+                if set(model.addresses()) <= set(asked):
+                    break
+            yield model.report()
+            await asyncio.sleep(max(_ROUND_S - (time.monotonic() - started_s), 0.05))
+    finally:
+        poller.close()
+
+
+@attrs.define
+class Poller:
+    """The connections to all nodes that answer."""
+
+    credentials: Credentials
+    _streams: dict[Address, tuple[asyncio.StreamReader, asyncio.StreamWriter]] = attrs.field(factory=dict)
+    _without_jobs: set[Address] = attrs.field(factory=set)
+    """The nodes that have refused CLUSTER GETSLOTMIGRATIONS on their present connection."""
+    _testimonies: dict[Address, Testimony | None] = attrs.field(factory=dict)
+    """The last events of each node. None: it has refused CLUSTER EVENTS on its present connection."""
+
+    async def ask(self, addresses: Iterable[Address], timeout_s: float) -> dict[Address, Answer]:
+        """Ask every node, and return the answers that arrive in time."""
+        tasks = {asyncio.create_task(self._ask_node(address)): address for address in addresses}
+        try:
+            await asyncio.wait(tasks, timeout=timeout_s)
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+        answers: dict[Address, Answer] = {}
+        for task, address in tasks.items():
+            if not task.cancelled() and task.exception() is None:
+                answers[address] = task.result()
+        for address in self._streams.keys() - answers.keys():
+            self._drop(address)
+        return answers
+
+    def close(self) -> None:
+        """Close all connections."""
+        for address in list(self._streams):
+            self._drop(address)
+
+    def _drop(self, address: Address) -> None:
+        self._without_jobs.discard(address)
+        self._testimonies.pop(address, None)
+        if address in self._streams:
+            self._streams.pop(address)[1].close()
+
+    async def _connect(self, address: Address) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        tls = self.credentials.tls
+        if tls is None:
+            return await asyncio.open_connection(address.host, address.port)
+
+        # asyncio would send the host as server name if it got none.
+        return await asyncio.open_connection(
+            address.host, address.port, ssl=make_context(tls), server_hostname=tls.sni or ""
+        )
+
+    async def _ask_node(self, address: Address) -> Answer:
+        if address in self._streams:
+            try:
+                return await self._ask_once(address)
+            except OSError:  # The server may be well: Sentinel disconnects all clients in a failover.
+                self._drop(address)
+        return await self._ask_once(address)
+
+    async def _ask_once(self, address: Address) -> Answer:
+        """Ask one server the questions for its mode. Any exception means that it does not answer as a server."""
+        login = None
+        if address not in self._streams:
+            self._streams[address] = await self._connect(address)
+            login = self.credentials.auth_command()
+        *_, reply = await self._call(address, *([login] if login else []), ("INFO",))
+        at_ms = time.time_ns() // 1_000_000
+        if not isinstance(reply, bytes) and str(reply).startswith(("NOAUTH", "NOPERM")):
+            self._drop(address)
+            return Answer({}, at_ms)
+        info = info_fields(_text(reply))
+        if info.get("cluster_enabled") == "1":
+            replies = await self._call(address, ("CLUSTER", "INFO"), ("CLUSTER", "NODES"))
+            answer = Answer.parse([_text(one) for one in (reply, *replies)], at_ms)
+            return await self._with_events(address, await self._with_jobs(address, answer))
+        if "sentinel_masters" in info:
+            own_id, masters = await self._call(address, ("SENTINEL", "MYID"), ("SENTINEL", "MASTERS"))
+            monitored = [await self._ask_about(address, _fields(master)) for master in masters]
+            return Answer(info, at_ms, sentinel_id=_text(own_id), monitored=tuple(monitored))
+        return Answer(info, at_ms)
+
+    async def _with_jobs(self, address: Address, answer: Answer) -> Answer:
+        may_have_jobs = not answer.myself.is_replica and (is_hashslot(answer.info) or is_valkey(answer.info))
+        if not may_have_jobs or address in self._without_jobs:
+            return answer
+        jobs = parse_jobs(*await self._call(address, ("CLUSTER", "GETSLOTMIGRATIONS")))
+        if jobs is None:
+            self._without_jobs.add(address)
+            return answer
+        return attrs.evolve(answer, jobs=tuple(jobs))
+
+    async def _with_events(self, address: Address, answer: Answer) -> Answer:
+        """Add the node's events. The node sends them only if they have changed."""
+        known = self._testimonies.get(address)
+        if not is_hashslot(answer.info) or (known is None and address in self._testimonies):
+            return answer
+        asked_ms = time.time_ns() // 1_000_000
+        (reply,) = await self._call(address, ("CLUSTER", "EVENTS", known.version if known else ""))
+        node = Party(answer.myself.node_id, str(address))
+        latest = parse_testimony(node, reply, asked_ms, time.time_ns() // 1_000_000)
+        self._testimonies[address] = known if known and latest and known.version == latest.version else latest
+        return attrs.evolve(answer, testimony=self._testimonies[address])
+
+    async def _ask_about(self, sentinel: Address, master: dict[str, str]) -> Monitored:
+        name = master["name"]
+        replies = await self._call(sentinel, ("SENTINEL", "REPLICAS", name), ("SENTINEL", "SENTINELS", name))
+        replicas, others = (tuple(Instance.parse(_fields(one)) for one in reply) for reply in replies)
+        quorum, epoch = int(master["quorum"]), int(master["config-epoch"])
+        return Monitored(name, quorum, epoch, Instance.parse(master), replicas, others)
+
+    async def _call(self, address: Address, *commands: tuple[str, ...]) -> list[Any]:
+        reader, writer = self._streams[address]
+        # The stub describes a tuple of one element; it takes any number.
+        writer.write(b"".join(hiredis.pack_command(command) for command in commands))  # type: ignore[arg-type]
+        parser = ReplyReader(reply_bytes_max=_REPLY_BYTES_MAX)
+        replies: list[Any] = []
+        while len(replies) < len(commands):
+            received = await reader.read(_READ_BYTES)
+            if not received:
+                raise ConnectionResetError
+            parser.feed(received)
+            while (reply := parser.gets()) is not INCOMPLETE:
+                replies.append(reply)
+        return replies
+
+
+def _text(reply: object) -> str:
+    if not isinstance(reply, bytes):
+        raise ValueError("an error reply")
+    return reply.decode("utf-8", "replace")
+
+
+def _fields(reply: list[bytes]) -> dict[str, str]:
+    return dict(zip(map(_text, reply[::2]), map(_text, reply[1::2]), strict=True))

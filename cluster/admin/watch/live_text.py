@@ -1,0 +1,360 @@
+"""The parts of the live view as coloured text: headline, slot map, Sentinels, table of nodes, curves, timeline.
+
+No line is longer than the width asked for. A line is a list of (text, style); styles are Rich's.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterable, Sequence
+from typing import TypeAlias
+
+import attrs
+
+from cluster.admin.slots.move_jobs import Job
+from cluster.admin.watch.live_model import Event, NodeState, Picture, Severity, Shard
+from cluster.slots.hashing import SLOT_COUNT
+
+Line: TypeAlias = list[tuple[str, str]]
+
+# Neighbouring colours differ clearly. With more than twelve masters colours repeat, and the labels tell them apart.
+COLOURS = (
+    "#5fa8e6", "#e6a23c", "#6fc276", "#d9709a", "#a58be8", "#49c0b6",
+    "#cfc652", "#e5805a", "#93a7bd", "#bf7bd0", "#8fb850", "#6f8df0",
+)  # fmt: skip
+GOOD, BAD, FAINT, HEADING = "#6fc276", "bold #ff6b6b", "#8a8f98", "bold #8a8f98"
+WARNING = "#e6c34a"
+RED_BAR, YELLOW_BAR = "bold #ffffff on #c62828", f"bold #101418 on {WARNING}"
+_SEVERITY_STYLE = {Severity.GOOD: GOOD, Severity.NOTE: "", Severity.BAD: BAD}
+_LAG_SHOWN_BYTES = 64 * 1024  # A smaller lag is normal, because the nodes do not answer at the same moment.
+_NODE_WIDTH_MAX = 34
+_STATE_WIDTH = 14  # Columns of the table are left out until the state has this much room.
+_NARROW_COLUMNS, _GAUGE_COLUMNS = 70, 105
+_NEARLY_FULL_PERCENT = 90
+_EIGHTHS = " ▁▂▃▄▅▆▇█"
+
+
+def colour_of(node: NodeState) -> str:
+    return COLOURS[node.colour % len(COLOURS)]
+
+
+# Numbers
+
+
+def short_count(number: int) -> str:
+    """Format a number as in ``999``, ``12.3k`` or ``4.5M``, with at most five characters up to 999 G."""
+    for unit in ("", "k", "M", "G"):
+        if abs(number) < 999.5 or unit == "G":
+            return f"{number:.0f}{unit}" if not unit or number >= 99.95 else f"{number:.1f}{unit}"
+        number /= 1000  # type: ignore[assignment]
+    raise AssertionError("unreachable")
+
+
+def short_bytes(count: int) -> str:
+    """Format a size as in ``512 B`` or ``1.5 MB``, with at most seven characters up to 999 GB."""
+    size = float(count)
+    for unit in ("B", "kB", "MB", "GB"):
+        if size < 999.5 or unit == "GB":
+            return f"{size:.0f} {unit}" if unit == "B" or size >= 99.95 else f"{size:.1f} {unit}"
+        size /= 1024
+    raise AssertionError("unreachable")
+
+
+def progress_text(job: Job) -> str:
+    """Return the keys, the bytes and the time left of a whole move, or its state if the source tells no more."""
+    if job.keys_total < 0 or job.keys_done < 0:
+        return job.state
+    parts = [f"{short_count(job.keys_done)}/{short_count(job.keys_total)} keys"]
+    if job.bytes_done >= 0:
+        parts.append(short_bytes(job.bytes_done))
+    if job.remaining_ms > 0:
+        seconds = -(-job.remaining_ms // 1000)
+        parts.append(f"{seconds} s left" if seconds < 100 else f"{round(seconds / 60)} min left")
+    elif job.keys_done >= job.keys_total:
+        parts.append(job.state.removeprefix("failover-"))
+    return ", ".join(parts)
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
+# The headline
+
+
+def verdict(picture: Picture) -> tuple[str, str]:
+    """Return the worst that is true of the servers, with its style: red for an outage, yellow for a risk."""
+    if picture.groups == ():
+        return "no master is monitored", YELLOW_BAR
+    if not any(node.is_answering for node in picture.nodes.values()):
+        return "no node answers", RED_BAR
+    if picture.groups:
+        if names := [group.name for group in picture.groups if not picture.nodes[group.master_id].is_working]:
+            return f"no answering master for {', '.join(names)}", RED_BAR
+        if not any(picture.sentinels().values()):
+            return "no Sentinel answers", RED_BAR
+        if not all(group.can_fail_over for group in picture.groups):
+            return "too few Sentinels for a failover", YELLOW_BAR
+    elif unowned := picture.owners.count(None):
+        return f"{_counted(unowned, 'slot')} without owner", RED_BAR
+    elif unserved := sum(node.slot_count for node in picture.nodes.values() if not node.is_answering):
+        return f"{_counted(unserved, 'slot')} without an answering master", RED_BAR
+    elif failed := sum(node.slot_count for node in picture.nodes.values() if node.is_failed):
+        return f"{_counted(failed, 'slot')} on a failed master", RED_BAR
+    if not picture.is_serving:
+        return "not serving", RED_BAR
+    if alone := picture.masters_without_replica():
+        return f"serving, {_counted(len(alone), 'master')} without replica", YELLOW_BAR
+    return "serving", GOOD
+
+
+def headline(picture: Picture, width: int) -> Line:
+    """Return the state and the totals. If there is no room, the last totals are left out."""
+    state, style = verdict(picture)
+    totals = picture.totals()
+    answering = sum(node.is_answering for node in picture.nodes.values())
+    nodes = _counted(len(picture.nodes), "node")
+    parts = [nodes if answering == len(picture.nodes) else f"{answering} of {nodes}"]
+    if not any(node.is_locked for node in picture.masters()):
+        limit = f" of {short_bytes(totals.memory_limit_bytes)}" if totals.memory_limit_bytes else ""
+        parts += [
+            f"{short_count(totals.requests_per_s)} requests/s",
+            _counted(totals.client_count, "client"),
+            short_bytes(totals.memory_bytes) + limit,
+            f"{short_count(totals.key_count)} keys",
+        ]
+    state, rest = f" ● {state}", ""
+    for part in (*parts, _counted(len(picture.masters()), "master")):
+        if len(state + rest + part) + 3 > width:
+            break
+        rest += f" · {part}"
+    return _cut([(state, style), (rest.ljust(width), "" if style == GOOD else style)], width)
+
+
+# The Sentinels
+
+
+def sentinel_list(picture: Picture, width: int) -> list[Line]:
+    """Return each master's name and address, followed by its Sentinels."""
+    lines: list[Line] = []
+    for group in picture.groups or ():
+        master = picture.nodes[group.master_id]
+        lines.append([(f"■ {group.name}", colour_of(master)), (f" at {master.address}, quorum {group.quorum}", "")])
+        room = 0
+        for address, is_answering in group.sentinels.items():
+            part = (f"  ● {address}", GOOD) if is_answering else (f"  ▲ {address} no answer", BAD)
+            if len(part[0]) > room:
+                lines.append([])
+                room = width
+            lines[-1].append(part)
+            room -= len(part[0])
+    return [_cut(line, width) for line in lines]
+
+
+# The curves
+
+
+def curve(values: Sequence[int], width: int, rows: int, label: Callable[[int], str], style: str) -> list[Line]:
+    """Draw a column for each of the last values, the newest at the right. The scale begins at 0."""
+    room = max(width - 8, 1)
+    values = values[-room:]
+    top = max((1, *values))
+    heights = [-(-value * rows * 8 // top) for value in values]  # Rounded up, so that only 0 is empty.
+    scale = {0: "0", rows - 1: label(top)}
+    lines = []
+    for row in reversed(range(rows)):
+        columns = "".join(_EIGHTHS[min(max(height - row * 8, 0), 8)] for height in heights)
+        lines.append(_cut([(f"{scale.get(row, ''):>7} ", FAINT), (columns.rjust(room), style)], width))
+    return lines
+
+
+# The slot map
+
+
+def slot_map(picture: Picture, width: int, rows: int) -> list[Line]:
+    """Draw all slots from left to right, row by row, each cell in the colour of its owner."""
+    labels = _labels(picture.nodes.values())
+    cell_count = width * rows
+    owners: list[str | None] = []
+    for cell in range(cell_count):
+        first, after = cell * SLOT_COUNT // cell_count, (cell + 1) * SLOT_COUNT // cell_count
+        slots = range(first, max(after, first + 1))
+        # Show a cell as uncovered if one of its slots has no owner.
+        uncovered = any(picture.owners[slot] is None for slot in slots)
+        owners.append(None if uncovered else picture.owners[slots[len(slots) // 2]])
+    opened = {slot * cell_count // SLOT_COUNT for slot in picture.open_slots}
+    lines: list[Line] = []
+    for row in range(rows):
+        line: Line = []
+        start = row * width
+        for owner, run in itertools.groupby(range(start, start + width), key=lambda cell: owners[cell]):
+            cells = list(run)
+            node = picture.nodes.get(owner or "")
+            if node is None:
+                line.append(("×" * len(cells), BAD))
+                continue
+            label, filling = labels[node.node_id], " " if node.is_working else "×"
+            text = (label if len(label) < len(cells) else "").center(len(cells), filling)
+            text = "".join("»" if cell in opened else char for cell, char in zip(cells, text, strict=True))
+            line.append((text, f"bold #101418 on {colour_of(node)}" if node.is_working else RED_BAR))
+        lines.append(_cut(line, width))
+    return lines
+
+
+def _labels(nodes: Iterable[NodeState]) -> dict[str, str]:
+    """Return the shortest distinct names of the nodes: their ports, their hosts, or both."""
+    nodes = list(nodes)
+    for name in (lambda node: str(node.address.port), lambda node: node.address.host, lambda node: str(node.address)):
+        labels = {node.node_id: name(node) for node in nodes}
+        if len(set(labels.values())) == len(nodes):
+            break
+    return labels
+
+
+# The table
+
+
+@attrs.frozen
+class _Row:
+    mark: tuple[str, str]
+    cells: dict[str, str]  # By heading.
+    state: Line
+
+
+_HEADINGS = ("node", "slots", "keys", "memory", "maxmemory", "clients", "req/s")
+_LEFT_OUT_FIRST = ("slots", "keys", "memory", "clients", "req/s", "maxmemory")
+
+
+def node_table(picture: Picture, width: int, height: int) -> list[Line]:
+    """Return a line for each whole move, and one for each node. If these do not fit, each shard gets one."""
+    shards = picture.shards()
+    labels = _labels(picture.nodes.values())
+    moves = [_move_line(picture, job, labels, width) for job in picture.moves]
+    is_compact = len(moves) + len(picture.nodes) + 1 > height and any(shard.replicas for shard in shards)
+    rows = []
+    for shard in shards:
+        for node in (shard.master,) if is_compact else (shard.master, *shard.replicas):
+            mark, indent = ("■", "") if node is shard.master else ("└", "  ")
+            name = labels[node.node_id] if width < _NARROW_COLUMNS else str(node.address)
+            cells = {"node": (indent + name)[:_NODE_WIDTH_MAX], **_load(node, has_gauge=width >= _GAUGE_COLUMNS)}
+            if node.is_master and picture.groups is None:
+                cells["slots"] = str(node.slot_count)
+            state = _shard_state(shard, labels) if is_compact else _state(node)
+            rows.append(_Row((mark, colour_of(shard.master)), cells, state))
+    widths = {
+        heading: max(len(heading), *lengths)
+        for heading in _HEADINGS
+        if (lengths := [len(row.cells[heading]) for row in rows if heading in row.cells])
+    }
+    for heading in _LEFT_OUT_FIRST:
+        if 2 + sum(widths.values()) + 2 * len(widths) + _STATE_WIDTH > width:
+            widths.pop(heading, None)
+    top = _Row((" ", ""), {name: name for name in widths}, [("replicas" if is_compact else "state", HEADING)])
+    lines = [_line(row, widths, HEADING if row is top else "") for row in (top, *rows)]
+    return [_cut(line, width) for line in (*moves, *lines)]
+
+
+def _move_line(picture: Picture, job: Job, labels: dict[str, str], width: int) -> Line:
+    source, target = (labels.get(node_id, node_id[:8]) for node_id in (job.source_id, job.target_id))
+    has_gauge = job.keys_total >= 0 and width >= _NARROW_COLUMNS
+    gauge = ("━" * int(job.share_done * 10)).ljust(10, "·") + " " if has_gauge else ""
+    head = f"» {_counted(len(job.slots), 'slot')} {source} → {target} {gauge}"
+    return [(head, colour_of(picture.nodes[job.source_id])), (progress_text(job), ""), (f"  {job.message}", WARNING)]
+
+
+def _line(row: _Row, widths: dict[str, int], style: str) -> Line:
+    cells = (f"{row.cells.get(name, ''):{'<' if name == 'node' else '>'}{width}}" for name, width in widths.items())
+    return [row.mark, (f" {'  '.join(cells)}  ", style), *row.state]
+
+
+def _shard_state(shard: Shard, labels: dict[str, str]) -> Line:
+    state: Line = []
+    if _is_in_trouble(shard.master):
+        state = [*_state(shard.master), ("  ", "")]
+    for node in shard.replicas:
+        [(text, style)] = _state(node)
+        is_well = not _is_in_trouble(node) and text == "in sync"
+        state += [
+            ("● " if is_well else "▲ ", style),
+            (labels[node.node_id], ""),
+            ("  " if is_well else f" {text}  ", style),
+        ]
+    return state
+
+
+def _load(node: NodeState, *, has_gauge: bool) -> dict[str, str]:
+    """Return the figures of a node by heading, or none for a node that has never answered."""
+    if not node.run_id:
+        return {}
+    cells = {
+        "keys": short_count(node.key_count),
+        "memory": short_bytes(node.memory_bytes),
+        "clients": short_count(node.client_count),
+        "req/s": short_count(node.requests_per_s),
+    }
+    if node.memory_limit_bytes:
+        percent = _memory_percent(node)
+        gauge = ("━" * (min(percent, 100) // 5)).ljust(20, "·")
+        limit = short_bytes(node.memory_limit_bytes)
+        cells["maxmemory"] = f"{gauge} {percent:3}% of {limit:>7}" if has_gauge else f"{percent}%"
+    return cells
+
+
+def _memory_percent(node: NodeState) -> int:
+    return 100 * node.memory_bytes // node.memory_limit_bytes if node.memory_limit_bytes else 0
+
+
+def _is_in_trouble(node: NodeState) -> bool:
+    return node.is_failed or node.suspected_by > 0 or not node.is_answering
+
+
+def _state(node: NodeState) -> Line:
+    """Return the state of a node in a few words."""
+    if node.is_failed:
+        return [("failed", BAD)]
+    if node.suspected_by:
+        return [(f"suspected by {node.suspected_by}", BAD)]
+    if not node.is_answering:
+        return [("no answer", BAD)]
+    if node.is_locked:
+        return [("login refused", WARNING)]
+    if node.is_master:
+        if _memory_percent(node) >= _NEARLY_FULL_PERCENT:
+            return [("near maxmemory", WARNING)]
+        return [("ok", GOOD)]
+    if not node.is_link_up:
+        return [("not in sync", BAD)]
+    if node.lag_bytes > _LAG_SHOWN_BYTES:
+        return [(f"{short_bytes(node.lag_bytes)} behind", WARNING)]
+    return [("in sync", GOOD)]
+
+
+def _cut(line: Line, width: int) -> Line:
+    """Shorten a line to the width. Control characters in the names that servers send become question marks."""
+    kept: Line = []
+    for text, style in line:
+        kept.append(("".join(char if char.isprintable() else "?" for char in text[:width]), style))
+        width -= len(text)
+        if width <= 0:
+            break
+    return kept
+
+
+# The timeline
+
+
+def timeline(events: Sequence[Event], clock_text: Sequence[str], width: int) -> list[Line]:
+    """Return the events, the newest first. ``clock_text`` has the time of each. Long texts are wrapped."""
+    lines: list[Line] = []
+    for event, clock in zip(reversed(events), reversed(clock_text), strict=True):
+        room = max(width - len(clock) - 2, 10)
+        words = event.text.split(" ")
+        pieces = [""]
+        for word in words:
+            if pieces[-1] and len(pieces[-1]) + 1 + len(word) > room:
+                pieces.append("")
+            pieces[-1] += f" {word}" if pieces[-1] else word
+        for index, piece in enumerate(pieces):
+            before = clock if index == 0 else " " * len(clock)
+            lines.append(_cut([(f"{before}  ", FAINT), (piece, _SEVERITY_STYLE[event.severity])], width))
+    return lines

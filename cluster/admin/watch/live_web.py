@@ -1,0 +1,124 @@
+"""The live view in a browser: textual-serve runs ``live_screen`` once for each open page.
+
+This process asks the nodes, also while no page is open. So a new page has all nodes and all earlier events, and the
+nodes' load does not grow with the number of pages.
+
+Pages of other web sites cannot open the view. Browsers send the origin of a request, and only the page of this server
+is accepted. The page loads nothing from other servers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import pickle
+import re
+import shlex
+import sys
+import tempfile
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+from aiohttp import web
+from textual_serve.server import Server
+
+import cluster
+from cluster.admin.address import Address
+from cluster.admin.console import Console
+from cluster.admin.printable import printable_name
+from cluster.admin.watch.live_model import Report
+
+_FOREIGN_STYLESHEET = re.compile(r'<link\s[^>]*href="https?://[^>]*>')
+_TEMPLATE = "app_index.html"
+_HEAD = """
+<title>{{ application.name | e }}</title>
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<style>body { background: #14171c; overflow: hidden; } .intro { max-width: 80vw; }</style>
+</head>"""
+_SMALL_FONT = """
+<script>
+  if (innerWidth < 600 && !location.search.includes("fontsize"))
+    document.getElementById("terminal").dataset.fontSize = 12;
+</script>
+</body>"""
+
+
+def serve(console: Console, contact: Address, reports: AsyncIterator[Report], host: str, port: int) -> None:
+    """Serve the view until Ctrl-C."""
+    os.environ["PYTHONPATH"] = os.pathsep.join(
+        filter(None, (str(Path(cluster.__file__).parents[1]), os.environ.get("PYTHONPATH")))
+    )
+    with tempfile.TemporaryDirectory(prefix="hashslot-watch-") as directory:
+        server = LiveServer(Feed(reports, f"{directory}/reports"), host, port, printable_name(f"Hashslot: {contact}"))
+        page = (Path(server.templates_path) / _TEMPLATE).read_text()
+        page = page.replace("</head>", _HEAD).replace("</body>", _SMALL_FONT)
+        (Path(directory) / _TEMPLATE).write_text(_FOREIGN_STYLESHEET.sub("", page))
+        server.templates_path = Path(directory)
+        console.line(f"Open http://{f'[{host}]' if ':' in host else host}:{port} in a browser. Ctrl-C ends this.")
+        console.flush()
+        server.serve()
+
+
+class Feed:
+    """The Unix socket from which the process of each page reads the latest report."""
+
+    def __init__(self, reports: AsyncIterator[Report], path: str) -> None:
+        self.path = path
+        self._reports = reports
+        self._latest = b""
+        self._pages: set[asyncio.StreamWriter] = set()
+
+    async def run(self) -> None:
+        """Send each report to all pages. If the reports end, so do the pages: none shows an old state as current."""
+        listener = await asyncio.start_unix_server(self._add_page, self.path)
+        try:
+            async for report in self._reports:
+                data = pickle.dumps(report)
+                self._latest = len(data).to_bytes(4) + data
+                self._pages = {page for page in self._pages if not page.is_closing()}
+                for page in self._pages:
+                    if not page.transport.get_write_buffer_size():  # A slow page skips reports.
+                        page.write(self._latest)
+        finally:
+            listener.close()
+            for page in self._pages:
+                page.close()
+
+    def _add_page(self, _reader: asyncio.StreamReader, page: asyncio.StreamWriter) -> None:
+        self._pages.add(page)
+        page.write(self._latest)
+
+
+class LiveServer(Server):
+    """The server of textual-serve, which works under any name by which the browser reaches it."""
+
+    def __init__(self, feed: Feed, host: str, port: int, title: str) -> None:
+        # With exec, no shell stands between this process and the view. -P ignores a cluster.py in the working folder.
+        words = ["exec", sys.executable, "-P", "-m", "cluster.admin.watch.live_screen", feed.path]
+        super().__init__(shlex.join(words), host=host, port=port, title=title)
+        self._feed = feed
+
+    def initialize_logging(self) -> None:
+        """Print nothing for each request."""
+
+    async def on_startup(self, app: web.Application) -> None:
+        """Begin to ask the nodes, and print no logo."""
+        self._feeding = asyncio.create_task(self._feed.run())
+
+    async def on_shutdown(self, app: web.Application) -> None:
+        self._feeding.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await self._feeding
+
+    async def handle_index(self, request: web.Request) -> Any:
+        self.public_url = f"{request.scheme}://{request.host}"
+        return await super().handle_index(request)
+
+    async def handle_websocket(self, request: web.Request) -> web.WebSocketResponse:
+        origin = request.headers.get("Origin")
+        if origin is not None and urlsplit(origin).netloc != request.host:
+            raise web.HTTPForbidden(text="This page belongs to another server.")
+        return await super().handle_websocket(request)

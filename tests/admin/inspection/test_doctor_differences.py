@@ -1,0 +1,136 @@
+"""The comparisons of ``doctor``: the value that it advises, and the differences that it leaves alone."""
+
+from __future__ import annotations
+
+import functools
+from typing import Any
+
+import attrs
+import pytest
+
+from cluster.admin.inspection.doctor import examine
+from cluster.admin.inspection.doctor_differences import SETTINGS
+from cluster.admin.inspection.doctor_facts import Facts, Finding
+from cluster.admin.nodes.node_config import shell_line
+from cluster.admin.nodes.user_rules import meaning, portable_rules
+from cluster.settings import Settings
+from tests.admin.inspection.test_doctor import facts_of, healthy, with_info
+
+CATEGORIES = {"read": frozenset({"get", "keys"}), "admin": frozenset({"config", "config|get", "config|set"})}
+HASH = "#" + "ab" * 32
+
+
+@functools.cache
+def _healthy() -> tuple[Facts, ...]:
+    return tuple(facts_of(healthy()))
+
+
+def findings(usual: dict[str, Any], odd: dict[str, Any], *info: str) -> list[Finding]:
+    """Examine a cluster whose first master has the ``odd`` facts, and these lines of INFO."""
+    first, *others = _healthy()
+    return examine([with_info(attrs.evolve(first, **odd), *info), *(attrs.evolve(fact, **usual) for fact in others)])
+
+
+def test_the_table_names_real_directives() -> None:
+    assert {setting.name.replace("-", "_") for setting in SETTINGS} <= {field.name for field in attrs.fields(Settings)}
+
+
+@pytest.mark.parametrize(
+    ("name", "usual", "odd", "info", "advised", "count"),
+    [
+        ("cluster-node-timeout", "15000", "2000", "", "15000", 1),
+        ("appendonly", "no", "yes", "", "yes", 5),  # Never less persistence.
+        ("save", "", "60 1", "", "'60 1'", 5),
+        ("save", "60 1", "3600 1", "", "'60 1'", 1),
+        ("maxmemory", "1000", "0", "used_memory:10", "1000", 1),
+        ("maxmemory", "1000", "0", "used_memory:2000", "0", 5),  # Never a limit that evicts at once.
+        ("notify-keyspace-events", "", "AE", "", "''", 1),
+    ],
+)
+def test_the_advised_value(name: str, usual: str, odd: str, info: str, advised: str, count: int) -> None:
+    (finding,) = findings({"settings": {name: usual}}, {"settings": {name: odd}}, info)
+
+    assert finding.text.startswith(f"{name} differs ({usual or 'empty'} on 5 nodes; {odd} on 10.0.0.1:7000)")
+    assert len(finding.commands) == count
+    assert all(command.endswith(f" CONFIG SET {name} {advised}") for command in finding.commands)
+
+
+@pytest.mark.parametrize(
+    ("usual", "odd", "info"),
+    [
+        ({"dir": "/a", "replica-priority": "100"}, {"dir": "/b", "replica-priority": "0"}, ""),
+        ({}, {"cluster-crash-timeout": "500"}, ""),
+        ({"save": "60 1 300 5"}, {"save": "300 5 60 1"}, ""),
+        ({"appendonly": "no", "appendfsync": "no"}, {"appendonly": "no", "appendfsync": "always"}, ""),
+        ({"appendonly": "no"}, {"appendonly": "yes"}, "durable_writes:yes"),
+    ],
+)
+def test_harmless_differences_are_no_findings(usual: dict[str, str], odd: dict[str, str], info: str) -> None:
+    assert findings({"settings": usual}, {"settings": odd}, info) == []
+
+
+@pytest.mark.parametrize(
+    ("name", "usual", "odd", "info", "cause"),
+    [
+        ("stop-writes-on-bgsave-error", "yes", "no", "rdb_last_bgsave_status:err", "cannot save"),
+        ("save", "60 1", "", "rdb_last_bgsave_status:err", "cannot save"),
+        ("min-replicas-to-write", "2", "0", "connected_slaves:1", "has too few replicas"),
+        ("cluster-preferred-endpoint-type", "hostname", "ip", "", "has no name"),
+    ],
+)
+def test_no_command_makes_a_node_fail_its_clients(name: str, usual: str, odd: str, info: str, cause: str) -> None:
+    finding = findings({"settings": {name: usual}}, {"settings": {name: odd}}, info)[0]
+
+    assert finding.advice.startswith(f"10.0.0.1:7000 {cause}") and not finding.commands
+
+
+def test_passwords_are_copied_and_never_shown() -> None:
+    found = findings(
+        {"settings": {"masterauth": "secret"}, "users": {"app": f"on {HASH} +@all"}},
+        {"settings": {"masterauth": ""}, "users": {"app": "on nopass +@all"}},
+    )
+
+    assert [finding.commands for finding in found] == [
+        ("redis-cluster-cli copy-config 10.0.0.2:7000 10.0.0.1:7000 --setting=masterauth",),
+        ("redis-cluster-cli copy-config 10.0.0.2:7000 10.0.0.1:7000 --acl-user=app",),
+    ]
+    assert "secret" not in repr(found) and "abab" not in repr(found)
+
+
+def test_versions_of_hashslot_are_compared_by_their_numbers() -> None:
+    first, *others = _healthy()
+    facts = [with_info(first, "hashslot_version:0.9.0"), *(with_info(f, "hashslot_version:0.10.0") for f in others)]
+    (finding,) = examine(facts)
+
+    assert finding.advice.startswith("install Hashslot 0.10.0") and finding.nodes == (first.node.address,)
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "is_same"),
+    [
+        ("on ~a ~b resetchannels -@all +@read", "on sanitize-payload ~b ~a alldbs -@all +get +keys", True),
+        ("-@all +config", "-@all +config|set +config|get", True),
+        ("-@all +@read -keys", "-@all -keys +@read", False),
+        ("+@all", "+@all -hexpire", False),
+        ("-@all (~a -@all +get)", "-@all (~a alldbs -@all +get)", True),
+        ("-@all (~a -@all +get) (~b -@all +keys)", "-@all (~b -@all +get) (~a -@all +keys)", False),
+        ("on %R~a", "on ~a", False),
+        ("on", "off", False),
+    ],
+)
+def test_users_are_compared_by_what_they_may_do(one: str, other: str, is_same: bool) -> None:
+    assert (meaning(one, CATEGORIES) == meaning(other, CATEGORIES)) == is_same
+
+
+def test_rules_and_names_survive_as_single_words() -> None:
+    assert portable_rules("on alldbs ~a(b) (~z alldbs +set)") == ["on", "~a(b)", "(~z +set)"]
+    assert shell_line(["a b", "it's\x1b"]) == r"'a b' $'it\'s\x1b'"
+
+
+def test_a_node_without_the_plain_port_of_its_shard_is_named() -> None:
+    master = _healthy()[0].node
+    (replica,) = (fact.node for fact in _healthy() if fact.node.master_id == master.node_id)
+
+    (finding,) = findings({}, {}, "hashslot_plain_port:6379")
+
+    assert finding.text.startswith(f"cluster-plain-port is on for {master.address}, but not for {replica.address}:")

@@ -1,0 +1,301 @@
+"""``hand-over``: the pairs of old and new nodes, refusals, and continuing after an interruption."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import pytest
+
+from cluster.admin.errors import AdminError, Refused, UsageError
+from cluster.admin.inspection.check import run_check
+from cluster.admin.membership.hand_over import SyncWatch, hand_over
+from cluster.admin.membership.hand_over_plan import Member, Newcomer, Replacement, objections, pair_nodes, plan_shards
+from cluster.admin.nodes.view import load_view
+from tests.admin.cluster_model import ModelCluster, ModelNode
+from tests.admin.people import Person, person_at
+
+OLD = [f"10.0.0.{last}:7000" for last in range(1, 7)]
+NEW = [f"10.0.1.{last}:7000" for last in range(1, 7)]
+
+
+def six_nodes() -> ModelCluster:
+    """Build three masters with a replica each, and six empty nodes."""
+    cluster = ModelCluster()
+    for address in (*OLD, *NEW):
+        host, _, port = address.partition(":")
+        cluster.add(host, int(port))
+    strangers = cluster.nodes[6:]
+    cluster.nodes = cluster.nodes[:6]
+    cluster.form(
+        {OLD[0]: range(5461), OLD[1]: range(5461, 10923), OLD[2]: range(10923, 16384)},
+        {OLD[3]: OLD[0], OLD[4]: OLD[1], OLD[5]: OLD[2]},
+    )
+    cluster.nodes += strangers
+    return cluster
+
+
+def run(cluster: ModelCluster, *words: str, contact: int = 0) -> tuple[bool, Person]:
+    person = person_at(cluster)
+    view = load_view(person.context, cluster.nodes[contact].address)
+    return hand_over(person.context, view, words, accept=True), person
+
+
+def slots_of(nodes: Sequence[ModelNode]) -> int:
+    return sum(len(node.slots) for node in nodes)
+
+
+def test_all_nodes_are_replaced_and_forgotten() -> None:
+    cluster = six_nodes()
+    old, new = cluster.nodes[:6], cluster.nodes[6:]
+    done, person = run(cluster, *NEW)
+
+    assert done
+    assert slots_of(new) == 16384
+    assert sum(node.master_id is not None for node in new) == 3
+    assert all(set(node.known) == {one.node_id for one in new} for node in new)
+    # An old node still knows where its slots went.
+    assert all(set(node.owners.values()) <= {one.node_id for one in new} for node in old)
+    assert "[OK] 6 nodes replaced.\n" in person.seen
+    assert person.seen.count("SHUTDOWN NOSAVE") == 6
+
+
+def test_one_master_is_replaced_and_its_replica_stays() -> None:
+    cluster = six_nodes()
+    done, _ = run(cluster, f"{OLD[0]}={NEW[0]}", contact=1)
+    new = cluster.nodes[6]
+
+    assert done
+    assert len(new.slots) == 5461
+    assert cluster.nodes[3].master_id == new.node_id
+    assert cluster.nodes[0].node_id not in cluster.nodes[1].known
+
+
+def test_a_replica_is_replaced_without_a_failover() -> None:
+    cluster = six_nodes()
+    done, _ = run(cluster, f"{OLD[3]}={NEW[0]}")
+
+    assert done
+    assert cluster.nodes[6].master_id == cluster.nodes[0].node_id
+    assert not any(words[1:2] == [b"FAILOVER"] for _, words in cluster.trace)
+
+
+@pytest.mark.parametrize("steps", [1, 8, 13, 14, 20, 40])
+@pytest.mark.slow
+def test_stopped_after_any_step_it_can_be_repeated(steps: int) -> None:
+    cluster = six_nodes()
+    changes = 0
+
+    def stop(_node: ModelNode, command: Sequence[bytes]) -> None:
+        nonlocal changes
+        if command[1:2] and command[1] in (b"MEET", b"REPLICATE", b"FAILOVER", b"FORGET"):
+            changes += 1
+            if changes == steps:
+                raise KeyboardInterrupt
+
+    cluster.before = stop
+    person = person_at(cluster)
+    view = load_view(person.context, cluster.nodes[0].address)
+    try:
+        hand_over(person.context, view, NEW, accept=True)
+    except AdminError as error:
+        command = error.hint.splitlines()[-1].split()
+        assert command[:3] == ["redis-cluster-cli", "hand-over", OLD[0]]
+        assert slots_of(cluster.nodes) == 16384
+        cluster.before = lambda _node, _command: None
+        assert run(cluster, *command[3:])[0]
+    new = cluster.nodes[6:]
+    assert slots_of(new) == 16384
+    assert all(set(node.known) == {one.node_id for one in new} for node in new)
+
+
+def test_the_failover_waits_until_the_voters_know_the_new_replica(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, list_nodes = six_nodes(), ModelNode.do_cluster_nodes
+    voters, successor = cluster.nodes[1:3], cluster.nodes[6]
+    orders_while_unknown: list[int] = []
+
+    def list_late(node: ModelNode, command: list[bytes]) -> object:
+        master_id = successor.master_id
+        if all(node is not voter for voter in voters) or not master_id or len(orders_while_unknown) == 4:
+            return list_nodes(node, command)
+        orders_while_unknown.append(sum(words[1:2] == [b"FAILOVER"] for _, words in cluster.trace))
+        with monkeypatch.context() as patch:
+            patch.setattr(successor, "master_id", None)
+            return list_nodes(node, command)
+
+    monkeypatch.setattr(ModelNode, "do_cluster_nodes", list_late)
+    done, _ = run(cluster, f"{OLD[0]}={NEW[0]}")
+
+    assert done and orders_while_unknown == [0, 0, 0, 0]
+
+
+@pytest.mark.slow
+def test_a_lost_election_is_repeated_when_the_masters_vote_again() -> None:
+    cluster = six_nodes()
+    cluster.nodes[6].lost_elections = 1
+    done, person = run(cluster, f"{OLD[0]}={NEW[0]}")
+
+    assert done
+    assert sum(words[1:2] == [b"FAILOVER"] for _, words in cluster.trace) == 2
+    assert person.clock.now >= 2 * 15_000
+    assert "Next try in 30 seconds." in person.complaints
+
+
+@pytest.mark.slow
+def test_a_failover_that_never_comes_is_an_error() -> None:
+    cluster = six_nodes()
+    cluster.nodes[6].lost_elections = 9
+    with pytest.raises(Refused, match="did not take over") as raised:
+        run(cluster, f"{OLD[0]}={NEW[0]}")
+    assert f"hand-over {OLD[0]} {OLD[0]}={NEW[0]}" in raised.value.hint
+
+
+def fail(monkeypatch: pytest.MonkeyPatch, failing: ModelNode, field: bytes) -> None:
+    """Add a field to the INFO of a node while it is a replica."""
+    info = ModelNode.do_info
+    monkeypatch.setattr(
+        ModelNode,
+        "do_info",
+        lambda node, command: info(node, command) + (field if node is failing and node.master_id else b""),
+    )
+
+
+@pytest.mark.parametrize(
+    ("field", "cause"),
+    [(b"replica_failed_command:arset", "the command ARSET"), (b"replica_failed_snapshot:an array", "master: an array")],
+)
+def test_a_failed_copy_of_the_last_shard_changes_nothing(
+    monkeypatch: pytest.MonkeyPatch, field: bytes, cause: str
+) -> None:
+    cluster = six_nodes()
+    old, new = cluster.nodes[:6], cluster.nodes[6:]
+    fail(monkeypatch, new[1], field)
+
+    with pytest.raises(Refused, match=cause) as raised:
+        run(cluster, f"{OLD[0]}={NEW[0]}", f"{OLD[2]}={NEW[1]}")
+
+    assert raised.value.hint == "The cluster is as it was, and the new nodes are empty."
+    assert slots_of(old) == 16384
+    assert all(set(node.known) == {one.node_id for one in old} for node in old)
+    assert all(node.master_id is None and len(node.known) == 1 for node in new)
+
+
+def test_check_names_a_replica_that_missed_a_command(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = six_nodes()
+    fail(monkeypatch, cluster.nodes[3], b"replica_failed_command:arset")
+    context = person_at(cluster).context
+
+    findings = run_check(context, load_view(context, cluster.nodes[0].address))
+
+    assert findings.errors == [f"[ERR] The replica {OLD[3]} could not run the command ARSET of its master."]
+
+
+@pytest.mark.parametrize(
+    ("words", "complaint"),
+    [
+        (NEW[:2], "The cluster has 6 nodes, and 2 new ones were given"),
+        ([NEW[0], f"{OLD[1]}={NEW[1]}"], "Give either new nodes for the whole cluster, or old=new"),
+        ([f"{OLD[0]}={NEW[0]}", f"{OLD[1]}={NEW[0]}"], "is named more than once"),
+        ([f"{OLD[0]}={OLD[0]}"], "is named more than once"),
+        ([f"10.9.9.9:1={NEW[0]}"], "No such node ID 10.9.9.9:1"),
+        (["nowhere"], "Invalid address format: nowhere"),
+        ([*NEW[:5], "10.0.1.9:7000"], "Could not connect to Redis at 10.0.1.9:7000"),
+    ],
+)
+def test_what_is_refused(words: list[str], complaint: str) -> None:
+    cluster = six_nodes()
+    with pytest.raises(AdminError, match=complaint):
+        run(cluster, *words)
+    assert not any(words[1:2] == [b"MEET"] for _, words in cluster.trace)
+
+
+def test_new_nodes_with_data_are_refused() -> None:
+    cluster = six_nodes()
+    cluster.nodes[7].data[b"k"] = b"v"
+    with pytest.raises(Refused, match="is not empty"):
+        run(cluster, *NEW)
+
+
+def test_a_cluster_with_a_silent_node_is_refused() -> None:
+    cluster = six_nodes()
+    cluster.nodes[4].is_down = True
+    with pytest.raises(Refused, match=r"10\.0\.0\.5:7000 is part of the cluster and does not answer"):
+        run(cluster, *NEW)
+
+
+def test_a_damaged_cluster_is_refused() -> None:
+    cluster = six_nodes()
+    cluster.nodes[0].migrating[1] = cluster.nodes[1].node_id
+    with pytest.raises(UsageError, match="fix your cluster problems"):
+        run(cluster, *NEW)
+
+
+# The plan
+
+
+def test_a_master_and_its_replica_go_to_different_hosts() -> None:
+    old = [Member("a", "h1", None), Member("b", "h2", None), Member("a2", "h2", "a"), Member("b2", "h1", "b")]
+    new = [Newcomer("1", "x"), Newcomer("2", "x"), Newcomer("3", "y"), Newcomer("4", "y")]
+    host = {one.node_id: one.host for one in new}
+    place = {one.old_id: host[one.new_id] for one in pair_nodes(old, new)}
+
+    assert place["a"] != place["a2"]
+    assert place["b"] != place["b2"]
+
+
+def test_a_new_node_on_the_same_host_is_preferred() -> None:
+    old = [Member("a", "h1", None), Member("b", "h2", None)]
+
+    assert pair_nodes(old, [Newcomer("2", "h2"), Newcomer("1", "h1")]) == [Replacement("a", "1"), Replacement("b", "2")]
+
+
+def test_a_shard_has_a_successor_only_if_its_master_goes() -> None:
+    members = [Member("a", "", None), Member("b", "", None), Member("a2", "", "a"), Member("b2", "", "b")]
+    shards = plan_shards(members, [Replacement("b2", "1"), Replacement("a2", "2"), Replacement("a", "3")])
+
+    assert [(shard.master_id, shard.successor_id) for shard in shards] == [("a", "3"), ("b", None)]
+
+
+def test_objections() -> None:
+    old = {"used_memory": str(300 << 20), "redis_version": "7.2.4"}
+
+    assert objections(old, {"maxmemory": "0", "redis_version": "7.10.0"}) == []
+    assert objections(old, {"maxmemory": str(200 << 20), "redis_version": "7.0.15"}) == [
+        "its maxmemory is 200 MB, and 300 MB are in use",
+        "it runs version 7.0.15, which may be unable to read the data of version 7.2.4",
+    ]
+
+
+# Copying
+
+
+UP, COPYING, DOWN = (
+    {"master_link_status": "up", "slave_repl_offset": "100"},
+    {"master_link_status": "down", "master_sync_in_progress": "1"},
+    {"master_link_status": "down", "master_sync_in_progress": "0"},
+)
+
+
+def test_a_replica_is_in_sync_when_it_has_what_the_master_had() -> None:
+    watch = SyncWatch()
+    assert not watch.is_in_sync(UP, 0)
+    watch.wanted_bytes = 101
+    assert not watch.is_in_sync(UP, 0)
+    watch.wanted_bytes = 100
+    assert watch.is_in_sync(UP, 0)
+
+
+def test_a_long_copy_is_waited_for_and_an_idle_replica_is_not() -> None:
+    watch = SyncWatch()
+    for hour in range(5):
+        assert not watch.is_in_sync(COPYING, hour * 3_600_000) and not watch.has_given_up
+    assert not watch.is_in_sync(DOWN, 20_000_000) and not watch.has_given_up
+    assert not watch.is_in_sync(DOWN, 20_030_000) and watch.has_given_up
+
+
+def test_a_copy_that_fails_again_and_again_is_given_up() -> None:
+    watch = SyncWatch()
+    for second, info in enumerate([COPYING, DOWN, COPYING, DOWN, COPYING]):
+        watch.is_in_sync(info, second * 1000)
+        assert not watch.has_given_up
+    watch.is_in_sync(DOWN, 6000)
+    assert watch.has_given_up
