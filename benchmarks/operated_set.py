@@ -14,7 +14,7 @@ from typing import Final, Self
 from benchmarks.chaos import keys_in
 from cluster.replication.empty_master import YOUNG_MS
 from cluster.simulation.faults import Fault
-from cluster.simulation.promises import EMPTY_MS
+from cluster.simulation.operators.promises import EMPTY_MS
 from cluster.simulation.runs import Run
 from tests.support.clusters import NOT_YET, ClusterFixture, slot_ranges
 from tests.support.sentinels import NAME, SentinelGroup
@@ -143,7 +143,7 @@ class OperatedSet:
         )
 
 
-# Steps, as in cluster/simulation/operator_steps.py ------------------------------------------------------------------
+# Steps, as in cluster/simulation/operators/steps.py ------------------------------------------------------------------
 
 
 def _start(processes: Sequence[Server]) -> None:

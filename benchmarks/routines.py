@@ -4,7 +4,7 @@
     python -m benchmarks.routines --scenario operator --seed 7      one routine, which the simulator runs too
 
 Both sets take each step at the same time, and get the same keys between the steps. Only keys that both have
-acknowledged are compared. The routines are those of cluster/simulation/routines.py. Units: seconds.
+acknowledged are compared. The routines are those of cluster/simulation/operators/routines.py. Units: seconds.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ import attrs
 
 from benchmarks.operated_set import OperatedSet
 from cluster.simulation.faults import Fault
-from cluster.simulation.routines import ROUTINES
+from cluster.simulation.operators.routines import ROUTINES
 from cluster.simulation.runs import Run, plan_run
 from tests.support.real_servers import real_redis_missing
 

@@ -8,11 +8,11 @@ from typing import Any, Final, Generic, TypeVar
 
 from cluster.gossip.messages import MessageType
 from cluster.settings import Settings
-from cluster.simulation.checker import Checker
-from cluster.simulation.history import History
-from cluster.simulation.machine import Machine
-from cluster.simulation.network import EPOCH_MS, Network, Scheduler
-from cluster.simulation.server import SimulatedServer
+from cluster.simulation.judges.checker import Checker
+from cluster.simulation.judges.history import History
+from cluster.simulation.machines.machine import Machine
+from cluster.simulation.machines.network import EPOCH_MS, Network, Scheduler
+from cluster.simulation.machines.server import SimulatedServer
 
 OBSERVE_MS: Final = 50
 SNAPSHOT_MS_MIN: Final = 20

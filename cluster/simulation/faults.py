@@ -17,23 +17,21 @@ import attrs
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
-from cluster.simulation import (
-    durable_copies,
-    durable_elections,
-    durable_member_faults,
-    durable_storage_faults,
-    durable_world,
-)
-from cluster.simulation.dense_orders import DENSE_ORDERS
-from cluster.simulation.durable_steps import DURABLE_STEPS
-from cluster.simulation.impostors import forge_acks
-from cluster.simulation.machine import Machine
-from cluster.simulation.move_faults import MOVE_FAULTS
-from cluster.simulation.network import Socket
-from cluster.simulation.node import SimulatedNode
-from cluster.simulation.operator_steps import OPERATOR_STEPS
-from cluster.simulation.sentinels import SimulatedSentinel
-from cluster.simulation.server import SimulatedServer
+from cluster.simulation.durable import copies as durable_copies
+from cluster.simulation.durable import elections as durable_elections
+from cluster.simulation.durable import member_faults as durable_member_faults
+from cluster.simulation.durable import storage_faults as durable_storage_faults
+from cluster.simulation.durable import world as durable_world
+from cluster.simulation.durable.dense_orders import DENSE_ORDERS
+from cluster.simulation.durable.impostors import forge_acks
+from cluster.simulation.durable.steps import DURABLE_STEPS
+from cluster.simulation.machines.machine import Machine
+from cluster.simulation.machines.network import Socket
+from cluster.simulation.machines.node import SimulatedNode
+from cluster.simulation.machines.server import SimulatedServer
+from cluster.simulation.moves.faults import MOVE_FAULTS
+from cluster.simulation.operators.steps import OPERATOR_STEPS
+from cluster.simulation.sentinel.world import SimulatedSentinel
 from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
 

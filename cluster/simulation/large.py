@@ -9,8 +9,8 @@ from __future__ import annotations
 from cluster.gossip.nodes_conf import format_nodes_conf
 from cluster.gossip.pong_table import PongTable, PongTimes, members_of
 from cluster.gossip.state import BUS_PORT_INCREMENT, ClusterState, Link, Node, NodeFlags, new_node_id
-from cluster.simulation.node import SimulatedNode
-from cluster.simulation.server import address_of
+from cluster.simulation.machines.node import SimulatedNode
+from cluster.simulation.machines.server import address_of
 from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
 

@@ -11,19 +11,19 @@ from typing import Final
 
 import attrs
 
-from cluster.simulation import dense
-from cluster.simulation.dense_orders import repair
-from cluster.simulation.dense_world import DenseWorld
-from cluster.simulation.durable_scenarios import DURABLE_SCENARIOS, SHAPES
-from cluster.simulation.durable_world import DurableWorld
+from cluster.simulation.durable import dense
+from cluster.simulation.durable.dense_orders import repair
+from cluster.simulation.durable.dense_world import DenseWorld
+from cluster.simulation.durable.scenarios import DURABLE_SCENARIOS, SHAPES
+from cluster.simulation.durable.world import DurableWorld
 from cluster.simulation.faults import Fault, inject
-from cluster.simulation.move_scenarios import MOVE_SCENARIOS, MOVE_SHAPES, STORY, story_of
-from cluster.simulation.move_world import MoveWorld
-from cluster.simulation.promises import Promises
-from cluster.simulation.restarts import RESTARTS
-from cluster.simulation.routines import PERSISTENCE, ROUTINES, SENTINEL_SERVERS, random_persistence
+from cluster.simulation.moves.scenarios import MOVE_SCENARIOS, MOVE_SHAPES, STORY, story_of
+from cluster.simulation.moves.world import MoveWorld
+from cluster.simulation.operators.promises import Promises
+from cluster.simulation.operators.restarts import RESTARTS
+from cluster.simulation.operators.routines import PERSISTENCE, ROUTINES, SENTINEL_SERVERS, random_persistence
 from cluster.simulation.scenarios import SCENARIOS, Cluster, Scenario, Settings
-from cluster.simulation.sentinels import DOWN_AFTER_MS, SentinelWorld
+from cluster.simulation.sentinel.world import DOWN_AFTER_MS, SentinelWorld
 from cluster.simulation.world import World
 
 ALL_SCENARIOS: Final = SCENARIOS | ROUTINES | RESTARTS | DURABLE_SCENARIOS | MOVE_SCENARIOS
@@ -64,7 +64,7 @@ class Run:
     modes: tuple[str, ...] = ()
     """The value of ``durable-writes`` in each shard. With it, an operator takes part, and dense_world.py judges."""
     has_moves: bool = False
-    """True if move_world.py judges instead."""
+    """True if moves/world.py judges instead."""
 
     @property
     def events_max(self) -> int:

@@ -29,7 +29,7 @@ from cluster.gossip.wire import (
     UPDATE_BODY,
 )
 from cluster.simulation.large import start_connected_cluster
-from cluster.simulation.network import Data, Host
+from cluster.simulation.machines.network import Data, Host
 from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
 

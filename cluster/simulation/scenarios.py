@@ -15,8 +15,12 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.simulation import crash_plans, data_plans, election_plans, outage_plans, sentinel_plans
 from cluster.simulation.faults import Fault
+from cluster.simulation.plans import crashes as crash_plans
+from cluster.simulation.plans import data as data_plans
+from cluster.simulation.plans import elections as election_plans
+from cluster.simulation.plans import outages as outage_plans
+from cluster.simulation.sentinel import plans as sentinel_plans
 
 Settings: TypeAlias = dict[str, int | bool | str]
 

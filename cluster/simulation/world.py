@@ -12,8 +12,8 @@ from typing import Final
 from cluster.gossip.nodes_conf import format_nodes_conf
 from cluster.gossip.state import BUS_PORT_INCREMENT, ClusterHealth, Node, NodeFlags, new_node_id, new_state
 from cluster.simulation.base import Simulation
-from cluster.simulation.node import SimulatedNode
-from cluster.simulation.server import SimulatedServer, address_of
+from cluster.simulation.machines.node import SimulatedNode
+from cluster.simulation.machines.server import SimulatedServer, address_of
 from cluster.slots.hashing import SLOT_COUNT
 
 _NODE_ID: Final = re.compile(r"\b[0-9a-f]{40}\b")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from benchmarks.routines import compare
-from cluster.simulation.routines import ROUTINES, step, wait
+from cluster.simulation.operators.routines import ROUTINES, step, wait
 from cluster.simulation.runs import Run
 from cluster.simulation.scenarios import Cluster
 

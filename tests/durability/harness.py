@@ -25,10 +25,10 @@ from cluster.durability.shard import MODULE_ID
 from cluster.gossip import outgoing
 from cluster.gossip.messages import Message, MessageType, Module
 from cluster.gossip.state import Link
-from cluster.simulation.durable_node import DurableNode
-from cluster.simulation.durable_world import DurableChecker, DurableWorld
-from cluster.simulation.network import Data, Host
-from cluster.simulation.node import SimulatedNode
+from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.durable.world import DurableChecker, DurableWorld
+from cluster.simulation.machines.network import Data, Host
+from cluster.simulation.machines.node import SimulatedNode
 from tests.support.wire import encode
 
 TIMEOUT_MS = 1000

@@ -14,9 +14,9 @@ from cluster.failover.operations import FailoverMode
 from cluster.gossip import outgoing
 from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
 from cluster.gossip.slot_config import release_slots
-from cluster.simulation.durable_elections import close_client_port
-from cluster.simulation.durable_node import DurableNode
-from cluster.simulation.durable_world import DurableWorld
+from cluster.simulation.durable.elections import close_client_port
+from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.durable.world import DurableWorld
 from cluster.simulation.faults import KINDS
 from tests.durability.harness import TIMEOUT_MS, ShardHarness
 

@@ -7,7 +7,7 @@ import pytest
 
 from cluster.durability.identities import Identities
 from cluster.replication.replica import Announcement, Replica
-from cluster.simulation.durable_node import DurableNode
+from cluster.simulation.durable.node import DurableNode
 from tests.durability.harness import ShardHarness
 
 

@@ -13,7 +13,7 @@ from cluster.durability.charters import Charters
 from cluster.durability.engine import HALTED
 from cluster.durability.invariants import InvariantError
 from cluster.durability.records import Kind, Memory
-from cluster.simulation.durable_node import DurableNode
+from cluster.simulation.durable.node import DurableNode
 from tests.durability.harness import ShardHarness
 
 DEFECTS: dict[str, Callable[[DurableNode], None]] = {

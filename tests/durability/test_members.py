@@ -10,8 +10,8 @@ import pytest
 from cluster.durability.election import COMPLAIN_MS
 from cluster.durability.records import Kind, Slots
 from cluster.errors import CommandError
-from cluster.simulation.data_set import Disk
-from cluster.simulation.durable_node import DurableNode
+from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.machines.data_set import Disk
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import SlotRange
 from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.durability.records import Memory
 from cluster.replication.places import WITHOUT_WRITES, Place
-from cluster.simulation.durable_node import DurableNode
+from cluster.simulation.durable.node import DurableNode
 from tests.durability.harness import ShardHarness
 from tests.support.wire import encode
 

@@ -11,8 +11,8 @@ from cluster.durability.records import Kind, Memory, Slots, format_charter, pars
 from cluster.durability.shard import LEASE_MS, PROMISE_MS
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
-from cluster.simulation.durable_node import DurableNode
-from cluster.simulation.durable_world import DurableWorld
+from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.durable.world import DurableWorld
 from cluster.slots.ranges import SlotRange
 from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness
 

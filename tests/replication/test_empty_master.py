@@ -9,7 +9,7 @@ import pytest
 
 from cluster.replication.effects import SaveReplacedData
 from cluster.replication.empty_master import OFFER_MS, PROTECTION_MS, YIELD_MS, YOUNG_MS
-from cluster.simulation.sentinels import SentinelWorld
+from cluster.simulation.sentinel.world import SentinelWorld
 from tests.sentinel.stories import LIMIT_MS, PORT, cut, discovered, is_master, names, settle
 from tests.support.replication import follow, in_step
 from tests.support.servers import OurNode

@@ -6,9 +6,9 @@ from collections.abc import Iterable
 
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
-from cluster.simulation.machine import Machine
-from cluster.simulation.sentinels import MASTER, SentinelWorld, SimulatedSentinel, WatchedServer
-from cluster.simulation.server import address_of
+from cluster.simulation.machines.machine import Machine
+from cluster.simulation.machines.server import address_of
+from cluster.simulation.sentinel.world import MASTER, SentinelWorld, SimulatedSentinel, WatchedServer
 
 HOST, PORT = address_of(0), 6379
 """The address of the first master. All servers have this port."""

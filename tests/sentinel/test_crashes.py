@@ -7,7 +7,7 @@ import pytest
 from cluster.errors import ConfigError
 from cluster.sentinel import directives
 from cluster.simulation.faults import KINDS
-from cluster.simulation.sentinels import MASTER, SentinelWorld
+from cluster.simulation.sentinel.world import MASTER, SentinelWorld
 
 DOWN_AFTER_MS = 30_000
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from cluster.sentinel.effects import Close, Event, Request, RequestKind, SaveConfig, Send
 from cluster.sentinel.state import Connection
-from cluster.simulation.sentinels import MASTER, SimulatedSentinel
+from cluster.simulation.sentinel.world import MASTER, SimulatedSentinel
 from tests.sentinel.stories import (
     HOST,
     PORT,

@@ -11,7 +11,7 @@ from cluster.failover.operations import FailoverMode
 from cluster.sentinel.state import FailoverState, Flag
 from cluster.simulation.faults import inject
 from cluster.simulation.runs import HEAL_MS, plan_run
-from cluster.simulation.sentinels import MASTER, SentinelWorld, SimulatedSentinel
+from cluster.simulation.sentinel.world import MASTER, SentinelWorld, SimulatedSentinel
 from tests.sentinel.stories import (
     HOST,
     LIMIT_MS,

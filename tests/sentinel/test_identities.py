@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from cluster.sentinel import directives
-from cluster.simulation.machine import Machine
-from cluster.simulation.sentinels import MASTER, SENTINEL_PORT, SentinelWorld
+from cluster.simulation.machines.machine import Machine
+from cluster.simulation.sentinel.world import MASTER, SENTINEL_PORT, SentinelWorld
 from tests.sentinel.stories import LIMIT_MS, PORT, discovered, is_master, names, settle, started
 
 ALIAS = "10.9.9.9"

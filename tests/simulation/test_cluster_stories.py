@@ -6,7 +6,7 @@ import pytest
 
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.state import ClusterHealth
-from cluster.simulation.node import SimulatedNode
+from cluster.simulation.machines.node import SimulatedNode
 from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bitmap_to_slots

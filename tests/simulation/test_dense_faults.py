@@ -7,7 +7,7 @@ import pytest
 from cluster.durability.records import Charter
 from cluster.failover.operations import FailoverMode
 from cluster.simulation.__main__ import main
-from cluster.simulation.dense_world import DenseWorld
+from cluster.simulation.durable.dense_world import DenseWorld
 from cluster.simulation.faults import Fault, inject
 from cluster.simulation.runs import Run, plan_run, run
 from cluster.simulation.scenarios import Cluster

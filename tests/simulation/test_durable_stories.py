@@ -11,8 +11,8 @@ from cluster.durability.shard import PROMISE_MS
 from cluster.errors import ConfigError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
-from cluster.simulation.data_set import Disk
-from cluster.simulation.durable_world import DurableWorld
+from cluster.simulation.durable.world import DurableWorld
+from cluster.simulation.machines.data_set import Disk
 
 
 def started(masters: int = 1, replicas: int = 2, **settings: int | bool | str) -> DurableWorld:

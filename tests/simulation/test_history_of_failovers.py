@@ -13,10 +13,10 @@ from cluster.gossip.state import ClusterState
 from cluster.history.events import Event, Kind, decode_all
 from cluster.history.journal import Journal
 from cluster.history.observer import Observer, party_of
-from cluster.simulation.durable_node import DurableNode
-from cluster.simulation.durable_world import DurableWorld
-from cluster.simulation.node import SimulatedNode
-from cluster.simulation.stopping import Shutdown
+from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.durable.world import DurableWorld
+from cluster.simulation.machines.node import SimulatedNode
+from cluster.simulation.machines.stopping import Shutdown
 from cluster.simulation.world import World
 
 

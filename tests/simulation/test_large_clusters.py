@@ -5,7 +5,7 @@ from __future__ import annotations
 from cluster.gossip.messages import Gossip, Message, MessageType
 from cluster.gossip.outgoing import PONG_TABLE_NODES_MIN
 from cluster.simulation.large import start_connected_cluster
-from cluster.simulation.network import Data, Host
+from cluster.simulation.machines.network import Data, Host
 from cluster.simulation.world import World
 
 NODES = PONG_TABLE_NODES_MIN

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.simulation.faults import Fault
-from cluster.simulation.routines import ROUTINES, step, wait
+from cluster.simulation.operators.routines import ROUTINES, step, wait
 from cluster.simulation.runs import Run, failure_of, plan_run, run
 from cluster.simulation.scenarios import Cluster
 
@@ -60,7 +60,7 @@ def test_a_stale_replica_may_win_after_the_node_timeout() -> None:
 
 
 def test_a_shutdown_that_does_not_save_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.simulation.server.SimulatedServer.save", lambda _self: None)
+    monkeypatch.setattr("cluster.simulation.machines.server.SimulatedServer.save", lambda _self: None)
 
     failure = failure_of(in_cluster("rdb", "rdb", *STOP_ALL))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.move_stories import STORIES
+from cluster.simulation.moves.stories import STORIES
 from cluster.simulation.runs import plan_run, run
 
 

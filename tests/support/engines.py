@@ -14,7 +14,7 @@ from cluster.gossip.messages import EMPTY, Body, Gossip, GossipEntry, Header, Me
 from cluster.gossip.nodes_conf import format_nodes_conf, parse
 from cluster.gossip.state import FOREVER_MS, ClusterHealth, ClusterState, Link, Node, NodeFlags, new_state
 from cluster.settings import Settings
-from cluster.simulation.checker import inconsistency
+from cluster.simulation.judges.checker import inconsistency
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import slots_to_bitmap
 

@@ -1,4 +1,4 @@
-"""Mutations of durable shards that the stories of cluster/simulation/durable_stories.py find."""
+"""Mutations of durable shards that the stories of cluster/simulation/durable/stories.py find."""
 
 from tests.simulation.mutations.mutation import Mutation
 

@@ -1,0 +1,1 @@
+"""The simulation of durable shards: nodes, clients, faults and scenarios."""

@@ -1,0 +1,1 @@
+"""The simulated network and machines, and the servers that run on them."""

@@ -1,0 +1,1 @@
+"""The simulation of whole moves of slots: their adapter, faults and scenarios."""

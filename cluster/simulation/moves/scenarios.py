@@ -1,0 +1,158 @@
+"""The scenarios ``moves*``: whole moves of slots, with faults that hit either shard in a chosen state of the move."""
+
+from __future__ import annotations
+
+from functools import partial
+from random import Random
+from typing import Final, TypeAlias
+
+from cluster.simulation.durable.clients import BUSY_SLOTS
+from cluster.simulation.faults import Fault
+from cluster.simulation.moves.faults import STATES
+from cluster.simulation.moves.stories import STORIES, Step, Story
+from cluster.simulation.scenarios import Cluster, Planner, Scenario, Settings
+from cluster.slots import exports, imports
+
+Shapes: TypeAlias = list[tuple[tuple[str, ...], int]]
+"""Clusters: ``durable-writes`` in each shard, and the replicas of each master."""
+
+STORY: Final = "moves-stories"
+ROUND_MS: Final = 2500
+DURATION_MS: Final = 3 * ROUND_MS
+_SETTINGS: Final[Settings] = {"cluster_require_full_coverage": False, "cluster_allow_replica_migration": False}
+_SYNCED: Final[Settings] = _SETTINGS | {"appendfsync": "always"}
+_FOLLOWING: Final[Settings] = _SYNCED | {"cluster_allow_replica_migration": True}
+_FORGETFUL: Final[Settings] = _SYNCED | {"cluster_blacklist_ttl": 2}
+
+_USUAL: Final = [
+    index
+    for index, state in enumerate(STATES)
+    if state.name not in ("RESUMING", "TAKING_BACK", "IN_DOUBT", "DENYING") and state is not imports.State.DELETING
+]
+"""The states of a move without faults."""
+_SWITCH: Final = [
+    STATES.index(state)
+    for state in (
+        exports.State.RECORDING_GRANT,
+        exports.State.GRANTED,
+        imports.State.REQUESTED,
+        imports.State.CLAIMED,
+        imports.State.CONFIRMING,
+    )
+]
+"""The states in which the slots change hands."""
+
+
+def _blow(rng: Random, cluster: Cluster) -> list[Step]:
+    """Return the kind, the nodes and the value of a few faults for one shard, whose master is node 0."""
+    shard = tuple(range(1 + cluster.replicas_each))
+    master, replica, long_ms = (0,), (rng.choice(shard[1:]),), rng.choice((300, 1500, 4000))
+    return rng.choice(
+        [
+            [("kill-all", master, 0)],
+            [("cut-power", master, 0)],
+            [("crash", master, rng.choice((1, 50, 300)))],
+            [("cut-power", master, 0), ("start", master, 0)],
+            [("cut-power", shard, 0), ("start", shard, 0)],
+            [("crash-later", master, rng.randrange(12))],
+            [("shut-down", master, 0), ("start", master, 0)],
+            [("stop", master, long_ms)],
+            [("kill-all", replica, 0)],
+            [("lag-replicas", master, long_ms), ("wait", (), rng.choice((5, 50, 200))), ("kill-all", master, 0)],
+            [("lag-replicas", master, long_ms)],
+            [("partition", master, 0)],
+            [("partition", shard, 0)],
+            [("partition", replica, 0)],
+            [("partition", master, 0), ("failover-force", replica, 0)],
+            [("reset-move-links", master, 0)],
+            [("stall-move-links", master, long_ms)],
+            [("stall-move-links", master, long_ms), ("failover", replica, 0)],
+            [("failover", replica, 0)],
+            [("failover-force", replica, 0)],
+            [("new-history", master, 0)],
+            [("bump-epoch", master, 0)],
+            [("cancel-moves", (), 0)],
+        ]
+    )
+
+
+def _order(rng: Random, cluster: Cluster, at_ms: int, slots: list[int], drains_percent: int) -> Fault:
+    kind = "drain" if rng.randrange(100) < drains_percent else "reshard"
+    return Fault(at_ms, kind, (rng.randrange(cluster.nodes),), rng.choice(slots))
+
+
+def _rounds(
+    rng: Random, cluster: Cluster, duration_ms: int, *, drains_percent: int = 0, orders: tuple[str, ...] = ()
+) -> list[Fault]:
+    """Begin a move in each round, and hit its shards up to three times. ``orders``: further kinds of faults."""
+    faults, everybody, slots = [], tuple(range(cluster.nodes)), rng.sample(BUSY_SLOTS, 2)
+    for at_ms in range(0, duration_ms, ROUND_MS):
+        faults.append(Fault(at_ms, "skew-links", (), rng.choice((0, 0, 30, 300))))
+        faults.append(_order(rng, cluster, at_ms, slots, drains_percent))
+        states = sorted(rng.choice(rng.choice((_USUAL, _SWITCH))) for _ in range(rng.randint(1, 2)))
+        for state in states + [rng.randrange(len(STATES))] * rng.randrange(2):
+            faults.append(Fault(at_ms, rng.choice(("await-source", "await-target")), (), state))
+            if orders and rng.random() < 0.5:
+                kind = rng.choice(orders)
+                faults.append(Fault(at_ms, kind, (1,) if kind == "take-over" else (0,)))
+            else:
+                faults += [Fault(at_ms, *blow) for blow in _blow(rng, cluster)]
+        faults.append(_order(rng, cluster, at_ms + rng.randrange(ROUND_MS), slots, drains_percent))
+        repair_ms = at_ms + rng.choice((800, 2000, 2400))
+        faults += [Fault(repair_ms, "mend"), Fault(repair_ms, "start", everybody)]
+    return faults
+
+
+def _one_blow(rng: Random, cluster: Cluster, _duration_ms: int, *, drains_percent: int = 20) -> list[Fault]:
+    """Hit one move once. It must succeed without an operator."""
+    blow = _blow(rng, cluster)
+    while blow[0][0] == "cancel-moves":
+        blow = _blow(rng, cluster)
+    return [
+        _order(rng, cluster, 0, list(BUSY_SLOTS), drains_percent),
+        Fault(0, "wait", (), 5),  # A plain shard can lose the order as it can any write, until a replica has it.
+        Fault(0, rng.choice(("await-source", "await-target")), (), rng.choice(_USUAL[1:])),
+        *[Fault(0, *fault) for fault in blow],
+        Fault(2500, "mend"),
+        Fault(2500, "start", tuple(range(cluster.nodes))),
+        Fault(2500, "expect-moved", (), 8000),
+    ]
+
+
+def story_of(seed: int) -> Story:
+    """Return the story of a seed: each takes the next one."""
+    return list(STORIES.values())[seed % len(STORIES)]
+
+
+def _begin_move(_rng: Random, _cluster: Cluster, _duration_ms: int) -> list[Fault]:
+    return [Fault(0, "reshard", (1,), BUSY_SLOTS[0])]
+
+
+def _row(text: str, plan: Planner, settings: Settings = _SYNCED, duration_ms: int = DURATION_MS) -> Scenario:
+    return Scenario(text, plan, settings, (0, 0, 200), duration_ms=duration_ms)
+
+
+_PLAIN: Final[Shapes] = [(("no", "no", "no"), 1), (("no", "no", "no"), 1), (("no", "no", "no"), 2)]
+_DURABLE: Final[Shapes] = [(("yes", "yes"), 2), (("yes", "yes"), 2), (("yes", "yes", "yes"), 2)]
+_MIXED: Final[Shapes] = [(("yes", "no", "no"), 2), (("yes", "yes", "no"), 2)]
+_ALL: Final = _PLAIN + _DURABLE + _MIXED
+
+_ROWS: Final[dict[str, tuple[Scenario, Shapes]]] = {
+    "moves-once": (_row("one fault hits a whole move, which must succeed", _one_blow, duration_ms=0), _ALL),
+    "moves-last": (
+        _row("a shard gives away all slots, and follows them", partial(_one_blow, drains_percent=100), _FOLLOWING, 0),
+        [(("no", "no", "no", "no"), 1)],
+    ),
+    "moves-plain": (_row("whole moves between plain shards, with faults in each state", _rounds), _PLAIN),
+    "moves-everysec": (_row("the same with appendfsync everysec", _rounds, _SETTINGS), _PLAIN),
+    "moves-durable": (_row("the same between durable shards", _rounds), _DURABLE),
+    "moves-mixed": (_row("the same between plain and durable shards", _rounds), _MIXED),
+    "moves-drain": (_row("shards give away all slots, and get some back", partial(_rounds, drains_percent=50)), _ALL),
+    "moves-flush": (_row("FLUSHALL hits whole moves", partial(_rounds, orders=("flush-master",))), _ALL),
+    "moves-forget": (_row("masters forget their peers", partial(_rounds, orders=("forget-peers",)), _FORGETFUL), _ALL),
+    "moves-takeover": (_row("takeovers hit whole moves", partial(_rounds, orders=("take-over",))), _ALL),
+}
+MOVE_SCENARIOS: Final = {name: row for name, (row, _) in _ROWS.items()} | {
+    STORY: _row("a short story that needs one rule of whole moves", _begin_move, duration_ms=500)
+}
+MOVE_SHAPES: Final = {name: shapes for name, (_, shapes) in _ROWS.items()}

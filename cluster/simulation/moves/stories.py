@@ -1,0 +1,97 @@
+"""The short stories of the scenario ``moves-stories``. Each needs one rule of whole moves that chance seldom tries.
+
+All clusters have three shards of three nodes. Slots begin to move from the first to the second before a story.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple, TypeAlias
+
+from cluster.simulation.moves.faults import STATES
+from cluster.slots.exports import State as Export
+from cluster.slots.imports import State as Import
+
+Step: TypeAlias = tuple[str, tuple[int, ...], int]
+"""The kind, the nodes and the value of a fault."""
+
+PLAIN: Final = ("no", "no", "no")
+DURABLE: Final = ("yes", "yes", "no")
+
+
+class Story(NamedTuple):
+    """Some faults, and the shards that they hit."""
+
+    modes: tuple[str, ...]
+    steps: list[Step]
+    appendfsync: str = "always"
+
+
+def _source(state: Export | Import) -> Step:
+    return "await-source", (), STATES.index(state)
+
+
+def _target(state: Export | Import) -> Step:
+    return "await-target", (), STATES.index(state)
+
+
+def _wait(duration_ms: int) -> Step:
+    return "wait", (), duration_ms
+
+
+_KILL: Final[Step] = ("kill-all", (0,), 0)
+_FLUSH: Final[Step] = ("flush-master", (0,), 0)
+_RESET_LINK: Final[Step] = ("reset-move-links", (0,), 0)
+_CUT_REPLICAS: Final[list[Step]] = [("cut-link", (0, 1), 0), ("cut-link", (0, 2), 0)]
+_STALL_LINK: Final[Step] = ("stall-move-links", (0,), 1000)
+
+STORIES: Final = {
+    "the target's replicas lag": Story(PLAIN, [_target(Import.RECEIVING), ("lag-replicas", (0,), 800)]),
+    "the source dies while it copies": Story(PLAIN, [_source(Export.REPLICATING), _KILL, _wait(1500)]),
+    "the source dies with a grant that no replica has": Story(
+        DURABLE, [_source(Export.PAUSED), *_CUT_REPLICAS, _wait(700), _KILL, _wait(2000)]
+    ),
+    "the target dies with a claim that no replica has": Story(
+        DURABLE, [_target(Import.REQUESTED), *_CUT_REPLICAS, _wait(200), _KILL, _wait(2000)]
+    ),
+    "the source dies before it hears the outcome": Story(
+        DURABLE, [_target(Export.RECORDING_GRANT), _STALL_LINK, _wait(700), _source(Export.GRANTED), _KILL, _wait(2000)]
+    ),
+    "a plain source is replaced before it hears the outcome": Story(
+        PLAIN,
+        [
+            ("skew-links", (), 300),
+            _source(Export.GRANTED),
+            *[("bump-epoch", (0,), 0), ("failover-takeover", (1,), 0), _KILL, _wait(2000)],
+        ],
+    ),
+    "the grant is lost": Story(
+        DURABLE, [_source(Export.RECORDING_GRANT), _STALL_LINK, _source(Export.GRANTED), _RESET_LINK]
+    ),
+    "the answer is lost": Story(
+        DURABLE,
+        [_target(Export.RECORDING_GRANT), _STALL_LINK, _wait(500), _source(Export.GRANTED), _RESET_LINK, _wait(1500)],
+    ),
+    "the pause is long": Story(DURABLE, [_target(Export.PAUSED), _STALL_LINK, _wait(1500)]),
+    "the target is flushed before the grant arrives": Story(
+        DURABLE, [_source(Export.RECORDING_GRANT), _STALL_LINK, _wait(50), _target(Import.REQUESTED), _FLUSH]
+    ),
+    "the source is flushed while it copies": Story(DURABLE, [_source(Export.SNAPSHOTTING), _FLUSH]),
+    "the target restarts with a part of the keys": Story(
+        PLAIN, [_target(Import.WAITING_FOR_PAUSED), ("crash", (0,), 1), _wait(1500), ("expect-moved", (), 5000)]
+    ),
+    "the target's shard loses power after the move": Story(
+        PLAIN, [_target(Export.DELETING), ("cut-power", (0, 1, 2), 0), ("start", (0, 1, 2), 0), _wait(1500)], "everysec"
+    ),
+    "the target is replaced just before its claim": Story(
+        PLAIN, [_target(Export.RECORDING_GRANT), ("failover-force", (1,), 0)]
+    ),
+    "the source loses power after its grant": Story(
+        PLAIN, [_source(Import.CONFIRMING), ("cut-power", (0,), 0), ("start", (0,), 0), _wait(1500)], "everysec"
+    ),
+    "the target is replaced during its claim": Story(
+        PLAIN, [_target(Import.CLAIMED), ("take-over", (1,), 0), ("expect-whole", (), 3000)]
+    ),
+    "the target is replaced while the grant is under way": Story(
+        PLAIN, [_target(Export.GRANTED), ("take-over", (1,), 0), ("expect-whole", (), 3000)]
+    ),
+}

@@ -1,0 +1,1 @@
+"""The faults of the scenarios for clusters without durable shards."""

@@ -1,0 +1,1 @@
+"""The simulation of Sentinels, and its faults."""
