@@ -109,11 +109,11 @@ mutations: $(VENV)/.development  ## put small errors into the engines, and look 
 	$(BIN)/python -m tests.simulation.mutations --minutes $(MINUTES) $(addprefix --only ,$(ONLY))
 
 chaos: $(VENV)/.development redis  ## real clusters while masters are killed, stopped and cut off, and an operator's routines; MINUTES=10 for each kind
-	$(BIN)/python -m benchmarks.chaos --minutes $(MINUTES)
-	$(BIN)/python -m benchmarks.durable_chaos $(addprefix --increments ,$(INCREMENTS))
-	$(BIN)/python -m benchmarks.durable_histories --minutes $(MINUTES) --seed $(SEED)
-	$(BIN)/python -m benchmarks.routines --minutes $(MINUTES) --seed $(SEED)
-	$(BIN)/python -m benchmarks.backups
+	$(BIN)/python -m checks.chaos --minutes $(MINUTES)
+	$(BIN)/python -m checks.durable_chaos $(addprefix --increments ,$(INCREMENTS))
+	$(BIN)/python -m checks.durable_histories --minutes $(MINUTES) --seed $(SEED)
+	$(BIN)/python -m checks.routines --minutes $(MINUTES) --seed $(SEED)
+	$(BIN)/python -m checks.backups
 
 fuzz: $(VENV)/.development  ## damaged input for all parsers for MINUTES=5, or INPUTS=1000000 for each; ONLY="rdb acl": for some
 	$(if $(wildcard $(COMPILED)/.done),PYTHONPATH=$(COMPILED):. $(BIN)/python -P,$(BIN)/python) -m tests.fuzz \

@@ -1,4 +1,4 @@
-"""Backups of real nodes while a client writes and slots move: a short run of ``benchmarks.backups``."""
+"""Backups of real nodes while a client writes and slots move: a short run of ``checks.backups``."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.backups import TAGS, Load, fault_of, read_backup, repeating
+from checks.backups import TAGS, Load, fault_of, read_backup, repeating
 from cluster.admin.backups.manifest import read_manifest
 from tests.support.certificates import shared_certificates, tls_server
 from tests.support.clusters import ClusterFixture, key_slot

@@ -1,4 +1,4 @@
-"""The relay between servers, which benchmarks.chaos uses to cut them off."""
+"""The relay between servers, which checks.chaos uses to cut them off."""
 
 from __future__ import annotations
 

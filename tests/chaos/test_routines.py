@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from benchmarks.routines import compare
+from checks.routines import compare
 from cluster.simulation.operators.routines import ROUTINES, step, wait
 from cluster.simulation.runs import Run
 from cluster.simulation.scenarios import Cluster

@@ -1,10 +1,10 @@
-"""Tests of the judge of benchmarks/durable_histories.py."""
+"""Tests of the judge of checks/durable_histories.py."""
 
 from __future__ import annotations
 
 import pytest
 
-from benchmarks.durable_histories import Seen, violations
+from checks.durable_histories import Seen, violations
 
 
 @pytest.mark.parametrize(

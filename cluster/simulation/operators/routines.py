@@ -1,7 +1,7 @@
 """Routines of an operator, made from a seed: stops and starts in any order, restores, and links that are down.
 
 Role        A routine is a list of :class:`Fault` values that all have the time 0, so each step follows the one before.
-            The simulator performs them with operators/steps.py, and benchmarks/routines.py on real processes.
+            The simulator performs them with operators/steps.py, and checks/routines.py on real processes.
 Invariants  A routine begins with a healthy set, whose first nodes are the masters. It ends with all processes started
             and all links mended.
 """

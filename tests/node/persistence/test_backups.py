@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from benchmarks.backups import read_rdb
+from checks.backups import read_rdb
 from cluster.node.persistence.backups import CHILDREN_MAX
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually

@@ -1,8 +1,8 @@
 """A check of what the clients of a durable shard see, on real processes, while an operator does random things.
 
-    python -m benchmarks.durable_histories --minutes 10               with each kind of files in turn
-    python -m benchmarks.durable_histories --durable-writes no        must fail
-    python -m benchmarks.durable_histories --upgrade-from FOLDER      begins with the sources of an earlier release
+    python -m checks.durable_histories --minutes 10               with each kind of files in turn
+    python -m checks.durable_histories --durable-writes no        must fail
+    python -m checks.durable_histories --upgrade-from FOLDER      begins with the sources of an earlier release
 
 Clients append unique values to lists, and read their ends. No request is repeated. So the final list gives the order of
 all writes, and each reply must agree with it. The operator harms one member at a time, or all if their files allow it.
@@ -373,7 +373,7 @@ def run(files: str, seconds: float, options: argparse.Namespace) -> list[str]:
 
 def main(arguments: list[str]) -> int:
     """Check a shard with each kind of files. Return 1 if a reply was wrong, or if a shard has not returned."""
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.durable_histories", description="Checked histories.")
+    parser = argparse.ArgumentParser(prog="python -m checks.durable_histories", description="Checked histories.")
     parser.add_argument("--minutes", type=float, default=10, help="for all kinds of files together (default: 10)")
     parser.add_argument("--seed", type=int, default=1, help="for the operator's choices (default: 1)")
     parser.add_argument("--files", action="append", choices=FILES, help="a kind of files; may be given several times")

@@ -1,6 +1,6 @@
 """Clusters under faults: what clients notice while masters are killed, stopped and cut off, one after the other.
 
-    python -m benchmarks.chaos --minutes 10        ten minutes for each kind of cluster
+    python -m checks.chaos --minutes 10        ten minutes for each kind of cluster
 
 Clients increment counters all the time. An acknowledged increment is lost if the counter later has a smaller value than
 a client has seen. An increment without an answer can hide a lost one. Units: seconds.
@@ -214,7 +214,7 @@ def measure(minutes: float, progress: Progress) -> Section:
 
 def main(arguments: list[str]) -> int:
     """Print the table. Return 1 if redis-server is missing."""
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.chaos", description="Clusters under faults.")
+    parser = argparse.ArgumentParser(prog="python -m checks.chaos", description="Clusters under faults.")
     parser.add_argument("--minutes", type=float, default=10, help="the time for each kind of cluster (default: 10)")
     options = parser.parse_args(arguments)
     if reason := real_redis_missing():

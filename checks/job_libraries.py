@@ -1,4 +1,4 @@
-"""Celery and RQ for `benchmarks.job_queues`: their settings, their producers and, as a program, their workers.
+"""Celery and RQ for `checks.job_queues`: their settings, their producers and, as a program, their workers.
 
 A job has a number. Its only work is to append a line to a local file, the journal, which no fault of a server touches.
 A producer stores a receipt in one transaction with each job. The receipt shows whether the servers keep that write.

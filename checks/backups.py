@@ -1,8 +1,8 @@
 """Backups of a real cluster under load, with moves and failovers. Each must be one moment, or fail with its cause.
 
-    python -m benchmarks.backups                                 100 backups
-    python -m benchmarks.backups --durable --keys 1000000        durable shards, and more data
-    python -m benchmarks.backups --kind real                     redis-server
+    python -m checks.backups                                 100 backups
+    python -m checks.backups --durable --keys 1000000        durable shards, and more data
+    python -m checks.backups --kind real                     redis-server
 
 A client writes 1, 2, 3 … to a ring of keys on all shards, each number after the reply for the one before. So at any
 moment the ring has consecutive numbers. All other keys never change, and a backup must have each exactly once.

@@ -1,10 +1,10 @@
 """Celery and RQ through kills and stops: three nodes with plain ports, beside Redis with Sentinel and HAProxy.
 
     make test-clients                                  # installs the libraries
-    PYTHONPATH=build/clients/python .venv/bin/python -m benchmarks.job_queues [hashslot redis redis-careful]
+    PYTHONPATH=build/clients/python .venv/bin/python -m checks.job_queues [hashslot redis redis-careful]
 
 Each library has a database, a producer and two workers. All reach the servers through one port of HAProxy. For our
-nodes it is a balancer without checks. For Redis it looks for `role:master`. benchmarks/CHECKS.md defines the figures.
+nodes it is a balancer without checks. For Redis it looks for `role:master`. checks/CHECKS.md defines the figures.
 The exit status is 1 if our nodes have lost an acknowledged write.
 """
 
@@ -27,8 +27,8 @@ from typing import Final
 
 import attrs
 
-from benchmarks.job_libraries import ERRORS, LIBRARIES, RECEIPTS, RETRY_PAUSE, Queue
-from benchmarks.job_servers import DEPLOYMENTS, FAULTS, RECOVERY_SECONDS, Fault, balancer
+from checks.job_libraries import ERRORS, LIBRARIES, RECEIPTS, RETRY_PAUSE, Queue
+from checks.job_servers import DEPLOYMENTS, FAULTS, RECOVERY_SECONDS, Fault, balancer
 from tests.support import processes
 from tests.support.servers import REPOSITORY
 from tests.support.waiting import eventually
@@ -72,7 +72,7 @@ class Traffic:
         self.stalls = 0
         self.refusals: Counter[str] = Counter()
         self._newest_started = -1
-        self._command = [sys.executable, "-m", "benchmarks.job_libraries", library, *map(str, ports)]
+        self._command = [sys.executable, "-m", "checks.job_libraries", library, *map(str, ports)]
         self._folder = folder
         self._journal = folder / f"{library}.journal"
         self._journal.touch()

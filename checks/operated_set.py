@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final, Self
 
-from benchmarks.chaos import keys_in
+from checks.chaos import keys_in
 from cluster.replication.empty_master import YOUNG_MS
 from cluster.simulation.faults import Fault
 from cluster.simulation.operators.promises import EMPTY_MS

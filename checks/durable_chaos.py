@@ -1,6 +1,6 @@
 """Acknowledged increments under faults: durable shards beside redis-server, plain and with WAIT 1.
 
-    python -m benchmarks.durable_chaos --increments 10000000
+    python -m checks.durable_chaos --increments 10000000
 
 Masters are killed, stopped and cut off, their disks fill up, and slots move. One move in each round loses a master
 halfway. After a request without an answer, a client takes a new counter. So no increment that was never acknowledged
@@ -22,7 +22,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from benchmarks.chaos import FAULT_SECONDS, FAULTS, HEAL_SECONDS, MASTERS, NODE_TIMEOUT_MS
+from checks.chaos import FAULT_SECONDS, FAULTS, HEAL_SECONDS, MASTERS, NODE_TIMEOUT_MS
 from tests.support.clusters import NOT_YET, ClusterFixture, key_slot, slot_ranges
 from tests.support.cuttable_links import CuttableLinks
 from tests.support.durable import DurableCluster
@@ -255,7 +255,7 @@ def run(kind: str, increments: int, progress: Callable[[str], None]) -> Counter[
 
 def main(arguments: list[str]) -> int:
     """Print a line for each kind of cluster. Return 1 if durable shards have broken their promise."""
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.durable_chaos", description="Writes under faults.")
+    parser = argparse.ArgumentParser(prog="python -m checks.durable_chaos", description="Writes under faults.")
     parser.add_argument("--increments", type=int, default=10_000_000, help="for each kind (default: 10,000,000)")
     parser.add_argument("--only", action="append", choices=KINDS, help="a kind of cluster; may be given several times")
     options = parser.parse_args(arguments)

@@ -1,4 +1,4 @@
-"""The servers of `benchmarks.job_queues`, their balancer and their faults."""
+"""The servers of `checks.job_queues`, their balancer and their faults."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """An operator's routines on real processes: Hashslot beside redis-server. A routine that loses data only here fails.
 
-    python -m benchmarks.routines --minutes 10                      new routines of all scenarios
-    python -m benchmarks.routines --scenario operator --seed 7      one routine, which the simulator runs too
+    python -m checks.routines --minutes 10                      new routines of all scenarios
+    python -m checks.routines --scenario operator --seed 7      one routine, which the simulator runs too
 
 Both sets take each step at the same time, and get the same keys between the steps. Only keys that both have
 acknowledged are compared. The routines are those of cluster/simulation/operators/routines.py. Units: seconds.
@@ -19,7 +19,7 @@ from typing import Final
 
 import attrs
 
-from benchmarks.operated_set import OperatedSet
+from checks.operated_set import OperatedSet
 from cluster.simulation.faults import Fault
 from cluster.simulation.operators.routines import ROUTINES
 from cluster.simulation.runs import Run, plan_run
@@ -116,7 +116,7 @@ def describe(routine: Run) -> str:
 
 def main(arguments: list[str]) -> int:
     """Run routines, and print a line for each. Return 1 if one has failed."""
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.routines", description="An operator's routines.")
+    parser = argparse.ArgumentParser(prog="python -m checks.routines", description="An operator's routines.")
     parser.add_argument("--minutes", type=float, default=0, help="begin new routines for so long (default: run one)")
     parser.add_argument("--seed", type=int, default=0, help="the first seed (default: 0)")
     parser.add_argument("--scenario", default="*", help=f"{', '.join(ROUTINES)}, or a pattern (default: all)")
