@@ -124,7 +124,7 @@ def run_command(name: str, arguments: argparse.Namespace) -> int:
     context = Context(console, credentials=_credentials(console, arguments))
     is_ok, failure = False, None
     try:
-        is_ok = runner_of(name)(context, arguments)
+        is_ok = runner_of(name)(context, arguments) and not console.has_left_out
     except AdminError as error:
         failure = _report(console, error).removeprefix("[ERR] ").removeprefix("*** ")
     except (KeyboardInterrupt, OSError) as error:

@@ -15,7 +15,7 @@ import shlex
 import shutil
 import sys
 from collections.abc import Mapping
-from typing import TextIO
+from typing import Literal, TextIO
 
 import attrs
 
@@ -32,6 +32,8 @@ _RESET = "\033[0m"
 _CLEAR_LINE = "\r\033[K"
 _REDRAW_EVERY_MS = 80
 _NARROW_BAR = 10
+
+Omitted = Literal["node", "database", "key", "user", "library", "slot", "file", "setting"]
 
 
 @attrs.define
@@ -50,6 +52,7 @@ class Console:
     is_verbose: bool = False
     _json_stream: TextIO | None = None  # Standard output with --json. ``out`` is standard error then.
     _result: dict[str, object] = attrs.field(factory=dict)
+    _omissions: list[dict[str, str]] = attrs.field(factory=list)
     _bar: ProgressBar | None = None
 
     @classmethod
@@ -88,11 +91,22 @@ class Console:
         """Add fields to the document of ``--json``. The fields are printed also if the operation fails later."""
         self._result.update(value)
 
+    def left_out(self, kind: Omitted, name: str, reason: str) -> None:
+        """Report a part of the job that was not done. The exit status is then 1, and ``--json`` lists the part."""
+        self._omissions.append({"kind": kind, "name": name, "reason": reason})
+        self.complain(f"[ERR] Left out: {kind} {printable_name(name)}: {reason}")
+
+    @property
+    def has_left_out(self) -> bool:
+        return bool(self._omissions)
+
     def finish(self, is_ok: bool, error: str | None = None) -> None:
         """Flush all output. With ``--json``, print the document."""
         self.flush()
         if self._json_stream is not None:
             document = {**self._result, "ok": is_ok, **({} if error is None else {"error": error})}
+            if self._omissions:
+                document["left_out"] = self._omissions
             self._json_stream.write(json.dumps(document, indent=2) + "\n")
 
     def verbose(self, text: str) -> None:
