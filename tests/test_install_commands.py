@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[1]
-FOLDERS = (".ci", "benchmarks", "cluster", "docs", "examples", "hashslot", "tests", "tools")
+FOLDERS = (".ci", "benchmarks", "checks", "cluster", "docs", "examples", "hashslot", "tests", "tools")
 SUFFIXES = ("", ".py", ".md", ".sh", ".conf")
 
 _NAME = r"(?<![\w/.-])hashslot(?![\w/-]|\.\w)"
