@@ -2,6 +2,11 @@
 
 ``call`` reads the reply before the next command is sent. With ``send`` and ``receive`` a caller can ask many nodes at
 once. After ConnectionLost the connection stays closed. Every reply has a time limit.
+
+Idle        A node closes idle connections (``timeout``). The next request then connects again, with the same login,
+            database and name. No request is sent twice. The request fails as on any lost connection if a reply is
+            outstanding, if state would be lost (connection_state.py), or if another process answers at the address.
+Limit       WAIT on the new connection does not cover the writes of the old one. Compare replication offsets instead.
 """
 
 from __future__ import annotations
@@ -15,7 +20,8 @@ import hiredis
 
 from cluster import system
 from cluster.admin.address import Address
-from cluster.admin.errors import CannotConnect, ConnectionLost, ReplyError, UnexpectedReply
+from cluster.admin.connection_state import ConnectionState
+from cluster.admin.errors import AdminError, CannotConnect, ConnectionLost, ReplyError, UnexpectedReply
 from cluster.clock import monotonic_ms
 from cluster.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
 
@@ -26,6 +32,8 @@ CONNECT_TIMEOUT_S = 5.0
 # A running node answers an administrative command at once, unless other clients keep it busy.
 REPLY_TIMEOUT_S = 15.0
 KEEPALIVE_INTERVAL_S = 15  # As in redis-cli. It reveals a dead peer while a long command runs.
+IDLE_MS = 500  # No node closes a connection as idle before that: ``timeout`` counts in seconds.
+_WHO_IS_THERE = (b"INFO", b"server")
 _SEND_BYTES = 1 << 20  # The time limit applies to each piece, so that a large value passes a slow network.
 _PIPELINE = 128  # More commands at once would let the node's other clients wait.
 
@@ -82,6 +90,18 @@ class Connection:
         self.address = address
         self._socket: socket.socket | None = sock
         self._reader = ReplyReader(error_type=ErrorReply)
+        self._credentials: Credentials | None = None  # None: it does not connect again.
+        self._state = ConnectionState()
+        self._sent_at_ms = monotonic_ms()
+        self._sent_count = 0
+        self._received_count = 0
+        self._has_asked_run_id = False
+        self._run_id_after: int | None = None  # The number of replies before the unread one to _WHO_IS_THERE.
+        self._run_id: str | None = None
+
+    def connect_again_when_idle(self, credentials: Credentials) -> None:
+        """Let later requests connect again if the node has closed the connection as idle."""
+        self._credentials, self._sent_count = credentials, self._received_count
 
     def send(self, *command: Argument) -> None:
         self.send_all([command])
@@ -92,6 +112,8 @@ class Connection:
 
     def send_bytes(self, commands: Sequence[tuple[bytes, ...]]) -> None:
         """Do the same as ``send_all`` for commands whose words are bytes."""
+        if self._credentials is not None:
+            commands = self._before_sending(commands, self._credentials)
         # The stub describes a tuple of one element; it takes any number.
         packed = b"".join(map(hiredis.pack_command, commands))  # type: ignore[arg-type]
         try:
@@ -101,7 +123,65 @@ class Connection:
         except OSError as error:
             raise self._lost(self._refusal(error) or _reason(error)) from None
 
+    def _before_sending(
+        self, commands: Sequence[tuple[bytes, ...]], credentials: Credentials
+    ) -> Sequence[tuple[bytes, ...]]:
+        """Connect again if needed. Return the commands, the first time with a question for the node's run id."""
+        is_idle = self._sent_count == self._received_count and monotonic_ms() - self._sent_at_ms >= IDLE_MS
+        if is_idle and self._state.is_repeatable and self._is_closed_by_node():
+            with contextlib.suppress(AdminError):  # The request then fails on the closed connection.
+                self._connect_again(credentials)
+        self._state.note(commands)
+        self._sent_at_ms = monotonic_ms()
+        self._sent_count += len(commands)
+        if self._has_asked_run_id or not self._state.is_repeatable:
+            return commands
+        # The question comes last, so that the caller gets the error with which a node refuses a connection.
+        self._has_asked_run_id, self._run_id_after = True, self._sent_count
+        return [*commands, _WHO_IS_THERE]
+
+    def _is_closed_by_node(self) -> bool:
+        sock = self._open_socket()
+        timeout_s = sock.gettimeout()
+        sock.settimeout(0)
+        try:
+            for _ in range(4):  # The reply with the run id can precede the end.
+                if not (received := sock.recv(65536)):
+                    return True
+                self._reader.feed(received)
+        except OSError as error:
+            # The module ssl is slow to import, and only TLS needs it.
+            return not isinstance(error, BlockingIOError) and not type(error).__name__.startswith("SSLWant")
+        finally:
+            sock.settimeout(timeout_s)
+        return False
+
+    def _connect_again(self, credentials: Credentials) -> None:
+        """Replace the socket, unless the node is another process now. A restarted node may have lost data."""
+        if self._run_id_after is not None:
+            self._read_run_id(CONNECT_TIMEOUT_S)
+        with contextlib.closing(_log_in(self.address, credentials)) as fresh:
+            if self._has_asked_run_id:
+                run_id = info_field(call_text(fresh, *_WHO_IS_THERE), "run_id")
+                if run_id is None or run_id != self._run_id:
+                    return
+            for command in self._state.to_repeat.values():
+                call(fresh, *command)
+            self._socket, fresh._socket, self._reader = fresh._socket, self._socket, fresh._reader
+
+    def _read_run_id(self, timeout_s: float) -> None:
+        self._run_id_after = None
+        reply = self._read_reply(timeout_s)
+        self._run_id = info_field(reply.decode("utf-8", "replace"), "run_id") if isinstance(reply, bytes) else None
+
     def receive(self, timeout_s: float = REPLY_TIMEOUT_S) -> Reply:
+        if self._run_id_after == self._received_count:
+            self._read_run_id(timeout_s)
+        reply = self._read_reply(timeout_s)
+        self._received_count += 1
+        return reply
+
+    def _read_reply(self, timeout_s: float) -> Reply:
         deadline_ms = monotonic_ms() + int(timeout_s * 1000)
         try:
             reply = self._reader.gets()
@@ -137,6 +217,7 @@ class Connection:
 
     def interrupt(self) -> None:
         """End the connection, so that another thread that waits for it gets ConnectionLost."""
+        self._credentials = None
         if (sock := self._socket) is not None:
             with contextlib.suppress(OSError):
                 socket.socket.shutdown(sock, socket.SHUT_RDWR)  # That of SSLSocket would change the reader's state.
@@ -146,7 +227,10 @@ class Connection:
         replies: list[Reply] = []
         while len(replies) < count:
             replies.append(self.receive(timeout_s))
-            replies += self._reader.gets_usual(count - len(replies))
+            if self._run_id_after is None:
+                usual = self._reader.gets_usual(count - len(replies))
+                self._received_count += len(usual)
+                replies += usual
         return replies
 
     def close(self) -> None:
@@ -182,6 +266,12 @@ def connect(address: Address, credentials: Credentials) -> Connection:
 
     Raises CannotConnect, TlsError for unusable options, or ReplyError with the node's reason for a refused login.
     """
+    connection = _log_in(address, credentials)
+    connection.connect_again_when_idle(credentials)
+    return connection
+
+
+def _log_in(address: Address, credentials: Credentials) -> Connection:
     try:
         sock = socket.create_connection((address.host, address.port), CONNECT_TIMEOUT_S)
     except (OSError, UnicodeError) as error:
