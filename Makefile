@@ -24,7 +24,7 @@ mutations chaos: MINUTES = 10
 COMPILED := build/compiled
 
 .DEFAULT_GOAL := help
-.PHONY: help setup simulate mutations chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all release quick test-compiled test-plain test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
+.PHONY: help reference setup simulate mutations chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all release quick test-compiled test-plain test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -102,7 +102,7 @@ test-sanitizer: $(VENV)/.development  ## the tests of the C with gcc's address s
 explore: $(VENV)/.development redis  ## all tests with random examples that no run has had before; what fails becomes an example for good
 	$(PYTEST) --tier test --tier test-all --hypothesis-profile=explore $(PYTEST_ARGS)
 
-simulate: $(VENV)/.development  ## simulated clusters with faults, for MINUTES=5; docs/simulation.md explains the output
+simulate: $(VENV)/.development  ## simulated clusters with faults, for MINUTES=5; docs/reference/simulator.md explains the output
 	$(BIN)/python -m cluster.simulation --for $(MINUTES) --seed $(SEED)
 
 mutations: $(VENV)/.development  ## put small errors into the engines, and look whether the simulator finds each in MINUTES=10
@@ -134,6 +134,9 @@ check: $(VENV)/.development  ## lint, formatting, types and import directions
 format: $(VENV)/.development  ## put all files into the one format, and mend what ruff can mend
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
+
+reference: $(VENV)/.testing  ## write the generated parts of docs/reference/ anew, after a change of commands, directives, options or docstrings
+	$(BIN)/python -m tests.docs.generate
 
 compiled: $(COMPILED)/.done  ## build/compiled: the same package, what every request passes through compiled by mypyc
 

@@ -9,7 +9,7 @@ Values      yes/no: bool. Enumerations: str, in the spelling CONFIG GET shows. T
             Lists and dictionaries are replaced, never changed in place, so that a reader may keep one.
 Source      config.c (``static_configs``), ``initServerConfig`` in server.c.
 
-The comment behind each field is its entry in docs/configuration.md; ``# --- title`` lines are its headings.
+The comment behind each field is its entry in docs/reference/directives.md; ``# --- title`` lines are its headings.
 """
 
 from __future__ import annotations
@@ -160,7 +160,7 @@ class Settings:
     # --- General
     compatible_with: str = attrs.field(
         default=REDIS_7_0, on_setattr=_choose_dialect
-    )  # the server to answer like; see redis-8-and-valkey-9.md
+    )  # the server to answer like; see dialects.md
     strict_compatibility: bool = False  # refuse the commands and options that the server of compatible-with lacks
     extended_redis_compatibility: bool = False  # be called Redis in HELLO, INFO and errors
     daemonize: bool = False  # run in the background
@@ -303,7 +303,7 @@ class Settings:
     cluster_announce_plain_port: int = 0  # plain port that Sentinel clients are told, behind NAT; 0: the real one
     cluster_node_timeout: int = 15_000  # ms of silence after which a node is suspected to have failed
     cluster_crash_timeout: int = 500  # ms for which a crashed master refuses connections before it is suspected; 0: off
-    durable_writes: str = "no"  # reply when a majority of the shard has the write; see durability.md
+    durable_writes: str = "no"  # reply when a majority of the shard has the write; see durable-shards.md
     cluster_replica_validity_factor: int = 10  # age of its data, in node timeouts, that bars a replica from election
     cluster_migration_barrier: int = 1  # replicas a master keeps when one moves to an orphaned master
     cluster_allow_replica_migration: bool = True  # let replicas move at all

@@ -54,7 +54,7 @@ _COMMON: Final[dict[str, Any]] = {
 
 
 class Options(TypedDict, total=False):
-    """The arguments that all kinds of sets take. docs/testing.md describes them."""
+    """The arguments that all kinds of sets take. docs/reference/testing.md describes them."""
 
     directives: Directives | None
     port: int | None

@@ -1,4 +1,4 @@
-"""One durable shard with plain ports, for applications that cannot use a cluster. See docs/plain-port.md."""
+"""One durable shard with plain ports, for applications that cannot use a cluster. See docs/reference/plain-port.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests of the limits in docs/limits.md: each row is exceeded once, under a cap on memory and work."""
+"""Tests of the limits in docs/reference/limits.md: each row is exceeded once, under a cap on memory and work."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ from tests.support.costs import counted_calls
 from tests.support.engines import EngineHarness, logged, of_kind
 from tests.support.sessions import ServerHarness
 
-DOCUMENT = Path(__file__).parents[1] / "docs" / "limits.md"
+DOCUMENT = Path(__file__).parents[1] / "docs" / "reference" / "limits.md"
 MEMORY_MAX_BYTES = 4 << 20
 CALLS_MAX = 100_000
 MIB = 1 << 20
@@ -70,8 +70,9 @@ def row(name: str) -> Callable[[Try], Try]:
 
 
 def documented_rows() -> list[tuple[str, str]]:
-    """Return the first and the third column of all tables."""
-    cells = [line.split("|") for line in DOCUMENT.read_text().splitlines() if line.startswith("| ")]
+    """Return the first and the third column of the tables of sizes."""
+    sizes = DOCUMENT.read_text().partition("\n## Sizes\n")[2]
+    cells = [line.split("|") for line in sizes.splitlines() if line.startswith("| ")]
     return [(each[1].strip(), each[3].strip()) for each in cells if each[1].strip() != "input"]
 
 
@@ -503,12 +504,12 @@ def _include_lines() -> None:
         loaded(f"include {folder}/0.conf")
 
 
-@row("open [moves of slots](moving-slots.md) at one master")
+@row("open [moves of slots](whole-moves.md) at one master")
 def _open_moves() -> None:
     copies = Mock(**{"refusal.return_value": b""})
     owners = Mock(**{"open_slots_error.return_value": b""})
     moves = Moves(Settings(), owners, copies, Mock(**{"is_loading.return_value": False}), random.Random(0))
-    with pytest.raises(CommandError, match=error_in("open [moves of slots](moving-slots.md) at one master")):
+    with pytest.raises(CommandError, match=error_in("open [moves of slots](whole-moves.md) at one master")):
         capped(lambda: moves.start([(1 << slot, "a" * 40) for slot in range(257)], 0))
 
 

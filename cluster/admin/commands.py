@@ -57,7 +57,7 @@ def _what_to_try(console: Console, address: Address, plain_ports: list[Address])
         rows = [
             (f"redis-cli -h {plain_ports[0].host} -p {plain_ports[0].port}", "connect to a plain port"),
             (f"{PROGRAM} check {address}", "the master, and the failures that the shard survives"),
-            (f"{PROGRAM} restore {address} dump.rdb", "load data; see docs/plain-port.md"),
+            (f"{PROGRAM} restore {address} dump.rdb", "load data; see docs/how-to/plain-port.md"),
         ]
     completed = [(console.suggestion(command), purpose) for command, purpose in rows]
     width = max(len(command) for command, _ in completed)

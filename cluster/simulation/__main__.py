@@ -5,7 +5,7 @@
     python -m cluster.simulation --for 5                         new seeds of all scenarios, for five minutes
     python -m cluster.simulation 0 5000 --scenario durable-dense --jobs 2      name all seeds that fail
 
-docs/simulation.md describes the options and the trace.
+docs/reference/simulator.md describes the options and the trace.
 """
 
 from __future__ import annotations

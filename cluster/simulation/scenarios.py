@@ -2,7 +2,7 @@
 
 Role        :data:`SCENARIOS` is the table for ``--scenario``. Each row has a function that returns the faults of one
             run, and the settings with which they matter. The functions are in the modules ``*_plans.py``.
-            docs/simulation.md tells how to add a row.
+            docs/reference/simulator.md tells how to add a row.
 Invariants  The faults depend on the seed and on the size of the cluster alone, never on the run. So any part of the
             list can be tried again.
 """

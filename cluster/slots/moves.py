@@ -1,4 +1,4 @@
-"""The engine for whole moves of slots, which speaks Valkey's protocol. docs/moving-slots.md describes it for users.
+"""The engine for whole moves of slots, which speaks Valkey's protocol. See docs/reference/whole-moves.md.
 
 Usage       While ``is_busy``, each pass ends with ``while effects := moves.advance(now_ms): perform(effects)``, before
             cluster state is saved and the stream is marked or sent. A pass must also end every TICK_MS, and after

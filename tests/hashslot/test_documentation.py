@@ -1,4 +1,4 @@
-"""The examples of docs/testing.md, run as they stand there, each with the pytest.ini of its folder."""
+"""The examples of docs/reference/testing.md, run as they stand there, each with the pytest.ini of its folder."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ import pytest
 from tests.support.servers import REPOSITORY
 from tests.support.wheels import run
 
-EXAMPLES = re.findall(r"^```\w+\n# (\S+)\n(.*?)^```$", (REPOSITORY / "docs" / "testing.md").read_text(), re.M | re.S)
+EXAMPLES = re.findall(
+    r"^```\w+\n# (\S+)\n(.*?)^```$", (REPOSITORY / "docs" / "reference" / "testing.md").read_text(), re.M | re.S
+)
 FRAMEWORKS = {"test_django_cache.py": "django", "test_celery.py": "celery"}
 
 

@@ -34,7 +34,7 @@ def test_a_value_of_lua_becomes_the_same_reply(pair: Pair, value: str, connectio
     pair.ask(connection, (b"EVAL", f"redis.setresp({protocol}) return {value}".encode(), b"0"))
 
 
-# In our node, a negative zero loses its sign (docs/compatibility.md).
+# In our node, a negative zero loses its sign (docs/reference/differences.md).
 _arguments = plain_values.filter(lambda value: value != "(-0.0)")
 
 

@@ -22,7 +22,7 @@ WATCHER = (
     "watcher on >another-one allchannels +multi +slaveof +ping +exec +subscribe +config|rewrite +role +publish +info "
     "+client|setname +client|kill +script|kill"
 )
-"""The user of the Sentinels, with the permissions that docs/sentinel.md names."""
+"""The user of the Sentinels, with the permissions that docs/reference/sentinel.md names."""
 PASSWORDS = {
     "node_directives": {"requirepass": PASSWORD, "masterauth": PASSWORD, "user": WATCHER},
     "sentinel_lines": [f"auth-pass {NAME} another-one", f"auth-user {NAME} watcher", CALM],

@@ -15,6 +15,11 @@ def cells(*texts: str) -> str:
     return "| " + " | ".join(text.replace("|", r"\|") for text in texts) + " |"
 
 
+def title_of(page: Path) -> str:
+    """Return the first heading of a page."""
+    return page.read_text().partition("\n")[0].removeprefix("# ")
+
+
 def with_generated(page: str, *parts: str) -> str:
     """Return the page with new text between each ``<!-- Generated from … -->`` and its ``<!-- end -->``."""
     remaining = iter(parts)

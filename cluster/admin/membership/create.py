@@ -59,7 +59,7 @@ def create_cluster(
     needs_durability = is_small and durable_shards.can_be_durable(nodes)
     if needs_durability:
         context.console.info(">>> With fewer than 3 masters, shards elect their own master: durable-writes will be on")
-        context.console.info(">>> docs/durability.md has the promise of durable shards, and its limits")
+        context.console.info(">>> docs/reference/durable-shards.md has the promise of durable shards, and its limits")
     else:
         require_enough(nodes, replicas_per_master)
     context.console.info(f">>> Performing hash slots allocation on {len(nodes)} nodes...")

@@ -4,7 +4,7 @@ Role        :class:`TlsContexts` holds the certificates, keys and rules of a nod
             of a task's socket. The reactor performs its clients' handshakes itself.
 Invariants  Contexts are complete or do not exist: an invalid setting raises ConfigError, and the old ones stay in use.
             A peer without a valid certificate is accepted only as a client, and only if ``tls-auth-clients`` allows it.
-Source      tls.c of Redis 7.0.15 (tlsConfigure, createSSLContext). docs/tls.md lists what Python's ``ssl`` cannot set.
+Source      tls.c of Redis 7.0.15 (tlsConfigure, createSSLContext). docs/reference/tls.md lists the differences.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """The wrong results of Redis 7.0, which comparisons with that server leave out.
 
-docs/compatibility.md lists them. The comparisons with Redis 8.0 and Valkey run the same code and leave out nothing.
+docs/reference/differences.md lists them.
+The comparisons with Redis 8.0 and Valkey run the same code and leave out nothing.
 """
 
 from __future__ import annotations

@@ -43,7 +43,8 @@ class GrammarPair(Pair):
     def may_ask(self, request: Request) -> bool:
         """Return False for SORT of a sorted set. In Redis, the order of a hash table decides between equal weights.
 
-        Under the default, scans with COUNT are left out too: they page small collections (docs/compatibility.md).
+        Under the default, scans with COUNT are left out too: they page small collections.
+        See docs/reference/differences.md.
         So is SADD of a text, after which the members of the set have a random order.
         """
         if re.search(rb"(?i)sadd \S* .*[^-\d ]", b" ".join(request)):
@@ -107,6 +108,6 @@ def run_step(pair: GrammarPair, random: Random, connection: int, how: str) -> No
         pair.ask(connection, (b"COMMAND", random.choice((b"GETKEYS", b"GETKEYSANDFLAGS")), *writer.any_request()))
     else:
         request = writer.any_request()
-        # For PFMERGE with one key, Redis finds no key, but our node does (docs/compatibility.md).
+        # For PFMERGE with one key, Redis finds no key, but our node does (docs/reference/differences.md).
         if request[0].lower() != b"pfmerge" or len(request) != 2:
             pair.ask(connection, (b"ACL", b"DRYRUN", random.choice((_USER, b"default")), *request))

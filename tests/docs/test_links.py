@@ -50,7 +50,7 @@ def broken_links(root: Path) -> list[str]:
 
 
 def test_all_links_resolve() -> None:
-    assert REPOSITORY / "docs" / "commands.md" in pages(REPOSITORY)
+    assert REPOSITORY / "docs" / "reference" / "commands.md" in pages(REPOSITORY)
     assert broken_links(REPOSITORY) == []
 
 

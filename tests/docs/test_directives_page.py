@@ -1,6 +1,6 @@
-"""Tests that docs/configuration.md lists all directives of the table, and Hashslot's own once more.
+"""Tests that docs/reference/directives.md lists all directives of the table, and Hashslot's own once more.
 
-``python -m tests.node.config.test_config_documentation`` updates the lists. The meanings come from the comments
+``make reference`` updates the lists. The meanings come from the comments
 beside the fields of cluster.settings.Settings, the headings from its ``# ---`` lines.
 """
 
@@ -16,9 +16,9 @@ import attrs
 from cluster.dialects.table import DIALECTS
 from cluster.node.config.directives import LATER_NAMES, TABLE, Directive, Effect, Flag
 from cluster.settings import Settings
-from tests.support.pages import REPOSITORY, cells, with_generated
+from tests.support.pages import REPOSITORY, cells, title_of, with_generated
 
-DOCUMENT = REPOSITORY / "docs" / "configuration.md"
+DOCUMENT = REPOSITORY / "docs" / "reference" / "directives.md"
 HEADER = "| directive | value | default | CONFIG SET | effect | meaning |\n|---|---|---|---|---|---|"
 
 # These directives work only in files. They are fields of Settings, but not rows of the table.
@@ -63,7 +63,7 @@ def row_text(row: Directive, meaning: str) -> str:
     known = [dialect for dialect in DIALECTS if dialect in row.known]
     if len(known) < len(DIALECTS):
         meaning += f" ({', '.join(known)})"
-    meaning = re.sub(r"[\w-]+\.md", r"[\g<0>](\g<0>)", meaning)
+    meaning = re.sub(r"[\w-]+\.md", lambda name: f"[{title_of(DOCUMENT.with_name(name[0]))}]({name[0]})", meaning)
     return cells(f"`{row.name}`{alias}", row.kind.label, default, may_set, row.effect.value, meaning)
 
 
@@ -108,7 +108,7 @@ def words_of_the_server() -> set[str]:
 def test_the_document_lists_the_table_as_it_is() -> None:
     document = DOCUMENT.read_text()
 
-    assert document == updated(document), "bring it up to date: python -m tests.node.config.test_config_documentation"
+    assert document == updated(document), "bring it up to date: make reference"
 
 
 def test_every_field_has_a_meaning() -> None:
@@ -131,11 +131,7 @@ def test_what_is_said_to_have_no_effect_is_read_nowhere() -> None:
 
 
 def test_every_directive_is_listed_once() -> None:
-    tables = DOCUMENT.read_text().partition("\n## Directives\n")[2]
+    tables = DOCUMENT.read_text().partition("\n## All directives\n")[2]
 
     for row in TABLE:
         assert tables.count(f"| `{row.name}`") == 1, row.name
-
-
-if __name__ == "__main__":
-    DOCUMENT.write_text(updated(DOCUMENT.read_text()))

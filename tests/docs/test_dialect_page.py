@@ -1,6 +1,6 @@
-"""docs/redis-8-and-valkey-9-differences.md lists the table of dialects.
+"""docs/reference/dialect-table.md lists the table of dialects.
 
-``python -m tests.test_dialect_documentation`` brings the page up to date.
+``make reference`` brings the page up to date.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from cluster.dialects.families import Family
 from cluster.dialects.table import DIALECTS
 from tests.support.pages import REPOSITORY, cells, with_generated
 
-DOCUMENT = REPOSITORY / "docs" / "redis-8-and-valkey-9-differences.md"
+DOCUMENT = REPOSITORY / "docs" / "reference" / "dialect-table.md"
 TABLE = REPOSITORY / "cluster" / "dialects" / "table.py"
 PLACEHOLDER = re.compile(r"%(\(\w+\))?b|\{[\w.]*\}")
 
@@ -54,7 +54,7 @@ def updated(document: str) -> str:
 def test_the_document_lists_the_table_as_it_is() -> None:
     document = DOCUMENT.read_text()
 
-    assert document == updated(document), "bring it up to date: python -m tests.test_dialect_documentation"
+    assert document == updated(document), "bring it up to date: make reference"
 
 
 def test_every_row_has_a_sentence() -> None:
@@ -70,7 +70,3 @@ def test_every_row_is_read_somewhere() -> None:
     read = {name for source in sources for name in re.findall(r"dialect\]?\.(\w+)", source)}
 
     assert ROWS.keys() - read == set()
-
-
-if __name__ == "__main__":
-    DOCUMENT.write_text(updated(DOCUMENT.read_text()))

@@ -1,6 +1,6 @@
-"""Tests that docs/commands.md lists the command table as it is.
+"""Tests that docs/reference/commands.md lists the command table as it is.
 
-``python -m tests.sessions.test_command_documentation`` updates the page.
+``make reference`` updates the page.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from cluster.sessions.records import LENT_BY_REDIS_8_8, flatten, own_records
 from cluster.sessions.registry import Command, load_command_table
 from tests.support.pages import REPOSITORY, cells, with_generated
 
-DOCUMENT = REPOSITORY / "docs" / "commands.md"
+DOCUMENT = REPOSITORY / "docs" / "reference" / "commands.md"
 
 TITLES = {
     "generic": "Keys",
@@ -137,8 +137,4 @@ def updated(document: str) -> str:
 def test_the_document_lists_the_table_as_it_is() -> None:
     document = DOCUMENT.read_text()
 
-    assert document == updated(document), "bring it up to date: python -m tests.sessions.test_command_documentation"
-
-
-if __name__ == "__main__":
-    DOCUMENT.write_text(updated(DOCUMENT.read_text()))
+    assert document == updated(document), "bring it up to date: make reference"

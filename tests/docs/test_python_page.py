@@ -1,0 +1,92 @@
+"""Tests that docs/reference/python.md has the public classes and methods of ``hashslot`` with their docstrings."""
+
+from __future__ import annotations
+
+import ast
+import functools
+import inspect
+import re
+from pathlib import Path
+
+import hashslot
+from hashslot.lifecycle import Lifecycle
+from hashslot.record import Command
+from hashslot.resets import Resettable
+from tests.support.pages import REPOSITORY, with_generated
+
+DOCUMENT = REPOSITORY / "docs" / "reference" / "python.md"
+
+_FIRST = ("ServerSet", "Node", "Replication", "Sentinel", "Cluster", "Shard", "Server", "Record")
+CLASSES = [
+    *(getattr(hashslot, name) for name in _FIRST),
+    Command,
+    *(getattr(hashslot, name) for name in hashslot.__all__ if name not in _FIRST),
+]
+_PARTS = {hashslot.ServerSet: (Lifecycle, Resettable)}
+"""Base classes that the package does not export. Their methods stand under the exported class."""
+
+
+@functools.cache
+def definition(cls: type) -> ast.ClassDef:
+    module = ast.parse(Path(inspect.getfile(cls)).read_text())
+    return next(node for node in module.body if isinstance(node, ast.ClassDef) and node.name == cls.__name__)
+
+
+def methods(cls: type) -> dict[str, ast.FunctionDef]:
+    """Return the public methods and properties that a class defines, without the setters."""
+    return {
+        node.name: node
+        for part in (*_PARTS.get(cls, ()), cls)
+        for node in definition(part).body
+        if isinstance(node, ast.FunctionDef)
+        and not node.name.startswith("_")
+        and not any(ast.unparse(each).endswith(".setter") for each in node.decorator_list)
+    }
+
+
+def text_of(node: ast.ClassDef | ast.FunctionDef) -> str:
+    """Return the docstring as Markdown."""
+    return re.sub(r":\w+:(?=`)", "", ast.get_docstring(node) or "").replace("``", "`")
+
+
+def parameters(node: ast.FunctionDef) -> str:
+    text = re.sub(r"^self(, )?", "", ast.unparse(node.args))
+    return re.sub(r"(?<=\S)=(?=\S)", " = ", text)
+
+
+def method_entry(cls: type, node: ast.FunctionDef) -> str:
+    is_property = "property" in map(ast.unparse, node.decorator_list)
+    result = ast.unparse(node.returns) if node.returns else "None"
+    call = f"{node.name}({parameters(node)})" + ("" if result == "None" else f" -> {result}")
+    signature = f"{node.name}: {result}" if is_property else call
+    return f"### {cls.__name__}.{node.name}\n\n```python\n{signature}\n```\n\n{text_of(node)}"
+
+
+def class_entry(cls: type) -> str:
+    node = definition(cls)
+    paragraphs = [f"## {cls.__name__}"]
+    if issubclass(cls, hashslot.ServerSet) and cls is not hashslot.ServerSet:
+        own = [each for each in node.body if isinstance(each, ast.FunctionDef) and each.name == "__init__"]
+        paragraphs.append(f"```python\nhashslot.{cls.__name__}({parameters(own[0]) if own else '**options'})\n```")
+    paragraphs.append(text_of(node))
+    if (base := cls.__base__) in CLASSES:
+        paragraphs.append(f"It also has the methods of [`{base.__name__}`](#{base.__name__.lower()}).")
+    if fields := [ast.unparse(each) for each in node.body if isinstance(each, ast.AnnAssign)]:
+        paragraphs.append("\n".join(["```python", *(each for each in fields if each[0] != "_"), "```"]))
+    return "\n\n".join([*paragraphs, *(method_entry(cls, method) for method in methods(cls).values())])
+
+
+def updated(document: str) -> str:
+    return with_generated(document, "\n\n".join(map(class_entry, CLASSES)))
+
+
+def test_the_document_has_the_docstrings_as_they_are() -> None:
+    document = DOCUMENT.read_text()
+
+    assert document == updated(document), "bring it up to date: make reference"
+
+
+def test_every_public_method_has_a_docstring() -> None:
+    assert [
+        f"{cls.__name__}.{name}" for cls in CLASSES for name, node in methods(cls).items() if not text_of(node)
+    ] == []
