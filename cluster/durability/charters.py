@@ -23,7 +23,8 @@ class Charters:
         self._shard = shard
         self._commits = commits
         self._members = members
-        self._routing_version = -1
+        self._version = (-1, 0)
+        """The routing version and the granted slots at the last review."""
         self._announced_replid = ""
         self.is_review_due = False
 
@@ -36,20 +37,20 @@ class Charters:
     def review(self, now_ms: int) -> None:
         """Issue a charter if the present one is outdated. Call this before the replies of a pass get their ticket."""
         shard, state, old = self._shard, self._shard.ctx.state, self._shard.charter
-        is_first = not shard.position[1]
-        if not (is_first or self.is_review_due or state.routing_version != self._routing_version):
+        is_first, version = not shard.position[1], (state.routing_version, shard.granted)
+        if not (is_first or self.is_review_due or version != self._version):
             return
         self.is_review_due = False
         self._keep_stream()
-        has_same_slots = state.routing_version == self._routing_version and not is_first
-        self._routing_version = state.routing_version
+        has_same_slots = version == self._version and not is_first
+        self._version = version
         if is_first:
             self._members.departed.clear()
             members = (shard.my_id, *[node_id for node_id in old.members if node_id != shard.my_id])
         else:
             members = self._next_members()
         mode = shard.ctx.settings.durable_writes
-        new = Charter(old.shard_id, old.position, mode, members, old.slots if has_same_slots else slots.describe(state))
+        new = Charter(old.shard_id, old.position, mode, members, old.slots if has_same_slots else slots.describe(shard))
         if is_first or new != old:
             if len(members) != len(old.members):
                 shard.log(f"the members are now {', '.join(members)}.")

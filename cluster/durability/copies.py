@@ -1,8 +1,13 @@
 """The copies of a master's stream: the test whether every possible successor has it up to some point.
 
 Durable     A majority has committed the stream, and a charter with the master's present slots.
-Plain       Every working replica has acknowledged the stream. A replica works unless the bus suspects it, or it has had
-            no connection to this master for a node timeout.
+Ordinary    Every working replica of the cluster has acknowledged the stream on its own link. A replica works unless the
+            bus suspects it, or it has had no link to this master for a node timeout. Followers outside the cluster do
+            not count, because no election chooses them.
+Links       A replica names its node id in the handshake. Redis, Valkey and 0.1 do not, so their address must fit.
+            Behind NAT it does not. After the node timeout, all unknown links must then acknowledge in its place.
+Patience    The caller can limit the wait for a replica that has a link but does not catch up. The time runs from the
+            first request that this replica has left open, so consecutive waits do not add up.
 Units       Monotonic milliseconds.
 """
 
@@ -10,12 +15,18 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from typing import Final
 
+from cluster.durability import slots
 from cluster.durability.commits import DROP, SEND
 from cluster.durability.engine import Durability
 from cluster.gossip.engine_context import Context
+from cluster.gossip.state import Node
 from cluster.replication.manager import Replication
-from cluster.slots.ranges import ranges_to_bits
+from cluster.replication.replica import Replica, ReplicaState
+
+_NOTHING: Final = -1
+"""The offset of a replica that has no stream."""
 
 
 class StreamCopies:
@@ -25,7 +36,15 @@ class StreamCopies:
         self._ctx = ctx
         self._replication = replication
         self._durability = durability
-        self._missing_since_ms = self._looked_ms = 0
+        self._looked_ms = 0
+        self._missing_since_ms: dict[Node, int] = {}
+        self._owed: dict[Node, tuple[int, int]] = {}
+        """The first offset that each slow replica has not acknowledged, and the time since which it is awaited."""
+        self._name_myself()
+        ctx.hooks.on_new_master.append(self._name_myself)  # CLUSTER RESET HARD changes the id.
+
+    def _name_myself(self) -> None:
+        self._replication.state.node_id = self._ctx.state.myself.node_id
 
     def is_durable(self) -> bool:
         return self._durability is not None and self._durability.shard.is_active
@@ -37,25 +56,60 @@ class StreamCopies:
     def refusal(self, now_ms: int) -> bytes:
         return self._durability.refusal(now_ms) if self._durability and self._durability.is_wanted else b""
 
-    def ask(self, now_ms: int) -> Callable[[int], bool]:
+    def note_grants(self, granted: int) -> None:
+        if self._durability is not None:
+            self._durability.shard.granted = granted
+
+    def ask(self, now_ms: int, patience_ms: int | None = None) -> Callable[[int], bool]:
         if self._durability is not None and self._durability.shard.is_active:
             return _Commit(self._durability, now_ms).is_done
         self._replication.feed.request_acks()
-        return partial(self._are_acknowledged, self._replication.state.master_repl_offset)
+        return partial(self._are_acknowledged, self._replication.state.master_repl_offset, patience_ms)
 
-    def _are_acknowledged(self, offset: int, now_ms: int) -> bool:
-        feed = self._replication.feed
-        working = sum(not (node.is_suspected or node.refused_since_ms) for node in self._ctx.state.myself.replicas)
+    def _are_acknowledged(self, offset: int, patience_ms: int | None, now_ms: int) -> bool:
         if now_ms - self._looked_ms > self._ctx.node_timeout_ms:
-            self._missing_since_ms = 0  # The replica may have been back meanwhile.
+            self._missing_since_ms.clear()  # The replicas may have been back meanwhile.
+            self._owed.clear()
         self._looked_ms = now_ms
-        if len(feed.replicas) >= working:
-            self._missing_since_ms = 0
-        elif not self._missing_since_ms:
-            self._missing_since_ms = now_ms
-        elif now_ms - self._missing_since_ms > self._ctx.node_timeout_ms:
-            working = len(feed.replicas)
-        return feed.replicas_acked(offset) >= working
+        nodes, links = self._ctx.state.myself.replicas, self._replication.feed.replicas
+        unknown = [
+            link
+            for link in links
+            if link.announced.listening_port
+            and not link.announced.node_id
+            and not any(_is_link_of(link, node) for node in nodes)
+        ]
+        awaited = 0
+        for node in nodes:
+            acknowledged = self._acknowledged_by(node, unknown, now_ms)
+            if node in self._owed and acknowledged >= self._owed[node][0]:
+                del self._owed[node]
+            if acknowledged < offset and not (node.is_suspected or node.refused_since_ms):
+                _, since_ms = self._owed.setdefault(node, (offset, now_ms))
+                awaited += patience_ms is None or now_ms - since_ms <= patience_ms
+        return not awaited
+
+    def _acknowledged_by(self, node: Node, unknown: list[Replica], now_ms: int) -> int:
+        """Return the offset that a replica has. A replica that is away for good counts as one that has all."""
+        if own := [link for link in self._replication.feed.replicas if _is_link_of(link, node)]:
+            self._missing_since_ms.pop(node, None)
+            return _offset_of(own[-1])  # An older link is of a former process, or of a lost connection.
+        if now_ms - self._missing_since_ms.setdefault(node, now_ms) <= self._ctx.node_timeout_ms:
+            return _NOTHING
+        return min(map(_offset_of, unknown), default=self._replication.state.master_repl_offset)
+
+
+def _is_link_of(link: Replica, node: Node) -> bool:
+    announced = link.announced
+    if announced.node_id:
+        return announced.node_id == node.node_id
+    hosts = (node.ip, node.hostname, *[one.peer_ip for one in (node.link, node.inbound_link) if one is not None])
+    has_port = announced.listening_port != 0 and announced.listening_port in (node.port, node.plain_port)
+    return has_port and link.host in hosts
+
+
+def _offset_of(link: Replica) -> int:
+    return link.acknowledged_offset if link.state is ReplicaState.ONLINE else _NOTHING
 
 
 class _Commit:
@@ -77,5 +131,5 @@ class _Commit:
         verdict = commits.verdict(self._ticket, now_ms)
         if verdict == DROP:
             self._renew(now_ms)
-        has_slots = ranges_to_bits(shard.charter.slots.owned) == shard.ctx.state.myself.slot_bits
+        has_slots = slots.is_described(shard)
         return verdict == SEND and has_slots and commits.committed >= max(shard.charter.position[1], 1)

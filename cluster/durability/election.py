@@ -343,8 +343,8 @@ class Election:
         is_informed = note.term == shard.term and note.charter.position >= shard.charter.position
         return is_informed and note.position >= shard.position
 
-    def on_lead(self, master: Node, note: Note) -> None:
-        """Follow the master of the present term.
+    def on_lead(self, master: Node, note: Note, claimed: int) -> None:
+        """Follow the master of the present term, which claims these slots.
 
         A master follows a shard's only member when that node has the greater config epoch too. Otherwise that node
         could end its shard and yield to this epoch, and each of the two would replicate the other.
@@ -364,7 +364,7 @@ class Election:
         stream.places.master_is_restarted = note.is_urgent
         if myself.master is not master:
             ctx.state.turn_into_master(master)
-            slots.assign(shard, master)
+            slots.assign(shard, master, claimed)
             slot_config.reconfigure_as_replica_of(ctx, master, is_successor=True)
         elif is_new_history and not (stream.link_up and stream.replid == note.replid):
             ctx.emit(StartReplication(master.ip, master.port))

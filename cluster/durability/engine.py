@@ -214,7 +214,7 @@ class Durability:
 
         An ended shard goes on under its id if it still has its first slot. So members that missed the end follow.
         """
-        shard, described = self.shard, slots.describe(self._ctx.state)
+        shard, described = self.shard, slots.describe(self.shard)
         if shard.charter.mode == "no" and slots.has_first_slot(shard):
             shard_id, term = shard.charter.shard_id, term_without_votes(shard)
         else:
@@ -385,7 +385,7 @@ class Durability:
         election.takeover.on_note(sender, note)
         match note.kind:
             case Kind.LEAD:
-                election.on_lead(sender, note)
+                election.on_lead(sender, note, int.from_bytes(header.slots, "little"))
             case Kind.POLL:
                 election.on_poll(sender, note)
             case Kind.REQUEST:

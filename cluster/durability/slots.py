@@ -3,6 +3,9 @@
 Invariants  A new master has the slots of the charter, with their marks for migration and import. So a move goes on
             after a failover on either side. A shard gives up a slot on an operator's order, or if the slot is marked
             as migrating and has no key left. Any other claim is answered with a greater config epoch.
+Whole moves Only the ledger (slots/ledger.py) has the grant. A charter spreads on the bus, and can outlive an entry
+            that was never committed. So it keeps granted slots until their release, which follows a committed grant.
+            A new master claims the slots of the charter, without those that its ledger has granted.
 """
 
 from __future__ import annotations
@@ -13,12 +16,32 @@ from cluster.gossip import health, slot_config
 from cluster.gossip.engine_context import SAVE_UPDATE
 from cluster.gossip.messages import Header
 from cluster.gossip.state import ClusterState, Node
-from cluster.slots.ranges import bitmap_to_ranges, bitmap_to_slots, compress, expand
+from cluster.slots.ranges import (
+    bitmap_to_slots,
+    bits_to_ranges,
+    bits_to_slots,
+    compress,
+    expand,
+    lowest_slot,
+    ranges_to_bits,
+)
 
 
-def describe(state: ClusterState) -> Slots:
+def describe(shard: Shard) -> Slots:
     """Return the slots of this master, for a charter."""
-    return Slots(tuple(bitmap_to_ranges(state.myself.slots)), _moves(state.migrating), _moves(state.importing))
+    state = shard.ctx.state
+    return Slots(tuple(bits_to_ranges(_held(shard))), _moves(state.migrating), _moves(state.importing))
+
+
+def is_described(shard: Shard) -> bool:
+    """Return whether the charter has exactly the slots that this master holds."""
+    return ranges_to_bits(shard.charter.slots.owned) == _held(shard)
+
+
+def _held(shard: Shard) -> int:
+    """Return the slots that this master claims, and those of the charter that it has granted but not released."""
+    kept = shard.granted & ranges_to_bits(shard.charter.slots.owned) if shard.granted and shard.is_active else 0
+    return shard.ctx.state.myself.slot_bits | kept
 
 
 def _moves(table: dict[int, Node]) -> Moves:
@@ -28,14 +51,14 @@ def _moves(table: dict[int, Node]) -> Moves:
     return tuple((node_id, tuple(compress(slots))) for node_id, slots in by_peer.items())
 
 
-def assign(shard: Shard, master: Node) -> None:
-    """Give the slots of the charter to a new master of this shard."""
-    ctx, owned = shard.ctx, shard.charter.slots.owned
-    former = ctx.state.owners[owned[0].start] if owned else None
-    if former is not None and tuple(bitmap_to_ranges(former.slots)) == owned:
+def assign(shard: Shard, master: Node, claimed: int) -> None:
+    """Give a new master of this shard those slots of the charter that it claims."""
+    ctx, owned = shard.ctx, ranges_to_bits(shard.charter.slots.owned) & claimed
+    former = ctx.state.owners[lowest_slot(owned)] if owned else None
+    if former is not None and former.slot_bits == owned:
         if former is master or ctx.hand_over_slots(former, master):
             return
-    for slot in expand(owned):
+    for slot in bits_to_slots(owned):
         ctx.assign_slot(slot, master)
 
 
@@ -44,7 +67,7 @@ def inherit(shard: Shard) -> None:
     ctx, state, slots = shard.ctx, shard.ctx.state, shard.charter.slots
     state.close_slots()
     surplus = set(bitmap_to_slots(state.myself.slots)).difference(expand(slots.owned))
-    assign(shard, state.myself)
+    assign(shard, state.myself, ~state.leaving)
     for node_id, ranges in slots.importing:
         for slot in expand(ranges):
             owner = state.owners[slot]

@@ -16,6 +16,7 @@ from __future__ import annotations
 from cluster.replication.effects import Effect, Log
 from cluster.replication.link import Action, ContinueStream, ExpectSnapshot, GiveUp, HandshakeOptions, MasterHandshake
 from cluster.replication.manager import Replication
+from cluster.replication.replica import NODE_ID_PREFIX
 from cluster.replication.state import NO_OFFSET, FailoverState, LinkState
 from cluster.settings import encode_text
 
@@ -41,6 +42,8 @@ class MasterConnection:
         """Begin the handshake. ``loads_directly``: a snapshot is parsed as it arrives, without a file."""
         settings, state = self._replication.settings, self._replication.state
         cached = state.cached_master
+        node_id = self._replication.state.node_id
+        names = [NODE_ID_PREFIX + node_id.encode()] if node_id else []
         self.handshake = MasterHandshake(
             HandshakeOptions(
                 listening_port=settings.replica_announce_port
@@ -53,7 +56,7 @@ class MasterConnection:
                 next_offset=cached.applied_offset + 1 if cached is not None else NO_OFFSET,
                 failover=state.failover is FailoverState.IN_PROGRESS,
                 load_target="to parser" if loads_directly else "to disk",
-                capabilities=self._replication.guard.capabilities(),
+                capabilities=(*self._replication.guard.capabilities(), *names),
             )
         )
         return self.handshake.connected()

@@ -52,6 +52,8 @@ class Capability(enum.Flag):
 HAS_DATA = b"has-data"
 TAKES_OVER = b"takes-over"
 """Values of REPLCONF capa that only nodes of this project send. See empty_master.py."""
+NODE_ID_PREFIX = b"node-id="
+"""The beginning of the value of REPLCONF capa by which a node of a cluster names itself. See durability/copies.py."""
 
 
 class RdbRequirement(enum.Flag):
@@ -79,9 +81,13 @@ class Announcement:
     takes_over: bool = False
     would_lose_data: bool = False
     """True if the replica has data that this master has lost in a restart."""
+    node_id: str = ""
+    """The id that a replica has in its cluster. Redis, Valkey and 0.1 name none."""
 
     def note_own_capability(self, name: bytes) -> None:
-        """Note a value of REPLCONF capa by which a replica protects its data from an empty master."""
+        """Note a value of REPLCONF capa that only nodes of this project send."""
+        if name.startswith(NODE_ID_PREFIX):
+            self.node_id = name.removeprefix(NODE_ID_PREFIX)[:40].decode("latin-1")
         self.has_data |= name == HAS_DATA
         self.takes_over |= name == TAKES_OVER
 

@@ -140,6 +140,8 @@ class ReplicationState:
     """True for a replica that was a master until now, if it may have writes that its new master does not have."""
     data_set_number: int = 0
     """The number of data sets that this process has dropped for a snapshot of its master."""
+    node_id: str = ""
+    """The id of this node in its cluster, which it names to its master. Empty without cluster mode."""
     required_replid: str | None = None
     """In a durable shard: the history of the elected master, the only one to accept. Empty while none is known."""
     places: Places = attrs.field(factory=Places, eq=False, repr=False)

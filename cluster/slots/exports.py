@@ -5,6 +5,8 @@ Steps       The source sends a snapshot of the slots and their later writes, and
             the target's shard has answered DONE.
 Invariants  After the grant, the source serves the slots again only if the target's shard has answered UNKNOWN, or has
             left the cluster. Each attempt has a name of its own, so a late message belongs to no later attempt.
+Waits       Before the grant, a slow replica ends the attempt. After it, requests for the slots wait too, so the source
+            goes on without that replica after a node timeout. Only the wait for the target's answer has no limit.
 Valkey      Valkey answers neither. Its claim on the bus counts as DONE, and GRANT_MS without one as UNKNOWN.
             Valkey does not wait for its replicas, so the source does that before the pause.
 Units       Monotonic milliseconds.
@@ -123,6 +125,9 @@ class Export(Job):
         self.state, self._has_probed = state, False
         self._entered()
 
+    def _patience_ms(self) -> int | None:
+        return None if self.state in _BEFORE_GRANT else self._ctx.settings.cluster_node_timeout
+
     # -- before the grant -------------------------------------------------------------------------------
 
     def _is_disturbed(self) -> bool:
@@ -236,10 +241,10 @@ class Export(Job):
 
     def _waiting_to_pause(self) -> None:
         """Pause when link and replicas have caught up, and a restart would find the move in the append-only file."""
-        if self._ctx.owners.slots_under_way() & self.entry.slots:
-            return  # In the pause, the target would not hear that a MIGRATE deletes its keys.
         assert self.link is not None
-        if self._is_stored() and self.link.unsent_bytes <= UNSENT_BYTES_MAX and not self.link.awaits_replicas:
+        # In the pause, the target would not hear that a MIGRATE deletes its keys.
+        is_calm = not self._ctx.owners.slots_under_way() & self.entry.slots and not self.link.awaits_replicas
+        if self._is_stored() and self.link.unsent_bytes <= UNSENT_BYTES_MAX and is_calm:
             self._send(wire.PAUSED)
             self.link.takes_data, self._paused_ms = False, self._ctx.now_ms
             self._enter(State.PAUSED)
@@ -334,6 +339,8 @@ class Export(Job):
 
     def _deleting(self) -> None:
         ctx, entry = self._ctx, self.entry
+        if ctx.copies.is_durable() and not self._is_safe():
+            return  # Without an open entry, a successor would claim the slots of an older charter.
         if not entry.slots & ~ctx.deleted:
             self._record(entry._replace(phase=Phase.FAILED if entry.message else Phase.SUCCESS))
             self._log(f"has ended. {entry.message or 'The target has the slots'}.")

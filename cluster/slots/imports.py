@@ -5,6 +5,9 @@ Steps       The target runs the source's commands, and keeps the keys hidden. It
             knows that. A master with only save points first writes a snapshot file.
 Invariants  The target may discard a move at any time before its claim, because the source still has the keys. It
             answers UNKNOWN only when no successor can take the slots.
+Waits       Before its request for the grant, a slow replica ends the attempt. Later the target goes on without that
+            replica: after a node timeout if requests for the slots wait, and after repl-timeout if it serves them.
+            Only the wait for its own disk has no limit, because the source's keys may be the only lasting copy.
 Doubt       A master that finds the entry COMPLETE does not know whether the source has granted the slots. It waits for
             RESUME. A source of Valkey never sends that, and a plain shard can lose its ledger. For these, slots that no
             master claims count as granted. So do slots that the former master of a plain shard claims: a forced
@@ -122,6 +125,12 @@ class Import(Job):
     def _enter(self, state: State) -> None:
         self.state = state
         self._entered()
+
+    def _patience_ms(self) -> int | None:
+        timeout_ms = self._ctx.settings.cluster_node_timeout
+        if self.state in (State.CLAIMED, State.CONFIRMING):
+            return max(self._ctx.silence_ms, timeout_ms)
+        return None if self.state in _LINKED else timeout_ms
 
     # -- before the claim -------------------------------------------------------------------------------
 

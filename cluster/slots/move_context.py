@@ -55,8 +55,14 @@ class Copies(Protocol):
     def refusal(self, now_ms: int) -> bytes:
         """Return the error of a durable shard that cannot commit, or nothing."""
 
-    def ask(self, now_ms: int) -> Callable[[int], bool]:
-        """Ask for acknowledgements. The result tells, at a later time, whether a successor has the present stream."""
+    def note_grants(self, granted: int) -> None:
+        """Note the slots in the phase GRANTED. The charter of a durable shard keeps them."""
+
+    def ask(self, now_ms: int, patience_ms: int | None = None) -> Callable[[int], bool]:
+        """Ask for acknowledgements. The result tells, at a later time, whether a successor has the present stream.
+
+        In an ordinary shard, a replica that is behind for longer than ``patience_ms`` does not count.
+        """
 
 
 class DataFacts(Protocol):
@@ -78,7 +84,7 @@ class DataFacts(Protocol):
         """Return a function that tells whether the append-only file, as far as it is ever synced, has all writes."""
 
     def ask_for_save(self) -> Callable[[], bool]:
-        """Return a function that tells whether a snapshot file has all writes, if save points alone keep the data."""
+        """Return a function that tells whether a snapshot file has all writes, if only save points write files."""
 
     def unix_s(self) -> int: ...
 
@@ -142,8 +148,12 @@ class Job:
         if self._is_copied is None:
             if ctx.effects:
                 return False  # An entry is not in the stream yet. The adapter calls again at once.
-            self._is_copied = ctx.copies.ask(ctx.now_ms)
+            self._is_copied = ctx.copies.ask(ctx.now_ms, self._patience_ms())
         return self._is_copied(ctx.now_ms)
+
+    def _patience_ms(self) -> int | None:
+        """Return how long the present state waits for a slow replica. None: a time limit ends the attempt instead."""
+        raise NotImplementedError
 
     def _is_stored(self) -> bool:
         """Return whether the replicas and the disk have the stream as it was when the present state began."""

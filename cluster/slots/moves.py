@@ -120,6 +120,7 @@ class Moves:
 
     def _note_moves(self) -> None:
         self._ctx.owners.note_moves(self.ledger.slots_in(Phase.GRANTED, Phase.RELEASED), self.ledger.slots_in())
+        self._ctx.copies.note_grants(self.ledger.slots_in(Phase.GRANTED))
 
     def _on_promotion(self) -> None:
         """Give up the slots that a former master has granted, before this node claims those of its shard."""

@@ -26,3 +26,8 @@ def test_a_successor_claims_no_slots_of_its_former_master_while_their_epochs_are
 @pytest.mark.slow
 def test_a_replaced_durable_source_takes_no_epoch_on_late_acknowledgements() -> None:
     run(plan_run("moves-once", 12452))
+
+
+@pytest.mark.slow
+def test_a_charter_that_outlives_an_uncommitted_grant_leaves_the_slots_with_the_source() -> None:
+    run(plan_run("moves-mixed", 730394))

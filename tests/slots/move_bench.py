@@ -18,7 +18,7 @@ from cluster.slots.moves import Moves
 SLOTS = 0b1100
 MY_ID, NAME = "a" * 40, "e" * 40
 PEER = Peer("b" * 40, "c" * 40)
-DOUBT_MS = 12_000
+TIMEOUT_MS, DOUBT_MS, SILENCE_MS = 1000, 12_000, 60_000
 
 
 class Owners:
@@ -84,7 +84,7 @@ class Bench:
         """``phases``: the entry that the master finds in its ledger, if any."""
         self.owners, self.now_ms = Owners(own), 1000
         settings = Settings()
-        settings.cluster_node_timeout = 1000
+        settings.cluster_node_timeout = TIMEOUT_MS
         self.engine = Moves(settings, cast(SlotOwners, self.owners), self, self, random.Random(1))
         self.engine.data_replaced([Entry(NAME, is_export, phase, SLOTS, PEER, 0, NAME) for phase in phases])
         self.link = Link("", 0, "", is_extended=False)
@@ -158,9 +158,17 @@ class Bench:
     def refusal(self, now_ms: int) -> bytes:
         return b""
 
-    def ask(self, now_ms: int) -> Callable[[int], bool]:
+    def note_grants(self, granted: int) -> None:
+        """Ignore it."""
+
+    def ask(self, now_ms: int, patience_ms: int | None = None) -> Callable[[int], bool]:
         length = len(self.stream)
-        return lambda _now_ms: self.acknowledged is None or self.acknowledged >= length
+
+        def is_copied(later_ms: int) -> bool:
+            is_late = patience_ms is not None and later_ms - now_ms > patience_ms
+            return is_late or self.acknowledged is None or self.acknowledged >= length
+
+        return is_copied
 
     def is_loading(self) -> bool:
         return False

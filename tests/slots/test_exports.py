@@ -10,7 +10,7 @@ from cluster.slots.exports import COPIES_MAX, GRANT_MS, PAUSE_MS, UNSENT_BYTES_M
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.move_context import FLUSHED, Master
 from cluster.slots.move_effects import Restrict
-from tests.slots.move_bench import DOUBT_MS, NAME, PEER, SLOTS, Bench
+from tests.slots.move_bench import DOUBT_MS, NAME, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS, Bench
 
 
 def source(*messages: bytes, is_valkey: bool = False) -> Bench:
@@ -162,12 +162,35 @@ def test_the_source_begins_again_if_the_target_has_lost_the_keys() -> None:
 def test_a_source_takes_slots_back_only_when_its_replicas_still_follow_it(is_valkey: bool) -> None:
     bench = granted(is_valkey=is_valkey)
     bench.lag()
-    if not is_valkey:
+    if is_valkey:
+        bench.run(GRANT_MS + 1)
+    else:
         bench.hear(wire.UNKNOWN)
-    bench.run(GRANT_MS + 1)
+    bench.run(TIMEOUT_MS)
     assert bench.owners.own == 0
     bench.catch_up()
     assert bench.owners.own == SLOTS
+
+
+def test_a_replica_that_never_catches_up_does_not_keep_the_source_from_serving_again() -> None:
+    bench = granted()
+    bench.lag()
+    bench.lose_link()
+    bench.run(TIMEOUT_MS + 1)
+    bench.accept()
+    assert bench.sent[-1] == wire.RESUME
+    bench.hear(wire.UNKNOWN)
+    for _ in range(2):
+        bench.run(TIMEOUT_MS + 1)
+    assert (bench.owners.own, bench.engine.restriction) == (SLOTS, Restrict())
+
+
+def test_a_migrate_that_never_ends_ends_the_move() -> None:
+    bench = source()
+    bench.owners.under_way = SLOTS
+    bench.hear(wire.REQUEST_PAUSE)
+    bench.run(SILENCE_MS + 1)
+    assert (bench.owners.own, bench.phase) == (SLOTS, Phase.FAILED)
 
 
 def test_a_late_claim_of_valkey_counts_while_the_source_asks_its_replicas() -> None:

@@ -10,7 +10,7 @@ from cluster.slots.imports import FRESH_MS, UNCLAIMED_MS
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.move_context import Master, Size
 from cluster.slots.move_effects import Restrict
-from tests.slots.move_bench import DOUBT_MS, NAME, PEER, SLOTS, Bench
+from tests.slots.move_bench import DOUBT_MS, NAME, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS, Bench
 
 ANSWERS = [((wire.PAUSED,), wire.REQUEST_FAILOVER), ((wire.PAUSED, wire.FAILOVER_GRANTED), wire.DONE)]
 
@@ -60,6 +60,30 @@ def test_a_target_with_only_save_points_serves_at_once_and_answers_when_it_has_s
     bench.is_saved = True
     bench.run()
     assert bench.sent[-1] == wire.DONE
+
+
+def test_a_replica_that_never_catches_up_delays_the_claim_briefly_and_the_answer_longer() -> None:
+    bench = Bench(0, Phase.COMPLETE)
+    bench.lag()
+    bench.greet(resumes=True)
+    bench.run(TIMEOUT_MS + 1)
+    assert bench.owners.own == SLOTS
+    bench.run(SILENCE_MS)
+    assert bench.phase is Phase.COMPLETE
+    for _ in range(2):
+        bench.run(SILENCE_MS + 1)
+    assert bench.sent[-1] == wire.DONE
+
+
+def test_a_replica_that_never_catches_up_does_not_hold_back_a_denial() -> None:
+    bench = Bench(0, Phase.IMPORTING)
+    bench.run()
+    bench.lag()
+    bench.greet(resumes=True)
+    bench.delete_keys()
+    assert wire.UNKNOWN not in bench.sent
+    bench.run(TIMEOUT_MS + 1)
+    assert bench.sent[-1] == wire.UNKNOWN
 
 
 def test_after_a_late_grant_the_target_makes_sure_that_it_is_still_the_master() -> None:

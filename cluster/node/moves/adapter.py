@@ -79,8 +79,8 @@ class ServerData:
         wanted = saver.files_begun + 1
 
         def is_saved() -> bool:
-            has_other_copy = server.aof.state is AofState.ON or bool(server.replication.feed.replicas)
-            if has_other_copy or not server.settings.save or saver.file_on_disk >= wanted:
+            # A replica is no substitute: a master that restarts in time overwrites it with the old snapshot.
+            if server.aof.state is AofState.ON or not server.settings.save or saver.file_on_disk >= wanted:
                 return True
             if saver.files_begun < wanted or saver.child is None:
                 saver.bgsave_scheduled = True

@@ -9,7 +9,7 @@ MUTATIONS = [
     Mutation(
         "move-ignores-replicas",
         _COPIES,
-        "return feed.replicas_acked(offset) >= working",
+        "return not awaited",
         "return True",
         "the source deletes keys that the target's replicas lack",
         "moves-stories",
