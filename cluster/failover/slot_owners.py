@@ -46,6 +46,14 @@ class SlotOwners:
         master = self._ctx.state.myself.shard_master
         return 0 if master is None else master.slot_bits
 
+    def importing(self) -> int:
+        """Return the slots that this node imports key by key."""
+        return sum(1 << slot for slot in self._ctx.state.importing)
+
+    def owner_of_first(self, slots: int) -> Peer:
+        owner = self._ctx.state.owners[lowest_slot(slots)]
+        return Peer() if owner is None else Peer(owner.node_id, owner.shard_id)
+
     def is_owner(self, node_id: str, slots: int) -> bool:
         node = self._ctx.state.find(node_id)
         return node is not None and not slots & ~node.slot_bits
@@ -134,6 +142,15 @@ class SlotOwners:
         """Note the slots that the shard has granted, and those of all its open moves."""
         state = self._ctx.state
         state.leaving, state.moving, state.has_open_move = leaving, moving, bool(moving)
+
+    def departed(self) -> int:
+        return self._ctx.state.departed
+
+    def note_departed(self, slots: int) -> None:
+        """Record in nodes.conf that whole moves have taken these slots away."""
+        if slots != self._ctx.state.departed:
+            self._ctx.state.departed = slots
+            self._ctx.todo(Todo.SAVE_CONFIG)
 
     def last_slot_may_be_gone(self, peer: Peer) -> None:
         """Let a master without slots follow the peer, if the settings say so."""

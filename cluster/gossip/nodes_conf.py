@@ -48,8 +48,11 @@ from cluster.slots.ranges import (
     Direction,
     OpenSlot,
     SlotRangeError,
+    bits_to_ranges,
     is_node_id,
     parse_piece,
+    parse_range,
+    ranges_to_bits,
 )
 from cluster.slots.routing import client_port
 from cluster.text_files import normalized_text
@@ -169,6 +172,8 @@ def format_nodes_conf(state: ClusterState, settings: Settings | None = None) -> 
         epochs = f"vars lender {state.lender_id}{stop}\n{epochs}"
     if state.has_foreign_data:
         epochs = f"vars foreignData 1\n{epochs}"
+    if state.departed:
+        epochs = f"vars movedSlots {','.join(map(str, bits_to_ranges(state.departed)))}\n{epochs}"
     return "".join(lines) + _shard_variable(state, settings) + epochs
 
 
@@ -216,7 +221,7 @@ def persistent_fields(state: ClusterState, settings: Settings | None = None) -> 
     moving_slots = tuple(
         tuple((slot, peer.node_id) for slot, peer in table.items()) for table in (state.migrating, state.importing)
     )
-    records = (state.durable_record, state.lender_id, state.stop_record, state.has_foreign_data)
+    records = (state.durable_record, state.lender_id, state.stop_record, state.has_foreign_data, state.departed)
     return nodes, moving_slots, state.myself.shard_id, state.current_epoch, state.last_vote_epoch, *records
 
 
@@ -277,6 +282,7 @@ class _Reader:
     lender_id: str = ""
     stop_record: str = ""
     has_foreign_data: bool = False
+    departed: int = 0
     warnings: list[str] = attrs.field(factory=list)
     free_slots: int = (1 << SLOT_COUNT) - 1
     """A bit for each slot that no line has claimed yet."""
@@ -308,6 +314,8 @@ class _Reader:
                 self.stop_record = value
             elif name.lower() == "foreigndata":
                 self.has_foreign_data = value == "1"
+            elif name.lower() == "movedslots":
+                self.departed = ranges_to_bits(map(parse_range, value.split(",")))
             else:
                 self.warnings.append(f"Skipping unknown cluster config variable '{name}'")
 
@@ -413,7 +421,7 @@ class _Reader:
         state.last_vote_epoch = self.last_vote_epoch
         state.durable_record = self.durable_record
         state.lender_id, state.stop_record = self.lender_id, self.stop_record
-        state.has_foreign_data = self.has_foreign_data
+        state.has_foreign_data, state.departed = self.has_foreign_data, self.departed
         state.current_epoch = self.current_epoch
         state.current_epoch = state.max_epoch()  # A file that was edited by hand can name a smaller one.
         return LoadedConfig(state, tuple(self.warnings))

@@ -420,6 +420,8 @@ class ClusterState:
     """Bit set of the slots that this node's shard has granted in a whole move that is still open."""
     moving: int = attrs.field(default=0, repr=False)
     """Bit set of the slots of all open whole moves of this node's shard, in either direction."""
+    departed: int = attrs.field(default=0, repr=False)
+    """Bit set of the slots that whole moves have taken from this node's shard (slots/old_files.py). It is saved."""
     has_open_move: bool = False
     """True while this node's shard has an open whole move, in either direction."""
     possible_successor: Node | None = attrs.field(default=None, repr=False)

@@ -9,6 +9,7 @@ Units       Sets of slots are numbers with one bit for each slot.
 from __future__ import annotations
 
 import enum
+from functools import reduce
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote
 
@@ -92,6 +93,12 @@ def parse_entry(text: str) -> Entry:
     return Entry(name, is_export, Phase(phase), slots, peer, int(created_s), attempt, unquote(message), int(epoch))
 
 
+def _departed_after(departed: int, entry: Entry) -> int:
+    if entry.phase not in (Phase.RELEASED, Phase.SUCCESS):
+        return departed
+    return departed | entry.slots if entry.is_export else departed & ~entry.slots
+
+
 class Ledger:
     """The entries of one node, by name."""
 
@@ -99,12 +106,15 @@ class Ledger:
         self.open: dict[str, Entry] = {}
         self.ended: dict[str, Entry] = {}
         """The oldest is first."""
+        self.departed = 0
+        """The slots whose last move has released them, as far as a snapshot of this ledger tells."""
 
     def find(self, name: str) -> Entry | None:
         return self.open.get(name) or self.ended.get(name)
 
     def put(self, entry: Entry) -> None:
         """Add an entry, or replace the one with its name."""
+        self._note_departure(entry)
         self.ended.pop(entry.name, None)
         if entry.phase not in ENDS:
             self.open[entry.name] = entry
@@ -112,7 +122,17 @@ class Ledger:
         self.open.pop(entry.name, None)
         self.ended[entry.name] = entry
         if len(self.ended) > ENDED_MAX:
-            del self.ended[next(iter(self.ended))]
+            oldest = self.ended.pop(next(iter(self.ended)))
+            if oldest.is_export and oldest.phase is Phase.SUCCESS:
+                self.departed = self._departed_by_entries()
+
+    def _note_departure(self, entry: Entry) -> None:
+        if (former := self.open.get(entry.name)) is not None and former.phase is Phase.RELEASED:
+            self.departed &= ~former.slots
+        self.departed = _departed_after(self.departed, entry)
+
+    def _departed_by_entries(self) -> int:
+        return reduce(_departed_after, self.to_save(), 0)
 
     def slots_in(self, *phases: Phase) -> int:
         """Return the slots of the open moves in these phases; without a phase, of all open moves."""

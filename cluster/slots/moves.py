@@ -4,6 +4,7 @@ Usage       While ``is_busy``, each pass ends with ``while effects := moves.adva
             cluster state is saved and the stream is marked or sent. A pass must also end every TICK_MS, and after
             each event on a link, acknowledgement of a replica, and message of the bus.
 Parts       exports.py and imports.py have the rules of the two ends, and ledger.py the state that a successor finds.
+            old_files.py finds the keys of moved slots in files that are older than the move.
 Invariants  Without an open move, this engine does nothing and draws no random number.
 Units       Monotonic milliseconds. Sets of slots are numbers with one bit for each slot.
 """
@@ -22,6 +23,7 @@ from cluster.slots.ledger import ENDED_MAX, ENDS, Entry, Ledger, Peer, Phase
 from cluster.slots.move_context import FLUSHED, Copies, DataFacts, MoveContext, Size
 from cluster.slots.move_effects import Effect, Link, Restrict
 from cluster.slots.move_requests import Greeting
+from cluster.slots.old_files import OldFiles
 from cluster.slots.ranges import lowest_slot
 
 if TYPE_CHECKING:
@@ -47,6 +49,7 @@ class Moves:
         self.finished: dict[str, Export | Import] = {}
         """The jobs that this process has ended, for reports."""
         self.restriction = Restrict()
+        self._old_files = OldFiles(self._ctx)
         owners.hooks.on_promotion.append(self._on_promotion)
 
     @property
@@ -56,7 +59,8 @@ class Moves:
     @property
     def is_busy(self) -> bool:
         """True while :meth:`advance` has work."""
-        return bool(self.jobs or self._ctx.ledger.open or self._ctx.effects or any(self.restriction))
+        ctx = self._ctx
+        return bool(self.jobs or ctx.ledger.open or ctx.effects or any(self.restriction) or self._old_files.has_work)
 
     # -- the end of a pass ------------------------------------------------------------------------------
 
@@ -65,6 +69,7 @@ class Moves:
         ctx = self._ctx
         ctx.now_ms = now_ms
         leads = self._leads()
+        self._old_files.advance(may_record=leads and ctx.data.may_write())
         if not leads:
             self._drop_jobs()
         elif ctx.data.may_write():
@@ -103,7 +108,7 @@ class Moves:
     def _restrict(self, *, leads: bool) -> None:
         ctx, ledger = self._ctx, self._ctx.ledger
         mine = ctx.owners.mine() if ledger.open else 0
-        hidden = ledger.slots_in(*_HIDDEN) | ledger.slots_in(Phase.COMPLETE) & ~mine
+        hidden = ledger.slots_in(*_HIDDEN) | ledger.slots_in(Phase.COMPLETE) & ~mine | self._old_files.outdated
         paused = closed = doomed = 0
         if ctx.owners.is_master():
             closed = hidden & mine
@@ -119,7 +124,8 @@ class Moves:
             ctx.effects.append(restriction)
 
     def _note_moves(self) -> None:
-        self._ctx.owners.note_moves(self.ledger.slots_in(Phase.GRANTED, Phase.RELEASED), self.ledger.slots_in())
+        moving = self.ledger.slots_in() | self._old_files.outdated
+        self._ctx.owners.note_moves(self.ledger.slots_in(Phase.GRANTED, Phase.RELEASED), moving)
         self._ctx.copies.note_grants(self.ledger.slots_in(Phase.GRANTED))
 
     def _on_promotion(self) -> None:
@@ -274,10 +280,17 @@ class Moves:
         if (entry := self.ledger.open.get(name)) is not None:
             self.follow(entry._replace(phase=Phase.SUCCESS if is_success else Phase.FAILED, message=message))
 
+    def files_loaded(self) -> bool:
+        """Note the end of the start's load, before slots and keys are compared. Return whether keys are outdated."""
+        self._old_files.files_loaded()
+        self._note_moves()
+        return bool(self._old_files.outdated)
+
     def data_replaced(self, entries: Iterable[Entry]) -> None:
         """Take the ledger of a snapshot that has replaced the data set. No entries: the data set was dropped."""
         self._drop_jobs()
         self._ctx.ledger = ledger = Ledger()
+        self._old_files.outdated = 0
         for entry in entries:
             ledger.put(entry)
         self._note_moves()

@@ -308,14 +308,44 @@ def test_a_plain_shard_confirms_the_order_late_while_its_replica_is_silent() -> 
         move.wait_for(b"success", move.source)
 
 
-def test_a_target_with_only_save_points_has_the_keys_after_a_crash() -> None:
-    with ClusterFixture(masters=2, save="3600 1") as cluster:
+@pytest.mark.parametrize("replicas", [0, pytest.param(1, marks=pytest.mark.slow)])
+def test_a_target_with_only_save_points_has_the_keys_after_a_crash(replicas: int) -> None:
+    with ClusterFixture(masters=2, replicas=replicas, save="3600 1") as cluster:
         move = Move(cluster.calm())
         move.begin()
         move.wait_for(b"success", move.source)
-        move.target.kill9()
+        for node in (move.target, *cluster.replicas_of(move.target)):
+            node.kill9()
         move.target.start()
         eventually(lambda: move.target.call("DBSIZE") == KEYS, ignore=NOT_YET)
+
+
+@pytest.mark.slow
+def test_no_key_returns_from_the_old_snapshots_of_the_source_and_its_replica() -> None:
+    with ClusterFixture(masters=2, replicas=1, save="3600 1") as cluster:
+        move = Move(cluster.calm())
+        (replica,) = cluster.replicas_of(move.source)
+        for node in (move.source, replica):
+            node.call("SAVE")
+        move.begin()
+        for node in (move.source, replica):
+            move.wait_for(b"success", node)
+        for node in (replica, move.source):
+            node.kill9()
+        for _ in range(2):
+            _assert_starts_without_keys(move, move.source)
+        _assert_starts_without_keys(move, replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+
+
+def _assert_starts_without_keys(move: Move, node: Server, *order: str) -> None:
+    node.start()
+    assert eventually(lambda: [node.call("DBSIZE")], ignore=NOT_YET) == [0]
+    if order:
+        node.call(*order)
+    move.wait_for(b"success", node)
+    assert b"-<-" not in node.call("CLUSTER", "NODES")
+    assert f"Deleting {KEYS} keys of slots that have moved away" in node.log_text()
+    node.kill9()
 
 
 def test_a_durable_shard_confirms_the_order_when_a_majority_has_it() -> None:

@@ -29,7 +29,7 @@ class Owners:
         self.own, self.of_peer, self.of_third = own, SLOTS & ~own, 0
         self.master: Master | None = Master(PEER.node_id, is_working=True, is_hashslot=True, is_durable=False)
         self.is_replica = False
-        self.epoch = self.under_way = 0
+        self.epoch = self.under_way = self.recorded = self.open = 0
 
     def slots_under_way(self) -> int:
         return self.under_way
@@ -72,6 +72,18 @@ class Owners:
 
     def note_moves(self, _leaving: int, _moving: int) -> None:
         """Ignore it."""
+
+    def departed(self) -> int:
+        return self.recorded
+
+    def note_departed(self, slots: int) -> None:
+        self.recorded = slots
+
+    def importing(self) -> int:
+        return self.open
+
+    def owner_of_first(self, _slots: int) -> Peer:
+        return PEER
 
     def last_slot_may_be_gone(self, _peer: Peer) -> None:
         """Ignore it."""

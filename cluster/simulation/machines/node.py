@@ -152,6 +152,7 @@ class SimulatedNode(SimulatedServer):
     def begin_to_work(self) -> None:
         has_log = self.disk.log or self.settings.appendonly
         self.engine.loaded_files = self._log_files() if has_log else self._snapshot_files()
+        self.moves.engine.files_loaded()
         self.perform(self.engine.verify_config_with_data(self.now_ms))
         self.sleep()
         self._sync_config()

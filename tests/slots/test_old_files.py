@@ -1,0 +1,73 @@
+"""The keys of moved slots in files that are older than the move."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.slots.ledger import ENDED_MAX, Entry, Ledger, Phase
+from cluster.slots.move_effects import Restrict
+from tests.slots.move_bench import NAME, PEER, SLOTS, Bench
+
+
+def restarted(*phases: Phase, is_replica: bool = False) -> Bench:
+    """Return a node whose nodes.conf says that the slots have moved away, and whose files have keys of them."""
+    bench = Bench(0, *phases, is_export=True)
+    bench.owners.recorded, bench.owners.is_replica, bench.keys = SLOTS, is_replica, 5
+    return bench
+
+
+def test_a_master_deletes_the_keys_and_keeps_the_record_for_a_second_crash() -> None:
+    bench = restarted()
+    assert bench.engine.files_loaded()
+    bench.run()
+    assert bench.engine.restriction == Restrict(hidden=SLOTS, doomed=SLOTS)
+    bench.delete_keys()
+    assert [entry.phase for entry in bench.stream] == [Phase.RELEASED, Phase.SUCCESS]
+    assert (bench.owners.recorded, bench.engine.is_busy) == (SLOTS, False)
+
+
+def test_a_replica_hides_the_keys_and_deletes_them_when_it_is_promoted() -> None:
+    bench = restarted(is_replica=True)
+    bench.engine.files_loaded()
+    bench.run()
+    assert (bench.engine.restriction, bench.owners.recorded) == (Restrict(hidden=SLOTS), SLOTS)
+    bench.owners.is_replica = False
+    bench.run()
+    assert bench.engine.restriction.doomed == SLOTS
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_a_synchronised_replica_has_no_outdated_keys(is_full: bool) -> None:
+    bench, entry = restarted(is_replica=True), Entry(NAME, True, Phase.SUCCESS, SLOTS, PEER, 0)
+    bench.engine.files_loaded()
+    if is_full:
+        bench.engine.data_replaced([])
+    else:
+        bench.engine.follow(entry)
+    bench.owners.is_replica = False
+    bench.run()
+    assert (bench.stream, bench.engine.is_busy) == ([], False)
+
+
+def test_keys_that_have_come_after_the_move_stay() -> None:
+    assert not restarted(Phase.SUCCESS).engine.files_loaded()
+
+
+@pytest.mark.parametrize(("fact", "slots"), [("recorded", 0), ("of_peer", 0), ("open", SLOTS)])
+def test_keys_stay_without_a_record_or_another_owner_and_in_an_import(fact: str, slots: int) -> None:
+    bench = restarted()
+    setattr(bench.owners, fact, slots)
+    assert not bench.engine.files_loaded()
+
+
+def test_the_record_has_no_release_that_a_snapshot_would_lack() -> None:
+    ledger, entry = Ledger(), Entry(NAME, True, Phase.RELEASED, SLOTS, PEER, 0)
+    ledger.put(entry)
+    assert ledger.departed == SLOTS
+    ledger.put(entry._replace(phase=Phase.FAILED))
+    assert ledger.departed == 0
+    ledger.put(entry._replace(phase=Phase.SUCCESS))
+    for number in range(ENDED_MAX):
+        assert ledger.departed == SLOTS
+        ledger.put(entry._replace(name=f"{number:040}", phase=Phase.CANCELLED))
+    assert ledger.departed == 0
