@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import attrs
 import pytest
 
 from cluster.simulation.moves.stories import STORIES
@@ -15,7 +16,8 @@ def test_a_move_keeps_its_keys_in_the_story(seed: int) -> None:
 
 
 def test_a_shard_stays_together_when_both_of_its_masters_take_a_new_epoch() -> None:
-    run(plan_run("moves-stories", 64))
+    story = plan_run("moves-stories", list(STORIES).index("the target is replaced just before its claim"))
+    run(attrs.evolve(story, seed=64, load_ms=plan_run("moves-stories", 64).load_ms))
 
 
 @pytest.mark.slow
@@ -26,8 +28,3 @@ def test_a_successor_claims_no_slots_of_its_former_master_while_their_epochs_are
 @pytest.mark.slow
 def test_a_replaced_durable_source_takes_no_epoch_on_late_acknowledgements() -> None:
     run(plan_run("moves-once", 12452))
-
-
-@pytest.mark.slow
-def test_a_charter_that_outlives_an_uncommitted_grant_leaves_the_slots_with_the_source() -> None:
-    run(plan_run("moves-mixed", 730394))

@@ -113,6 +113,16 @@ def _lag_replicas(world: AnySimulation, machines: list[Machine], value: int) -> 
                 world.network.stall(connection.socket, value)
 
 
+def _restore_data(_world: AnySimulation, machines: list[Machine], _value: int) -> None:
+    """Give stopped nodes the data files of the last ``back-up``. They keep their nodes.conf."""
+    for node in machines:
+        assert isinstance(node, SimulatedNode)
+        if not node.is_running:
+            nodes_conf = node.disk.nodes_conf
+            node.restore()
+            node.disk.nodes_conf = node.disk.synced_nodes_conf = nodes_conf
+
+
 def _await(*, is_source: bool) -> Perform:
     def wait(world: AnySimulation, _machines: list[Machine], value: int) -> None:
         """Wait for a move in this state. The following faults name one of its shards first, the master as node 0."""
@@ -164,6 +174,7 @@ MOVE_FAULTS: Final[dict[str, Perform]] = {
     "reset-move-links": _reset_move_links,
     "stall-move-links": _stall_move_links,
     "lag-replicas": _lag_replicas,
+    "restore-data": _restore_data,
     "await-source": _await(is_source=True),
     "await-target": _await(is_source=False),
     "expect-moved": _expect_moved,

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple, TypeAlias
 
+from cluster.simulation.durable.clients import BUSY_SLOTS
 from cluster.simulation.moves.faults import STATES
 from cluster.slots.exports import State as Export
 from cluster.slots.imports import State as Import
@@ -43,6 +44,9 @@ _FLUSH: Final[Step] = ("flush-master", (0,), 0)
 _RESET_LINK: Final[Step] = ("reset-move-links", (0,), 0)
 _CUT_REPLICAS: Final[list[Step]] = [("cut-link", (0, 1), 0), ("cut-link", (0, 2), 0)]
 _STALL_LINK: Final[Step] = ("stall-move-links", (0,), 1000)
+_SHARD: Final = (0, 1, 2)
+_SOURCES: Final = (0, 3, 6)
+"""The nodes of the source's shard, until a step has waited for a state."""
 
 STORIES: Final = {
     "the target's replicas lag": Story(PLAIN, [_target(Import.RECEIVING), ("lag-replicas", (0,), 800)]),
@@ -93,5 +97,29 @@ STORIES: Final = {
     ),
     "the target is replaced while the grant is under way": Story(
         PLAIN, [_target(Export.GRANTED), ("take-over", (1,), 0), ("expect-whole", (), 3000)]
+    ),
+    "a charter outlives a grant that no replica has": Story(
+        DURABLE,
+        [
+            _source(Export.RECORDING_GRANT),
+            *[("cut-power", _SHARD, 0), ("start", _SHARD, 0), _wait(200), _source(Export.RESUMING), _wait(10)],
+            *[("failover-force", (2,), 0), _wait(1000)],
+        ],
+    ),
+    "a replica of the source never catches up after the grant": Story(
+        PLAIN,
+        [
+            *[_source(Export.RECORDING_GRANT), _STALL_LINK, _wait(50), _target(Import.REQUESTED), _FLUSH],
+            *[_source(Export.GRANTED), ("lag-replicas", (0,), 5000), _wait(3500)],
+            ("expect-service", (), BUSY_SLOTS[0]),
+        ],
+    ),
+    "the source's shard returns from files that are older than the move": Story(
+        PLAIN,
+        [
+            *[("cancel-moves", (), 0), _wait(200), ("back-up", _SOURCES, 0)],
+            *[("reshard", (1,), BUSY_SLOTS[0]), ("expect-moved", (), 3000), _wait(50)],
+            *[("kill-all", _SOURCES, 0), ("restore-data", _SOURCES, 0), ("start", _SOURCES, 0), _wait(1000)],
+        ],
     ),
 }

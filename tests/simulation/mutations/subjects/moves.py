@@ -150,4 +150,28 @@ MUTATIONS = [
         "a target that was replaced during its claim stays a second master of its shard",
         "moves-stories",
     ),
+    Mutation(
+        "move-charter-stores-grant",
+        "cluster/durability/slots.py",
+        "return shard.ctx.state.myself.slot_bits | kept",
+        "return shard.ctx.state.myself.slot_bits",
+        "a charter without the slots outlives their uncommitted grant",
+        "moves-stories",
+    ),
+    Mutation(
+        "move-waits-for-ever",
+        _COPIES,
+        "awaited += patience_ms is None or now_ms - since_ms <= patience_ms",
+        "awaited += 1",
+        "a replica that never catches up keeps granted slots down",
+        "moves-stories",
+    ),
+    Mutation(
+        "move-trusts-old-files",
+        "cluster/slots/old_files.py",
+        "missed = ctx.owners.departed() & ~ctx.ledger.departed",
+        "missed = 0",
+        "files from before a move bring the keys of its slots back",
+        "moves-stories",
+    ),
 ]
