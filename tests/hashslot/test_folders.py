@@ -74,11 +74,13 @@ def test_the_folders_of_earlier_releases_are_recognised(first: str, tmp_path: Pa
 
 @pytest.mark.parametrize(("example", "port"), [("six-node/six_node.py", 7000), ("sentinel/sentinel.py", 7100)])
 def test_the_examples_delete_only_their_own_folders(example: str, port: int, tmp_path: Path) -> None:
-    script = shutil.copy(REPOSITORY / "examples" / example, tmp_path)
+    shutil.copy(REPOSITORY / "examples" / "starter.py", tmp_path)
+    folder = tmp_path / "example"
+    shutil.copytree((REPOSITORY / "examples" / example).parent, folder, ignore=shutil.ignore_patterns("data"))
     files = {f"{port}/redis.conf": TUTORIAL, "notes.txt": "mine"}
     own = f"dir /data\nbind ::1\nport {port + 1}\n{OF_EARLIER_RELEASES}pidfile node.pid\nlogfile node.log\n"
-    write(tmp_path / "data", {**files, f"{port + 1}/redis.conf": own})
+    write(folder / "data", {**files, f"{port + 1}/redis.conf": own})
     # Without stop, the script asks no server on its fixed ports.
-    program = f"import {Path(script).stem} as example; example.stop = lambda: None; example.clean()"
-    subprocess.run([sys.executable, "-B", "-c", program], cwd=tmp_path, check=True, timeout=120)
-    assert read(tmp_path / "data") == files
+    program = f"from {Path(example).stem} import EXAMPLE; EXAMPLE.stop = lambda: None; EXAMPLE.clean()"
+    subprocess.run([sys.executable, "-B", "-c", program], cwd=folder, check=True, timeout=120)
+    assert read(folder / "data") == files

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import shlex
-import shutil
 import signal
 import subprocess
 import sys
@@ -16,8 +15,6 @@ from typing import Any
 
 import pytest
 import redis
-from redis.backoff import ConstantBackoff
-from redis.retry import Retry
 
 from hashslot.ports import BUS_PORT_OFFSET, lease_ports
 from tests.support.processes import lives
@@ -132,30 +129,6 @@ def test_sentinels_with_old_files_refuse_another_password(shell: Shell, tmp_path
     shell.down()
     assert "holds a set with another user, password" in shell.fails(*words, "other")
     assert states(shell.run(*words, "secret")) == ["running"] * 2
-
-
-@pytest.mark.slow
-def test_the_example_of_a_shard_from_start_to_clean(shell: Shell, tmp_path: Path) -> None:
-    """Run a copy of examples/plain-port on other ports."""
-    folder = shutil.copytree(REPOSITORY / "examples" / "plain-port", tmp_path / "x", ignore=lambda *_: ["data"])
-    script = folder / "plain_port.py"
-    script.write_text(script.read_text().replace("PORT = 7200", f"PORT = {shell.port}"))
-
-    def make(word: str) -> str:
-        environment = {**os.environ, "PYTHONPATH": f"{REPOSITORY}{os.pathsep}{REPOSITORY / 'tools'}"}
-        return subprocess.check_output([sys.executable, script, word], env=environment, text=True, timeout=200)
-
-    assert f"plain port {shell.port + 5}" in make("start")
-    with redis.Redis(port=shell.port + 5, db=1, socket_timeout=60, retry=Retry(ConstantBackoff(0.1), 600)) as client:
-        client.mset({"a": 1, "b": 2})
-        assert lives(int((folder / "data" / str(shell.port) / "node.pid").read_text()))
-
-        make("stop")
-        assert make("status") == "no node is running\n"
-        assert make("start").count("replica of") == 2
-        assert client.mget("a", "b") == [b"1", b"2"]
-    make("clean")
-    assert not (folder / "data").exists()
 
 
 def test_what_is_refused(shell: Shell) -> None:

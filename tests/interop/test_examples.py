@@ -1,0 +1,95 @@
+"""The examples, and the tutorial that uses one, typed from their pages. They run on reserved ports."""
+
+from __future__ import annotations
+
+import re
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.support.tutorials import ExampleTerminal
+
+with_redis_cli = pytest.mark.real_redis
+
+
+@pytest.fixture
+def six_node(tmp_path: Path) -> Iterator[ExampleTerminal]:
+    with closing(ExampleTerminal(tmp_path, "six-node")) as terminal:
+        yield terminal
+
+
+@with_redis_cli
+def test_the_first_cluster(six_node: ExampleTerminal) -> None:
+    six_node.type_page("docs/start/first-cluster.md")
+
+    six_node.check("make six-node-status", "no node is running")
+    six_node.check("make six-node", "…\ncluster_state:ok on all 6 nodes, replicas in sync, after 1.0 seconds\n…")
+    six_node.check("redis-cli -c -p 7000 get hello", '"world"')
+    assert six_node.script("clean").returncode == 0
+    assert not (six_node.example / "data").exists()
+
+
+def test_the_client_of_the_six_nodes(six_node: ExampleTerminal) -> None:
+    six_node.type_page("examples/six-node/README.md")
+
+    # The writing client reports the outage until a replica has replaced the master.
+    command = ["python", str(six_node.example / "client.py"), "watch"]
+    with subprocess.Popen(command, env=six_node.environment, stdout=subprocess.PIPE, text=True) as writer:
+        try:
+            assert writer.stdout is not None
+            assert writer.stdout.readline() == "50 writes\n"
+            six_node.check("kill -9 $(cat examples/six-node/data/7001/node.pid)", "")
+            story = (line for line in writer.stdout if not line.endswith(" writes\n"))
+            assert next(story).startswith("write failed: ")
+            assert re.fullmatch(r"works again after \d+\.\d seconds\n", next(story))
+        finally:
+            writer.kill()
+
+
+def test_a_port_in_use_is_named(six_node: ExampleTerminal) -> None:
+    with socket.create_server(("127.0.0.1", six_node.ports[7002])):
+        started = six_node.script("start")
+    assert started.returncode == 1
+    assert six_node.adapt("a port of 7000..7005, or its bus port 10000 above, is in use") in started.stdout
+
+
+@with_redis_cli
+def test_the_plain_port(tmp_path: Path) -> None:
+    with closing(ExampleTerminal(tmp_path, "plain-port")) as terminal:
+        terminal.type_page("examples/plain-port/README.md")
+
+        terminal.check("make plain-port-status", "no node is running")
+        assert terminal.run("make plain-port").stdout.count("replica of") == 2
+        terminal.check("redis-cli -p 7203 -n 1 get b", '"2"')
+    assert not (terminal.example / "data").exists()
+
+
+@with_redis_cli
+def test_the_sentinels(tmp_path: Path) -> None:
+    with closing(ExampleTerminal(tmp_path, "sentinel")) as terminal:
+        terminal.type_page("examples/sentinel/README.md")
+    assert not (terminal.example / "data").exists()
+
+
+@with_redis_cli
+def test_the_sentinels_keep_the_data_of_a_daemon_of_0_1(tmp_path: Path) -> None:
+    with closing(ExampleTerminal(tmp_path, "sentinel")) as terminal:
+        roles = {7100: "", **dict.fromkeys((7101, 7102), "replicaof 127.0.0.1 7100\n")}
+        roles |= dict.fromkeys((7110, 7111, 7112), "sentinel monitor mymaster 127.0.0.1 7100 2\n")
+        for port, role in roles.items():
+            folder = terminal.example / "data" / str(terminal.ports[port])
+            folder.mkdir(parents=True)
+            text = f"bind 127.0.0.1\ndaemonize yes\npidfile node.pid\nlogfile node.log\nport {port}\n{role}"
+            (folder / "redis.conf").write_text(terminal.adapt(text))
+        terminal.check("cd examples/sentinel/data/7100 && python -m cluster.node $PWD/redis.conf", "")
+        terminal.check("redis-cli -p 7100 get hello", "(nil)")
+        terminal.check("redis-cli -p 7100 set hello world", "OK")
+
+        terminal.check("make sentinel", "…\n127.0.0.1:7112 sentinel\n…")
+
+        terminal.check("redis-cli -p 7102 get hello", '"world"')
+    assert not (terminal.example / "data").exists()
