@@ -147,6 +147,10 @@ bench: $(VENV)/.development redis  ## measure against redis-server and write ben
 	@if command -v cc >/dev/null; then $(MAKE) --no-print-directory compiled && HASHSLOT_PACKAGE=$(COMPILED) $(BIN)/python -m benchmarks; \
 	else echo "No C compiler here: measuring the plain build."; $(BIN)/python -m benchmarks; fi
 
+.PHONY: picture
+picture: $(VENV)/.development  ## kill a master of six real nodes, and draw the README's picture of `watch`
+	$(BIN)/python tools/draw_picture.py docs/pictures/watch.svg
+
 setup: $(VENV)/.development  ## make .venv with everything that tests and checks need
 
 clean:  ## remove caches, build results and the example's data
