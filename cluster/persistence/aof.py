@@ -32,7 +32,13 @@ from cluster.persistence.aof_adapter import AofAdapter, AofState
 from cluster.persistence.aof_folder import AofFolder
 from cluster.persistence.aof_rewrite import AofRewriting
 from cluster.persistence.saver import SnapshotScheduler
-from cluster.replication.unit_encoding import NO_DATABASE, encode_requests, encode_unit
+from cluster.replication.unit_encoding import (
+    LARGE_BYTES,
+    NO_DATABASE,
+    encode_requests,
+    encode_unit,
+    joined_unless_large,
+)
 from cluster.settings import Settings
 
 WRITE_ERROR_LOG_INTERVAL_S: Final = 30
@@ -211,22 +217,25 @@ class AppendOnlyFile:
         """Write the buffer. If not everything could be written, keep the rest in the buffer and return False."""
         if self.flush_sleep_us:
             clock.stand_still(self.flush_sleep_us / 1e6)
-        data = self._buffer[0] if len(self._buffer) == 1 else b"".join(self._buffer)
+        pieces = self._buffer
+        if len(pieces) > 1:
+            pieces = joined_unless_large(pieces) if self.buffer_bytes > LARGE_BYTES else [b"".join(pieces)]
         began_us = clock.monotonic_us()
         written = 0
         problem = 0
         try:
-            view = memoryview(data)
-            while written < len(data):
-                written += os.write(self.descriptor, view[written:])
+            for piece in pieces:
+                view, first = memoryview(piece), written
+                while written - first < len(piece):
+                    written += os.write(self.descriptor, view[written - first :])
         except OSError as failure:
             problem = failure.errno or errno.EIO
         elapsed_us = clock.monotonic_us() - began_us
         self._host.note_latency(self._write_event(), elapsed_us)
         self._host.note_latency(b"aof-write", elapsed_us)
         self._postponed_since_unix_s = 0
-        if written != len(data):
-            self._write_failed(data, written, problem)
+        if problem:
+            self._write_failed(b"".join(pieces), written, problem)
             return False
         self._buffer.clear()
         self.buffer_bytes = 0

@@ -37,7 +37,13 @@ from cluster.replication.replica import Announcement, Replica, ReplicaState
 from cluster.replication.server_facts import ServerFacts
 from cluster.replication.state import ReplicationState
 from cluster.replication.stream_notes import StreamNotes
-from cluster.replication.unit_encoding import NO_DATABASE, encode_requests, encode_unit
+from cluster.replication.unit_encoding import (
+    LARGE_BYTES,
+    NO_DATABASE,
+    encode_requests,
+    encode_unit,
+    joined_unless_large,
+)
 from cluster.settings import Settings
 
 PUSH_BYTES_MAX = 1 << 20
@@ -175,12 +181,18 @@ class ReplicationFeed:
 
     def _store_unsettled(self) -> None:
         unsettled = self._unsettled
-        data = unsettled[0] if len(unsettled) == 1 else b"".join(unsettled)
-        unsettled.clear()
-        if self.backlog is not None:
-            self.backlog.append(data)
+        backlog = self.backlog
+        if backlog is not None:
+            if len(unsettled) == 1:
+                backlog.append(unsettled[0])
+            elif self.state.master_repl_offset - backlog.next_offset < LARGE_BYTES:
+                backlog.append(b"".join(unsettled))
+            else:
+                for piece in joined_unless_large(unsettled):
+                    backlog.append(piece)
             if self.notes.is_crowded:
-                self.notes.drop_before(self.backlog.first_byte_offset)
+                self.notes.drop_before(backlog.first_byte_offset)
+        unsettled.clear()
 
     def keep_from(self, offset: int, until_ms: int = 0) -> None:
         """Let the backlog keep the stream from ``offset`` on, up to KEPT_BYTES_MAX and until a replica has it.

@@ -87,21 +87,28 @@ class StreamParser:
 
     def feed(self, data: bytes) -> None:
         """Add received data."""
+        released = self._released
         if self._bulk_length != _BETWEEN:
             self._parts.append(data)
             self._parts_bytes += len(data)
             if len(self._buffer) + self._parts_bytes < self._position + self._bulk_length + 2:
                 return
-            data = b"".join(self._parts)
+            self._buffer = b"".join([self._buffer[released:], *self._parts])
             self._parts.clear()
             self._parts_bytes = 0
-        released = self._released
-        self._buffer = self._buffer[released:] + data if released < len(self._buffer) else data
+        else:
+            self._buffer = self._buffer[released:] + data if released < len(self._buffer) else data
         self._position -= released
         self._end -= released
         self._last_start -= released
         self._base += released
         self._released = 0
+
+    def missing_bytes(self) -> int:
+        """Return the number of bytes that the value being read still lacks; 0 between values."""
+        if self._bulk_length == _BETWEEN:
+            return 0
+        return max(self._position + self._bulk_length + 2 - len(self._buffer) - self._parts_bytes, 0)
 
     def take(self) -> list[bytes] | None:
         """Return the next complete command, or None if more bytes are needed. Raises StreamError."""

@@ -7,12 +7,15 @@ Source: server.c (propagatePendingCommands), replication.c (replicationFeedSlave
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import Final
 
 import hiredis
 
 NO_DATABASE = -1
 """No database is selected yet, so that SELECT precedes the next command."""
 
+LARGE_BYTES: Final = 1 << 20
+"""Data of this size is copied as seldom as possible. Each copy stalls the node, and so its heartbeats."""
 
 _MULTI = b"*1\r\n$5\r\nMULTI\r\n"
 _EXEC = b"*1\r\n$4\r\nEXEC\r\n"
@@ -24,6 +27,33 @@ def encode_select(database: int) -> bytes:
     """Encode a SELECT command."""
     text = b"%d" % database
     return b"*2\r\n$6\r\nSELECT\r\n$%d\r\n%b\r\n" % (len(text), text)
+
+
+def _has_large_word(argv: list[bytes]) -> bool:
+    for word in argv:  # noqa: SIM110 - A generator would take several times as long.
+        if len(word) > LARGE_BYTES:
+            return True
+    return False
+
+
+def _encode_large(prefix: bytes, argv: list[bytes]) -> bytes:
+    """Encode a command behind ``prefix`` with one copy of its words. hiredis makes several."""
+    parts = [prefix, b"*%d\r\n" % len(argv)]
+    for word in argv:
+        parts += (b"$%d\r\n" % len(word), word, b"\r\n")
+    return b"".join(parts)
+
+
+def joined_unless_large(pieces: list[bytes]) -> list[bytes]:
+    """Return the same bytes in few pieces, without a copy of a large piece."""
+    result: list[bytes] = []
+    first = 0
+    for index, piece in enumerate(pieces):
+        if len(piece) > LARGE_BYTES:
+            result += (b"".join(pieces[first:index]), piece)
+            first = index + 1
+    result.append(b"".join(pieces[first:]))
+    return result
 
 
 def encode_requests(
@@ -55,6 +85,8 @@ def encode_unit(
     """Encode a unit of (database, command) pairs. The reader has ``selected_database`` selected."""
     database, argv = commands[0]
     if len(commands) == 1:
+        if _has_large_word(argv):
+            return _encode_large(b"" if database == selected_database else encode_select(database), argv)
         data = encode_command(tuple(argv))
         return data if database == selected_database else encode_select(database) + data
     parts = [_MULTI]

@@ -55,6 +55,8 @@ if TYPE_CHECKING:
 RECEIVE_BYTES = 256 * 1024
 STREAM_BYTES = 64 * 1024
 """The most that the reactor reads of the stream before it serves the clients of a pass."""
+VALUE_BYTES = 4 << 20
+"""The same inside a large value. The marks of a durable shard wait behind that value, and with them all replies."""
 UNSENT_BYTES_MAX = 1 << 20
 """The link is closed when more than this is unsent. A replica sends little; a master that does not read it is gone."""
 LAST_BYTES_MAX = 8 << 20
@@ -418,8 +420,9 @@ class ReplicaLink:
             return
         if server.scripting.is_busy or server.saving.is_loading:
             return  # No command may run in the middle of a script or a load.
+        size = min(max(self._stream.missing_bytes(), STREAM_BYTES), VALUE_BYTES)
         try:
-            data = self._counted(self._socket.recv(STREAM_BYTES))
+            data = self._counted(self._socket.recv(size))
         except BlockingIOError:
             self._reads = 0
             return
@@ -440,7 +443,7 @@ class ReplicaLink:
         if has_more or self._stream.is_held:
             self._is_applying = has_more
             self._wake_task()
-        elif self._is_busy():
+        elif size == STREAM_BYTES and self._is_busy():
             server.reactor.rest(self._socket.fileno())
 
     def _is_busy(self) -> bool:

@@ -47,6 +47,10 @@ class MasterStream:
         """True while a pause holds back the stream. The caller then repeats :meth:`apply_slice` from time to time."""
         return self._held is not None
 
+    def missing_bytes(self) -> int:
+        """Return the number of bytes that the value being read still lacks."""
+        return self._parser.missing_bytes()
+
     def receive(self, data: bytes) -> None:
         """Add received bytes to the parser. :meth:`apply_slice` runs the commands in them."""
         now_ms = clock.monotonic_ms()
