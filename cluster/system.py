@@ -87,6 +87,14 @@ def read_setting(path: str) -> str | None:
         return None
 
 
+def local_port_count() -> int:
+    """Return the number of ports from which the kernel chooses for a connection."""
+    match (read_setting("/proc/sys/net/ipv4/ip_local_port_range") or "").split():
+        case [first, last] if first.isdecimal() and last.isdecimal():
+            return int(last) - int(first) + 1
+    return 16384  # The dynamic ports of RFC 6335, as on macOS.
+
+
 @functools.cache
 def _c_function(name: str) -> Any:
     """Return a function of the C library, or None if the library lacks it."""

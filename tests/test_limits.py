@@ -31,6 +31,7 @@ from cluster.node.config import file as config_file
 from cluster.node.monitoring import event_file
 from cluster.node.plain.admission import Admission
 from cluster.node.plain.relay import Relay
+from cluster.node.plain.roles import Roles
 from cluster.node.sentinel.connections import REPLY_BYTES_MAX as SENTINEL_REPLY_BYTES_MAX
 from cluster.persistence.aof_manifest import ManifestError, parse_manifest
 from cluster.persistence.aof_reader import AofReader, BadFormat, EndOfFile
@@ -170,7 +171,8 @@ def _wait_for_a_master() -> None:
     ours, theirs = socket.socketpair()
     server = Mock(settings=Settings(cluster_node_timeout=1000), timers=Timers(pytest.fail))
     server.cluster.myself.master, server.statistics.rejected_connections = None, 0
-    admission = Admission(server, Mock(**{"refusal.return_value": None}))
+    server.scripting.is_busy, server.durable = False, None
+    admission = Admission(server, Mock(roles=Roles(server), closing=Mock(relays=()), refusal=lambda: None))
     with theirs, patch("cluster.clock.monotonic_ms", return_value=0) as now:
         ours.setblocking(False)
         admission.admit(ours, "192.0.2.7:5000")

@@ -116,26 +116,32 @@ def _listening_address(host: str, port: int) -> tuple[socket.AddressFamily, Any]
 # Connections ----------------------------------------------------------------------------------------------------------
 
 
-def begin_connection(family: int, address: Any, source: str = "") -> tuple[socket.socket, bool]:
+def begin_connection(family: int, address: Any, source: str = "", source_port: int = 0) -> tuple[socket.socket, bool]:
     """Begin to connect a non-blocking socket. Return it, and True if it is connected already. Raises OSError.
 
-    The connection comes from the address ``source`` if that is possible, else from any address of the machine.
+    The connection comes from the address ``source`` if that is possible, else from any address of the machine. The same
+    holds for ``source_port``.
     """
+    if source_port:
+        with contextlib.suppress(OSError):
+            return _begin_connection(family, address, source, source_port)
     if source:
         with contextlib.suppress(OSError):
             return _begin_connection(family, address, source)
     return _begin_connection(family, address, "")
 
 
-def _begin_connection(family: int, address: Any, source: str) -> tuple[socket.socket, bool]:
+def _begin_connection(family: int, address: Any, source: str, source_port: int = 0) -> tuple[socket.socket, bool]:
     sock = socket.socket(family, socket.SOCK_STREAM)
     try:
         prepare_connection(sock, keepalive_seconds=0)
         # The kernel may choose the port of a node that is down now. That node could not listen on it again.
         _set_option(sock, socket.SOL_SOCKET, "SO_REUSEADDR", 1)
         if source:
-            found = socket.getaddrinfo(host_bytes(source), 0, family, socket.SOCK_STREAM)
+            found = socket.getaddrinfo(host_bytes(source), source_port, family, socket.SOCK_STREAM)
             sock.bind(found[0][4])
+        elif source_port:
+            sock.bind(("", source_port))
         code = sock.connect_ex(address)
         if code not in (0, errno.EINPROGRESS):
             raise OSError(code, os.strerror(code))

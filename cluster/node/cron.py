@@ -77,7 +77,7 @@ class Cron:
         ]
         if server.plain is not None:
             self._jobs.insert(1, (100, server.plain.sentinel.addresses.refresh))
-            self._jobs.insert(1, (100, server.plain.admission.review_sessions))
+            self._jobs.insert(1, (100, server.plain.tick))
         self._due_ms = [0] * len(self._jobs)
         self._due_ms[-1] = clock.monotonic_ms() + _ORPHANS_MS
         self._reclaiming: Timer | None = None

@@ -145,7 +145,7 @@ class Faults:
             else:
                 server.replication.perform(server.replication.engine.cancel_link())
         if server.plain is not None:
-            server.plain.admission.review()
+            server.plain.review()
 
     # Clients ------------------------------------------------------------------------------------------------
 
@@ -155,7 +155,7 @@ class Faults:
         for sock in reactor.acceptor.release_listeners(tcp_only=True):
             self._listeners.append(PausedListener(sock))
         if self._server.plain is not None:
-            self._server.plain.admission.close()
+            self._server.plain.close()
         for client in list(self._server.sessions.by_id.values()):
             if client.replica is None and not client.is_master_link and not _is_local(client):
                 reactor.disconnect(client)

@@ -44,6 +44,7 @@ from cluster.node.persistence.aof_waits import AofWaits
 from cluster.node.persistence.backups import Backups
 from cluster.node.persistence.snapshots import Snapshots
 from cluster.node.plain.port import PlainPort
+from cluster.node.plain.sentinel_commands import with_sentinel
 from cluster.node.process.oom_score import OomScore
 from cluster.node.process.shutdown import Stopping
 from cluster.node.process.supervision import Supervisor
@@ -113,7 +114,8 @@ class Server:
         self.collector = Collector()
 
         # Clients
-        self.acl = AccessControl(self.settings, records, key_positions_or_none, len(self.keyspace.databases))
+        known = partial(with_sentinel, records) if self.settings.cluster_plain_port else records
+        self.acl = AccessControl(self.settings, known, key_positions_or_none, len(self.keyspace.databases))
         """Users and their permissions; ``acl.check`` decides about a request."""
         self.access = UserChanges(self)
         """Changes to users that affect sessions, and the ACL file (ACL LOAD, ACL SAVE)."""

@@ -102,3 +102,30 @@ def test_connections_to_a_silent_master_close_and_new_ones_wait_for_its_successo
         assert sorted(client.reply() for client in new) == [1, 2]
         master.resume()
         assert own.recv_until_closed() == b""
+
+
+def test_the_clients_of_a_hung_replica_take_no_element(shard: PlainShard) -> None:
+    master, hung, _ = roles(shard)
+    timeout = master.call("CONFIG", "GET", "cluster-node-timeout")[1]
+    with ExitStack() as stack:
+        worker = stack.enter_context(shard.plain(hung))
+        worker.send("BRPOP", "work", 0)
+        eventually(lambda: master.info()["blocked_clients"] == "1")
+        hung.pause()
+        stack.callback(hung.resume)
+        master.call("CONFIG", "SET", "cluster-node-timeout", 1000)
+        eventually(lambda: master.info()["blocked_clients"] == "0")
+        master.call("CONFIG", "SET", "cluster-node-timeout", timeout)
+
+
+def test_a_master_that_is_replaced_during_an_endless_script_ends_it(shard: PlainShard) -> None:
+    master, successor, _ = roles(shard)
+    master.call("CONFIG", "SET", "busy-reply-threshold", 10)
+    with shard.plain(master) as caller:
+        caller.send("EVAL", "while true do end", 0)
+        eventually(lambda: "Slow script detected" in master.log_text())
+        successor.call("CLUSTER", "FAILOVER", "FORCE")
+        caller.recv_until_closed()
+    assert roles(shard)[0] is successor
+    with shard.plain(master) as client:
+        assert client.call("PING") == b"PONG"

@@ -99,8 +99,8 @@ def role(client: Session, argv: list[bytes]) -> bytes:
     """Reply with the role and its details: a master's online replicas, or a replica's master and link."""
     replication = client.server.replication.engine
     state = replication.state
-    if client.is_shown_replica() and client.server.plain is not None:
-        return client.server.plain.sentinel.replica_role(client)
+    if client.server.plain is not None and (shown := client.server.plain.sentinel.role(client)) is not None:
+        return shown
     if state.master_host is None:
         online = [
             array(
@@ -251,7 +251,7 @@ def replconf(client: Session, argv: list[bytes]) -> bytes | None:
         if name == b"plain-port" and client.server.plain is not None:
             return integer(client.server.plain.sentinel.addresses.own_port)
         if name == b"passed-on" and client.server.plain is not None and not client.is_master_link:
-            return client.server.plain.take_passed_on(client, value)
+            return client.server.plain.take_passed_on(client, value, argv)
         handler = _REPLCONF_OPTIONS.get(name)
         if handler is None:
             raise CommandError(b"ERR Unrecognized REPLCONF option: " + option.partition(b"\0")[0])

@@ -103,7 +103,7 @@ class Reactor:
         self.flush()
         self.acceptor.close()
         if self._server.plain is not None:
-            self._server.plain.admission.close()
+            self._server.plain.close()
         for client in [*self._clients.values(), *self._tls_clients.values(), *(c for c, _ in self._diverted.values())]:
             self.disconnect(client)
         self.poller.close()
@@ -710,7 +710,7 @@ class Reactor:
                 # Sends the last reply also if the client has sent more than was read: close would drop it then.
                 client.sock.shutdown(socket.SHUT_WR)
             if client.is_plain and self._server.plain is not None:
-                self._server.plain.admission.linger(client.sock)
+                self._server.plain.closing.linger(client.sock)
         client.sock.close()
         client.out.clear()
         client.unsent.clear()

@@ -356,6 +356,8 @@ class Scripting:
             server.reactor.pump(run.caller)
             if server.bus is not None:
                 server.bus.pump()
+            if server.plain is not None:
+                server.plain.tend_while_busy()
         finally:
             keyspace.effects = effects
             keyspace.now_ms = now_ms

@@ -1,18 +1,18 @@
-"""The connections of the plain port: whether each is served here, is passed on or waits, and when it closes.
+"""The new connections of the plain port: whether each is served here, is passed on, waits or is refused.
 
 Invariants  Only the serving master has plain sessions, and only it accepts a connection that is passed on. So there
             are no chains of relays.
             A waiting connection is not read. Its requests stay in the kernel.
-            A close lets the replies to the requests that have run leave first, for up to DRAIN_MS.
+            Only the time without a master counts as a wait, not the time behind other connections.
 Units       Monotonic ms.
 """
 
 from __future__ import annotations
 
 import contextlib
-import os
 import resource
 import socket
+from collections import OrderedDict
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -23,28 +23,26 @@ from cluster.housekeeping import attempt
 from cluster.node.clients.accepting import MAX_CLIENTS, address_of
 from cluster.node.clients.listening import RESERVED_DESCRIPTORS, PausedListener
 from cluster.node.plain.opening import Opening
-from cluster.node.plain.relay import Relay, close_client
+from cluster.node.plain.outage import ELECTION_MS, Outage
+from cluster.node.plain.relay import close_client
 from cluster.resp.encode import error
 
 if TYPE_CHECKING:
-    from cluster.gossip.state import Node
-    from cluster.node.clients.connection import Client
     from cluster.node.clients.timers import Timer
     from cluster.node.plain.port import PlainPort
     from cluster.node.server import Server
 
-ELECTION_MS: Final = 3000
-"""A new connection waits for a master for cluster-node-timeout plus this time."""
-DRAIN_MS: Final = 2000
 RETRY_MS: Final = 20
-"""The time between two looks at the waiting connections."""
+"""The pause after a failed attempt to reach the master."""
 REVIEW_MS: Final = 100
-"""The time between two looks at the relays."""
+"""The time between two looks at all waiting connections."""
+SHORT_WAIT_MS: Final = 300
+"""The wait of a connection in a long outage."""
 OPENINGS_MAX: Final = 128
 """Only the oldest waiting connections are opened together. Thousands would fill the master's tcp-backlog, and keep the
 replication link out."""
-UNANSWERED_MS: Final = 500
-"""A node that has not answered a ping of the bus for this long is not expected to send replies."""
+_NO_MASTER: Final = b"MASTERDOWN No master serves this shard: "
+_BUSY: Final = _NO_MASTER + b"the node is busy running a script. Send SCRIPT KILL or SHUTDOWN NOSAVE to its client port"
 
 
 @attrs.define(eq=False)
@@ -54,99 +52,57 @@ class _Waiting:
     sock: socket.socket
     address: str
     since_ms: int
-    opening: Opening | None = None
+    awaits_reply: bool = False
+    """True if the client has sent a request, and has kept its connection open while no master answered."""
+
+    def look(self) -> None:
+        """Set ``awaits_reply``."""
+        with contextlib.suppress(OSError):
+            if not self.awaits_reply and socket.socket.recv(self.sock, 1, socket.MSG_PEEK):  # Also below TLS.
+                self.awaits_reply = not system.has_hung_up(self.sock)
+
+    def has_given_up(self) -> bool:
+        """Return whether the client has stopped waiting, and may have repeated its requests elsewhere.
+
+        A client that sends and closes at once has not given up. It counts on its requests being run.
+        """
+        return self.awaits_reply and system.has_hung_up(self.sock)
 
 
 class Admission:
-    """The connections of one node's plain port."""
+    """The connections of one node's plain port that have no master yet."""
 
     def __init__(self, server: Server, port: PlainPort) -> None:
         self._server = server
         self._port = port
-        self._waiting: dict[_Waiting, None] = {}
-        """The waiting connections, oldest first."""
-        self.relays: set[Relay] = set()
-        self._leaving: dict[Client, int] = {}
-        """The sessions that close after their replies, with the time at which they close anyway."""
-        self._lingering: dict[socket.socket, int] = {}
-        """The closed connections whose last replies the kernel still sends, with the time at which that ends."""
+        self._roles = port.roles
+        self._queue: OrderedDict[_Waiting, None] = OrderedDict()
+        """The connections without an opening, oldest first."""
+        self._openings: dict[_Waiting, Opening] = {}
         self._listeners: list[PausedListener] = []
         """The listeners of the port during a shutdown."""
-        self._may_have_sessions = False
+        self._outage = Outage()
         self._cause = b""
         """The reason why the last attempt to reach the master has failed. While it is set, one attempt runs at most."""
         self._attempts = 0
+        self._retry_ms = 0
+        self._served_ms = 0
+        """The last time at which a connection got a master."""
         self._timer: Timer | None = None
-        self._timer_ms = 0
         self._reviewed_ms = 0
-
-    # The state of this node ---------------------------------------------------------------------------------
-
-    def _obstacle(self) -> bytes:
-        """Return the reason why this node is not the serving master, or nothing."""
-        server = self._server
-        cluster, stream = server.cluster, server.replication.state
-        if cluster is None or not self._has_started():
-            return b"the node is loading its data"
-        if stream.is_replica or not cluster.myself.is_master:
-            return b"the node is a replica"
-        if server.conditions.refuses_data:
-            return b"the master has no majority of its shard"
-        if stream.is_yielding:
-            return b"the master has lost its data"
-        return b"the cluster is down" if cluster.health else b""
-
-    def _has_started(self) -> bool:
-        return self._server.bus is not None and self._server.bus.has_started
-
-    def cause_to_wait(self) -> bytes:
-        """Return the reason why this node takes no new plain session, or nothing."""
-        server = self._server
-        if server.stopping.in_progress:
-            return b"the node is shutting down"
-        if cause := self._obstacle():
-            return cause
-        if server.pauses.holds_stream():
-            return b"the master is passing its role on"
-        self._may_have_sessions = True
-        return b""
-
-    def _is_unanswering(self, node: Node, now_ms: int) -> bool:
-        limit_ms = min(UNANSWERED_MS, self._server.settings.cluster_node_timeout // 2)
-        return node.ping_sent_ms != 0 and now_ms - node.ping_sent_ms > limit_ms
-
-    def _is_gone(self, node: Node, now_ms: int) -> bool:
-        """Return whether a node has failed. FAIL alone does not tell: the flag outlasts the node's return."""
-        return self._has_started() and node.is_suspected and self._is_unanswering(node, now_ms)
-
-    def _target(self, now_ms: int) -> Node | None:
-        """Return the node to which a connection is passed on now, or None."""
-        cluster = self._server.cluster
-        if cluster is None:
-            return None
-        if not self._has_started():  # nodes.conf may be outdated, and the bus is silent: try all nodes in turn.
-            head = cluster.myself.shard_master
-            others = [] if head is None else [node for node in (head, *head.replicas) if not node.is_myself]
-            return others[self._attempts % len(others)] if others else None
-        master = cluster.myself.master
-        return None if master is None or self._is_gone(master, now_ms) else master
-
-    def _is_replaced(self, node: Node) -> bool:
-        cluster = self._server.cluster
-        return cluster is not None and self._has_started() and node is not cluster.myself.master
 
     # Limits -------------------------------------------------------------------------------------------------
 
     def __len__(self) -> int:
         """Return the number of connections that wait or are passed on."""
-        return len(self._waiting) + len(self.relays)
+        return len(self._queue) + len(self._openings) + len(self._port.closing.relays)
 
     def info(self) -> list[tuple[str, int]]:
         """Return the fields for INFO clients."""
         passed_on = sum(client.is_passed_on for client in self._server.sessions.by_id.values())
         return [
-            ("plain_waiting_clients", len(self._waiting)),
-            ("plain_relayed_clients", len(self.relays)),
+            ("plain_waiting_clients", len(self._queue) + len(self._openings)),
+            ("plain_relayed_clients", len(self._port.closing.relays)),
             ("plain_clients_from_relays", passed_on),
         ]
 
@@ -156,7 +112,7 @@ class Admission:
         A connection that waits or is passed on is one client with two descriptors.
         """
         files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-        used = others + 2 * len(self) + len(self._lingering)
+        used = others + 2 * len(self) + self._port.closing.lingering_count
         has_files = files == resource.RLIM_INFINITY or used + RESERVED_DESCRIPTORS < files
         return has_files and others + len(self) < self._server.settings.maxclients
 
@@ -173,183 +129,166 @@ class Admission:
     def admit(self, sock: socket.socket, address: str) -> None:
         """Serve a new connection, pass it on, or let it wait."""
         now_ms = clock.monotonic_ms()
-        waiting = _Waiting(sock, address or address_of(sock, "", peer=True), now_ms)
-        self._waiting[waiting] = None
-        may_connect = len(self._waiting) <= (1 if self._cause else OPENINGS_MAX)
-        attempt(self._server.report_exception, partial(self._place, waiting, now_ms, may_connect=may_connect))
+        self._queue[_Waiting(sock, address or address_of(sock, "", peer=True), now_ms)] = None
+        attempt(self._server.report_exception, self._advance, now_ms)
         self._set_timer(now_ms)
 
-    def _place(self, waiting: _Waiting, now_ms: int, *, may_connect: bool) -> None:
-        if refusal := self._port.refusal():
-            self._refuse(waiting, refusal)
-        elif not self.cause_to_wait():
-            self._adopt(waiting)
-        elif may_connect and (node := self._target(now_ms)) is not None:
-            waiting.opening = Opening(self._server, node, partial(self._on_opened, waiting))
-            waiting.opening.begin(waiting.address, address_of(waiting.sock, "", peer=False))
+    def _advance(self, now_ms: int) -> None:
+        """Place the oldest connections, up to the first that must wait. So thousands of them delay no election."""
+        while self._queue and self._place(next(iter(self._queue)), now_ms):
+            pass
 
-    def _adopt(self, waiting: _Waiting) -> None:
+    def _place(self, waiting: _Waiting, now_ms: int) -> bool:
+        """Take a connection out of the queue. Return False if it must stay there."""
+        port = self._port
+        if waiting.has_given_up():
+            self._drop(waiting)
+        elif refusal := port.refusal():
+            self._refuse(waiting, refusal)
+        elif not self._roles.cause_to_wait():
+            self._adopt(waiting, now_ms)
+        elif (node := self._roles.target(now_ms, self._attempts)) is None:
+            if not self._server.scripting.is_busy:
+                return False
+            self._refuse(waiting, _BUSY)  # This node takes no part in an election until the script ends.
+        elif now_ms < self._retry_ms or len(self._openings) >= (1 if self._cause else OPENINGS_MAX):
+            return False
+        elif len(self._openings) + len(port.closing.relays) >= port.link_ports.most:
+            self._refuse(waiting, MAX_CLIENTS)
+        else:
+            opening = Opening(self._server, node, port.link_ports, partial(self._on_opened, waiting))
+            del self._queue[waiting]
+            self._openings[waiting] = opening
+            opening.begin(waiting.address, address_of(waiting.sock, "", peer=False))
+        return True
+
+    def _adopt(self, waiting: _Waiting, now_ms: int) -> None:
         reactor = self._server.reactor
-        del self._waiting[waiting]
+        del self._queue[waiting]
+        self._note_service(now_ms)
         if refusal := self.refusal_for_replicas(len(reactor)):
             self._refuse(waiting, refusal)
             return
+        self._port.closing.may_have_sessions = True
         try:
             reactor.adopt(waiting.sock, waiting.address).is_plain = True
         except OSError:  # The kernel has a limit for epoll, see epoll(7).
             self._refuse(waiting, MAX_CLIENTS)
 
     def _on_opened(self, waiting: _Waiting, opening: Opening) -> None:
-        waiting.opening = None
-        self._cause = opening.cause
-        if opening.refusal:
+        now_ms = clock.monotonic_ms()
+        if opening.link is None and not opening.refusal:
+            self._cause, self._retry_ms = opening.cause, now_ms + RETRY_MS
+            self._note_outage(now_ms, now_ms)
+            self._queue_again(waiting)
+            return
+        del self._openings[waiting]
+        self._note_service(now_ms)
+        if opening.link is None:
             self._refuse(waiting, opening.refusal)
-        elif opening.link is None:
-            self._attempts += 1
         else:
-            del self._waiting[waiting]
-            relay = Relay(self._server.reactor, waiting.sock, opening.link, opening.node, self._on_relay_closed)
-            self.relays.add(relay)
             self._server.statistics.connections_received += 1
-            relay.poll()
+            self._port.closing.add_relay(waiting.sock, opening.link, opening.node)
+        self._advance(now_ms)
+
+    def _queue_again(self, waiting: _Waiting) -> None:
+        self._openings.pop(waiting).cancel()
+        self._attempts += 1
+        self._queue[waiting] = None
+        self._queue.move_to_end(waiting, last=False)
 
     def _refuse(self, waiting: _Waiting, refusal: bytes) -> None:
         self._server.statistics.rejected_connections += 1
         self._drop(waiting, error(refusal))
 
     def _drop(self, waiting: _Waiting, last_bytes: bytes = b"") -> None:
-        self._waiting.pop(waiting, None)
-        if waiting.opening is not None:
-            waiting.opening.cancel()
-            waiting.opening = None
+        self._queue.pop(waiting, None)
+        if (opening := self._openings.pop(waiting, None)) is not None:
+            opening.cancel()
         close_client(waiting.sock, last_bytes)
 
-    def _review_waiting(self, now_ms: int, *, is_thorough: bool) -> None:
-        """Try again for the waiting connections, and end the waits that are over.
+    # Waiting ------------------------------------------------------------------------------------------------
 
-        A quick review ends at the first connection that finds no master. So thousands of them delay no election.
-        """
-        limit_ms = self._server.settings.cluster_node_timeout + ELECTION_MS
-        is_stalled, ahead = False, 0
-        for waiting in list(self._waiting):
-            opening = waiting.opening
-            if opening is not None and self._is_in_vain(opening, now_ms):
-                opening.cancel()
-                opening = waiting.opening = None
-                self._attempts += 1
-            if now_ms - waiting.since_ms > limit_ms:
+    @property
+    def _wait_ms(self) -> int:
+        return self._server.settings.cluster_node_timeout + ELECTION_MS
+
+    def _note_service(self, now_ms: int) -> None:
+        self._served_ms = now_ms
+        self.forget_outage()
+
+    def _note_outage(self, since_ms: int, now_ms: int) -> None:
+        self._outage.note(since_ms, now_ms, self._wait_ms)
+
+    def forget_outage(self) -> None:
+        """Let new connections wait for the full time again."""
+        self._cause = b""
+        self._outage.end()
+
+    def watch_outage(self, now_ms: int) -> None:
+        """Measure the time without a master, also while no connection waits."""
+        self._outage.look(now_ms)
+        if self._port.refusal() or not self._roles.cause_to_wait():
+            self.forget_outage()
+        elif self._roles.target(now_ms) is None:
+            self._note_outage(self._roles.lost_master_ms(now_ms), now_ms)
+        elif not self._cause:
+            self._outage.end()
+
+    def review(self, *, is_thorough: bool = True) -> None:
+        """Try again for the waiting connections. A thorough review also ends the waits that are over."""
+        now_ms = clock.monotonic_ms()
+        self._set_timer(now_ms)  # First, so that an exception does not end the ticks.
+        for waiting, opening in reversed(list(self._openings.items())):
+            if self._roles.is_replaced(opening.node) or self._roles.is_gone(opening.node, now_ms):
+                self._queue_again(waiting)
+            elif opening.is_unanswered(now_ms):
+                opening.time_out()
+        attempt(self._server.report_exception, self._advance, now_ms)
+        if is_thorough:
+            self._reviewed_ms = now_ms
+            self.watch_outage(now_ms)
+            self._end_waits(now_ms)
+
+    def _end_waits(self, now_ms: int) -> None:
+        wait_ms = self._wait_ms
+        for waiting in [*self._openings, *self._queue]:
+            waited_ms = now_ms - max(waiting.since_ms, self._served_ms)
+            if waited_ms < REVIEW_MS:
+                continue
+            if waited_ms > wait_ms:
+                self._note_outage(now_ms - waited_ms, now_ms)
+            is_hopeless = waiting in self._queue and self._outage.is_long(now_ms, wait_ms)
+            if waited_ms > (SHORT_WAIT_MS if is_hopeless else wait_ms):
                 self._refuse(waiting, self._error_after_wait(now_ms))
-            elif opening is None and system.has_hung_up(waiting.sock):
-                self._drop(waiting)  # The client has given up, and may have repeated its requests elsewhere.
-            elif opening is None and not is_stalled:
-                self._place(waiting, now_ms, may_connect=True)
-            if waiting in self._waiting:
-                ahead += 1
-                is_stalled |= waiting.opening is None or bool(self._cause) or ahead >= OPENINGS_MAX
-            if is_stalled and not is_thorough:
-                return
-
-    def _is_in_vain(self, opening: Opening, now_ms: int) -> bool:
-        node = opening.node
-        return self._is_replaced(node) or self._is_gone(node, now_ms) or opening.is_unanswered(now_ms)
+            elif waiting.has_given_up():
+                self._drop(waiting)
+            else:
+                waiting.look()
 
     def _error_after_wait(self, now_ms: int) -> bytes:
         cluster = self._server.cluster
-        if cluster is None or not self._has_started():
+        if cluster is None or not self._roles.has_started():
             return errors.LOADING
-        master, cause = cluster.myself.master, self.cause_to_wait()
+        master, cause = cluster.myself.master, self._roles.cause_to_wait()
         if master is not None:
             silence = f"{master.ip}:{master.port} does not answer".encode()
-            cause = silence if self._is_gone(master, now_ms) else self._cause or silence
-        return b"MASTERDOWN No master serves this shard: " + cause
+            cause = silence if self._roles.is_gone(master, now_ms) else self._cause or silence
+        return _NO_MASTER + cause
 
-    # Closing ------------------------------------------------------------------------------------------------
+    def _set_timer(self, now_ms: int) -> None:
+        if (self._queue or self._openings) and not (self._timer and self._timer.is_pending):
+            self._timer = self._server.timers.call_at(now_ms + RETRY_MS, self._tick)
 
-    def review(self) -> None:
-        """Act on the present roles: close the connections that have lost their master, and place the waiting ones."""
-        now_ms = clock.monotonic_ms()
-        self.review_sessions()
-        self._review_relays(now_ms)
-        self._review_waiting(now_ms, is_thorough=True)
-        self._set_timer(now_ms)
+    def _tick(self) -> None:
+        self.review(is_thorough=clock.monotonic_ms() - self._reviewed_ms >= REVIEW_MS)
 
-    def review_sessions(self) -> None:
-        """Close the plain sessions if this node is not the serving master."""
-        if self._may_have_sessions and self._obstacle():
-            self._may_have_sessions = False
-            for client in list(self._server.sessions.by_id.values()):
-                if client.is_plain:
-                    self._dismiss(client, may_wait=True)
-
-    def _dismiss(self, client: Client, *, may_wait: bool = False) -> None:
-        """Run no further request of a session, and close it after its replies.
-
-        With ``may_wait``, a subscriber of +switch-master stays until a successor is known.
-        """
-        if client.closed:
-            return
-        now_ms = clock.monotonic_ms()
-        self._leaving.setdefault(client, now_ms + DRAIN_MS)
-        self._set_timer(now_ms)
-        self._server.sessions.cancel_wait(client)
-        if not client.close_after_reply and (self._port.sentinel.tell_successor(client) or not may_wait):
-            self._leaving[client] = now_ms + DRAIN_MS
-            self._server.reactor.end_after_output(client)
-
-    def _on_relay_closed(self, relay: Relay) -> None:
-        self.relays.remove(relay)
-        if (sock := relay.answered_socket) is not None:
-            self.linger(sock)
-
-    def linger(self, sock: socket.socket) -> None:
-        """Keep a connection, which the caller closes next, open until the kernel has sent its replies.
-
-        A further request to a closed socket would reset the connection, and so discard them.
-        """
-        if system.has_unsent_bytes(sock):
-            now_ms = clock.monotonic_ms()
-            with contextlib.suppress(OSError):
-                self._lingering[socket.socket(fileno=os.dup(sock.fileno()))] = now_ms + DRAIN_MS
-            self._set_timer(now_ms)
-
-    def _review_relays(self, now_ms: int) -> None:
-        server = self._server
-        self._reviewed_ms = now_ms
-        for node in {relay.node for relay in self.relays}:
-            is_replaced = self._is_replaced(node)
-            is_lost = self._is_gone(node, now_ms) or (is_replaced and self._is_unanswering(node, now_ms))
-            if is_lost or node.port in server.faults.refused_ports:
-                for relay in [relay for relay in self.relays if relay.node is node]:
-                    relay.lose_master()
-            elif is_replaced:
-                for relay in [relay for relay in self.relays if relay.node is node]:
-                    relay.drain(now_ms)
-        for relay in list(self.relays):
-            if relay.is_stuck():
-                relay.close()
-            elif relay.lost_ms:
-                self._port.sentinel.review_subscriber(relay)
-            elif relay.drained_ms and now_ms - relay.drained_ms > DRAIN_MS:
-                relay.lose_master()
-
-    def _review_leaving(self, now_ms: int) -> None:
-        """End the waits that are over. A subscriber waits for DRAIN_MS, or as long as a stop waits for a successor."""
-        for client, until_ms in list(self._leaving.items()):
-            if client.closed or (now_ms >= until_ms and client.close_after_reply):
-                del self._leaving[client]
-                self._server.reactor.disconnect(client)
-            elif not client.close_after_reply:
-                self._dismiss(client, may_wait=now_ms < until_ms or self._server.stopping.in_progress)
-        for sock, until_ms in list(self._lingering.items()):
-            if now_ms >= until_ms or not system.has_unsent_bytes(sock):
-                del self._lingering[sock]
-                close_client(sock)
+    # Stopping -----------------------------------------------------------------------------------------------
 
     def stop_accepting(self) -> None:
         """Let the kernel refuse new connections during a shutdown. Clients and balancers then try the next address."""
         self._listeners += map(PausedListener, self._server.reactor.acceptor.release_plain_port())
-        for waiting in list(self._waiting):
-            self._drop(waiting)
+        self.close()
 
     def accept_again(self) -> None:
         """Undo :meth:`stop_accepting`, because the shutdown is cancelled."""
@@ -360,43 +299,7 @@ class Admission:
             except OSError as failure:
                 server.log.warning(f"Failed listening on cluster-plain-port again: {errors.reason_of(failure)}")
 
-    def delays_shutdown(self) -> bool:
-        """Close all connections after their replies, because the node stops. Return True while some are open."""
-        now_ms = clock.monotonic_ms()
-        for relay in list(self.relays):
-            relay.drain(now_ms)
-        for client in list(self._server.sessions.by_id.values()):
-            if client.is_plain and client.last_command != b"shutdown":  # That client must hear of a failure.
-                self._dismiss(client)
-        self._review_leaving(now_ms)
-        return bool(self.relays or self._leaving or self._lingering)
-
     def close(self) -> None:
-        """Close the connections that wait or are passed on, because the process ends."""
-        for waiting in list(self._waiting):
+        """Close the connections that wait."""
+        for waiting in [*self._openings, *self._queue]:
             self._drop(waiting)
-        for relay in list(self.relays):
-            relay.close()
-        while self._lingering:
-            self._lingering.popitem()[0].close()
-
-    # The timer ----------------------------------------------------------------------------------------------
-
-    def _set_timer(self, now_ms: int) -> None:
-        if not (self._waiting or self.relays or self._leaving or self._lingering):
-            return
-        at_ms = now_ms + (RETRY_MS if self._waiting else REVIEW_MS)
-        if self._timer is not None and self._timer.is_pending:
-            if self._timer_ms <= at_ms:
-                return
-            self._timer.cancel()
-        self._timer, self._timer_ms = self._server.timers.call_at(at_ms, self._tick), at_ms
-
-    def _tick(self) -> None:
-        now_ms = clock.monotonic_ms()
-        self._set_timer(now_ms)  # First, so that an exception does not end the ticks.
-        is_thorough = now_ms - self._reviewed_ms >= REVIEW_MS
-        if is_thorough:
-            self._review_relays(now_ms)
-        self._review_waiting(now_ms, is_thorough=is_thorough)
-        self._review_leaving(now_ms)

@@ -17,13 +17,14 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock
 from cluster.gossip.sockets import begin_connection, host_bytes, prepare_connection
 from cluster.node.clients.poller import READ, WRITE
-from cluster.node.plain.passed_on import ACCEPTED, OPTION, REFUSED, WAIT
+from cluster.node.plain.passed_on import ACCEPTED, NODE_OPTION, OPTION, REFUSED, WAIT
 from cluster.node.tls.socket import TlsSocket, text_of
 from cluster.replication.unit_encoding import encode_command
 from cluster.settings import encode_text
 
 if TYPE_CHECKING:
     from cluster.gossip.state import Node
+    from cluster.node.plain.link_ports import LinkPorts
     from cluster.node.server import Server
 
 CONNECT_MS: Final = 1000
@@ -36,8 +37,9 @@ _OF_ACCEPTOR: Final = (b"-ERR max number of clients", b"-DENIED ")
 class Opening:
     """One attempt to open a connection. It ends with one call of ``on_end``, or with :meth:`cancel`."""
 
-    def __init__(self, server: Server, node: Node, on_end: Callable[[Opening], None]) -> None:
+    def __init__(self, server: Server, node: Node, ports: LinkPorts, on_end: Callable[[Opening], None]) -> None:
         self._server = server
+        self._ports = ports
         self._on_end = on_end
         self._step = self._finish_connecting
         self._unsent = b""
@@ -54,8 +56,10 @@ class Opening:
 
     def begin(self, address: str, local_address: str) -> None:
         """Connect for the client with these addresses."""
-        settings = self._server.settings
-        requests: list[tuple[bytes, ...]] = [(b"REPLCONF", OPTION, f"{address} {local_address}".encode())]
+        settings, cluster = self._server.settings, self._server.cluster
+        assert cluster is not None
+        addresses, node_id = f"{address} {local_address}".encode(), cluster.myself.node_id.encode()
+        requests: list[tuple[bytes, ...]] = [(b"REPLCONF", OPTION, addresses, NODE_OPTION, node_id)]
         login = (b"AUTH", *map(encode_text, filter(None, (settings.masteruser, settings.masterauth))))
         commands = [login, *requests] if settings.masterauth else requests
         self._unsent, self._replies = b"".join(map(encode_command, commands)), len(commands)
@@ -65,7 +69,7 @@ class Opening:
             family, *_, target = socket.getaddrinfo(
                 host_bytes(self.node.ip), self.node.port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST
             )[0]
-            self.link, _ = begin_connection(family, target, settings.bind_source_addr)
+            self.link, _ = begin_connection(family, target, settings.bind_source_addr, self._ports.take())
             prepare_connection(self.link, keepalive_seconds=settings.tcp_keepalive)
             self._wait_for(WRITE)
         except OSError as failure:
@@ -80,10 +84,15 @@ class Opening:
             return not self.link.getpeername()
         return True
 
+    def time_out(self) -> None:
+        """End an attempt that is unanswered."""
+        self._fail(os.strerror(errno.ETIMEDOUT))
+
     def cancel(self) -> None:
         """Close the connection."""
         if self.link is not None:
             self._wait_for(0)
+            self._ports.give_back(self.link)
             self.link.close()
             self.link = None
 

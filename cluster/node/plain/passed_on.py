@@ -2,6 +2,7 @@
 
 The request needs the permissions of replication. Afterwards the session is logged out, plain, never local, and has the
 client's addresses. The answers are simple strings, so that they do not count as errors of clients.
+The option ``NODE <id>`` may follow, and names the passing node. Version 0.1 neither sends nor reads it.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from cluster.node.plain.port import PlainPort
 
 OPTION: Final = b"passed-on"
+NODE_OPTION: Final = b"node"
 ACCEPTED: Final = b"ACCEPTED"
 WAIT: Final = b"WAIT"
 """The first word of the answer of a node that does not serve now. The reason follows."""
@@ -30,7 +32,7 @@ REFUSED: Final = b"REFUSED"
 _ADDRESS: Final = re.compile(r"(?:([0-9.]+)|\[([0-9a-f:.]+)(?:%[\w.-]{1,32})?\]):[0-9]{1,5}", re.ASCII)
 
 
-def take_passed_on(plain: PlainPort, client: Client, value: bytes) -> bytes:
+def take_passed_on(plain: PlainPort, client: Client, value: bytes, argv: list[bytes]) -> bytes:
     """Make a session that of another node's client; return the answer. Raises CommandError."""
     server = client.server
     address, _, local_address = value.decode("latin-1").partition(" ")
@@ -41,13 +43,15 @@ def take_passed_on(plain: PlainPort, client: Client, value: bytes) -> bytes:
     _require_replication(client)
     if refusal := refusal_for_remote(server, host) or plain.refusal():
         return simple(REFUSED + b" " + refusal)
-    if cause := plain.admission.cause_to_wait():
+    if cause := plain.roles.cause_to_wait():
         return simple(WAIT + b" " + cause)
     if refusal := plain.admission.refusal_for_replicas(len(server.reactor) - 1):
         server.statistics.rejected_connections += 1
         return simple(REFUSED + b" " + refusal)
     _watch_machine(client)
-    client.is_plain = client.is_passed_on = True
+    plain.closing.may_have_sessions = client.is_plain = client.is_passed_on = True
+    if argv[-2].lower() == NODE_OPTION:
+        client.passing_node_id = argv[-1].decode("latin-1")
     client.address, client.local_address = address, local_address
     client.user = server.acl.default
     server.sessions.set_authenticated(client, authenticated=server.acl.default.needs_no_password)

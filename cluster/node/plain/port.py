@@ -5,11 +5,16 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from cluster import clock
 from cluster.errors import CommandError
+from cluster.housekeeping import attempt
 from cluster.node.monitoring.info import info_text
 from cluster.node.plain.admission import Admission
+from cluster.node.plain.closing import REVIEW_MS, Closing
+from cluster.node.plain.link_ports import LinkPorts
 from cluster.node.plain.passed_on import take_passed_on
 from cluster.node.plain.replies import plain_directives, plain_field, port_of_replica
+from cluster.node.plain.roles import Roles
 from cluster.node.plain.sentinel import SentinelFace
 from cluster.resp.encode import error
 from cluster.settings import encode_text
@@ -34,8 +39,45 @@ class PlainPort:
 
     def __init__(self, server: Server) -> None:
         self._server = server
+        self.roles = Roles(server)
+        self.link_ports = LinkPorts()
+        self.closing = Closing(server, self)
         self.admission = Admission(server, self)
         self.sentinel = SentinelFace(server)
+        self._busy_review_ms = 0
+
+    def tick(self) -> None:
+        """Do the periodic work that needs no connection to start it."""
+        now_ms = clock.monotonic_ms()
+        self.closing.review_sessions()
+        self.closing.review_passing_nodes(now_ms)
+        self.admission.watch_outage(now_ms)
+
+    def review(self) -> None:
+        """Act on the present roles: close the connections that have lost their master, and place the waiting ones."""
+        self.tick()
+        self.closing.review()
+        self.admission.review()
+
+    def tend_while_busy(self) -> None:
+        """Do the work of the cron and the timers, which do not run during a script.
+
+        A script that has not written ends with its client's session, as a Sentinel would end it with SCRIPT KILL.
+        """
+        server, now_ms = self._server, clock.monotonic_ms()
+        if now_ms - self._busy_review_ms < REVIEW_MS:
+            return
+        self._busy_review_ms = now_ms
+        attempt(server.report_exception, self.review)
+        run = server.scripting.current
+        if run is not None and run.caller.is_plain and not run.has_written and self.roles.obstacle():
+            server.log.warning("Ending the script of a plain client, because this node does not serve as the master.")
+            run.is_killed = True
+
+    def close(self) -> None:
+        """Close the connections that wait or are passed on, because the process ends."""
+        self.admission.close()
+        self.closing.close()
 
     def refusal(self) -> bytes | None:
         """Return the error for plain clients, None if this node is in a shard that owns all slots and moves none."""
@@ -87,6 +129,8 @@ class PlainPort:
 
     def info(self, client: Session, wanted: set[bytes]) -> bytes:
         """Return the text of INFO for a plain client."""
+        if self.sentinel.is_guest(client):
+            return self.sentinel.info_of_guest(client, wanted)
         return info_text(self._server, wanted, partial(plain_field, client))
 
     def port_of_replica(self, host: str, port: int) -> int:
@@ -98,10 +142,11 @@ class PlainPort:
         shown = plain_directives(client)
         return [(name, shown.get(name.lower(), value)) for name, value in pairs]
 
-    def take_passed_on(self, client: Session, value: bytes) -> bytes:
+    def take_passed_on(self, client: Session, value: bytes, argv: list[bytes]) -> bytes:
         """Answer REPLCONF PASSED-ON. Raises CommandError."""
-        return take_passed_on(self, self._server.sessions.by_id[client.id], value)
+        return take_passed_on(self, self._server.sessions.by_id[client.id], value, argv)
 
     def on_role_change(self) -> None:
         """Take note that this node has become a master, or follows another master."""
-        self.admission.review_sessions()
+        self.closing.review_sessions()
+        self.admission.forget_outage()

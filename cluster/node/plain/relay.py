@@ -86,6 +86,11 @@ class Relay:
         return address_of(self._client.sock, "", peer=False)
 
     @property
+    def link(self) -> socket.socket:
+        """The connection to the master."""
+        return self._master.sock
+
+    @property
     def answered_socket(self) -> socket.socket | None:
         """The client's socket if the master has sent its last reply, else None."""
         return self._client.sock if self._master.has_ended else None

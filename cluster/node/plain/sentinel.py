@@ -8,8 +8,8 @@ from cluster import errors
 from cluster.gossip.state import Node
 from cluster.node.plain.sentinel_addresses import Addresses
 from cluster.node.plain.sentinel_commands import SentinelAnswers
-from cluster.node.plain.sentinel_events import names_event, switch_messages
-from cluster.resp.encode import array, bulk, integer
+from cluster.node.plain.sentinel_events import NAME_BYTES_MAX, names_event, switch_messages
+from cluster.resp.encode import array, bulk, bulk_array, integer
 from cluster.sessions.channels import Kind
 from cluster.sessions.registry import Command
 from cluster.sessions.session import Session
@@ -26,8 +26,12 @@ NEEDS_LOGIN: Final = (
 )
 _HAND_OVER_MS: Final = 1000
 """A master that closes a connection may have heard of its successor before this node does, by at most this time."""
-_GUEST_SUBSCRIPTIONS_MAX: Final = 32
-_OF_GUESTS: Final = frozenset({b"ping", b"client|setname", b"client|setinfo", b"unsubscribe", b"punsubscribe"})
+_GUEST_SUBSCRIPTIONS_MAX: Final = 64
+_VERSIONS: Final = ("redis_version:", "server_name:", "valkey_version:")
+_OF_GUESTS: Final = frozenset(
+    {b"acl|whoami", b"info", b"ping", b"punsubscribe", b"role", b"unsubscribe"}
+    | {b"client|" + name for name in (b"getname", b"id", b"info", b"setinfo", b"setname")}
+)
 """Libraries send these commands on their connections to a Sentinel. HELLO has its own check."""
 
 
@@ -46,17 +50,43 @@ class SentinelFace:
             held = client.subscriptions
             count = len(argv) - 1 + (0 if held is None else sum(map(held.count, Kind)))
             is_pattern = row.name == b"psubscribe"
-            is_for_sentinel = count <= _GUEST_SUBSCRIPTIONS_MAX and all(
-                names_event(name, is_pattern=is_pattern) for name in argv[1:]
-            )
+            is_small = count <= _GUEST_SUBSCRIPTIONS_MAX and max(map(len, argv)) <= NAME_BYTES_MAX
+            is_for_sentinel = is_small and any(names_event(name, is_pattern=is_pattern) for name in argv[1:])
         else:
             is_for_sentinel = row.name.startswith(b"sentinel|")
         if is_for_sentinel:
             return None if is_open else NEEDS_LOGIN
         return None if is_open and row.name in _OF_GUESTS else errors.NOAUTH
 
-    def replica_role(self, client: Session) -> bytes:
-        """Return the reply to ROLE of a replica of this node, for libraries that check the replica they were named."""
+    def is_guest(self, client: Session) -> bool:
+        """Return whether a client uses the plain port without the login that it needs for data."""
+        return client.is_plain and not client.authenticated and not self._server.acl.default.needs_no_password
+
+    def info_of_guest(self, client: Session, wanted: set[bytes]) -> bytes:
+        """Return the text of INFO for a guest. It tells no more than HELLO and SENTINEL MASTERS."""
+        settings, cluster = self._server.settings, self._server.cluster
+        assert cluster is not None
+        master = cluster.owners[0] or cluster.myself
+        address = f"{self.addresses.host(master, client.local_address)}:{self.addresses.port(master)}"
+        counts = f"slaves={len(master.replicas)},sentinels={len(cluster.nodes)}"
+        server_lines = self._server.info({b"server"}).decode("latin-1").split()
+        sections = {
+            "Server": [*(line for line in server_lines if line.startswith(_VERSIONS)), "redis_mode:sentinel"],
+            "Sentinel": [
+                *("sentinel_masters:1", "sentinel_tilt:0"),
+                f"master0:name={settings.cluster_plain_name},status=ok,address={address},{counts}",
+            ],
+        }
+        has_all = not wanted or not wanted.isdisjoint((b"all", b"everything", b"default"))
+        shown = [title for title in sections if has_all or title.lower().encode() in wanted]
+        return encode_text("\r\n".join("\r\n".join([f"# {title}", *sections[title], ""]) for title in shown))
+
+    def role(self, client: Session) -> bytes | None:
+        """Return the reply to ROLE for a guest, or for a client that is shown a replica. Otherwise return None."""
+        if self.is_guest(client):
+            return array([bulk(b"sentinel"), bulk_array([encode_text(self._server.settings.cluster_plain_name)])])
+        if not client.is_shown_replica():
+            return None
         cluster, addresses = self._server.cluster, self.addresses
         assert cluster is not None
         host = encode_text(addresses.host(cluster.myself, client.local_address))

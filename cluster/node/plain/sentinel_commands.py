@@ -6,15 +6,17 @@ cluster/node/sentinel/replies.py, whose own source is the state of a real Sentin
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any, Final
 
 from cluster import clock
+from cluster.dialects.table import DIALECTS
 from cluster.errors import CommandError
 from cluster.gossip.state import ClusterState, Node
 from cluster.node.plain.sentinel_addresses import Addresses
+from cluster.node.sentinel.command_table import sentinel_records
 from cluster.replication.replica import peer_ip
-from cluster.resp.encode import array, bulk, bulk_array
+from cluster.resp.encode import array, bulk, bulk_array, simple
 from cluster.sessions.help import help_reply
 from cluster.sessions.metadata import Metadata
 from cluster.sessions.registry import Command, Handler
@@ -26,7 +28,12 @@ if TYPE_CHECKING:
 
 Field = tuple[str, object]
 
+_NO_QUORUM: Final = (
+    b"NOQUORUM %d usable Sentinels. Not enough available Sentinels to reach the majority and authorize a failover"
+)
 _HELP: Final = [
+    b"CKQUORUM <master-name>",
+    b"    Check whether enough nodes answer to elect a master.",
     b"GET-MASTER-ADDR-BY-NAME <master-name>",
     b"    Return the host and the plain port of the master.",
     b"MASTER <master-name>",
@@ -40,6 +47,20 @@ _HELP: Final = [
     b"SENTINELS <master-name>",
     b"    Show a list of the other nodes, with their plain ports.",
 ]
+
+
+def with_sentinel(read_records: Callable[[str], list[Any]], dialect: str) -> list[Any]:
+    """Return the commands that ACL rules may name, and SENTINEL with the subcommands of every dialect's Sentinel.
+
+    So the users of Sentinels carry over. SENTINEL is in no category, so ACL LIST names it only where a rule does.
+    """
+    recorded = [record for name in DIALECTS for record in sentinel_records(name) if record[0] == "sentinel"]
+    names = sorted({subrecord[0] for record in recorded for subrecord in record[9]})
+
+    def record_of(name: str, subrecords: list[Any]) -> list[Any]:
+        return [name, -2, [], 0, 0, 0, [], [], [], subrecords]
+
+    return [*read_records(dialect), record_of("sentinel", [record_of(name, []) for name in names])]
 
 
 def _row(name: str, arity: int, handler: Handler | None) -> Command:
@@ -61,6 +82,7 @@ class SentinelAnswers:
             ("masters primaries", 2, self._masters),
             ("replicas slaves", 3, self._replicas),
             ("sentinels", 3, self._sentinels),
+            ("ckquorum", 3, self._check_quorum),
             ("myid", 2, lambda client, argv: bulk(self._cluster.myself.node_id.encode())),
             ("help", 2, lambda client, argv: help_reply(client, b"SENTINEL", _HELP)),
         ]
@@ -121,6 +143,14 @@ class SentinelAnswers:
             node for node in self._nodes() if port_of(node) and (node.ip or reached[0], str(port_of(node))) != reached
         ]
         return array([_map(client, self._sentinel_fields(client, node)) for node in others])
+
+    def _check_quorum(self, client: Session, argv: list[bytes]) -> bytes:
+        self._check_name(argv[2])
+        nodes = self._nodes()
+        usable = sum(not _is_down(node) for node in nodes)
+        if usable <= len(nodes) // 2:
+            raise CommandError(_NO_QUORUM % usable)
+        return simple(b"OK %d usable Sentinels. Quorum and failover authorization can be reached" % usable)
 
     def _silence_ms(self, node: Node) -> int:
         return 0 if node.is_myself else max(clock.monotonic_ms() - node.data_received_ms, 0)

@@ -163,7 +163,7 @@ class Stopping:
     def _must_wait(self) -> bool:
         """Return whether the shutdown has to wait for other nodes, or for the last replies to plain clients."""
         plain = self._server.plain
-        return self._must_wait_for_nodes() or (plain is not None and plain.admission.delays_shutdown())
+        return self._must_wait_for_nodes() or (plain is not None and plain.closing.delays_shutdown())
 
     def _must_wait_for_nodes(self) -> bool:
         """Return whether the shutdown has to wait for a new master, or for lagging replicas."""

@@ -19,6 +19,7 @@ from cluster.node.plain import admission
 from cluster.node.plain.opening import Opening
 from cluster.node.plain.port import PlainPort
 from cluster.node.plain.relay import Relay
+from cluster.node.plain.roles import Roles
 from cluster.node.plain.sentinel_tap import Tap
 from cluster.node.tls.context import contexts_for
 from cluster.settings import Settings
@@ -66,15 +67,14 @@ def test_few_connections_to_the_master_are_opened_together(stack: ExitStack, mon
     opening = Mock(return_value=Mock(is_unanswered=lambda now_ms: False))
     monkeypatch.setattr(admission, "Opening", opening)
     monkeypatch.setattr(admission, "OPENINGS_MAX", 2)
-    monkeypatch.setattr(admission.Admission, "_target", Mock())
+    monkeypatch.setattr(Roles, "target", Mock())
     monkeypatch.setattr(PlainPort, "refusal", lambda port: None)
     for _ in range(5):
         server.plain.admission.admit(_pair(stack)[0], "10.0.0.1:50000")
     server.plain.admission.review()
     assert opening.call_count == 2
-    on_end = opening.call_args_list[0].args[2]
-    on_end(Mock(refusal=b"ERR no", cause=b""))
-    server.plain.admission.review()
+    on_end = opening.call_args_list[0].args[3]
+    on_end(Mock(refusal=b"ERR no", cause=b"", link=None))
     assert opening.call_count == 3
 
 
@@ -101,7 +101,7 @@ def test_handshakes_that_end_together_leave_the_reserved_descriptors(
 
 
 def test_the_masters_refusal_does_not_quote_the_password() -> None:
-    opening = Opening(Mock(), Mock(), Mock())
+    opening = Opening(Mock(), Mock(), Mock(), Mock())
     opening._take_answer(b"-NOAUTH", b"-ERR unknown command 'AUTH', with args beginning with: 'secret' ")
     assert opening.refusal.endswith(b"the master answers: ERR unknown command 'AUTH'")
 
@@ -119,10 +119,11 @@ def test_the_master_probes_a_passed_on_connection_within_the_node_timeout(
     server = stack.enter_context(ServerHarness(cluster_node_timeout=6000)).server
     server.plain = PlainPort(server)
     monkeypatch.setattr(PlainPort, "refusal", Mock(return_value=None))
-    monkeypatch.setattr(admission.Admission, "cause_to_wait", Mock(return_value=b""))
+    monkeypatch.setattr(Roles, "cause_to_wait", Mock(return_value=b""))
     listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
     stack.enter_context(socket.create_connection(listener.getsockname()))
     client = server.reactor.adopt(listener.accept()[0])
-    assert server.plain.take_passed_on(client, b"127.0.0.1:5000 127.0.0.1:6379") == b"+ACCEPTED\r\n"
+    request = [b"REPLCONF", b"PASSED-ON", b"127.0.0.1:5000 127.0.0.1:6379"]
+    assert server.plain.take_passed_on(client, request[2], request) == b"+ACCEPTED\r\n"
     assert client.sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
     assert client.sock.getsockopt(socket.IPPROTO_TCP, getattr(socket, system.KEEPALIVE_IDLE)) == 3

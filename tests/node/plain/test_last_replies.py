@@ -9,7 +9,6 @@ from unittest.mock import Mock
 import pytest
 
 from cluster import system
-from cluster.node.plain.relay import Relay
 from tests.support.sessions import BenchClient, ServerHarness
 from tests.support.wire import encode
 
@@ -55,7 +54,7 @@ def test_a_request_after_the_close_discards_no_reply(is_relay: bool) -> None:
     with ExitStack() as stack:
         bench = stack.enter_context(ServerHarness(cluster_enabled=True, cluster_plain_port=6379))
         assert bench.server.plain is not None
-        admission, reactor = bench.server.plain.admission, bench.server.reactor
+        closing, reactor = bench.server.plain.closing, bench.server.reactor
         listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         slow = stack.enter_context(socket.socket())
         slow.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2048)
@@ -67,10 +66,8 @@ def test_a_request_after_the_close_discards_no_reply(is_relay: bool) -> None:
             link, master = socket.socketpair()
             with master:
                 master.sendall(reply)
-            relay = Relay(reactor, ours, link, Mock(), admission._on_relay_closed)
-            admission.relays.add(relay)
-            relay.poll()
-            while admission.relays:
+            closing.add_relay(ours, link, Mock())
+            while closing.relays:
                 reactor._serve_relays(reactor.poller.poll(0, 2))
         else:
             session = reactor.adopt(ours)

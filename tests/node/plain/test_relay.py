@@ -10,6 +10,7 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
+from cluster.node.plain.admission import OPENINGS_MAX
 from tests.support.certificates import shared_certificates
 from tests.support.plain_shard import PlainShard
 from tests.support.servers import parse_info
@@ -91,6 +92,18 @@ def test_a_client_that_has_ended_its_input_gets_its_reply(pair: Pair) -> None:
     client.send("SET", "key", "value")
     client.sock.shutdown(socket.SHUT_WR)
     assert client.recv_until_closed() == b"+OK\r\n"
+
+
+def test_all_clients_that_send_and_close_at_once_are_run(pair: Pair) -> None:
+    replica = pair.shard.nodes[1]
+    replica.pause()
+    try:
+        for _ in range(OPENINGS_MAX + 20):
+            with pair.shard.plain(replica) as client:
+                client.send("INCR", "burst")
+    finally:
+        replica.resume()
+    eventually(lambda: pair.master.call("INCRBY", "burst", 0) == OPENINGS_MAX + 20)
 
 
 def test_a_blocked_client_that_leaves_takes_no_element(pair: Pair) -> None:
@@ -186,11 +199,8 @@ def test_connections_close_in_a_partition_and_new_ones_wait_for_its_end(pair: Pa
     pair.replica.call("DEBUG", "FAULT", "REFUSE-PEERS", master.port, master.bus_port)
     assert passed_on.recv_until_closed() == direct.recv_until_closed() == b""
 
-    patient, impatient = pair.connect(), pair.connect()
+    patient = pair.connect()
     patient.send("INCR", "count")
-    impatient.send("INCR", "count")
-    eventually(lambda: count(pair.replica, "plain_waiting_clients") == 2)
-    impatient.close()
     eventually(lambda: count(pair.replica, "plain_waiting_clients") == 1)
     pair.replica.call("DEBUG", "FAULT", "HEAL")
     assert patient.reply() == 1

@@ -98,7 +98,7 @@ def test_the_directive_opens_only_the_sentinel(
     guest = connect()
     assert guest.call("HELLO", 3, "SETNAME", "app")[b"proto"] == 3
     assert (guest.call("PING"), guest.call(*ASK)[1]) == (b"PONG", b"6379")
-    for request in ("GET k", "INFO", "MULTI", "CLIENT LIST", "PUBLISH +switch-master x", "SUBSCRIBE +sdown news"):
+    for request in ("GET k", "MULTI", "CLIENT LIST", "PUBLISH +switch-master x", "SUBSCRIBE news", "PSUBSCRIBE news*"):
         assert str(guest.ask(*request.split())) == "NOAUTH Authentication required."
     with started[0].raw() as other:
         assert str(other.ask("PING")) == "NOAUTH Authentication required."
@@ -122,15 +122,12 @@ def test_a_guest_hears_no_published_message_even_after_a_login(admin: RawConnect
 def test_a_guest_has_few_subscriptions(admin: RawConnection, connect: Connect) -> None:
     admin.call("CONFIG", "SET", "cluster-plain-open-sentinel", "yes")
     guest = connect()
-    assert str(guest.ask("PSUBSCRIBE", "[+-]*")).startswith("NOAUTH")
-    patterns = [
-        name[:size] + "*" for name in ("+replica-reconf-done", "switch-master") for size in range(1, len(name) + 1)
-    ]
-    for count, pattern in enumerate(patterns[:32], 1):
+    assert str(guest.ask("PSUBSCRIBE", "*", "x" * 65)).startswith("NOAUTH")
+    for count, pattern in enumerate(["+*", *(f"+{number}*" for number in range(63))], 1):
         assert guest.call("PSUBSCRIBE", pattern)[2] == count
     assert str(guest.ask("PSUBSCRIBE", "*")).startswith("NOAUTH")
     assert admin.call("PUBSUB", "NUMPAT") == 0  # So PUBLISH has no work with guests.
-    assert guest.call("PUNSUBSCRIBE", "+*") == [b"punsubscribe", b"+*", 31]
+    assert guest.call("PUNSUBSCRIBE", "+*") == [b"punsubscribe", b"+*", 63]
 
 
 def test_no_client_can_announce_a_master(admin: RawConnection, connect: Connect) -> None:
@@ -138,3 +135,41 @@ def test_no_client_can_announce_a_master(admin: RawConnection, connect: Connect)
     subscriber.call("SUBSCRIBE", "+switch-master")
     assert admin.call("PUBLISH", "+switch-master", "shop a 1 b 2") == 0
     assert subscriber.call("PING") == [b"pong", b""]
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "PSUBSCRIBE switch-master [-+]sdown +slave +sentinel [-+]odown +slave-reconf-done",
+        "SUBSCRIBE +sentinel +slave -sdown +sdown +switch-master +reboot",
+        "SUBSCRIBE __sentinel__:hello",
+        "PSUBSCRIBE *down",
+    ],
+    ids=["node-redis", "rueidis", "hello", "suffix"],
+)
+def test_a_guest_subscribes_as_on_a_sentinel(admin: RawConnection, connect: Connect, words: str) -> None:
+    admin.call("CONFIG", "SET", "cluster-plain-open-sentinel", "yes")
+    guest, (command, *names) = connect(), words.split()
+    guest.send(command, *names)
+    assert [guest.reply()[1].decode() for _ in names] == names
+
+
+def test_a_guest_sees_a_sentinel_and_nothing_of_the_data(admin: RawConnection, connect: Connect) -> None:
+    admin.call("CONFIG", "SET", "cluster-plain-open-sentinel", "yes")
+    guest = connect()
+    assert guest.call("ROLE") == [b"sentinel", [b"shop"]]
+    lines = guest.call("INFO", "everything").decode().splitlines()
+    assert [line for line in lines if line.startswith("#")] == ["# Server", "# Sentinel"]
+    assert {"redis_mode:sentinel", "master0:name=shop,status=ok,address=127.0.0.1:6379,slaves=0,sentinels=1"} < {*lines}
+    assert guest.call("INFO", "keyspace") == b""
+    assert guest.call("CLIENT", "ID") > 0
+    assert guest.call("SENTINEL", "CKQUORUM", "shop").startswith(b"OK 1 usable Sentinels.")
+    assert connect("secret").call("ROLE")[0] == b"master"
+
+
+def test_acl_rules_may_name_the_commands_of_a_sentinel(admin: RawConnection, connect: Connect) -> None:
+    rules = "-@all +sentinel|get-master-addr-by-name +sentinel|masters -sentinel|failover"
+    admin.call("ACL", "SETUSER", "asker", "on", ">word", *rules.split())
+    assert any(line.endswith(rules.encode()) for line in admin.call("ACL", "LIST"))
+    assert connect("asker", "word").call(*ASK)[1] == b"6379"
+    assert "Unknown command" in str(admin.ask("ACL", "SETUSER", "asker", "+sentinel|other"))
