@@ -101,9 +101,9 @@ STORIES: Final = {
     "a charter outlives a grant that no replica has": Story(
         DURABLE,
         [
-            _source(Export.RECORDING_GRANT),
-            *[("cut-power", _SHARD, 0), ("start", _SHARD, 0), _wait(200), _source(Export.RESUMING), _wait(10)],
-            *[("failover-force", (2,), 0), _wait(1000)],
+            *[_source(Export.PAUSED), ("lag-replicas", (0,), 1000), _source(Export.RECORDING_GRANT)],
+            *[("cut-power", _SHARD, 0), ("start", _SHARD, 0), _source(Export.RESUMING), _wait(15)],
+            *[_KILL, _wait(2000)],
         ],
     ),
     "a replica of the source never catches up after the grant": Story(
