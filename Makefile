@@ -34,7 +34,7 @@ six-node: | $(BIN)/python  ## start a cluster of six nodes on this machine and s
 		if $(MAKE) --no-print-directory $(if $(filter-out 0,$(HASHSLOT_COMPILE)),,--question) compiled; then \
 			export PYTHONPATH="$(CURDIR)/$(COMPILED)"; \
 		else \
-			echo "Using the plain build. For the faster compiled build: make compiled six-node-stop six-node" >&2; \
+			echo "Using the Python build. For the faster compiled build: make compiled six-node-stop six-node" >&2; \
 		fi; \
 	fi; \
 	$(MAKE) --silent --no-print-directory $(VENV)/.runtime && \
@@ -79,7 +79,7 @@ quick: $(VENV)/.testing  ## the tests of `make test` that start no server
 test-compiled: $(VENV)/.development redis $(COMPILED)/.done  ## tests/interop and tests/chaos, with nodes of the compiled build
 	HASHSLOT_PACKAGE=$(COMPILED) $(PYTEST) tests/interop tests/chaos $(PYTEST_ARGS)
 
-test-plain: $(VENV)/.development redis  ## the tests of `make test-all`, with nodes of the plain build
+test-plain: $(VENV)/.development redis  ## the tests of `make test-all`, with nodes of the Python build
 	HASHSLOT_PACKAGE= $(PYTEST) --tier test-all $(PYTEST_ARGS)
 
 test-packaging: $(VENV)/.development  ## the wheel, and what pip installs with and without a compiler
@@ -145,7 +145,7 @@ wheels: | $(BIN)/python  ## dist/: a wheel of the compiled build for each CPytho
 
 bench: $(VENV)/.development redis  ## measure against redis-server and write benchmarks/RESULTS.md and the figures of the README
 	@if command -v cc >/dev/null; then $(MAKE) --no-print-directory compiled && HASHSLOT_PACKAGE=$(COMPILED) $(BIN)/python -m benchmarks; \
-	else echo "No C compiler here: measuring the plain build."; $(BIN)/python -m benchmarks; fi
+	else echo "No C compiler here: measuring the Python build."; $(BIN)/python -m benchmarks; fi
 
 .PHONY: picture
 picture: $(VENV)/.development  ## kill a master of six real nodes, and draw the README's picture of `watch`

@@ -2,9 +2,9 @@
 
 ``pip install .`` lets mypyc (a part of mypy) turn the modules below into C extensions where a C compiler and Python's
 headers are installed. The innermost loops of requests, scripts and snapshots are also written in C by hand, in
-cluster/native. Without a compiler, outside Linux, or with ``HASHSLOT_COMPILE=0``, ``pip`` installs the plain build: the
+cluster/native. Without a compiler, outside Linux, or with ``HASHSLOT_COMPILE=0``, pip installs the Python build: the
 same source, uncompiled. ``HASHSLOT_COMPILE=1`` compiles on every system, and makes a failure an error. Editable
-installations are plain, so that changes take effect. Both builds pass the same tests.
+installations are not compiled, so that changes take effect. Both builds pass the same tests.
 
 Reason: without pipelining and with short values, a request takes longer than in redis-server mainly because of the
 interpreter.
@@ -80,7 +80,7 @@ UNCOMPILED = (
     "execution/threads.py",
 )
 """The classes of the last three inherit from built-in or foreign classes, which mypyc cannot compile. producers.py
-deletes from an OrderedDict, which mypyc would treat as a plain dict."""
+deletes from an OrderedDict, which mypyc would treat as a dict."""
 KERNEL = Extension(
     "cluster.native.kernel",
     sorted(glob("cluster/native/*.c")),
@@ -106,8 +106,8 @@ CHOICE = os.environ.get("HASHSLOT_COMPILE")
 MUST_COMPILE = CHOICE not in (None, "", "0")
 
 
-def reason_for_plain_build() -> str | None:
-    """Return why the plain build is installed, or None if the modules are to be compiled."""
+def reason_for_python_build() -> str | None:
+    """Return why the Python build is installed, or None if the modules are to be compiled."""
     if MUST_COMPILE:
         return None
     if CHOICE is not None:
@@ -124,13 +124,13 @@ def reason_for_plain_build() -> str | None:
     return None
 
 
-def install_plain(reason: str) -> None:
-    """Say that the plain build is installed, and why. Nothing else needs to be done for it."""
-    print(f"hashslot: installing the plain build, which is slower: {reason}", file=sys.stderr)
+def install_python_build(reason: str) -> None:
+    """Say that the Python build is installed, and why. Nothing else needs to be done for it."""
+    print(f"hashslot: installing the Python build, which is slower: {reason}", file=sys.stderr)
 
 
 class BuildOrFallBack(build_ext):
-    """A build that compiles the libraries at the same time, and falls back to the plain build."""
+    """A build that compiles the libraries at the same time, and falls back to the Python build."""
 
     def run(self) -> None:
         self.parallel = os.cpu_count()
@@ -146,11 +146,11 @@ class BuildOrFallBack(build_ext):
             for name in self.get_outputs():
                 Path(name).unlink(missing_ok=True)
             self.extensions = []
-            install_plain(f"compiling failed: {failure}")
+            install_python_build(f"compiling failed: {failure}")
 
 
 def compiled_modules() -> list[Extension]:
-    """Translate the modules to C. An empty list stands for the plain build."""
+    """Translate the modules to C. An empty list stands for the Python build."""
     if not {"build", "build_ext", "bdist_wheel", "install"} & set(sys.argv):
         return []  # The command only asks for metadata.
     from mypyc.build import mypycify
@@ -169,15 +169,15 @@ def compiled_modules() -> list[Extension]:
     except SystemExit as failure:
         if MUST_COMPILE:
             raise
-        install_plain(f"mypyc refused the source: {failure}")
+        install_python_build(f"mypyc refused the source: {failure}")
         return []
     for extension in extensions:  # A fused multiplication and addition would round geo results differently.
         extension.extra_compile_args = [*extension.extra_compile_args, "-ffp-contract=off"]
     return [*extensions, KERNEL]
 
 
-if reason := reason_for_plain_build():
-    install_plain(reason)
+if reason := reason_for_python_build():
+    install_python_build(reason)
     setup()
 else:
     setup(ext_modules=compiled_modules(), cmdclass={"build_ext": BuildOrFallBack}, setup_requires=REQUIRED)

@@ -60,8 +60,8 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
     """Run each load `repetitions` times on the three shards in turn."""
     rates: dict[tuple[str, str], list[float]] = defaultdict(list)
     cpu: dict[tuple[str, str], list[float]] = defaultdict(list)
-    with DurableCluster() as durable, ClusterFixture(1, 2) as plain, ClusterFixture(1, 2, "real") as real:
-        shards = {"durable": durable, "plain": plain.calm(), "real": real.calm()}
+    with DurableCluster() as durable, ClusterFixture(1, 2) as ordinary, ClusterFixture(1, 2, "real") as real:
+        shards = {"durable": durable, "ordinary": ordinary.calm(), "real": real.calm()}
         for name, (load, requests) in list(LOADS.items()) * repetitions:
             count = int(requests * scale)
             for kind, shard in shards.items():
@@ -71,11 +71,11 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
             progress(f"{name}: " + " / ".join(f"{rates[name, kind][-1]:,.0f}" for kind in shards))
 
     def row(name: str) -> Row:
-        share = statistics.median(rates[name, "durable"]) / statistics.median(rates[name, "plain"])
+        share = statistics.median(rates[name, "durable"]) / statistics.median(rates[name, "ordinary"])
         notes = {
             "share of ours without the setting": f"{share:.2f}",
             "CPU µs per request": medians(cpu[name, "durable"], cpu[name, "real"]),
-            "CPU µs without the setting": f"{statistics.median(cpu[name, 'plain']):.1f}",
+            "CPU µs without the setting": f"{statistics.median(cpu[name, 'ordinary']):.1f}",
         }
         return Row(name, rates[name, "durable"], rates[name, "real"], notes)
 

@@ -1,4 +1,4 @@
-"""Acknowledged increments under faults: durable shards beside redis-server, plain and with WAIT 1.
+"""Acknowledged increments under faults: durable shards beside redis-server, without and with WAIT 1.
 
     python -m checks.durable_chaos --increments 10000000
 

@@ -139,7 +139,7 @@ def _escape(match: re.Match[bytes]) -> bytes:
 
 
 def _words(line: bytes) -> list[bytes]:
-    return [plain or _ESCAPED.sub(_meaning, quoted) for quoted, plain in _WORD.findall(line)]
+    return [unquoted or _ESCAPED.sub(_meaning, quoted) for quoted, unquoted in _WORD.findall(line)]
 
 
 def _meaning(match: re.Match[bytes]) -> bytes:

@@ -1,4 +1,4 @@
-"""The calls and files that only Linux has, each with a plain fallback for other systems, such as macOS.
+"""The calls and files that only Linux has, each with a simple fallback for other systems, such as macOS.
 
 Invariants  No other module of the server names them; tests/test_architecture.py checks that. A function that only
             measures or tunes does nothing where the system lacks the means, or refuses them.

@@ -118,7 +118,7 @@ def test_what_only_linux_has_stands_in_one_module() -> None:
 
 
 def test_only_the_native_folder_knows_which_build_runs() -> None:
-    """Other modules use only what the plain kernel has too, so they need not ask for a function in C."""
+    """Other modules use only what the Python kernel has too, so they need not ask for a function in C."""
     in_both_builds = set(runpy.run_path(str(PACKAGE / "native" / "kernel.py"))) - {"IS_COMPILED", "__file__"}
     offences = []
     for path in sorted(set(PACKAGE.rglob("*.py")) - set(PACKAGE.glob("native/*.py"))):

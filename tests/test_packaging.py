@@ -111,7 +111,7 @@ def test_the_server_does_not_use_the_library_of_another_python(site: Path, tmp_p
     ],
     ids=["switched off", "no compiler", "broken compiler"],
 )
-def test_the_plain_build_is_installed_where_nothing_can_be_compiled(
+def test_the_python_build_is_installed_where_nothing_can_be_compiled(
     environment: dict[str, str], reason: str, tmp_path: Path
 ) -> None:
     copy_sources(tmp_path)
@@ -126,7 +126,7 @@ def test_the_plain_build_is_installed_where_nothing_can_be_compiled(
         **environment,
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    assert f"hashslot: installing the plain build, which is slower: {reason}" in done.stdout + done.stderr
+    assert f"hashslot: installing the Python build, which is slower: {reason}" in done.stdout + done.stderr
     (wheel,) = built.glob("*.whl")
     names = zipfile.ZipFile(wheel).namelist()
     assert "cluster/node/server.py" in names
@@ -147,10 +147,10 @@ def test_another_distribution_in_our_folder_is_noticed(tmp_path: Path) -> None:
     [({"HASHSLOT_COMPILE": "0"}, "HASHSLOT_COMPILE=0 is set"), ({"CC": "/missing/cc"}, "there is no C compiler")],
     ids=["switched off", "no compiler"],
 )
-def test_the_six_node_example_says_why_it_uses_the_plain_build(environment: dict[str, str], reason: str) -> None:
+def test_the_six_node_example_says_why_it_uses_the_python_build(environment: dict[str, str], reason: str) -> None:
     done = run(str(REPOSITORY / ".ci" / "can-compile"), sys.executable, **environment)
     assert done.returncode == 1
-    assert f"Using the plain build, which serves fewer requests per second: {reason}" in done.stderr
+    assert f"Using the Python build, which serves fewer requests per second: {reason}" in done.stderr
 
 
 SLOW_PIP = """#!/bin/sh

@@ -87,7 +87,7 @@ def parse_address(text: str) -> Address | None:
 
 
 def parse_port(text: str) -> int | None:
-    """Parse a TCP port number in plain decimal digits. Return None for any other text."""
+    """Parse a TCP port number in ASCII decimal digits. Return None for any other text."""
     if not (text.isascii() and text.isdecimal()) or len(text) > 5:
         return None
     port = int(text)

@@ -281,13 +281,13 @@ def hsetex(client: Session, argv: list[bytes]) -> bytes:
     existing = sum([text is not None for text in value.get_many(fields)])
     if (b"FNX" in options and existing) or (b"FXX" in options and existing < len(fields)):
         return ZERO
-    plain = [b"HSET", key, *request.words]
+    ordinary = [b"HSET", key, *request.words]
     keeps_times = b"KEEPTTL" in options and value.has_times() and has_times(value.unpacked())
     value.put(request.words, keeps_times or at_ms is not None)
     value.changed(b"hset", len(fields) if at_ms is None else 0)  # A field's value and its time count as one change.
     counted = [b"FIELDS", b"%d" % len(fields), *request.words]
     if at_ms is None:
-        client.propagated_commands = [[b"HSETEX", key, b"KEEPTTL", *counted] if keeps_times else plain]
+        client.propagated_commands = [[b"HSETEX", key, b"KEEPTTL", *counted] if keeps_times else ordinary]
         return ONE
     has_passed = client.is_already_expired(at_ms)
     if has_passed and _rules(client).past_time_expires:

@@ -35,7 +35,7 @@ from cluster.slots.hash_tags import pattern_slot
 from cluster.slots.hashing import key_slot
 
 _NO_NUMBER: Final = b"ERR One or more scores can't be converted into double"
-_PLAIN_LOCALES: Final = frozenset({"C", "POSIX", "C.UTF-8", "C.utf8"})
+_BYTE_ORDER_LOCALES: Final = frozenset({"C", "POSIX", "C.UTF-8", "C.utf8"})
 _ARGUMENTS: Final = {b"LIMIT": 2, b"STORE": 1, b"BY": 1, b"GET": 1}
 """The number of arguments of each option that has some."""
 _SPACES: Final = b" \t\n\v\f\r"
@@ -169,7 +169,7 @@ def _collation(wanted: str) -> Callable[[bytes], Any]:
         name = locale.setlocale(locale.LC_COLLATE, wanted)
     except locale.Error:
         return _c_string
-    if name in _PLAIN_LOCALES:
+    if name in _BYTE_ORDER_LOCALES:
         return _c_string
     return lambda text: locale.strxfrm(_c_string(text).decode("utf-8", "replace"))
 

@@ -79,8 +79,8 @@ def _parse_odd_part(text: bytes) -> int | None:
         return None
     if sign != b"-":
         return int(digits)
-    is_plain = text == b"-" + digits and not digits.startswith(b"0") and int(digits) <= 1 << 63
-    return None if is_plain else -int(digits) & MAX_PART
+    is_canonical = text == b"-" + digits and not digits.startswith(b"0") and int(digits) <= 1 << 63
+    return None if is_canonical else -int(digits) & MAX_PART
 
 
 def parse_id(text: bytes, missing_sequence: int = 0) -> StreamId:

@@ -199,7 +199,7 @@ def trim_by_policy(
 def _choose(stream: StreamValue, trim: Trim, deletion: _Deletion) -> tuple[int, list[StreamId]]:
     """Return how many entries go from the beginning, and the ids of those that go behind an entry that stays.
 
-    As in Redis 8.8, the search ends with the first node that plain trimming would not remove as a whole.
+    As in Redis 8.8, the search ends with the first node that ordinary trimming would not remove as a whole.
     """
     leading = 0
     later: list[StreamId] = []

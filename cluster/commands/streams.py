@@ -114,7 +114,7 @@ def _reply_to_duplicate(client: Session, key: bytes, stream: StreamValue, option
 
 
 def _finish_later_add(client: Session, added: list[bytes], stream: StreamValue, options: TrimOptions) -> bytes:
-    """Apply the options of Redis 8.8 after the plain XADD ``added``, and return the reply."""
+    """Apply the options of Redis 8.8 after the ordinary XADD ``added``, and return the reply."""
     key, effects = added[1], [added]
     if options.producer:
         effects += add_record(client, key, stream, options.producer, options.message, stream.last_id)

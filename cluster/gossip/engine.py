@@ -91,7 +91,7 @@ EPOCH_LIMIT: Final = 1 << 63
 
 _URGENT: Final = int(NodeFlags.HANDSHAKE | NodeFlags.PFAIL)
 _NOT_SAVED: Final = ~(SAVE_UPDATE | SAVE_FSYNC)
-# Plain numbers, because an operation of NodeFlags calls Python code.
+# Bare numbers, because an operation of NodeFlags calls Python code.
 _IS_DURABLE: Final = int(Condition.IS_DURABLE)
 _NOFAILOVER: Final = int(NodeFlags.NOFAILOVER)
 _NOT_JUDGED: Final = int(NodeFlags.MYSELF | NodeFlags.HANDSHAKE)

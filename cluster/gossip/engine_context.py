@@ -1,6 +1,6 @@
 """The context that all rules of the cluster engine share: the state, the settings, the time, and collected effects.
 
-Role        There is one Context per node. The rules in this package and in failover/ are plain functions that take it.
+Role        There is one Context per node. The rules in this package and in failover/ are simple functions that take it.
             An engine sets ``now_ms`` when an input arrives, calls rules, and hands the effects to the adapter.
 Invariants  Rules read the time only from ``now_ms`` and randomness only from ``rng``. Sends are collected apart from
             local effects, because they wait for the disk (see effects.py).

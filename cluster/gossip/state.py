@@ -162,8 +162,8 @@ class Node:
     created_ms: int = 0
     config_epoch: int = 0
     ip: str = ""
-    port: int = 0  # Clients' port: TLS in a TLS cluster, plain otherwise.
-    plain_port: int = 0  # The second port: plain in a TLS cluster; otherwise 0, or after Redis 7.0 the TLS port.
+    port: int = 0  # Clients' port: TLS in a TLS cluster, unencrypted otherwise.
+    plain_port: int = 0  # The second port: unencrypted in a TLS cluster; otherwise 0, or after Redis 7.0 the TLS port.
     bus_port: int = 0
     hostname: str = ""
     profile: Profile = NO_PROFILE

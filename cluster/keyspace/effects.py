@@ -1,6 +1,6 @@
-"""Effects that are no plain write: they go only to replicas or to the append-only file, or no client caused them.
+"""Effects that are no ordinary write: they go only to replicas or to the append-only file, or no client caused them.
 
-Most effects are plain commands (``list[bytes]``) and go to both. The exceptions are subclasses, so that other
+Most effects are ordinary commands (``list[bytes]``) and go to both. The exceptions are subclasses, so that other
 code needs no check for them.
 """
 

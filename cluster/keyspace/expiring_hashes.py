@@ -30,19 +30,19 @@ class ExpiringHash(HashValue):
 
     __slots__ = ("entry", "times")
 
-    def __init__(self, plain: HashValue) -> None:
-        """Take over the fields of ``plain``, without copying them."""
-        self.fields = plain.fields
-        self.is_compact = plain.is_compact
-        self.times: dict[bytes, float] | RankedTable = {} if isinstance(plain.fields, dict) else ranked(())
+    def __init__(self, ordinary: HashValue) -> None:
+        """Take over the fields of ``ordinary``, without copying them."""
+        self.fields = ordinary.fields
+        self.is_compact = ordinary.is_compact
+        self.times: dict[bytes, float] | RankedTable = {} if isinstance(ordinary.fields, dict) else ranked(())
         self.entry: ScheduleEntry | None = None
         """None while the hash is in no database."""
 
     def without_times(self) -> HashValue:
-        """Return a plain hash that shares its fields with this one."""
-        plain = HashValue()
-        plain.fields, plain.is_compact = self.fields, self.is_compact
-        return plain
+        """Return an ordinary hash that shares its fields with this one."""
+        ordinary = HashValue()
+        ordinary.fields, ordinary.is_compact = self.fields, self.is_compact
+        return ordinary
 
     # Fields -------------------------------------------------------------------------------------------------
 

@@ -4,7 +4,7 @@
 literally, also when case is ignored. An unterminated class ends with the pattern. An empty name matches only the empty
 pattern and ``*``.
 
-A plain text, with or without a star at its end, is compared directly. Other patterns are compiled to a regular
+A literal text, with or without a star at its end, is compared directly. Other patterns are compiled to a regular
 expression once.
 
 Each star becomes an atomic, lazy group, so that no pattern takes exponential time. The time is at most proportional to
@@ -34,7 +34,7 @@ class Glob:
 
     def __init__(self, pattern: bytes, ignore_case: bool = False) -> None:
         is_long = len(pattern) > COMPILED_BYTES_MAX
-        self._prefix = b"" if ignore_case or is_long else _plain_at(pattern, 0, ignore_case=False)
+        self._prefix = b"" if ignore_case or is_long else _literal_at(pattern, 0, ignore_case=False)
         rest = pattern[len(self._prefix) :]
         self._is_prefix = rest == b"*"
         self._match: Callable[[bytes], object] | None = None
@@ -65,13 +65,13 @@ def compile_glob(pattern: bytes, *, ignore_case: bool = False) -> Matcher:
 
 
 def text_within(pattern: bytes) -> bytes:
-    """Return the longest plain text in ``pattern``. Every name that matches in the same case contains it."""
+    """Return the longest literal text in ``pattern``. Every name that matches in the same case contains it."""
     longest = b""
     place = 0
     while place < len(pattern):
-        plain = _plain_at(pattern, place, ignore_case=False)
-        longest = max(longest, plain, key=len)
-        place += len(plain)
+        literal = _literal_at(pattern, place, ignore_case=False)
+        longest = max(longest, literal, key=len)
+        place += len(literal)
         if pattern[place : place + 1] == b"[":
             place = _read_class(pattern, place + 1, ignore_case=False)[2]
         else:
@@ -183,7 +183,7 @@ def _escaped(members: set[int]) -> bytes:
 # Long patterns ----------------------------------------------------------------------------------------------------
 
 _STAR: Final = 0x2A
-_plain_text: Final = re.compile(rb"[^*?\[\\]*", re.DOTALL).match
+_literal_text: Final = re.compile(rb"[^*?\[\\]*", re.DOTALL).match
 
 
 def _has_too_many_stars(pattern: bytes) -> bool:
@@ -218,20 +218,20 @@ def match_step_by_step(pattern: bytes, name: bytes, *, ignore_case: bool = False
             return False
         else:
             retry += 1
-        plain = _plain_at(pattern, star, ignore_case)
-        if star + len(plain) == size:
-            return end - retry >= len(plain) and text.endswith(plain)
-        retry = text.find(plain, retry)
+        literal = _literal_at(pattern, star, ignore_case)
+        if star + len(literal) == size:
+            return end - retry >= len(literal) and text.endswith(literal)
+        retry = text.find(literal, retry)
         if retry < 0:
             return False
-        place, position = star + len(plain), retry + len(plain)
+        place, position = star + len(literal), retry + len(literal)
 
 
-def _plain_at(pattern: bytes, place: int, ignore_case: bool) -> bytes:
+def _literal_at(pattern: bytes, place: int, ignore_case: bool) -> bytes:
     """Return the text before the next special character."""
-    match = _plain_text(pattern, place)
-    plain = match[0] if match is not None else b""
-    return plain.lower() if ignore_case else plain
+    match = _literal_text(pattern, place)
+    literal = match[0] if match is not None else b""
+    return literal.lower() if ignore_case else literal
 
 
 def _step(pattern: bytes, place: int, name: bytes, position: int, ignore_case: bool) -> tuple[int, int] | None:
@@ -243,10 +243,12 @@ def _step(pattern: bytes, place: int, name: bytes, position: int, ignore_case: b
         members, negated, place = _read_class(pattern, place + 1, ignore_case)
         return (place, position + 1) if (name[position] in members) != negated else None
     if byte != 0x5C:
-        plain = _plain_at(pattern, place, ignore_case)
-        found = name[position : position + len(plain)]
+        literal = _literal_at(pattern, place, ignore_case)
+        found = name[position : position + len(literal)]
         return (
-            (place + len(plain), position + len(plain)) if (found.lower() if ignore_case else found) == plain else None
+            (place + len(literal), position + len(literal))
+            if (found.lower() if ignore_case else found) == literal
+            else None
         )
     place += place + 1 < len(pattern)  # A backslash at the end stands for itself.
     return (place + 1, position + 1) if name[position] in _spellings({pattern[place]}, ignore_case) else None

@@ -1,8 +1,8 @@
 """List values: elements in order, fast to add and remove at both ends, and packed in between.
 
-Role        Both ends are plain Python lists of up to ``2 * NODE_ELEMENTS`` elements; a short list has nothing else.
+Role        Both ends are Python lists of up to ``2 * NODE_ELEMENTS`` elements; a short list has nothing else.
             Further elements move inwards into nodes. The elements of a node share one bytes object and take five bytes
-            more than their own length; an object of its own would take 41 or more. Nodes with long elements stay plain
+            more than their own length; an object of its own would take 41 or more. Nodes with long elements stay
             lists, and so does the node that was changed last, because the next change often concerns it too.
 Invariants  Both ends have their outermost element last, so that a push or a pop moves no other element.
             ``_sizes[i]`` is the number of elements of ``_nodes[i]``, never 0. ``_inner_count`` is the sum of these
@@ -52,7 +52,7 @@ _INTEGER_BYTES: Final = (3, 4, 5, 6, 10)
 """The widths of signed integers in a listpack, and the sizes of their entries. The last size is for 64 bits."""
 
 Node = bytes | list[bytes]
-"""A packed node, or a plain list."""
+"""A packed node, or an unpacked list."""
 
 
 def listpack_limits(setting: int) -> tuple[int, int]:
@@ -73,7 +73,7 @@ def _packed_again(node: Node) -> Node:
 
 
 def _unpack(node: Node) -> list[bytes]:
-    """Return the elements of a node. A plain node is returned itself, not copied."""
+    """Return the elements of a node. An unpacked node is returned itself, not copied."""
     if type(node) is list:
         return node
     elements: list[bytes] = marshal.loads(node)  # type: ignore[arg-type]

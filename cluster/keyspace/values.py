@@ -1,6 +1,6 @@
 """Operations that work on a value of any type, such as its type name, its encoding and a copy.
 
-A value is a string, in one of the plain types of keyspace.strings, or a :class:`CollectionValue`: a list, hash, set,
+A value is a string, in one of the simple types of keyspace.strings, or a :class:`CollectionValue`: a list, hash, set,
 sorted set or stream. Each function also takes a :class:`PackedValue`.
 
 The collection classes implement a common protocol but have no common base class.

@@ -4,6 +4,6 @@ Each module exports the same names in both builds. The C is one extension, ``ker
 place of kernel.py.
 
 To add a function, write it in a C file, declare it in kernel.h and list it in module.c. Write the same function in
-kernel.py: it is the reference, and the plain build runs it. A reference that belongs to another module here is replaced
+kernel.py: it is the reference, and the Python build runs it. A reference of another module here is replaced
 by ``choice.chosen``.
 """

@@ -36,9 +36,9 @@ _COUNTS: Final = {b"*%d" % count: count for count in range(1, 1025)}
 _SIZES: Final = {b"$%d" % size: size for size in range(1024)}
 _LENGTH_MAX: Final = 32 * 1024 - 1
 """The length of the longest argument that ``scan`` accepts: one less than BIG_BULK_BYTES of parser.py."""
-_PLAIN_DOUBLE: Final = re.compile(rb"[+-]?(\d+\.?\d*|inf)")
-_PLAIN_DOUBLE_MAX: Final = 64
-"""The length of the longest text that ``plain_double`` accepts. No such number is too large or small for a double."""
+_SIMPLE_DOUBLE: Final = re.compile(rb"[+-]?(\d+\.?\d*|inf)")
+_SIMPLE_DOUBLE_MAX: Final = 64
+"""The length of the longest text that ``simple_double`` accepts. No such number is too large or small for a double."""
 _BULK_HEADS: Final = tuple(b"$%d\r\n" % n for n in range(1024))
 crc64: Final[Callable[[bytes | bytearray | memoryview, int], int]] = crcmod.mkCrcFun(0x1AD93D23594C935A9, initCrc=0)
 """``crc64(data, crc_so_far)`` returns the checksum of RDB files; see persistence/crc64.py."""
@@ -140,9 +140,9 @@ def format_double(value: float) -> bytes:
     return b"%.17g" % value
 
 
-def plain_double(text: bytes) -> float | None:
+def simple_double(text: bytes) -> float | None:
     """Parse a short decimal number without exponent, or ``inf``, with an optional sign. Return None for other texts."""
-    return float(text) if len(text) <= _PLAIN_DOUBLE_MAX and _PLAIN_DOUBLE.fullmatch(text) else None
+    return float(text) if len(text) <= _SIMPLE_DOUBLE_MAX and _SIMPLE_DOUBLE.fullmatch(text) else None
 
 
 def parse_int64(text: bytes | bytearray) -> int | None:

@@ -1,4 +1,4 @@
-/* Listpacks: written from plain collections, read, and checked. listpack.py describes the format. */
+/* Listpacks: written from unpacked collections, read, and checked. listpack.py describes the format. */
 
 #include "snapshots.h"
 #include <math.h>

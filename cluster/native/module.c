@@ -29,7 +29,7 @@ static PyMethodDef functions[] = {
     SEVERAL(bulk_strings),
     ONE(integer),
     ONE(format_double),
-    ONE(plain_double),
+    ONE(simple_double),
     ONE(key_slot),
     ONE(parse_int64),
     SEVERAL(add_decimals),

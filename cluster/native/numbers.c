@@ -45,7 +45,7 @@ PyObject *add_decimals(PyObject *module, PyObject *const *args, Py_ssize_t nargs
     return PyBytes_FromStringAndSize(text + is_minus_zero, size - is_minus_zero);
 }
 
-PyObject *plain_double(PyObject *module, PyObject *word)
+PyObject *simple_double(PyObject *module, PyObject *word)
 {
     char *text;
     Py_ssize_t length;

@@ -2,7 +2,7 @@
  *
  * `call` runs the command itself if the arguments are strings and numbers. It converts short replies that consist of
  * strings, integers, statuses and arrays. Everything else it leaves to the functions in engine.py, which also serve the
- * plain build: calls with other arguments, calls from coroutines, calls while memory is short, errors and other replies.
+ * Python build: calls with other arguments, calls from coroutines, calls while memory is short, errors and other replies.
  *
  * lupa contains Lua 5.1 and exports its C API, but has no headers. The declarations below are those of lua.h.
  *

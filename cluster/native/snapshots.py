@@ -1,7 +1,7 @@
 """Many keys or elements of a snapshot in one call, and packed values.
 
 Role        The C reads and writes the usual keys, and leaves each other key to its caller in ``cluster/persistence``.
-            The references leave more keys to the caller: they read only plain strings, write no key, and pack no value.
+            The references leave more keys to the caller: they read only simple strings, write no key and pack no value.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ def _pack_nothing(_code: int, _entries: Any) -> PackedValue | None:
 
 
 def _unpack_nothing(_packed: PackedValue) -> list[Any]:
-    raise TypeError("the plain build has no packed values")
+    raise TypeError("the Python build has no packed values")
 
 
 read_keys: Final = chosen("read_keys", read_keys_in_python)

@@ -48,7 +48,7 @@ _LONG_KEY_BYTES: Final = 128
 
 
 class PackedValue(bytes):
-    """A small collection in serialized form; see keyspace.packed. The plain build creates none."""
+    """A small collection in serialized form; see keyspace.packed. The Python build creates none."""
 
     __slots__ = ()
 

@@ -41,7 +41,7 @@ _NODE_ENTRIES: Final = 100
 
 
 def read_damaged(code: int, cursor: Cursor) -> tuple[ValueKind, Any]:
-    """Read a value of type ``code`` as plain data, like :func:`rdb_values.read_plain`."""
+    """Read a value of type ``code`` as decoded data, like :func:`rdb_values.read_decoded`."""
     kind = DECODERS[code][0]
     assert kind is not None
     return kind, _READERS[code](cursor)

@@ -1,4 +1,4 @@
-"""The layouts of collections as Redis 7.0 writes them: from plain data to (type code, pieces) for the RDB writer.
+"""The layouts of collections as Redis 7.0 writes them: from decoded data to (type code, pieces) for the RDB writer.
 
 Role        One function for each data type. The encoders in collection_types call it with the elements of a value and
             with its encoding, as in ``hash_layout(value.fields, value.is_compact, limit)``.

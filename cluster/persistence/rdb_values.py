@@ -1,9 +1,9 @@
-"""Reads the values in an RDB file: from their many layouts to plain Python data, and then to the keyspace's classes.
+"""Reads the values in an RDB file: from their many layouts to decoded data, and then to the keyspace's classes.
 
 Role        ``DECODERS`` maps a type code to a kind of value and the function that reads it. ``FACTORIES`` maps a kind
-            to the function that creates the keyspace's value from plain data. As in Redis, the settings of the loading
+            to the function that makes the keyspace's value from decoded data. As in Redis, the settings of the loading
             server decide on the encoding.
-Plain data  string: bytes.
+Decoded     string: bytes.
             list: :class:`ListValue` as it is stored, so that a long list is packed while it is read; list[bytes] for a
             short listpack.
             set: list[bytes] without duplicates, an array of integers in ascending order, or a table if it is large.
@@ -147,7 +147,7 @@ def _read_quicklist(cursor: Cursor) -> ListValue:
 
 
 def _read_one_node(cursor: Cursor) -> ListValue | list[bytes]:
-    """Read the only node of a list, as most lists have. A short one stays a plain list, which is faster to pack."""
+    """Read the only node of a list, as most lists have. A short one stays a Python list, which is faster to pack."""
     blob = cursor.string()
     complaint = "Listpack integrity check failed."
     if len(blob) > _SHORT_BYTES:
@@ -410,9 +410,9 @@ DECODERS: Final[dict[int, tuple[ValueKind | None, Reader]]] = {
 }
 
 
-def list_of(plain: ListValue | list[bytes], settings: Settings) -> ListValue:
+def list_of(decoded: ListValue | list[bytes], settings: Settings) -> ListValue:
     """Return a new list as it is stored, in the encoding that its size requires."""
-    value = plain if isinstance(plain, ListValue) else ListValue.of(plain)
+    value = decoded if isinstance(decoded, ListValue) else ListValue.of(decoded)
     value.check_growth(settings)
     return value
 
@@ -441,19 +441,19 @@ DEFAULTS: Final = Settings()
 """The settings of a server with the default encodings."""
 
 
-def read_plain(code: int, cursor: Cursor) -> tuple[ValueKind, Any]:
-    """Read the value of type ``code`` at the cursor as plain data."""
+def read_decoded(code: int, cursor: Cursor) -> tuple[ValueKind, Any]:
+    """Read the value of type ``code`` at the cursor as decoded data."""
     decoder = DECODERS.get(code)
     if decoder is None:
         raise cursor.error(f"Unknown RDB encoding type {code}")
     kind, read = decoder
-    plain = read(cursor)
+    decoded = read(cursor)
     assert kind is not None  # Only the old format of modules has no kind, and its reader always raises an error.
-    return kind, plain
+    return kind, decoded
 
 
-def value_of(code: int, kind: ValueKind, plain: Any, settings: Settings) -> Any:
-    """Create the keyspace's value from plain data that was read as type ``code``."""
+def value_of(code: int, kind: ValueKind, decoded: Any, settings: Settings) -> Any:
+    """Create the keyspace's value from decoded data that was read as type ``code``."""
     if code in _SCORES_IN_LISTPACK:
-        return SortedSetValue.of(plain, settings, is_listpack=True)
-    return FACTORIES[kind](plain, settings)
+        return SortedSetValue.of(decoded, settings, is_listpack=True)
+    return FACTORIES[kind](decoded, settings)

@@ -143,10 +143,10 @@ def _write_database(
     if not keys:
         return count
     writer.select(database.index, keys, database.table.expiring)
-    is_plain = options.usage is None and not options.key_save_delay_us
+    is_simple = options.usage is None and not options.key_save_delay_us
     next_progress = count + PROGRESS_KEYS
     for values, expires in database.parts():
-        if is_plain:
+        if is_simple:
             steps = writer.table(values, expires)
         else:
             steps = _write_one_by_one(database, values, expires, writer, options, count)

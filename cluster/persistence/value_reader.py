@@ -10,7 +10,7 @@ from cluster.persistence.damaged_values import read_damaged
 from cluster.persistence.expiring_hash_layout import READERS, read_expiring_hash
 from cluster.persistence.rdb_cursor import Cursor
 from cluster.persistence.rdb_format import REDIS_8_VERSIONS, VALKEY_9_VERSION, RdbType
-from cluster.persistence.rdb_values import DECODERS, DEFAULTS, read_plain, value_of
+from cluster.persistence.rdb_values import DECODERS, DEFAULTS, read_decoded, value_of
 from cluster.settings import Settings
 
 _ONLY_IN_VERSIONS: Final[dict[int, Container[int]]] = {
@@ -37,11 +37,11 @@ def read_value(code: int, cursor: Cursor, settings: Settings = DEFAULTS) -> Any:
     if code in READERS:
         return read_expiring_hash(code, cursor, settings)
     try:
-        kind, plain = read_plain(code, cursor)
+        kind, decoded = read_decoded(code, cursor)
     except RdbError as refusal:
         if not isinstance(refusal.__cause__, DeepDamage):
             raise
         cursor.position = position
         cursor.repairs = None
-        kind, plain = read_damaged(code, cursor)
-    return value_of(code, kind, plain, settings)
+        kind, decoded = read_damaged(code, cursor)
+    return value_of(code, kind, decoded, settings)

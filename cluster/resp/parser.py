@@ -411,7 +411,7 @@ class FastParser(RequestParser):
 
 
 def _scan_single_words(data: bytes, requests: list[list[bytes]]) -> int:
-    """Append the inline requests of one plain word at the start, such as a health check's PING; return their size."""
+    """Append the inline requests of one bare word at the start, such as a health check's PING; return their size."""
     taken = 0
     for line in data.split(b"\r\n")[:-1]:
         if not line.isalnum() or len(line) >= MAX_LINE_BYTES:
@@ -446,12 +446,12 @@ def split_inline(line: bytes) -> list[bytes] | None:
     words = []
     position = 0
     while match := match_word(line, position):
-        plain, double, single = match.groups()
+        unquoted, double, single = match.groups()
         if double is not None:
-            plain += unescape(double)
+            unquoted += unescape(double)
         elif single is not None:
-            plain += single.replace(b"\\'", b"'")
-        words.append(plain)
+            unquoted += single.replace(b"\\'", b"'")
+        words.append(unquoted)
         position = match.end()
     return words if not line[position:].strip() else None
 
@@ -459,7 +459,7 @@ def split_inline(line: bytes) -> list[bytes] | None:
 @functools.cache
 def _quoting() -> tuple[Callable[[bytes, int], re.Match[bytes] | None], Callable[[bytes], bytes]]:
     """Return a function that matches a word and one that resolves escapes. Compiled at the first use, which is rare."""
-    # A word is: blanks, plain bytes, perhaps one quoted part, the end of the word. VT and FF are blanks between words
+    # A word is: blanks, bare bytes, perhaps one quoted part, the end of the word. VT and FF are blanks between words
     # only. Possessive quantifiers try nothing twice, so the time for a hostile line is proportional to its length.
     word = re.compile(
         rb"""\s*+(?!\Z)([^ \t\r\n"']*+)(?:"((?:[^"\\]++|\\.)*+)"|'((?:[^'\\]++|\\'|\\(?!'))*+)')?(?=\s|\Z)""", re.DOTALL

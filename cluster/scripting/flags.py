@@ -14,7 +14,7 @@ from cluster.resp.parser import split_inline
 
 
 class ScriptFlag:
-    """The flags. They are plain integers because every EVAL checks several of them."""
+    """The flags. They are bare integers because every EVAL checks several of them."""
 
     NO_WRITES: Final = 1
     ALLOW_OOM: Final = 2

@@ -312,5 +312,5 @@ def _yes_no(value: bool) -> str:
 
 def _word(text: str) -> str:
     """Quote a text that would not be read back as one word. Redis does not quote it and then cannot read its file."""
-    plain = text and all(character.isprintable() and character not in " \"'" for character in text)
-    return text if plain else quote(encode_text(text)).decode()
+    is_bare = text and all(character.isprintable() and character not in " \"'" for character in text)
+    return text if is_bare else quote(encode_text(text)).decode()

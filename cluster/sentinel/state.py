@@ -1,6 +1,6 @@
 """The state of a Sentinel: the monitored masters, their replicas, the other Sentinels, and the links to all of them.
 
-Role        Plain data and look-ups. The other modules of this package change it.
+Role        Only data and look-ups. The other modules of this package change it.
 Words       An *instance* is a monitored server or Sentinel. A *link* is the set of connections to one instance. If
             another Sentinel monitors several of the same masters, they share one link to it.
 Units       Times are monotonic milliseconds; None means never.

@@ -15,7 +15,7 @@ INT32_MIN: Final = -(2**31)
 INT32_MAX: Final = 2**31 - 1
 _SAFE_AMOUNT: Final = 1 << 50
 """No smaller time overflows. The compiled build compares with this limit faster than with one of 64 bits."""
-_plain_double: Final = kernel.plain_double
+_simple_double: Final = kernel.simple_double
 
 
 def parse_integer(text: bytes, message: bytes = errors.NOT_AN_INTEGER) -> int:
@@ -76,7 +76,7 @@ def parse_double(text: bytes, message: bytes = errors.NOT_A_FLOAT) -> float:
 
 def read_double(text: bytes) -> float | None:
     """Parse a double as ``strtod`` does; None for NaN, spaces, trailing bytes and numbers out of range."""
-    if (value := _plain_double(text)) is not None:
+    if (value := _simple_double(text)) is not None:
         return value
     if not text or text[:1].isspace() or text[-1:].isspace():
         return None
@@ -98,8 +98,8 @@ def strtod(text: bytes) -> float | None:
 
     Returns None for NaN and where strtod would stop before the end.
     """
-    if (plain := _plain_double(text)) is not None:
-        return plain
+    if (simple := _simple_double(text)) is not None:
+        return simple
     if b"_" in text or text[-1:].isspace():
         return None
     try:

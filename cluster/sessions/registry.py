@@ -35,7 +35,7 @@ RoutingKeyFinder = Callable[[list[bytes]], list[int]]
 class Flag:
     """The flags of COMMAND INFO and, from PROTECTED on, flags that only a handler's declaration sets.
 
-    They are plain numbers, because testing a member of an enum takes longer than many commands.
+    They are bare numbers, because testing a member of an enum takes longer than many commands.
     """
 
     WRITE: Final = 1 << 0
@@ -201,7 +201,6 @@ class Command:
         "is_exec",
         "is_may_replicate",
         "is_never_queued",
-        "is_plain",
         "is_quick",
         "is_shard_pubsub",
         "is_write",
@@ -219,6 +218,7 @@ class Command:
         "subcommands",
         "touches_arbitrary_keys",
         "uses_data",
+        "uses_only_keys",
     )
 
     def __init__(self, record: list[Any], handler: Handler | None, declaration: Declaration = _UNDECLARED) -> None:
@@ -264,7 +264,7 @@ class Command:
         if is_counted:
             self.key_step = specs[-1]["find_keys"]["spec"]["keystep"]
         is_admin = "admin" in flags or self.name == b"migrate"
-        self.is_plain: bool = self.has_keys and not (is_admin or self.runs_script or self.is_shard_pubsub)
+        self.uses_only_keys: bool = self.has_keys and not (is_admin or self.runs_script or self.is_shard_pubsub)
         """True if the command uses nothing but its keys. Earlier writes need not be propagated before it runs."""
         self.concerns_node: bool = is_admin or not (
             self.has_keys or self.is_exec or self.flags & (Flag.FAST | Flag.READONLY)

@@ -210,7 +210,7 @@ class Session:
         self.deferred_messages: list[bytes] | None = None
         self.uses_tls = False
         self.must_queue_output = False
-        """True if replies cannot leave in one plain write.
+        """True if replies cannot leave in one ordinary write.
 
         ``out`` holds large values of the keyspace, which are sent without a copy, or the client uses TLS.
         """
@@ -247,7 +247,7 @@ class Session:
         self.is_master_link = False
         self.is_monitor = False
         self.is_plain = False
-        """True for a client of the plain port, which sees a server without cluster mode. RESET keeps it."""
+        """True for a client of the simple port, which sees a server without cluster mode. RESET keeps it."""
         self.is_script = False
         """True for the session that runs the commands of scripts."""
         self.subscriptions: Subscriptions | None = None
@@ -354,11 +354,11 @@ class Session:
         return False
 
     def is_shown_replica(self) -> bool:
-        """Return whether a replica passes this client on, and cluster-plain-replica-role lets the client know that."""
+        """Return whether a replica passes this client on, and cluster-simple-replica-role lets the client know that."""
         return False
 
     def sees_cluster(self) -> bool:
-        """Return whether the node is in cluster mode, and this client is not one of the plain port."""
+        """Return whether the node is in cluster mode, and this client is not one of the simple port."""
         return self.server.cluster is not None and not self.is_plain
 
     def uses_second_port(self) -> bool:

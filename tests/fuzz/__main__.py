@@ -38,7 +38,7 @@ def main() -> int:
     parser.add_argument("--input", type=bytes.fromhex, help="check this input alone, in hexadecimal; needs --only")
     options = parser.parse_args()
     targets = {name: TARGETS[name]() for name in options.only or TARGETS}
-    print(f"the {'compiled' if IS_COMPILED else 'plain'} build in {os.path.dirname(cluster.__file__)}")
+    print(f"the {'compiled' if IS_COMPILED else 'Python'} build in {os.path.dirname(cluster.__file__)}")
     if options.input is not None:
         if not options.only:
             parser.error("--input needs --only")

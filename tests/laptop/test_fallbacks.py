@@ -105,7 +105,7 @@ def test_make_compiles_on_macos_only_on_request(tmp_path: Path, choice: str | No
     assert (done.returncode, PLAIN in done.stderr) == ((0, False) if choice else (1, True))
 
 
-def test_pip_installs_the_plain_build_on_macos() -> None:
+def test_pip_installs_the_python_build_on_macos() -> None:
     program = (
         "import runpy, sys; from unittest.mock import MagicMock; sys.platform = 'darwin';"
         "sys.modules.update(dict.fromkeys(['setuptools', 'setuptools.command.build_ext'], MagicMock()));"

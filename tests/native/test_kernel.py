@@ -217,5 +217,5 @@ def test_small_numbers_are_shared(compiled: ModuleType) -> None:
 @example(b"1.")
 @example(b"9" * 64)
 @example(b"9" * 65)
-def test_plain_double(compiled: ModuleType, text: bytes) -> None:
-    assert repr(compiled.plain_double(text)) == repr(kernel.plain_double(text))
+def test_simple_double(compiled: ModuleType, text: bytes) -> None:
+    assert repr(compiled.simple_double(text)) == repr(kernel.simple_double(text))

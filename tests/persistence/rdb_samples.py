@@ -51,7 +51,7 @@ class Collector(RdbSink):
 
 
 def shown(plain: Any) -> Any:
-    """Return the reader's plain data in a comparable form, with lists of texts for lists and arrays."""
+    """Return the reader's decoded data in a comparable form, with lists of texts for lists and arrays."""
     if isinstance(plain, ListValue):
         return list(plain)
     if isinstance(plain, array):
@@ -104,7 +104,7 @@ def written(entries: list[Entry], *, compress: bool = True, checksum: bool = Tru
 
 @contextmanager
 def every_kind_loadable() -> Iterator[None]:
-    """Load all data types as the plain data from their layouts."""
+    """Load all data types as the decoded data from their layouts."""
     before = dict(rdb_values.FACTORIES)
     for kind in rdb_values.ValueKind:
         rdb_values.FACTORIES[kind] = lambda plain, settings: plain

@@ -124,7 +124,7 @@ DAMAGED = {
         damaged_values.ODD,
         {b"a": b"1"},
     ),
-    "plain hash twice": (
+    "ordinary hash twice": (
         RdbType.HASH,
         b"\x02" + b"".join(map(stored, (b"a", b"1", b"a", b"2"))),
         damaged_values.DUPLICATES,

@@ -17,7 +17,7 @@ from cluster.persistence import intset, rdb_layouts
 from cluster.persistence.rdb_cursor import Cursor
 from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_layouts import Layout, hash_layout
-from cluster.persistence.rdb_values import read_plain
+from cluster.persistence.rdb_values import read_decoded
 from cluster.persistence.rdb_writer import NO_LIMIT, string_pieces
 from cluster.persistence.stream_layout import node_listpack, stream_layout
 from tests.persistence.kernel import given
@@ -42,7 +42,7 @@ def read(layout: Layout) -> tuple[int, Any]:
     code, pieces = layout
     data = b"".join(pieces)
     cursor = Cursor(data)
-    _kind, plain = read_plain(code, cursor)
+    _kind, plain = read_decoded(code, cursor)
     assert cursor.position == len(data)
     return code, shown(plain)
 

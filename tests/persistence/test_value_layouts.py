@@ -1,4 +1,4 @@
-"""Tests that all layouts of all types are decoded to the right plain data, and that damaged ones raise RdbError."""
+"""Tests that all layouts of all types are decoded to the right decoded data, and that damaged ones raise RdbError."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from cluster.persistence import intset
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy
-from cluster.persistence.rdb_values import EmptyValue, ValueKind, read_plain
+from cluster.persistence.rdb_values import EmptyValue, ValueKind, read_decoded
 from tests.persistence.compact_samples import stored, stream, stream_node, ziplist, zipmap
 from tests.persistence.rdb_samples import every_kind_loadable, mutations, parse, parse_error, rdb, shown
 from tests.persistence.test_expiring_hash_layout import SOUND as EXPIRING_HASHES
@@ -196,7 +196,7 @@ def loadable() -> Iterator[None]:
 @pytest.mark.parametrize(("code", "data", "value_kind", "expected"), SAMPLES, ids=NAMES)
 def test_layouts(code: RdbType, data: bytes, value_kind: ValueKind, expected: Any) -> None:
     cursor = Cursor(data)
-    kind, plain = read_plain(code, cursor)
+    kind, plain = read_decoded(code, cursor)
     assert (kind, described(plain) if isinstance(plain, StreamValue) else shown(plain)) == (value_kind, expected)
     assert cursor.position == len(data)
 
@@ -210,7 +210,7 @@ def test_every_type_that_holds_data_has_a_sample() -> None:
 def test_every_prefix_falls_short(code: RdbType, data: bytes, value_kind: ValueKind, expected: Any) -> None:
     for size in range(len(data)):
         with pytest.raises(ShortRead):
-            read_plain(code, Cursor(data[:size]))
+            read_decoded(code, Cursor(data[:size]))
 
 
 @pytest.mark.parametrize(("code", "data", "value_kind", "expected"), SAMPLES, ids=NAMES)
@@ -220,7 +220,7 @@ def test_mutations_load_or_raise(
 ) -> None:
     mutated = choices.draw(mutations(data))
     try:
-        read_plain(code, Cursor(mutated))
+        read_decoded(code, Cursor(mutated))
     except (RdbError, ShortRead, EmptyValue):
         pass
 
@@ -228,7 +228,7 @@ def test_mutations_load_or_raise(
 @given(st.sampled_from(list(RdbType)), st.binary(max_size=120))
 def test_random_bytes_load_or_raise(code: RdbType, data: bytes) -> None:
     try:
-        read_plain(code, Cursor(data))
+        read_decoded(code, Cursor(data))
     except (RdbError, ShortRead, EmptyValue):
         pass
 

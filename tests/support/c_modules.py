@@ -1,4 +1,4 @@
-"""The C extension of the package, compiled for tests of the plain build."""
+"""The C extension of the package, compiled for tests of the Python build."""
 
 from __future__ import annotations
 

@@ -39,7 +39,7 @@ def copy_sources(folder: Path) -> None:
 
 
 def build_wheel(folder: Path) -> Path:
-    """Build the wheel of the plain build."""
+    """Build the wheel of the Python build."""
     copy_sources(folder)
     done = run(sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", str(folder / "dist"), str(folder))
     if done.returncode != 0 and any(text in done.stderr for text in OFFLINE) and not in_ci():

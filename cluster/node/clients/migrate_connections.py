@@ -80,7 +80,7 @@ class MigrateConnections:
     """The cached connections of one server, by target."""
 
     def __init__(self, rng: random.Random, tls: Callable[[], ssl.SSLContext | None] = lambda: None) -> None:
-        """Create an empty cache. ``tls`` returns the context for new connections, or None for plain ones."""
+        """Create an empty cache. ``tls`` returns the context for new connections, or None for unencrypted ones."""
         self._rng = rng
         self._tls = tls
         self._by_target: dict[tuple[bytes, bytes], MigrateConnection] = {}

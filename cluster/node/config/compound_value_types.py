@@ -288,15 +288,15 @@ def _double(text: bytes) -> float | None:
     It accepts what strtod() accepts, except for surrounding blanks, NaN, and numbers outside of a double's range.
     """
     try:
-        plain = text.decode("ascii").lower()
-        if plain != plain.strip() or "_" in plain:
+        lowered = text.decode("ascii").lower()
+        if lowered != lowered.strip() or "_" in lowered:
             return None
-        value = float.fromhex(plain) if "x" in plain else float(plain)
+        value = float.fromhex(lowered) if "x" in lowered else float(lowered)
     except (ValueError, OverflowError):
         return None
-    if math.isinf(value) and "inf" not in plain:
+    if math.isinf(value) and "inf" not in lowered:
         return None
-    mantissa = plain.split("p" if "x" in plain else "e", maxsplit=1)[0].lstrip("+-0x.")
+    mantissa = lowered.split("p" if "x" in lowered else "e", maxsplit=1)[0].lstrip("+-0x.")
     if value == 0.0 and mantissa.strip("0."):
         return None
     return None if math.isnan(value) else value

@@ -145,7 +145,7 @@ class Switch(Kind):
 class Notation(enum.Enum):
     """The notation of a number."""
 
-    PLAIN = "integer"
+    INTEGER = "integer"
     MEMORY = "memory"
     MEMORY_OR_PERCENT = "memory or percent"
     OCTAL = "octal"
@@ -157,7 +157,7 @@ class Number(Kind):
 
     lower: int
     upper: int
-    notation: Notation = Notation.PLAIN
+    notation: Notation = Notation.INTEGER
     unsigned: bool = False
     clamp: tuple[int, int] | None = None
     """Bounds for the stored value: a value outside of them is accepted, but replaced by the nearer bound."""
@@ -176,7 +176,7 @@ class Number(Kind):
     def _number(self, text: bytes) -> int:
         value: int | None
         match self.notation:
-            case Notation.PLAIN:
+            case Notation.INTEGER:
                 value, expected = parse_length(text), "argument couldn't be parsed into an integer"
             case Notation.MEMORY:
                 value, expected = memory_bytes(text), "argument must be a memory value"

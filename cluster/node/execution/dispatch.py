@@ -151,7 +151,7 @@ class Dispatcher:
         reply = None
         try:
             row = self._checks.look_up(client, argv)
-            if self._batch_writer is not None and not (row is not None and row.is_plain):
+            if self._batch_writer is not None and not (row is not None and row.uses_only_keys):
                 self._end_batch()
             if row is None or not self._checks.admit(client, row, argv):
                 pass  # The client was disconnected, or must wait.
@@ -226,7 +226,7 @@ class Dispatcher:
         ``in_series`` lets the command join a series (handlers.py) and a batch. Both end with the client's requests.
         """
         dirty_before = self._keyspace.dirty
-        if (row.is_plain or row.is_quick) and not (client.no_touch or client.is_import_source):
+        if (row.uses_only_keys or row.is_quick) and not (client.no_touch or client.is_import_source):
             reply = self._handlers.call(client, row, argv, in_series=in_series)
         else:
             reply = self._call_with_context(client, row, argv)
@@ -237,7 +237,7 @@ class Dispatcher:
                 for effect in client.propagated_commands:
                     self._keyspace.effects.append((client.db.index, effect))
             elif row.is_write and self._keyspace.dirty != dirty_before:
-                if in_series and row.is_plain and self._depth == 0 and not self._keyspace.effects:
+                if in_series and row.uses_only_keys and self._depth == 0 and not self._keyspace.effects:
                     self._batch.append((client.db.index, argv))
                     self._batch_writer = client
                 else:

@@ -163,7 +163,7 @@ class MemoryLimit:
 
         ``flags`` are those of the command, of its script or of its transaction.
         """
-        if (row.is_plain or row.is_quick) and client.transaction is None:
+        if (row.uses_only_keys or row.is_quick) and client.transaction is None:
             fits = not row.is_write or client.is_master_link
             fits = fits or (not RECLAIMER.queue and (self.credit_bytes >= 0 or self._make_room()))
             if row.grows_much:

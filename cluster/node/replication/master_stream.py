@@ -135,7 +135,7 @@ class MasterStream:
             if ahead[end][0] is not name:  # Repeated names are the same object: see kernel.py.
                 name = ahead[end][0]
                 row = self._server.commands.by_spelling.get(name)
-                if row is None or not (row.is_plain and row.is_write) or row.flags & Flag.BLOCKING:
+                if row is None or not (row.uses_only_keys and row.is_write) or row.flags & Flag.BLOCKING:
                     break
             end += 1
         return ahead[first:end]

@@ -1,4 +1,4 @@
-"""A non-blocking socket that encrypts. The replication link and the cluster bus use it like a plain one.
+"""A non-blocking socket that encrypts. The replication link and the cluster bus use it like a normal one.
 
 Role        TlsSocket moves bytes between the kernel and a :class:`~cluster.node.tls.stream.TlsStream`. Its owner waits
             for the descriptor as if there were no TLS.
@@ -55,7 +55,7 @@ def _would_block() -> BlockingIOError:
 
 
 class TlsSocket(socket.socket):
-    """A connected socket with TLS. :meth:`shake_hands` comes first, then ``recv`` and ``send`` as with a plain one.
+    """A connected socket with TLS. :meth:`shake_hands` comes first, then ``recv`` and ``send`` as with a normal one.
 
     After ``send`` raised BlockingIOError, its next call must begin with the same data (the rule of SSL_write).
     """
@@ -224,7 +224,7 @@ class TlsSocket(socket.socket):
             self.send_alert()
         super().close()
 
-    # Methods of a plain socket that would bypass the encryption -------------------------------------------------------
+    # Methods of a normal socket that would bypass the encryption ------------------------------------------------------
 
     def _refuse(self, *_arguments: Any, **_options: Any) -> NoReturn:
         raise NotImplementedError("a TlsSocket can only recv and send, without flags")

@@ -1,7 +1,7 @@
 -- The sandbox for scripts: its globals, its read-only tables, and the functions that run a script.
 --
 -- All scripts share these tables, so one script could change what the next one sees. Therefore they are read-only.
--- Plain Lua 5.1 has no read-only tables; Redis adds them to its own copy. Here scripts get an empty table instead of
+-- Standard Lua 5.1 has no read-only tables; Redis adds them to its own copy. Here scripts get an empty table instead of
 -- the real one. Its metatable reads from the hidden real table and refuses assignments. Functions of the base library
 -- that would notice the difference (next, rawset, getmetatable, ...) know which empty table stands for which real one.
 --
