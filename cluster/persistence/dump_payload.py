@@ -21,7 +21,7 @@ from cluster.persistence.crc64 import crc64, short_crc64
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.persistence.rdb_format import (
     RDB_VERSION,
-    REDIS_8_8_VERSION,
+    REDIS_8_10_VERSION,
     REDIS_8_VERSIONS,
     VALKEY_9_VERSION,
     VERSION_WITH_EXPIRING_FIELDS,
@@ -78,7 +78,7 @@ def verify(payload: bytes, *, check_crc: bool = True) -> None:
     """Raise RdbError unless the footer has a readable version and the right checksum."""
     if len(payload) < FOOTER_BYTES:
         raise RdbError(WRONG_VERSION_OR_CHECKSUM)
-    if REDIS_8_8_VERSION < version_of(payload) != VALKEY_9_VERSION:
+    if REDIS_8_10_VERSION < version_of(payload) != VALKEY_9_VERSION:
         raise RdbError(WRONG_VERSION_OR_CHECKSUM)
     if check_crc:
         with memoryview(payload) as view:

@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterator
 from typing import BinaryIO, Final, NamedTuple
 
 from cluster.errors import RdbError
-from cluster.native.rdb_strings import StringEncoding
+from cluster.native.rdb_strings import StringEncoding, encode_length, encode_string
+from cluster.persistence.hash_templates import TEMPLATE_TYPES, read_fields
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink, load_slices
@@ -111,6 +112,13 @@ _SKIPPERS: Final[dict[int, Callable[[Cursor], tuple[int, int]]]] = {
 """The functions that skip a value. Each returns ``size`` and ``members`` of its Entry."""
 
 
+def _as_usual_hash(fields: dict[bytes, bytes]) -> tuple[bytes, int, int]:
+    """Return ``body``, ``size`` and ``members`` of a hash in a layout that needs no template of the file."""
+    texts = [text for pair in fields.items() for text in pair]
+    strings = b"".join(encode_string(text, compress=False) for text in texts)
+    return b"%c%b%b" % (RdbType.HASH, encode_length(len(fields)), strings), sum(map(len, texts)), len(fields)
+
+
 class _Libraries(RdbSink):
     def __init__(self) -> None:
         self.sources: list[bytes] = []
@@ -142,13 +150,16 @@ class EntryParser(RdbParser):
         key = cursor.string()
         start = cursor.position
         try:
-            size, members = self._pass_value(code)
+            if code in TEMPLATE_TYPES:
+                body, size, members = _as_usual_hash(read_fields(code, cursor, self._templates))
+            else:
+                size, members = self._pass_value(code)
+                body = b"%c%b" % (code, cursor.data[start : cursor.position])
         except EmptyValue:
             pass  # Servers skip such a key too.
         except RdbError as error:
             raise RdbError(f"key '{key.decode('utf-8', 'backslashreplace')}': {error}") from error
         else:
-            body = b"%c%b" % (code, cursor.data[start : cursor.position])
             self._entries.append(Entry(self._database, key, body, self.version, self._expire_ms, size, members))
         self._expire_ms = self._idle_s = self._frequency = None
 

@@ -20,9 +20,9 @@ RDB_VERSION: Final = 10
 REDIS_8_VERSION: Final = 12
 VALKEY_9_VERSION: Final = 80
 """The two successors of version 11. Neither server reads that of the other."""
-REDIS_8_8_VERSION: Final = 14
-REDIS_8_VERSIONS: Final = range(REDIS_8_VERSION, REDIS_8_8_VERSION + 1)
-"""The versions that only Redis writes. Those after 12 add layouts of streams, arrays, and modules' data about keys."""
+REDIS_8_10_VERSION: Final = 15
+REDIS_8_VERSIONS: Final = range(REDIS_8_VERSION, REDIS_8_10_VERSION + 1)
+"""The versions that only Redis writes. Those after 12 add layouts, arrays, and data about keys."""
 VERSION_WITH_EXPIRING_FIELDS: Final = {Family.REDIS: REDIS_8_VERSION, Family.VALKEY: VALKEY_9_VERSION}
 FIRST_VERSION_WITH_CHECKSUM: Final = 5
 
@@ -30,6 +30,7 @@ FIRST_VERSION_WITH_CHECKSUM: Final = 5
 class Opcode(enum.IntEnum):
     """The codes that may stand in place of a key's type byte."""
 
+    HASH_TEMPLATE = 242  # since version 15: the field names that several hashes share
     SLOT_IMPORT = 243  # Valkey: the name and the slot ranges of an atomic slot migration that is under way
     SLOT_INFO = 244  # a slot, and the numbers of its keys and expiries
     FUNCTION2 = 245  # a function library's source
@@ -70,10 +71,14 @@ class RdbType(enum.IntEnum):
     SET_LISTPACK = 20  # since version 11
     STREAM_LISTPACKS_3 = 21  # since version 11
     VALKEY_HASH_2 = 22  # in version 80. In version 12, 22 and 23 belong to release candidates, and are not read
-    HASH_METADATA = 24  # in versions 12 to 14
-    HASH_LISTPACK_EX = 25  # in versions 12 to 14
+    HASH_METADATA = 24  # in versions 12 to 15
+    HASH_LISTPACK_EX = 25  # in versions 12 to 15
     STREAM_LISTPACKS_4 = 26  # since version 13
     STREAM_LISTPACKS_5 = 27  # since version 14
+    HASH_TEMPLATE_LISTPACK = 29  # These four since version 15; see hash_templates.py.
+    HASH_TEMPLATE_LISTPACK_REF = 30
+    HASH_TEMPLATE_ARRAY = 31
+    HASH_TEMPLATE_ARRAY_REF = 32
 
 
 class ModuleOpcode(enum.IntEnum):
@@ -87,7 +92,7 @@ class ModuleOpcode(enum.IntEnum):
     STRING = 5
 
 
-_LACKING: Final = {28: "an array", Opcode.SLOT_IMPORT: "a module's data about a key"}
+_LACKING: Final = {28: "an array", 33: "a rate limiter (GCRA)", Opcode.SLOT_IMPORT: "a module's data about a key"}
 
 _MODULE_NAME_ALPHABET: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 
@@ -108,8 +113,8 @@ def module_type_name(module_id: int) -> str:
 
 
 def lacking_feature(code: int, version: int) -> str:
-    """Return the name of what a code of Redis 8.8 holds, if a node cannot hold that; otherwise nothing."""
-    return _LACKING.get(code, "") if REDIS_8_VERSION < version <= REDIS_8_8_VERSION else ""
+    """Return the name of what a code of Redis 8 holds, if a node cannot hold that; otherwise nothing."""
+    return _LACKING.get(code, "") if REDIS_8_VERSION < version <= REDIS_8_10_VERSION else ""
 
 
 def type_name(code: int) -> str:

@@ -26,11 +26,12 @@ from cluster.errors import RdbError, UnknownRdbFormat
 from cluster.keyspace.strings import atoll
 from cluster.native.snapshots import read_keys
 from cluster.persistence.crc64 import crc64
+from cluster.persistence.hash_templates import read_template
 from cluster.persistence.rdb_cursor import UNREADABLE, Cursor, ShortRead
 from cluster.persistence.rdb_format import (
     FIRST_VERSION_WITH_CHECKSUM,
     MAGIC,
-    REDIS_8_8_VERSION,
+    REDIS_8_10_VERSION,
     VALKEY_9_VERSION,
     VALKEY_MAGIC,
     ModuleOpcode,
@@ -49,7 +50,7 @@ HEADER_BYTES: Final = 9
 SHORT_READ: Final = "Short read or OOM loading DB. Unrecoverable error, aborting now."
 CHECKSUM_BYTES: Final = 8
 READ_CHUNK_BYTES: Final = 1 << 20
-_VERSIONS: Final = {MAGIC: range(1, REDIS_8_8_VERSION + 1), VALKEY_MAGIC: (VALKEY_9_VERSION,)}
+_VERSIONS: Final = {MAGIC: range(1, REDIS_8_10_VERSION + 1), VALKEY_MAGIC: (VALKEY_9_VERSION,)}
 _EMPTY_KEYS_LOGGED: Final = 10
 _SHOWN_KEY_BYTES: Final = 100
 _KEYS_AT_ONCE: Final = 256
@@ -149,6 +150,7 @@ class RdbParser:
         self._cursor = Cursor(b"", 0, 0, self.policy.accepts_damage)
         self._repairs: dict[str, list[bytes]] = {}
         """The keys whose values were repaired, for each kind of damage."""
+        self._templates: dict[bytes, list[bytes]] = {}
         self._pending: list[bytes] = []
         self._pending_bytes = 0
         self._wanted_bytes = HEADER_BYTES
@@ -285,7 +287,7 @@ class RdbParser:
         key = cursor.string()
         expire_ms = self._expire_ms
         try:
-            value = read_value(code, cursor, self.sink.settings)
+            value = read_value(code, cursor, self.sink.settings, self._templates)
         except EmptyValue:
             self._skip_empty(key)
         else:
@@ -362,6 +364,12 @@ class RdbParser:
         keys = self._cursor.length()
         expires = self._cursor.length()
         self.sink.resize(self._database, keys, expires)
+
+    def _on_hash_template(self) -> None:
+        if self.version != REDIS_8_10_VERSION:
+            raise self._cursor.error(f"Unknown RDB encoding type {Opcode.HASH_TEMPLATE.value}")
+        template_id, names = read_template(self._cursor, self._templates)
+        self._templates[template_id] = names
 
     def _on_slot_info(self) -> None:
         for _ in range(3):
@@ -450,6 +458,7 @@ _OPCODES: Final[dict[int, Callable[[RdbParser], None]]] = {
     Opcode.EOF: RdbParser._on_end,
     Opcode.SELECTDB: RdbParser._on_select,
     Opcode.RESIZEDB: RdbParser._on_resize,
+    Opcode.HASH_TEMPLATE: RdbParser._on_hash_template,
     Opcode.SLOT_INFO: RdbParser._on_slot_info,
     Opcode.SLOT_IMPORT: RdbParser._on_slot_import,
     Opcode.AUX: RdbParser._on_aux,

@@ -8,15 +8,17 @@ from typing import Any, Final
 from cluster.errors import DeepDamage, RdbError
 from cluster.persistence.damaged_values import read_damaged
 from cluster.persistence.expiring_hash_layout import READERS, read_expiring_hash
+from cluster.persistence.hash_templates import TEMPLATE_TYPES, Templates, read_fields
 from cluster.persistence.rdb_cursor import Cursor
-from cluster.persistence.rdb_format import REDIS_8_VERSIONS, VALKEY_9_VERSION, RdbType
-from cluster.persistence.rdb_values import DECODERS, DEFAULTS, read_decoded, value_of
+from cluster.persistence.rdb_format import REDIS_8_10_VERSION, REDIS_8_VERSIONS, VALKEY_9_VERSION, RdbType
+from cluster.persistence.rdb_values import DECODERS, DEFAULTS, ValueKind, read_decoded, value_of
 from cluster.settings import Settings
 
 _ONLY_IN_VERSIONS: Final[dict[int, Container[int]]] = {
     RdbType.VALKEY_HASH_2: (VALKEY_9_VERSION,),
     RdbType.HASH_METADATA: REDIS_8_VERSIONS,
     RdbType.HASH_LISTPACK_EX: REDIS_8_VERSIONS,
+    **dict.fromkeys(TEMPLATE_TYPES, (REDIS_8_10_VERSION,)),
 }
 """Redis and Valkey give different meanings to the codes from 22 on."""
 
@@ -26,16 +28,18 @@ def is_value_type(code: int, version: int) -> bool:
     return code in DECODERS or version in _ONLY_IN_VERSIONS.get(code, ())
 
 
-def read_value(code: int, cursor: Cursor, settings: Settings = DEFAULTS) -> Any:
+def read_value(code: int, cursor: Cursor, settings: Settings = DEFAULTS, templates: Templates | None = None) -> Any:
     """Read the value of type ``code`` at the cursor as the keyspace stores it.
 
-    ``settings`` decide on its encoding. ``cursor.repairs`` names the repairs.
+    ``settings`` decide on its encoding. ``templates`` are those of the file. ``cursor.repairs`` names the repairs.
     """
     cursor.compact_hash_limit = settings.hash_max_listpack_entries
     position = cursor.position
     cursor.repairs = None
     if code in READERS:
         return read_expiring_hash(code, cursor, settings)
+    if code in TEMPLATE_TYPES:
+        return value_of(code, ValueKind.HASH, read_fields(code, cursor, templates or {}), settings)
     try:
         kind, decoded = read_decoded(code, cursor)
     except RdbError as refusal:

@@ -331,7 +331,7 @@ KEY = b"\x00\x01k\x01v"
     ("data", "message"),
     [
         (b"RDEIS0010" + KEY, "Wrong signature trying to load DB from file (offset 0)"),
-        (b"REDIS0015\xff", "Can't handle RDB format version 15 (offset 5)"),
+        (b"REDIS0016\xff", "Can't handle RDB format version 16 (offset 5)"),
         (b"REDIS0080\xff", "Can't handle RDB format version 80 (offset 5)"),
         (b"VALKEY081\xff", "Can't handle RDB format version 81 (offset 6)"),
         (b"REDIS0000\xff", "Can't handle RDB format version 0 (offset 5)"),
