@@ -108,6 +108,7 @@ class Dialect:
         # --- Connections
         self.replies_first: Final = newer  # A reply precedes the messages that its command causes.
         self.limits_whole_input: Final = newer  # `client-query-buffer-limit` also counts MULTI's queue.
+        self.queues_at_maxmemory: Final = newer  # At `maxmemory`, MULTI queues commands that need no memory.
         self.not_in_transaction: Final = (  # MULTI refuses a forbidden command with this error.
             b"ERR Command '{name}' not allowed inside a transaction"
             if valkey

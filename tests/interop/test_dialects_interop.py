@@ -312,3 +312,13 @@ def test_the_script_debugger(pair: Pair) -> None:
             lines = [client.call(*words.split()) for words in ("x", "r", "v ping", "server ping", "redis ping", "c")]
             heard.append((lines, client.call("redis", "nothing")[-1]))
     assert heard[0] == heard[1]
+
+
+def test_transactions_at_maxmemory(pair: Pair) -> None:
+    pair.begin()
+    ask_all(pair, "RPUSH jobs a b c; MULTI; SET k v")
+    both(pair, "CONFIG", "SET", "maxmemory", 1)
+    try:
+        ask_all(pair, "EXEC; MULTI; LPOP jobs; LLEN jobs; PING; EXEC; MULTI; DEL jobs; SET k v; EXEC; LLEN jobs")
+    finally:
+        both(pair, "CONFIG", "SET", "maxmemory", 0)

@@ -184,7 +184,8 @@ class MemoryLimit:
             return
         refused = bool((row.flags | flags) & Flag.DENYOOM)
         if client.transaction is not None and not row.ends_transaction:
-            refused = True  # Queued commands may need any amount of memory.
+            # Redis 7.0 has no other limit for the memory of a queue.
+            refused = refused or not self._server.settings.dialect.queues_at_maxmemory
         if refused:
             row.rejected_calls += 1
             raise CommandError(errors.OOM)

@@ -100,6 +100,21 @@ def test_growth_that_cannot_be_seen_from_its_arguments_is_measured_before_the_ne
         assert client.ask("EXISTS", "k") == b":0\r\n"
 
 
+@pytest.mark.parametrize("dialect", ["redis-8.0", "valkey-9.1"])
+def test_newer_dialects_run_a_transaction_that_needs_no_memory(dialect: str) -> None:
+    with ServerHarness(compatible_with=dialect) as bench:
+        client = bench.connect()
+        client.ask("RPUSH", "jobs", "first", "second")
+        client.pipeline(("MULTI",), ("SET", "k", "v"))
+        bench.connect().ask("CONFIG", "SET", "maxmemory", 1)
+        assert client.ask("EXEC").startswith(b"-EXECABORT Transaction discarded because of: OOM")
+        replies = client.pipeline(("MULTI",), ("LPOP", "jobs"), ("LLEN", "jobs"), ("EXEC",))
+        assert replies == b"+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n$5\r\nfirst\r\n:1\r\n"
+        replies = client.pipeline(("MULTI",), ("LPOP", "jobs"), ("SET", "k", "v"), ("EXEC",))
+        assert b"+QUEUED\r\n-OOM" in replies
+        assert client.ask("LLEN", "jobs") == b":1\r\n"
+
+
 def test_without_eviction_what_needs_memory_is_refused() -> None:
     with ServerHarness() as bench:
         client = bench.connect()
