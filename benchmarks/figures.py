@@ -60,6 +60,11 @@ def saved(name: str) -> Section:
     return Section(found["command"], found["unit"], rows, found["remark"])
 
 
+def saved_machine(name: str) -> str:
+    """Return the machine, the system and the Python with which a section was measured."""
+    return "{machine}, {system}, Python {python}".format_map(json.loads((FOLDER / f"{name}.json").read_text()))
+
+
 def saved_row(name: str, row_name: str) -> tuple[Section, Row]:
     """Read a section from its file, and find one of its rows. Raises KeyError if the file lacks the row."""
     section = saved(name)

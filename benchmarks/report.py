@@ -9,67 +9,91 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from benchmarks.figures import FOLDER, Row, Samples, Section, ratio, saved_row
+from benchmarks.chart import chart
+from benchmarks.figures import FOLDER, Row, Samples, Section, ratio, saved_machine, saved_row
 
 COMPOUND: Final = "transactions, scripts, queues and PUBLISH"
-SHOWN: Final = (
-    ("requests per second, mean of redis-benchmark's tests", "commands", "geometric mean, -P 1"),
-    ("the same with pipelines of 16 requests", "commands", "geometric mean, -P 16"),
-    ("processor time of a request, mean of 48 everyday cases", "everyday", "all cases, -P 1"),
-    ("of these, transactions, scripts, queues and `PUBLISH`", "everyday", f"{COMPOUND}, -P 1"),
-    ("of these, the worst case ({case})", "everyday", "worst case, -P 1"),
-    ("the 48 cases with pipelines of 16 requests", "everyday", "all cases, -P 16"),
-    ("of these, transactions, scripts, queues and `PUBLISH`", "everyday", f"{COMPOUND}, -P 16"),
-    ("of these, the worst case ({case})", "everyday", "worst case, -P 16"),
-    ("a case for each command that can be repeated, pipelines of 16", "every-command", "all cases, -P 16"),
-    ("of these, the worst case (`{case}`)", "every-command", "worst case, -P 16"),
-    ("`SET` in cluster mode, pipelines of 16", "cluster-mode", "SET, -P 16"),
-    ("`SET` with TLS", "tls", "SET, -P 1"),
-    ("`SET` with a replica", "replicated", "SET, -P 1, one replica"),
-    ("`SET` in a durable shard, beside `SET` and `WAIT 1`", "durable", "SET; redis-server: then WAIT 1"),
-    ("`GET` through a replica's plain port, processor time beside HAProxy's way", "passed-on", "GET, -P 1"),
-    ("the same for `SET`", "passed-on", "SET, -P 1"),
-    ("`SET` with an append-only file", "replicated", "SET, -P 1, appendonly yes"),
-    ("wait for a `GET`, the slowest of 100 requests", "latency", "GET, -c 50, p99"),
-    ("a script with 200,000 calls", "scripts", "read and write strings"),
-    ("new key in a full cache (`allkeys-lru`), processor time", "cache", "new keys at maxmemory, allkeys-lru"),
-    ("`SETEX` of a session, processor time", "cache", "SETEX on existing keys"),
-    ("`HSET` of a session with six fields, processor time", "cache", "HSET of six fields on existing hashes"),
-    ("longest wait in a full cache", "cache-waits", "new keys at maxmemory"),
-    ("memory of a string of 64 bytes", "key-memory", "string of 64 bytes"),
-    ("memory of a hash of 10 fields", "key-memory", "hash of 10 fields"),
-    ("memory of an idle node", "memory", "resident memory"),
-    ("start of a node", "start", "exec to first PONG"),
-    ("`BGSAVE` of 1,000,000 keys", "persistence", "BGSAVE"),
-    ("loading them at the start", "persistence", "load at start"),
-    ("copying them to a new replica", "persistence", "full synchronisation, diskless"),
-    ("time without writes after a master is killed, cluster", "outage", "SIGKILL"),
-    ("time without writes after a master shuts down (SIGTERM), cluster", "outage", "SIGTERM"),
-    ("time without writes after a master falls silent (SIGSTOP), cluster", "outage", "SIGSTOP"),
-    ("time without writes after a master is killed, Sentinel", "sentinel", "down-after-milliseconds 30000"),
-    ("keys moved by resharding", "resharding", "4,000 slots, 24,000 keys"),
-    ("whole move, processor time per million keys; longest wait {wait ms} ms", "whole-moves", "200,000 keys"),
-    ("whole move of ten times the keys; longest wait {wait ms} ms", "whole-moves", "2,000,000 keys"),
-    ("`CLUSTER SETSLOT`, processor time", "setslot", "2,000 empty slots"),
-    ("wait of others while a hash of 1,000,000 fields moves", "large-hash", "p99 wait at the giving node"),
-    ("`backup` of 100,000 keys; the tool needs {peak MB} MB", "backup-speed", "backup, 100,000 keys"),
-    ("`backup` of ten times the keys; {peak MB} MB", "backup-speed", "backup, 1,000,000 keys"),
-    ("`restore` of 100,000 keys, beside redis-cli's import; {peak MB} MB", "backup-speed", "restore, 100,000 keys"),
-    ("`restore` of ten times the keys; {peak MB} MB", "backup-speed", "restore, 1,000,000 keys"),
-    ("`import` of 100,000 keys; {peak MB} MB", "backup-speed", "import, 100,000 keys"),
-    ("`import` of ten times the keys; {peak MB} MB", "backup-speed", "import, 1,000,000 keys"),
-    ("six nodes for a test, the first time", "test-servers", "six nodes, the first of a process"),
-    ("six nodes for a test, again", "test-servers", "six nodes, the next"),
-)
-"""The rows of RESULTS.md: their text, their file, and their name in this file. Braces name a note of the row."""
+SHOWN: Final = {
+    "Requests": (
+        ("requests per second, mean of redis-benchmark's tests", "commands", "geometric mean, -P 1"),
+        ("the same with pipelines of 16 requests", "commands", "geometric mean, -P 16"),
+        ("processor time of a request, mean of 48 everyday cases", "everyday", "all cases, -P 1"),
+        ("of these, transactions, scripts, queues and `PUBLISH`", "everyday", f"{COMPOUND}, -P 1"),
+        ("of these, the worst case ({case})", "everyday", "worst case, -P 1"),
+        ("the 48 cases with pipelines of 16 requests", "everyday", "all cases, -P 16"),
+        ("of these, transactions, scripts, queues and `PUBLISH`", "everyday", f"{COMPOUND}, -P 16"),
+        ("of these, the worst case ({case})", "everyday", "worst case, -P 16"),
+        ("a case for each command that can be repeated, pipelines of 16", "every-command", "all cases, -P 16"),
+        ("of these, the worst case (`{case}`)", "every-command", "worst case, -P 16"),
+        ("`SET` in cluster mode, pipelines of 16", "cluster-mode", "SET, -P 16"),
+        ("`SET` with TLS", "tls", "SET, -P 1"),
+        ("wait for a `GET`, the slowest of 100 requests", "latency", "GET, -c 50, p99"),
+        ("a script with 200,000 calls", "scripts", "read and write strings"),
+    ),
+    "Replicas, durable shards and the plain port": (
+        ("`SET` with a replica", "replicated", "SET, -P 1, one replica"),
+        ("`SET` in a durable shard, beside `SET` and `WAIT 1`", "durable", "SET; redis-server: then WAIT 1"),
+        ("`GET` through a replica's plain port, processor time beside HAProxy's way", "passed-on", "GET, -P 1"),
+        ("the same for `SET`", "passed-on", "SET, -P 1"),
+        ("`SET` with an append-only file", "replicated", "SET, -P 1, appendonly yes"),
+    ),
+    "Caches": (
+        ("new key in a full cache (`allkeys-lru`), processor time", "cache", "new keys at maxmemory, allkeys-lru"),
+        ("`SETEX` of a session, processor time", "cache", "SETEX on existing keys"),
+        ("`HSET` of a session with six fields, processor time", "cache", "HSET of six fields on existing hashes"),
+        ("longest wait in a full cache", "cache-waits", "new keys at maxmemory"),
+    ),
+    "Memory and start": (
+        ("memory of a string of 64 bytes", "key-memory", "string of 64 bytes"),
+        ("memory of a hash of 10 fields", "key-memory", "hash of 10 fields"),
+        ("memory of an idle node", "memory", "resident memory"),
+        ("start of a node", "start", "exec to first PONG"),
+    ),
+    "Snapshots": (
+        ("`BGSAVE` of 1,000,000 keys", "persistence", "BGSAVE"),
+        ("loading them at the start", "persistence", "load at start"),
+        ("copying them to a new replica", "persistence", "full synchronisation, diskless"),
+    ),
+    "Failovers": (
+        ("time without writes after a master is killed, cluster", "outage", "SIGKILL"),
+        ("time without writes after a master shuts down (SIGTERM), cluster", "outage", "SIGTERM"),
+        ("time without writes after a master falls silent (SIGSTOP), cluster", "outage", "SIGSTOP"),
+        ("time without writes after a master is killed, Sentinel", "sentinel", "down-after-milliseconds 30000"),
+    ),
+    "Moving slots": (
+        ("keys moved by resharding", "resharding", "4,000 slots, 24,000 keys"),
+        ("whole move, processor time per million keys; longest wait {wait ms} ms", "whole-moves", "200,000 keys"),
+        ("whole move of ten times the keys; longest wait {wait ms} ms", "whole-moves", "2,000,000 keys"),
+        ("`CLUSTER SETSLOT`, processor time", "setslot", "2,000 empty slots"),
+        ("wait of others while a hash of 1,000,000 fields moves", "large-hash", "p99 wait at the giving node"),
+    ),
+    "Backup, restore and import": (
+        ("`backup` of 100,000 keys; the tool needs {peak MB} MB", "backup-speed", "backup, 100,000 keys"),
+        ("`backup` of ten times the keys; {peak MB} MB", "backup-speed", "backup, 1,000,000 keys"),
+        ("`restore` of 100,000 keys, beside redis-cli's import; {peak MB} MB", "backup-speed", "restore, 100,000 keys"),
+        ("`restore` of ten times the keys; {peak MB} MB", "backup-speed", "restore, 1,000,000 keys"),
+        ("`import` of 100,000 keys; {peak MB} MB", "backup-speed", "import, 100,000 keys"),
+        ("`import` of ten times the keys; {peak MB} MB", "backup-speed", "import, 1,000,000 keys"),
+    ),
+    "Servers for tests": (
+        ("six nodes for a test, the first time", "test-servers", "six nodes, the first of a process"),
+        ("six nodes for a test, again", "test-servers", "six nodes, the next"),
+    ),
+}
+"""The rows under each heading: their text, their file, and their name in this file. Braces name a note of the row."""
 
 HEAD: Final = """\
 # Results
 
-| | Hashslot | redis-server | ratio | measured with |
-|---|---|---|---|---|
+This page compares Hashslot's speed and memory with those of the real servers. Each ratio is Hashslot's figure divided
+by the real server's, from one run. For a rate (/s) more is better, and for all other figures less is better.
+
+![Hashslot's time and memory as multiples of the real server's; the tables below have the figures](results.svg)
 """
+COLUMNS: Final = "| | Hashslot | redis-server | ratio | measured with |\n|---|---|---|---|---|\n"
 METHOD: Final = """
+## Method
+
 `make bench` measures Hashslot's compiled build and redis-server 7.0.15 in turn, on one machine with the same settings,
 and writes this page. Each figure is the median of its repetitions. Clients and servers share two cores.
 `HASHSLOT_PACKAGE=build/compiled python -m benchmarks NAME` repeats one part, and writes `NAME.json`.
@@ -78,20 +102,34 @@ Means are geometric. In the everyday cases and those for each command, all serve
 the server's processor time counts. Each such case is compared with the best of Redis 7.0, Redis 8.8 and Valkey 9.1.
 A silent master stands for a lost machine: `cluster-node-timeout`, 15 s by default, must pass first.
 
-The JSON files in this folder list the repetitions, further measurements, and the machine and date of each.
+The JSON files in this folder list the repetitions, further measurements, and the date of each.
+
+## Machines
+
 """
 
 
 def results() -> str:
     """Return the text of RESULTS.md, from the saved sections. It leaves out what was never measured."""
-    lines = []
-    for text, name, row_name in SHOWN:
-        if not (FOLDER / f"{name}.json").exists():
-            continue
-        section, row = saved_row(name, row_name)
-        cells = [text.format_map(row.notes), *_cells(row, section.unit), section.command]
-        lines.append(f"| {' | '.join(cells)} |\n")
-    return HEAD + "".join(lines) + METHOD
+    parts, names = [HEAD], []
+    for heading, rows in SHOWN.items():
+        parts.append(f"\n## {heading}\n\n{COLUMNS}")
+        for text, name, row_name in rows:
+            if (FOLDER / f"{name}.json").exists():
+                section, row = saved_row(name, row_name)
+                cells = [text.format_map(row.notes), *_cells(row, section.unit), section.command]
+                parts.append(f"| {' | '.join(cells)} |\n")
+                names.append(name)
+    return "".join([*parts, METHOD, *_machines(names)])
+
+
+def _machines(names: list[str]) -> list[str]:
+    """Return the lines of a table that names the machine of each section."""
+    sections: dict[str, list[str]] = {}
+    for name in dict.fromkeys(names):
+        sections.setdefault(saved_machine(name), []).append(f"`{name}`")
+    rows = (f"| {machine} | {', '.join(measured)} |\n" for machine, measured in sections.items())
+    return ["| machine | parts |\n|---|---|\n", *rows]
 
 
 def table(section: Section) -> list[str]:
@@ -132,5 +170,6 @@ def conditions(build: str, when: str) -> dict[str, object]:
 
 
 def write_results() -> None:
-    """Write RESULTS.md."""
+    """Write RESULTS.md and its chart."""
+    (FOLDER / "results.svg").write_text(chart())
     (FOLDER / "RESULTS.md").write_text(results())

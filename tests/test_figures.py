@@ -6,6 +6,7 @@ import shlex
 import statistics
 
 from benchmarks import headlines, report
+from benchmarks.chart import chart
 from benchmarks.command_cases import COMMAND_CASES
 from benchmarks.everyday_cases import CASES
 from benchmarks.figures import FOLDER, ratio, saved, saved_row
@@ -24,6 +25,7 @@ def test_the_readme_shows_the_saved_figures() -> None:
 
 def test_the_results_show_the_saved_figures() -> None:
     assert (FOLDER / "RESULTS.md").read_text() == report.results(), ADVICE
+    assert (FOLDER / "results.svg").read_text() == chart(), ADVICE
 
 
 def test_the_everyday_figures_are_of_the_present_cases() -> None:
