@@ -9,7 +9,6 @@ import os
 import shutil
 import sys
 import sysconfig
-import tomllib
 import zipfile
 from pathlib import Path
 
@@ -27,9 +26,9 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return build_wheel(tmp_path_factory.mktemp("source"))
 
 
-def test_the_version_is_the_same_everywhere() -> None:
-    project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"]
-    assert project["version"] == cluster.__version__
+def test_the_version_is_the_same_everywhere(wheel: Path) -> None:
+    assert wheel.name.startswith(f"hashslot-{cluster.__version__}-")
+    assert f"\n## {cluster.__version__}\n" in (REPOSITORY / "CHANGELOG.md").read_text()
 
 
 def test_every_module_is_in_the_wheel(wheel: Path) -> None:
