@@ -9,7 +9,7 @@ JOBS ?= auto
 # Further words for pytest, e.g.  make test PYTEST_ARGS="-k failover -x"
 PYTEST_ARGS ?=
 PYTEST = $(BIN)/python -m pytest -n $(JOBS) --dist loadfile --no-loadscope-reorder
-RELEASE_STEPS := test-packaging wheels test-pythons test-platforms test-sanitizer test-clients test-plain fuzz simulate mutations
+RELEASE_STEPS := test-packaging wheels test-pythons test-platforms test-sanitizer test-clients test-upgrade test-python-build fuzz simulate mutations
 # Tests start Python hundreds of times. Without cached bytecode, each start would compile all that it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -24,7 +24,7 @@ mutations chaos: MINUTES = 10
 COMPILED := build/compiled
 
 .DEFAULT_GOAL := help
-.PHONY: help reference setup simulate mutations chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all release quick test-compiled test-plain test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
+.PHONY: help reference setup simulate mutations chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all release quick test-compiled test-python-build test-plain test-upgrade test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -79,8 +79,13 @@ quick: $(VENV)/.testing  ## the tests of `make test` that start no server
 test-compiled: $(VENV)/.development redis $(COMPILED)/.done  ## tests/interop and tests/chaos, with nodes of the compiled build
 	HASHSLOT_PACKAGE=$(COMPILED) $(PYTEST) tests/interop tests/chaos $(PYTEST_ARGS)
 
-test-plain: $(VENV)/.development redis  ## the tests of `make test-all`, with nodes of the Python build
+test-python-build: $(VENV)/.development redis  ## the tests of `make test-all`, with nodes of the Python build
 	HASHSLOT_PACKAGE= $(PYTEST) --tier test-all $(PYTEST_ARGS)
+
+test-plain: test-python-build # Its name in version 0.1.
+
+test-upgrade: $(VENV)/.development  ## upgrade running clusters from the last release, node by node, under checked clients
+	$(BIN)/python -m checks.upgrade
 
 test-packaging: $(VENV)/.development  ## the wheel, and what pip installs with and without a compiler
 	$(PYTEST) --tier release $(PYTEST_ARGS)

@@ -2,7 +2,7 @@
 
     python -m checks.durable_histories --minutes 10               with each kind of files in turn
     python -m checks.durable_histories --durable-writes no        must fail
-    python -m checks.durable_histories --upgrade-from FOLDER      begins with the sources of an earlier release
+    python -m checks.durable_histories --upgrade-from FOLDER      begins with the sources of another version
 
 Clients append unique values to lists, and read their ends. No request is repeated. So the final list gives the order of
 all writes, and each reply must agree with it. The operator harms one member at a time, or all if their files allow it.

@@ -1,0 +1,166 @@
+"""An upgrade of a running cluster from the last release, node by node, while a client writes.
+
+    python -m checks.upgrade                    from the last release, which git supplies
+    python -m checks.upgrade --from FOLDER      from another checkout
+
+Three ordinary shards go through the steps of the manual, and slots move between the two versions in both directions.
+No acknowledged write, key or user may be lost, and `doctor` must tell the versions apart. Then durable_histories.py
+upgrades a durable shard, once with the replicas first and once with the master first.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+from checks import durable_histories
+from checks.durable_histories import Member
+from cluster import __version__
+from tests.support.clusters import NOT_YET, ClusterFixture, key_slot
+from tests.support.servers import REPOSITORY, Server, hashslot_cli
+from tests.support.waiting import eventually
+from tests.support.wire import Argument
+from tests.support.writers import ContinuousWriter, RedirectingClient
+
+LAST_RELEASE: Final = "e05634ef"
+"""The commit of version 0.1."""
+SHARDS: Final = 3
+MOVED_SLOTS: Final = 500
+WRITES_MAX: Final = 400_000
+"""The writer uses each key once, so that no later write hides a lost one."""
+FAR_MS: Final = 4_102_444_800_123
+SAMPLES: Final[dict[str, tuple[tuple[Argument, ...], tuple[Argument, ...]]]] = {
+    "text": (("SET", "x", "PXAT", FAR_MS), ("PEXPIRETIME",)),
+    "list": (("RPUSH", "a", "b", "c"), ("LRANGE", 0, -1)),
+    "scores": (("ZADD", 1.5, "a", 2, "b"), ("ZRANGE", 0, -1, "WITHSCORES")),
+    "fields": (("HSETEX", "PXAT", FAR_MS, "FIELDS", 1, "a", "b"), ("HPEXPIRETIME", "FIELDS", 1, "a")),
+    "stream": (("XADD", "1-1", "a", "b"), ("XRANGE", "-", "+")),
+    "vectors": (("VADD", "VALUES", 2, 1, 0, "a"), ("VEMB", "a")),
+}
+"""For each kind of key, the command that writes it and the command that reads it. The key is the second word."""
+WRITE, READ = 0, 1
+
+
+class UpgradedCluster(ClusterFixture):
+    """A cluster that begins with the sources of another release."""
+
+    def __init__(self, sources: Path) -> None:
+        super().__init__(masters=0)
+        self.masters, self.replicas = SHARDS, 1
+        for _ in range(2 * SHARDS):
+            node = Member(cluster=True, save="3600 1", repl_diskless_sync_delay=0, user="app on >secret ~* +@all")
+            node.sources = sources
+            self._stack.callback(node.close)
+            self.nodes.append(node)
+
+    def upgrade(self, replica: Server) -> None:
+        """Restart a replica with the sources of this checkout."""
+        assert isinstance(replica, Member)
+        assert replica.info("server")["hashslot_version"] != __version__, f"{replica} has this version already"
+        replica.sources = None
+        replica.restart()
+        assert replica.info("server")["hashslot_version"] == __version__
+        self.wait_ok()
+        self.wait_in_sync()
+
+    def promote(self, replica: Server) -> None:
+        replica.call("CLUSTER", "FAILOVER")
+        eventually(lambda: self.is_master(replica), ignore=NOT_YET, message=f"{replica} to be the master")
+        self.wait_ok()
+        self.wait_in_sync()
+
+    def move_slots(self, source: Server, target: Server) -> None:
+        words = ("--from", self.node_id(source), "--to", self.node_id(target), "--slots", str(MOVED_SLOTS), "--yes")
+        done = hashslot_cli("reshard", source.address, *words)
+        assert done.returncode == 0, done.stdout + done.stderr
+        self.wait_ok()
+
+    def has_mixed_versions(self) -> bool:
+        """Return whether `doctor` says so."""
+        done = hashslot_cli("doctor", self.nodes[0].address)
+        return "different versions of Hashslot" in done.stdout + done.stderr
+
+
+def _samples(client: RedirectingClient, step: int) -> dict[str, Any]:
+    """Write or read 200 keys of each kind, and return the replies."""
+    replies = {}
+    for kind, commands in SAMPLES.items():
+        name, *arguments = commands[step]
+        for key in (f"{kind}:{number}" for number in range(200)):
+            replies[key] = client.call(key, name, key, *arguments, slot=key_slot(key.encode()))
+    return replies
+
+
+def upgrade_ordinary_shards(sources: Path) -> list[str]:
+    """Upgrade a cluster shard by shard, and return the faults."""
+    faults = []
+    with UpgradedCluster(sources) as cluster:
+        cluster.calm()
+        masters, replicas = cluster.nodes[:SHARDS], cluster.nodes[SHARDS:]
+        ports = [node.port for node in cluster.nodes]
+        with contextlib.closing(RedirectingClient(ports)) as client:
+            _samples(client, WRITE)
+            before = _samples(client, READ)
+            keys = (f"written:{number}" for number in range(WRITES_MAX))
+            with ContinuousWriter(ports, keys, key_slot, pause=0.001) as writer:
+                for master, replica in zip(masters, replicas, strict=True):
+                    cluster.upgrade(replica)
+                    if not cluster.has_mixed_versions():
+                        faults.append("doctor does not tell the versions apart")
+                    cluster.promote(replica)
+                    if master is masters[0]:
+                        cluster.move_slots(replica, masters[1])
+                        cluster.move_slots(masters[2], replica)
+                    cluster.upgrade(master)
+                    writer.wait_for_writes(500)
+            after = _samples(client, READ)
+            faults += [f"{key} has changed" for key in before if after[key] != before[key]]
+            for key, value in writer.account.acknowledged.items():
+                if client.call(key, "GET", key, slot=key_slot(key.encode())) != value.encode():
+                    faults.append(f"the acknowledged write of {key} is lost")
+        if cluster.has_mixed_versions():
+            faults.append("doctor finds different versions after the upgrade")
+        for node in cluster.nodes:
+            if b"app" not in node.call("ACL", "USERS"):
+                faults.append(f"{node} has lost its user")
+            if "Traceback" in node.log_text():
+                faults.append(f"{node} has logged an exception")
+    account = writer.account
+    print(f"ordinary shards: {account.writes:,} writes, longest wait {account.longest_gap:.1f} s, {len(faults)} faults")
+    return faults
+
+
+@contextlib.contextmanager
+def last_release() -> Iterator[Path]:
+    """Yield a folder with the sources of the last release."""
+    with tempfile.TemporaryDirectory(prefix="hashslot-release-") as folder:
+        archive = subprocess.run(["git", "archive", LAST_RELEASE], cwd=REPOSITORY, capture_output=True, check=False)
+        if archive.returncode:
+            sys.exit(f"git cannot supply the commit {LAST_RELEASE}. Use a full clone, or give --from FOLDER.")
+        subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
+        yield Path(folder)
+
+
+def main(arguments: list[str]) -> int:
+    """Run the upgrades. Return 1 if one has a fault."""
+    parser = argparse.ArgumentParser(prog="python -m checks.upgrade", description="Upgrades under checked clients.")
+    parser.add_argument("--from", dest="sources", type=Path, metavar="FOLDER", help="a checkout of another version")
+    options = parser.parse_args(arguments)
+    with contextlib.nullcontext(options.sources.resolve()) if options.sources else last_release() as sources:
+        faults = upgrade_ordinary_shards(sources)
+        for fault in faults[:10]:
+            print(f"  {fault}")
+        durable = ["--upgrade-from", str(sources), "--minutes", "0"]
+        ways = (["--files", "everysec"], ["--files", "none", "--master-first"])
+        statuses = [durable_histories.main([*durable, *way]) for way in ways]
+    return int(bool(faults) or any(statuses))
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
