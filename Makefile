@@ -24,7 +24,7 @@ mutations chaos: MINUTES = 10
 COMPILED := build/compiled
 
 .DEFAULT_GOAL := help
-.PHONY: help reference setup simulate mutations chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all release quick test-compiled test-python-build test-plain test-upgrade test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
+.PHONY: help docs reference setup simulate mutations chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all release quick test-compiled test-python-build test-plain test-upgrade test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -140,6 +140,9 @@ format: $(VENV)/.development  ## put all files into the one format, and mend wha
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
+docs: $(VENV)/.docs  ## build/site: the manual with a search; fails on a broken link; needs npm once
+	$(BIN)/python tools/build_site.py
+
 reference: $(VENV)/.testing  ## write the generated parts of docs/reference/ anew, after a change of commands, directives, options or docstrings
 	$(BIN)/python -m tests.docs.generate
 
@@ -162,7 +165,7 @@ clean:  ## remove caches, build results and the example's data
 	@if [ -x $(BIN)/python ]; then $(BIN)/python examples/six-node/six_node.py clean; fi
 	@if [ -x $(BIN)/python ]; then $(BIN)/python examples/sentinel/sentinel.py clean; fi
 	@if [ -x $(BIN)/python ]; then $(BIN)/python examples/plain-port/plain_port.py clean; fi
-	rm -rf build dist *.egg-info tools/*.egg-info .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis
+	rm -rf build dist *.egg-info tools/*.egg-info .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis .cache
 	find . -path ./$(VENV) -prune -o -name __pycache__ -type d -print | xargs rm -rf
 
 distclean: clean  ## also remove .venv
@@ -184,9 +187,13 @@ $(VENV)/.testing: pyproject.toml | $(BIN)/python
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-cache-dir -e '.[test]'
 	@touch $@
 
+$(VENV)/.docs: pyproject.toml | $(BIN)/python
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check -e '.[docs]'
+	@touch $@
+
 $(VENV)/.development: pyproject.toml | $(BIN)/python
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check -e '.[dev]'
-	@touch $@ $(VENV)/.runtime $(VENV)/.testing
+	@touch $@ $(VENV)/.runtime $(VENV)/.testing $(VENV)/.docs
 
 $(COMPILED)/.done: setup.py pyproject.toml $(shell find cluster -name '*.py' -o -name '*.[ch]') | $(BIN)/python
 	@rm -rf $(COMPILED)

@@ -1,0 +1,107 @@
+"""Build the manual as a site in build/site. ``make docs`` runs this program.
+
+Zensical reads one folder, but the pages also link to files outside docs/. So this program first copies README.md and
+all that it links to, directly or not, into build/site-source, under the same paths. A linked module or folder
+becomes a page there. A link without a target, or to a missing heading, fails the build.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+from typing import Final
+
+REPOSITORY: Final = Path(__file__).resolve().parents[1]
+BUILD: Final = REPOSITORY / "build"
+
+_SCRIPTS: Final = {
+    "mermaid.js": ("mermaid", "11.17.2", "dist/mermaid.min.js"),
+    "iframe-worker.js": ("iframe-worker", "1.0.4", "shim/index.js"),
+}
+"""The site's own copies of scripts, with package, version and path at npm: for diagrams, and for a search in files."""
+
+_PICTURES: Final = (".svg", ".png")
+_CODE_OR_LINK: Final = re.compile(r"^ *```.*?^ *```$|`[^`\n]*`|\]\((?![a-z]+:)([^)\s#]+)(#[^)\s]*)?\)", re.M | re.S)
+_UNSEARCHED: Final = "---\nsearch:\n  exclude: true\n---\n"
+
+
+def place_of(path: Path) -> Path:
+    """Return the path of the page that shows a file or folder."""
+    return path if path.suffix in (".md", *_PICTURES) else path.with_name(f"{path.name}.md")
+
+
+def page_of_source(path: Path, name: Path) -> str:
+    """Return a page with the text of a file, or with the names in a folder."""
+    if path.is_dir():
+        text = "\n".join(sorted(each.name for each in path.iterdir() if each.name != "__pycache__"))
+    else:
+        text = path.read_text()
+    return f"{_UNSEARCHED}# `{name}`\n\n````{'python' if path.suffix == '.py' else 'text'}\n{text}\n````\n"
+
+
+def copy_page(page: Path, copy: Path) -> list[Path]:
+    """Copy a page, with its links to modules and folders turned to their pages. Return the targets that exist."""
+    targets = []
+
+    def relinked(match: re.Match[str]) -> str:
+        if match[1] is None or not (target := (page.parent / match[1]).resolve()).exists():
+            return match[0]  # Zensical reports a missing target.
+        targets.append(target)
+        return f"]({os.path.relpath(place_of(target), page.parent)}{match[2] or ''})"
+
+    copy.write_text(_CODE_OR_LINK.sub(relinked, page.read_text()))
+    return targets
+
+
+def gather(repository: Path, source: Path) -> None:
+    """Fill ``source`` with README.md, the pages of docs/, and all that these link to."""
+    waiting = [repository / "README.md", *(repository / "docs").rglob("*.md")]
+    while waiting:
+        path = waiting.pop()
+        name = path.relative_to(repository)
+        copy = source / place_of(name)
+        if copy.exists():
+            continue
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        if path.suffix == ".md":
+            waiting += copy_page(path, copy)
+        elif path.suffix in _PICTURES:
+            shutil.copyfile(path, copy)
+        else:
+            copy.write_text(page_of_source(path, name))
+
+
+def script_from_npm(package: str, version: str, path: str) -> bytes:
+    """Return one file of a package. The archive stays in build/, so only the first build needs the registry."""
+    archive = BUILD / f"{package}-{version}.tgz"
+    if not archive.exists():
+        if shutil.which("npm") is None:
+            sys.exit(f"The site needs npm once, to fetch {package}.")
+        command = ["npm", "pack", "--loglevel=error", "--ignore-scripts", f"{package}@{version}"]
+        subprocess.run(command, cwd=BUILD, check=True, stdout=subprocess.DEVNULL)
+    with tarfile.open(archive) as files:
+        member = files.extractfile(f"package/{path}")
+        assert member is not None
+        return member.read()
+
+
+def main() -> int:
+    source = BUILD / "site-source"
+    shutil.rmtree(source, ignore_errors=True)
+    gather(REPOSITORY, source)
+    for name, origin in _SCRIPTS.items():
+        (source / name).write_bytes(script_from_npm(*origin))
+    command = [sys.executable, "-m", "zensical", "build", "--strict", "--clean"]
+    status = subprocess.run(command, cwd=REPOSITORY, check=False).returncode
+    if status == 0:
+        print(f"Open {(BUILD / 'site' / 'index.html').as_uri()}")
+    return status
+
+
+if __name__ == "__main__":
+    sys.exit(main())
