@@ -56,10 +56,6 @@ class StreamCopies:
     def refusal(self, now_ms: int) -> bytes:
         return self._durability.refusal(now_ms) if self._durability and self._durability.is_wanted else b""
 
-    def note_grants(self, granted: int) -> None:
-        if self._durability is not None:
-            self._durability.shard.granted = granted
-
     def ask(self, now_ms: int, patience_ms: int | None = None) -> Callable[[int], bool]:
         if self._durability is not None and self._durability.shard.is_active:
             return _Commit(self._durability, now_ms).is_done

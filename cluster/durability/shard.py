@@ -52,8 +52,6 @@ class Shard:
         """All charters from this position on have the present members."""
         self.is_active = False
         """True while this node is in the shard of ``charter``, and that shard is durable."""
-        self.granted = 0
-        """Bit set of the slots that the ledger has granted to another shard, and not yet released."""
         self.term = 0
         self.first_term = 0
         """The term in which this process has begun durable writes as a master; 0 if it has not."""

@@ -40,7 +40,8 @@ def is_described(shard: Shard) -> bool:
 
 def _held(shard: Shard) -> int:
     """Return the slots that this master claims, and those of the charter that it has granted but not released."""
-    kept = shard.granted & ranges_to_bits(shard.charter.slots.owned) if shard.granted and shard.is_active else 0
+    granted = shard.ctx.state.granted
+    kept = granted & ranges_to_bits(shard.charter.slots.owned) if granted and shard.is_active else 0
     return shard.ctx.state.myself.slot_bits | kept
 
 

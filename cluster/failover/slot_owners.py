@@ -138,10 +138,11 @@ class SlotOwners:
             if former is not None and (source := self._master(former)) is not None:
                 slot_config.note_whole_import(ctx, slots, source)
 
-    def note_moves(self, leaving: int, moving: int) -> None:
-        """Note the slots that the shard has granted, and those of all its open moves."""
+    def note_moves(self, granted: int, released: int, moving: int) -> None:
+        """Note the slots that the shard has granted or released, and those of all its open moves."""
         state = self._ctx.state
-        state.leaving, state.moving, state.has_open_move = leaving, moving, bool(moving)
+        state.granted, state.leaving = granted, granted | released
+        state.moving, state.has_open_move = moving, bool(moving)
 
     def departed(self) -> int:
         return self._ctx.state.departed

@@ -418,6 +418,8 @@ class ClusterState:
     """Bit set of the importing slots that this node takes as soon as their durable source gives them up."""
     leaving: int = attrs.field(default=0, repr=False)
     """Bit set of the slots that this node's shard has granted in a whole move that is still open."""
+    granted: int = attrs.field(default=0, repr=False)
+    """Bit set of the leaving slots that are not yet released. The charter of a durable shard keeps them."""
     moving: int = attrs.field(default=0, repr=False)
     """Bit set of the slots of all open whole moves of this node's shard, in either direction."""
     departed: int = attrs.field(default=0, repr=False)

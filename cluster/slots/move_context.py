@@ -55,9 +55,6 @@ class Copies(Protocol):
     def refusal(self, now_ms: int) -> bytes:
         """Return the error of a durable shard that cannot commit, or nothing."""
 
-    def note_grants(self, granted: int) -> None:
-        """Note the slots in the phase GRANTED. The charter of a durable shard keeps them."""
-
     def ask(self, now_ms: int, patience_ms: int | None = None) -> Callable[[int], bool]:
         """Ask for acknowledgements. The result tells, at a later time, whether a successor has the present stream.
 

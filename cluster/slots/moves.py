@@ -124,9 +124,8 @@ class Moves:
             ctx.effects.append(restriction)
 
     def _note_moves(self) -> None:
-        moving = self.ledger.slots_in() | self._old_files.outdated
-        self._ctx.owners.note_moves(self.ledger.slots_in(Phase.GRANTED, Phase.RELEASED), moving)
-        self._ctx.copies.note_grants(self.ledger.slots_in(Phase.GRANTED))
+        granted, released = self.ledger.slots_in(Phase.GRANTED), self.ledger.slots_in(Phase.RELEASED)
+        self._ctx.owners.note_moves(granted, released, self.ledger.slots_in() | self._old_files.outdated)
 
     def _on_promotion(self) -> None:
         """Give up the slots that a former master has granted, before this node claims those of its shard."""

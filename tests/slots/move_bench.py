@@ -70,7 +70,7 @@ class Owners:
     def take(self, slots: int, _former: Peer | None) -> None:
         self.own, self.of_peer = self.own | slots, self.of_peer & ~slots
 
-    def note_moves(self, _leaving: int, _moving: int) -> None:
+    def note_moves(self, _granted: int, _released: int, _moving: int) -> None:
         """Ignore it."""
 
     def departed(self) -> int:
@@ -169,9 +169,6 @@ class Bench:
 
     def refusal(self, now_ms: int) -> bytes:
         return b""
-
-    def note_grants(self, granted: int) -> None:
-        """Ignore it."""
 
     def ask(self, now_ms: int, patience_ms: int | None = None) -> Callable[[int], bool]:
         length = len(self.stream)
