@@ -375,6 +375,23 @@ def test_a_short_write_that_cannot_be_undone_is_completed(
     assert bench.aof.incr_size == len(bench.text())
 
 
+def test_a_large_value_between_small_ones_is_written_whole_after_a_full_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, now: list[int]
+) -> None:
+    bench = opened(tmp_path, appendfsync="no")
+    commands = [("SET", "a", "1"), ("SET", "b", "x" * (2 << 20)), ("SET", "c", "3")]
+    left = given_a_full_disk(monkeypatch, 1 << 20)
+    for words in commands:
+        bench.feed(words)
+    bench.aof.flush()
+    assert bench.text() == b""
+    left[0] = 1 << 30
+    bench.feed(commands[0])
+    bench.aof.retry_write()
+    assert bench.text() == SELECT_0 + b"".join(encode(*words) for words in (*commands, commands[0]))
+    assert bench.aof.incr_size == len(bench.text())
+
+
 def test_always_ends_the_process_rather_than_break_its_word(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     bench = opened(tmp_path, appendfsync="always")
     given_a_full_disk(monkeypatch, 0)

@@ -38,6 +38,8 @@ _PROTECTED_MODE: Final = (
 )
 _LOCALHOST: Final = "127.0.0.1"
 _RETRY_MS: Final = 100
+ACCEPTS_MAX: Final = 128
+"""The most connections that one pass accepts. Redis's 1,000 would keep the heartbeats of the node waiting."""
 MAX_CLIENTS: Final = b"ERR max number of clients reached"
 _MAX_CLIENTS_IN_CLUSTER: Final = b"ERR max number of clients + cluster connections reached"
 
@@ -157,7 +159,7 @@ class Acceptor:
     def _accept(self, listener: socket.socket) -> None:
         is_plain = self._server.plain is not None and self._is_plain_port(listener)
         uses_tls = self._server.settings.tls_cluster if is_plain else isinstance(listener, TlsListener)
-        for _ in range(1000):  # MAX_ACCEPTS_PER_CALL
+        for _ in range(ACCEPTS_MAX):
             try:
                 sock, address = listener.accept()
             except BlockingIOError:

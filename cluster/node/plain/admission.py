@@ -20,7 +20,7 @@ import attrs
 
 from cluster import clock, errors, system
 from cluster.housekeeping import attempt
-from cluster.node.clients.accepting import MAX_CLIENTS, address_of
+from cluster.node.clients.accepting import ACCEPTS_MAX, MAX_CLIENTS, address_of
 from cluster.node.clients.listening import RESERVED_DESCRIPTORS, PausedListener
 from cluster.node.plain.opening import Opening
 from cluster.node.plain.outage import ELECTION_MS, Outage
@@ -134,9 +134,10 @@ class Admission:
         self._set_timer(now_ms)
 
     def _advance(self, now_ms: int) -> None:
-        """Place the oldest connections, up to the first that must wait. So thousands of them delay no election."""
-        while self._queue and self._place(next(iter(self._queue)), now_ms):
-            pass
+        """Place some of the oldest connections, up to the first that must wait. So thousands delay no heartbeat."""
+        for _ in range(ACCEPTS_MAX):
+            if not self._queue or not self._place(next(iter(self._queue)), now_ms):
+                return
 
     def _place(self, waiting: _Waiting, now_ms: int) -> bool:
         """Take a connection out of the queue. Return False if it must stay there."""

@@ -10,12 +10,14 @@ from unittest.mock import Mock
 import pytest
 
 from cluster import clock, system
+from cluster.node.clients import accepting
 from cluster.node.plain import admission
 from cluster.node.plain.link_ports import REST_MS, LinkPorts
 from cluster.node.plain.opening import Opening
 from cluster.node.plain.port import PlainPort
 from cluster.node.plain.roles import Roles
 from tests.support.sessions import ServerHarness
+from tests.support.waiting import eventually
 
 WAIT_MS = 18_000
 
@@ -99,6 +101,24 @@ def test_the_time_behind_other_connections_is_no_wait(replica: Replica) -> None:
         replica.wait(WAIT_MS // 2)
         replica.accept()
     assert replica.waiting == replica.server.statistics.rejected_connections == 0
+
+
+def test_a_burst_is_accepted_and_placed_in_steps(replica: Replica, monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in (accepting, admission):
+        monkeypatch.setattr(module, "ACCEPTS_MAX", 2)
+    server, replica.master = replica.server, None
+    with ExitStack() as stack:
+        listener = socket.create_server(("127.0.0.1", 0))
+        server.settings.cluster_plain_port = listener.getsockname()[1]
+        server.reactor.acceptor.listen(listener)
+        for _ in range(3):
+            stack.enter_context(socket.create_connection(listener.getsockname()))
+        server.reactor.acceptor.serve(listener.fileno())
+        assert 0 < replica.waiting <= 2
+        eventually(lambda: server.reactor.acceptor.serve(listener.fileno()) or replica.waiting == 3)
+        monkeypatch.setattr(PlainPort, "refusal", lambda port: b"ERR no")
+        replica.wait(100)
+        assert replica.waiting == 1
 
 
 def test_a_long_outage_refuses_quickly_and_the_next_one_is_awaited_again(replica: Replica) -> None:
