@@ -112,12 +112,14 @@ def run_command(name: str, arguments: argparse.Namespace) -> int:
     from cluster.admin.cli_context import Context
     from cluster.admin.console import Console
     from cluster.admin.errors import AdminError
+    from cluster.admin.shared_lines import SHARED_COMMANDS
 
     console = Console.from_process(os.environ)
     arguments.command = name
     arguments.yes = getattr(arguments, "yes", False) or os.environ.get("REDISCLI_CLUSTER_YES") == "1"
     console.shows_hints = not getattr(arguments, "no_hints", False)
     console.login_options = "" if COMMANDS[name].is_local else _login_options(arguments)
+    console.follows_redis_cli = name in SHARED_COMMANDS
     console.is_verbose = hasattr(arguments, "verbose")
     if getattr(arguments, "json", False) and not COMMANDS[name].is_local:  # Local commands print their own JSON.
         console.use_json()
@@ -180,14 +182,11 @@ def _login_options(arguments: argparse.Namespace) -> str:
 
 
 def _report(console: Console, error: AdminError) -> str:
-    """Print a failure on the same stream as redis-cli, and advice on standard error. Return the failure's text."""
+    """Print a failure and its advice. Return the failure's text."""
     from cluster.admin.passwords import without_logins
 
     text = without_logins(str(error))
-    if error.is_diagnostic:
-        console.complain(text)
-    else:
-        console.error(text)
+    console.error(text)
     if error.hint:
         console.complain(console.suggestion(error.hint))
     return text

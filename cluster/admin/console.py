@@ -2,7 +2,8 @@
 
 Role        All output of the operations goes through this module. It alone decides what a terminal gets (colours, a
             progress bar, hints) and what a pipe gets (only redis-cli's plain lines).
-Invariants  No text controls the terminal: all of it passes printable.py, also on its way to a pipe, which may end at a
+Invariants  Errors and warnings go to standard error, except redis-cli's own lines (shared_lines.py).
+            No text controls the terminal: all of it passes printable.py, also on its way to a pipe, which may end at a
             terminal. Only :meth:`Console.data` gives a pipe the bytes as they are.
 Source      Colours and levels: clusterManagerLog in redis-cli.c, which also colours the output to a pipe.
 """
@@ -22,6 +23,7 @@ import attrs
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.errors import Aborted
 from cluster.admin.printable import printable, printable_name
+from cluster.admin.shared_lines import is_shared
 from cluster.clock import monotonic_ms
 
 _BOLD = "\033[29;1m"
@@ -50,6 +52,7 @@ class Console:
     program: str = PROGRAM  # The name of this tool in suggested commands.
     login_options: str = ""  # Added to suggested commands, with a leading blank. They never contain a password.
     is_verbose: bool = False
+    follows_redis_cli: bool = True  # redis-cli has the command too, so its lines stay on standard output.
     _json_stream: TextIO | None = None  # Standard output with --json. ``out`` is standard error then.
     _result: dict[str, object] = attrs.field(factory=dict)
     _omissions: list[dict[str, str]] = attrs.field(factory=list)
@@ -93,8 +96,10 @@ class Console:
 
     def left_out(self, kind: Omitted, name: str, reason: str) -> None:
         """Report a part of the job that was not done. The exit status is then 1, and ``--json`` lists the part."""
-        self._omissions.append({"kind": kind, "name": name, "reason": reason})
-        self.complain(f"[ERR] Left out: {kind} {printable_name(name)}: {reason}")
+        omission = {"kind": kind, "name": name, "reason": reason}
+        if omission not in self._omissions:
+            self._omissions.append(omission)
+            self.error(f"[ERR] Left out: {kind} {printable_name(name)}: {reason}")
 
     @property
     def has_left_out(self) -> bool:
@@ -138,18 +143,35 @@ class Console:
         self._print(text, _GREEN)
 
     def warn(self, text: str) -> None:
-        self._print(text, _YELLOW)
+        """Print a warning on standard error, unless redis-cli prints it on standard output."""
+        self._print_problem(text, _YELLOW)
 
     def error(self, text: str) -> None:
-        """Print a finding or a failure on standard output, as redis-cli does, between the lines that it belongs to."""
-        self._print(text, _RED)
+        """Print an error on standard error, unless redis-cli prints it on standard output."""
+        self._print_problem(text, _RED)
+
+    def finding(self, text: str, *, is_error: bool = False) -> None:
+        """Print a line of a report on standard output, in the colour of a warning or an error."""
+        self._print(text, _RED if is_error else _YELLOW)
+
+    def _print_problem(self, text: str, colour: str) -> None:
+        if self.follows_redis_cli and is_shared(text):
+            self._print(text, colour)
+        else:
+            self._print_to_error(text, colour)
 
     def complain(self, text: str) -> None:
-        """Print a failure of the call itself, on standard error."""
+        """Print a notice or advice on standard error, without a colour."""
+        self._print_to_error(text, "")
+
+    def _print_to_error(self, text: str, colour: str) -> None:
         self._hide_bar()
         self._write("", at_once=True)  # Both streams can be the same terminal, so keep the order.
+        text = printable(text)
+        if colour and self.has_colours and _is_terminal(self.err):
+            text = f"{colour}{text}{_RESET}"
         try:
-            self.err.write(printable(text) + "\n")
+            self.err.write(text + "\n")
             self.err.flush()
         except OSError:  # A full disk or a closed pipe must not stop the work.
             discard(self.err)

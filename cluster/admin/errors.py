@@ -1,7 +1,7 @@
 """The expected failures of the operations, with the texts that users read.
 
-Role        Every expected failure is an ``AdminError``. The CLI prints its text and exits with 1. Any other exception
-            is a bug of this tool.
+Role        Every expected failure is an ``AdminError``. The CLI prints its text with ``Console.error``, and exits
+            with 1. Any other exception is a bug of this tool.
 Texts       Those of redis-cli 7.0.15 (redis-cli.c, clusterManager*), if it has one for the case.
 """
 
@@ -14,9 +14,7 @@ if TYPE_CHECKING:
 
 
 class AdminError(Exception):
-    """A failure that ends an operation. ``hint`` is advice. ``is_diagnostic``: the text belongs on standard error."""
-
-    is_diagnostic = False
+    """A failure that ends an operation. ``hint`` is advice."""
 
     def __init__(self, message: str, hint: str = "") -> None:
         super().__init__(message)
@@ -28,21 +26,15 @@ class Refused(AdminError):
 
 
 class UsageError(AdminError):
-    """A mistake in the arguments. redis-cli prints these on standard error too."""
-
-    is_diagnostic = True
+    """A mistake in the arguments."""
 
 
 class Aborted(AdminError):
     """An end without success, because the user refused or interrupted, or could not be asked."""
 
-    is_diagnostic = True
-
 
 class TlsError(AdminError):
     """An option for TLS that cannot be used."""
-
-    is_diagnostic = True
 
     def __init__(self, reason: str) -> None:
         super().__init__(f"TLS Error: {reason}")
@@ -59,8 +51,6 @@ class NodeError(AdminError):
 class CannotConnect(NodeError):
     """A failure to connect to the node's client port."""
 
-    is_diagnostic = True
-
     def __init__(self, address: Address, reason: str, hint: str = "") -> None:
         super().__init__(address, f"Could not connect to Redis at {address}: {reason}", hint)
         self.reason = reason
@@ -68,8 +58,6 @@ class CannotConnect(NodeError):
 
 class ConnectionLost(NodeError):
     """A connection that broke, or on which the node did not answer in time."""
-
-    is_diagnostic = True
 
     def __init__(self, address: Address, reason: str) -> None:
         super().__init__(address, f"Lost the connection to Redis at {address}: {reason}")
@@ -86,8 +74,6 @@ class ReplyError(NodeError):
 
 class UnexpectedReply(NodeError):
     """A reply that the command never has. The peer is probably not a Redis server."""
-
-    is_diagnostic = True
 
     def __init__(self, address: Address, command: str) -> None:
         super().__init__(address, f"Error: invalid {command} reply from {address}")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import io
 import os
 import pty
@@ -67,7 +68,8 @@ def test_suggested_commands_can_log_in_and_be_found() -> None:
 
 def test_a_terminal_gets_redis_clis_colours_and_hints() -> None:
     console, out, _ = given_console(is_terminal=True, has_colours=True)
-    for say in (console.info, console.ok, console.warn, console.error, console.line, console.hint):
+    error = functools.partial(console.finding, is_error=True)
+    for say in (console.info, console.ok, console.finding, error, console.line, console.hint):
         say("x")
 
     assert out.getvalue() == ("\x1b[29;1mx\x1b[0m\n\x1b[32;1mx\x1b[0m\n\x1b[33;1mx\x1b[0m\n\x1b[31;1mx\x1b[0m\nx\nx\n")

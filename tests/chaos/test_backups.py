@@ -33,7 +33,7 @@ def test_a_backup_is_one_moment_or_names_its_cause(tmp_path: Path) -> None:
         with repeating(load.write), repeating(load.move_whole, load.move_key_by_key):
             busy = hashslot_cli("backup", first.address, str(tmp_path / "busy"), *PATIENT)
         if busy.returncode:  # Each attempt can meet the switch of a slot.
-            assert "slots" in busy.stdout, busy
+            assert "slots" in busy.stdout + busy.stderr, busy
         else:
             assert not fault_of(read_backup(tmp_path / "busy"), load.constant_keys)
 
@@ -54,7 +54,7 @@ def test_a_backup_is_one_moment_or_names_its_cause(tmp_path: Path) -> None:
             second.kill9()
             broken = running.result()
         assert broken.returncode == 1
-        assert f"the master {second.address} does not answer" in broken.stdout
+        assert f"the master {second.address} does not answer" in broken.stderr
         assert not [name for name in os.listdir(tmp_path) if "broken" in name]
 
 

@@ -50,7 +50,7 @@ def test_fix_keeps_the_values_that_clients_see(cluster: ClusterFixture) -> None:
     fixed = hashslot_cli("fix", target.address)
 
     assert fixed.returncode == 0, fixed.stdout + fixed.stderr
-    assert "*** Leaving 1 key(s) of slot 0" in fixed.stdout and "    - {06S}a" in fixed.stdout
+    assert "*** Leaving 1 key(s) of slot 0" in fixed.stderr and "    - {06S}a" in fixed.stderr
     assert values(source) == [b"new", b"same", b"moved"]
 
     # A move to that target is interrupted, and the target dies.

@@ -38,7 +38,7 @@ def test_data_and_functions_go_only_where_they_can_be_read(cluster: ClusterFixtu
 
     def assert_refused(source: Server, target: Server, cause: str) -> None:
         done = move(source, target)
-        assert (done.returncode, cause in done.stdout) == (1, True), done.stdout + done.stderr
+        assert (done.returncode, cause in done.stderr) == (1, True), done.stdout + done.stderr
         assert source.call("EXISTS", KEY) and not target.call("FUNCTION", "LIST")
         assert not any(b"[" in node.call("CLUSTER", "NODES") for node in (source, target))
 
@@ -88,5 +88,5 @@ def test_rebalance_reads_the_costs_of_every_server(cluster: ClusterFixture) -> N
     assert planned.returncode == 0, planned.stdout + planned.stderr
     moved = [line.rpartition(" in slots ")[2] for line in planned.stdout.splitlines() if " gives " in line]
     assert {slot for text in moved for slot in text.split(",")} - {"0"} == {"3168", "3300"}
-    assert (refused.returncode, "cannot tell the requests of its slots" in refused.stdout) == (1, True)
+    assert (refused.returncode, "cannot tell the requests of its slots" in refused.stderr) == (1, True)
     assert ours.call("EXISTS", "{b}")

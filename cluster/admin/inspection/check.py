@@ -80,7 +80,7 @@ def check_whole_moves(context: Context, view: ClusterView, findings: Findings) -
     moves = read_open_moves(view)
     findings.moving = slots_in(moves)
     for move in moves:
-        context.console.warn(f"*** {move}")
+        context.console.finding(f"*** {move}")
 
 
 def agree_outside(view: ClusterView, moving: Set[int]) -> bool:
@@ -146,9 +146,8 @@ def check_multiple_owners(context: Context, view: ClusterView, findings: Finding
                 claims.setdefault(slot, []).append(node)
     findings.multiple_owners = {slot: owners for slot, owners in sorted(claims.items()) if len(owners) > 1}
     for slot, owners in findings.multiple_owners.items():
-        console.error(f"[WARNING] Slot {slot} has {len(owners)} owners:")
-        for node in owners:
-            console.error(f"    {node.address}")
+        listed = "".join(f"\n    {node.address}" for node in owners)
+        console.error(f"[WARNING] Slot {slot} has {len(owners)} owners:{listed}")
     if not findings.multiple_owners:
         console.ok("[OK] No multiple owners found.")
 

@@ -279,8 +279,7 @@ def run_doctor(context: Context, view: ClusterView) -> bool:
     findings = examine(facts, view.unreachable_masters) + examine_installation()
     console.info(">>> Findings")
     for finding in findings:
-        show = console.error if finding.severity is Severity.ERROR else console.warn
-        show(f"[{finding.severity.value}] {finding.text}")
+        console.finding(f"[{finding.severity.value}] {finding.text}", is_error=finding.severity is Severity.ERROR)
         for advice in filter(None, (_as_command(finding.advice, view), *finding.commands)):
             console.line(f"      -> {console.suggestion(advice)}")
     console.result(
@@ -291,7 +290,9 @@ def run_doctor(context: Context, view: ClusterView) -> bool:
     )
     if not findings:
         console.ok("[OK] No problems found.")
-    return not any(finding.severity is Severity.ERROR for finding in findings)
+    if errors := [finding.text for finding in findings if finding.severity is Severity.ERROR]:
+        console.error(f"[ERR] {len(errors)} of the findings are errors. The first: {errors[0]}")
+    return not errors
 
 
 def _node_as_json(fact: Facts) -> dict[str, object]:

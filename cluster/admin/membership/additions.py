@@ -171,7 +171,7 @@ def _name_missing_users(context: Context, view: ClusterView, node: ClusterNode) 
             known.update(missing)
             command = copy_command(donor.address, [node.address], "--acl-user", missing)
             context.console.warn(f"*** WARNING: {node.address} lacks the users {', '.join(missing)}. To copy them:")
-            context.console.line(f"      {context.console.suggestion(command)}")
+            context.console.complain(f"      {context.console.suggestion(command)}")
 
 
 def _if_told(read: Callable[[Link], dict[str, str]], node: ClusterNode) -> dict[str, str]:

@@ -97,15 +97,15 @@ def _warn_of_missing_links(context: Context, nodes: Sequence[ClusterNode]) -> No
     if not missing:
         return
     console.line()
-    console.error(f"Warning: {len(missing)} node(s) may be unreachable")
+    lines = [f"Warning: {len(missing)} node(s) may be unreachable"]
     for (host, port, bus_port), seen_from in missing.items():
         if bus_port:
-            console.error(f" - The port {bus_port} of node {host} may be unreachable from:")
+            lines.append(f" - The port {bus_port} of node {host} may be unreachable from:")
         else:
-            console.error(f" - Node {host}:{port} may be unreachable from:")
-        for node in seen_from:
-            console.error(f"   {node.address}")
-        console.error(
+            lines.append(f" - Node {host}:{port} may be unreachable from:")
+        lines += [f"   {node.address}" for node in seen_from]
+        lines.append(
             "Cluster bus ports must be reachable by every node.\n"
             "Remember that cluster bus ports are different from standard instance ports."
         )
+    console.error("\n".join(lines))

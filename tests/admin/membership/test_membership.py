@@ -117,7 +117,7 @@ def test_a_new_master_gets_libraries_that_the_contact_lacks_and_hears_of_missing
     assert libraries[NEW] == b"code"
     assert (
         f"lacks the users app. To copy them:\n      redis-cluster-cli copy-config {A} {NEW} --acl-user=app\n"
-        in person.seen
+        in person.complaints
     )
 
 
@@ -217,7 +217,7 @@ def test_a_dead_replica_is_deleted(named_by: str) -> None:
 
     assert delete_node(person.context, A, str(replica.address) if named_by == "address" else replica.node_id)
     assert all(replica.node_id not in node.known for node in cluster.nodes[:4])
-    assert "was not reset" in person.seen
+    assert "was not reset" in person.complaints
 
 
 def test_the_replicas_of_a_dead_master_without_slots_get_another_one() -> None:
@@ -242,7 +242,7 @@ def test_a_second_run_tells_the_nodes_that_were_down() -> None:
     master.is_down = replica.is_down = True
     person = person_at(cluster)
     assert delete_node(person.context, A, replica.node_id)
-    assert f"({master.address}) does not answer, and still knows the removed node" in person.seen
+    assert f"({master.address}) does not answer, and still knows the removed node" in person.complaints
 
     master.is_down = False
     assert delete_node(person.context, A, replica.node_id)

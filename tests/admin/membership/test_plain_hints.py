@@ -38,5 +38,5 @@ def test_the_plain_ports_are_named_with_their_problems(
     person = person_at(cluster)
 
     assert len(describe_plain_ports(person.context, list(settings), masters)) == port_count
-    for part, line in zip(lines, person.seen.splitlines(), strict=True):
+    for part, line in zip(lines, (person.seen + person.complaints).splitlines(), strict=True):
         assert part in line

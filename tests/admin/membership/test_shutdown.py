@@ -163,7 +163,7 @@ def test_a_failed_trial_does_not_make_a_node_refuse_writes(nodes: Stoppable) -> 
     with pytest.raises(Refused):
         nodes.run()
     assert [process.settings[STOPS_WRITES] for process in nodes.processes] == ["yes", "no", *["yes"] * 4]
-    assert f"redis-cli -h 10.0.0.2 -p 7000 CONFIG SET {STOPS_WRITES} yes" in nodes.person.seen
+    assert f"redis-cli -h 10.0.0.2 -p 7000 CONFIG SET {STOPS_WRITES} yes" in nodes.person.complaints
 
 
 def test_a_whole_move_is_awaited(nodes: Stoppable) -> None:

@@ -144,7 +144,7 @@ def test_uncovered_slots_stay_so_when_not_accepted() -> None:
     fixed, person = fix(cluster, "no")
 
     assert not fixed
-    assert f"[ERR] Still not covered: [{SLOT}]\n" in person.seen
+    assert f"[ERR] Still not covered: [{SLOT}]\n" in person.complaints
 
 
 def test_uncovered_slots_with_keys_go_where_the_keys_are() -> None:
@@ -274,7 +274,7 @@ def test_a_silent_target_without_slots_prevents_the_repair_of_all_slots() -> Non
 
     fixed, person = fix(cluster, with_unreachable_masters=True)
     assert fixed
-    assert f"*** Giving up the keys of slot {SLOT} that have moved to 10.0.0.4:7000.\n" in person.seen
+    assert f"*** Giving up the keys of slot {SLOT} that have moved to 10.0.0.4:7000.\n" in person.complaints
 
 
 def test_a_source_that_has_not_heard_of_its_targets_successor_stays_open_until_it_has() -> None:
