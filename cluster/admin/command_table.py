@@ -114,6 +114,7 @@ def _check_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--search-multiple-owners", action="store_true", help="also look for slots that several masters hold"
     )
+    json_option(parser)
 
 
 def _key_options(
@@ -178,6 +179,7 @@ def _add_node_options(parser: argparse.ArgumentParser) -> None:
 
 def _backup_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--pause", type=int, metavar="MS", help="longest pause of writes (default 80)")
+    parser.add_argument("--no-users", action="store_true", help="save no users")
     json_option(parser)
 
 
@@ -190,12 +192,19 @@ def _shutdown_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--wait", type=int, default=60, metavar="SECONDS", help="wait so long for moves and replicas (default 60)"
     )
+    parser.add_argument("--allow-unsaved", action="store_true", help="stop although a start undoes settings or users")
+    json_option(parser)
+
+
+def _hand_over_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--allow-differences", action="store_true", help="accept lost users and weaker persistence")
     json_option(parser)
 
 
 def _copy_config_options(parser: argparse.ArgumentParser) -> None:
     for flag, what in (("--setting", "directive"), ("--acl-user", "user"), ("--library", "function library")):
         parser.add_argument(flag, action="append", default=[], metavar="NAME", help=f"a {what} to copy; repeatable")
+    json_option(parser)
 
 
 def _lost_writes_options(parser: argparse.ArgumentParser) -> None:
@@ -224,6 +233,7 @@ def _import_options(parser: argparse.ArgumentParser) -> None:
 def _call_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--only-masters", action="store_true", help="leave the replicas out")
     parser.add_argument("--only-replicas", action="store_true", help="leave the masters out")
+    json_option(parser)
 
 
 def _watch_options(parser: argparse.ArgumentParser) -> None:
@@ -323,7 +333,11 @@ COMMANDS: dict[str, Command] = {
         example="check 127.0.0.1:7000",
     ),
     "info": Command(
-        _CONTACT, "show keys, slots and replicas of every master", at_most=2, example="info 127.0.0.1:7000"
+        _CONTACT,
+        "show keys, slots and replicas of every master",
+        at_most=2,
+        add_options=json_option,
+        example="info 127.0.0.1:7000",
     ),
     "watch": Command(
         _CONTACT,
@@ -440,6 +454,7 @@ COMMANDS: dict[str, Command] = {
         "host:port new_host:new_port ...",
         "replace the nodes by others while clients work",
         at_least=2,
+        add_options=_hand_over_options,
         example="hand-over 127.0.0.1:7000 127.0.0.1:7001=127.0.0.1:8001",
         more="Hashslot by redis-server, or back, or old machines by new ones. Give as many new nodes as the cluster\n"
         "has, or old=new for each node to replace. The new nodes are empty and run in cluster mode. The old ones\n"
@@ -466,6 +481,7 @@ COMMANDS: dict[str, Command] = {
         "set cluster-node-timeout on every node",
         at_least=2,
         at_most=2,
+        add_options=json_option,
         example="set-timeout 127.0.0.1:7000 5000",
     ),
     "call": Command(

@@ -19,7 +19,7 @@ from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import Link, call_text, info_field
 from cluster.admin.console import Console
 from cluster.admin.errors import Refused, ReplyError, UsageError
-from cluster.admin.nodes.view import ClusterView, load_view, require_cluster_mode
+from cluster.admin.nodes.view import ClusterView, load_view, report_absent, require_cluster_mode
 
 if TYPE_CHECKING:
     from cluster.admin.slots.slot_move import MoveOptions
@@ -70,7 +70,10 @@ def run_check(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection import check
 
     view = _load(context, arguments)
-    healthy = check.run_check(context, view, arguments.search_multiple_owners).is_healthy
+    findings = check.run_check(context, view, arguments.search_multiple_owners)
+    context.console.result({"errors": [text.strip() for text in findings.errors]})
+    report_absent(context, view, given_up=False)
+    healthy = findings.is_healthy
     if not healthy:
         context.console.hint(f"\nTo repair what can be repaired: {PROGRAM} fix {view.contact.address}")
     return healthy
@@ -79,7 +82,9 @@ def run_check(context: Context, arguments: argparse.Namespace) -> bool:
 def run_info(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection.overview import show_keys
 
-    show_keys(context, _load(context, arguments))
+    view = _load(context, arguments)
+    context.console.result({"masters": [summary.as_json() for summary in show_keys(context, view)]})
+    report_absent(context, view, replicas=False, given_up=False)
     return True
 
 
@@ -149,7 +154,7 @@ def run_hand_over(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.hand_over import hand_over
 
     view = load_view(context, _address(arguments.words[0]))
-    return hand_over(context, view, arguments.words[1:], arguments.yes)
+    return hand_over(context, view, arguments.words[1:], arguments.yes, arguments.allow_differences)
 
 
 def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
@@ -238,7 +243,9 @@ def run_set_timeout(context: Context, arguments: argparse.Namespace) -> bool:
 def run_doctor(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection import doctor
 
-    return doctor.run_doctor(context, _load(context, arguments))
+    view = _load(context, arguments)
+    report_absent(context, view, given_up=False)
+    return doctor.run_doctor(context, view)
 
 
 def run_backup(context: Context, arguments: argparse.Namespace) -> bool:
@@ -246,7 +253,7 @@ def run_backup(context: Context, arguments: argparse.Namespace) -> bool:
 
     if arguments.pause is not None and not 10 <= arguments.pause <= 60_000:
         raise UsageError("[ERR] The pause must be between 10 and 60000 milliseconds.")
-    return back_up(context, _address(arguments.words[0]), arguments.words[1], arguments.pause)
+    return back_up(context, _address(arguments.words[0]), arguments.words[1], arguments.pause, not arguments.no_users)
 
 
 def run_history(context: Context, arguments: argparse.Namespace) -> bool:
@@ -270,7 +277,7 @@ def run_shutdown(context: Context, arguments: argparse.Namespace) -> bool:
 
     if not 0 <= arguments.wait < 10**9:
         raise UsageError(f"[ERR] Not a number of seconds to wait: {arguments.wait}")
-    return shut_down(context, _load(context, arguments), arguments.yes, arguments.wait * 1000)
+    return shut_down(context, _load(context, arguments), arguments.yes, arguments.wait * 1000, arguments.allow_unsaved)
 
 
 def run_lost_writes(context: Context, arguments: argparse.Namespace) -> bool:
@@ -285,6 +292,7 @@ def run_call(context: Context, arguments: argparse.Namespace) -> bool:
 
     view = load_view(context, _address(arguments.words[0]))
     only_masters, only_replicas = arguments.only_masters, arguments.only_replicas
+    report_absent(context, view, masters=not only_replicas, replicas=not only_masters)
     return call_everywhere(
         context,
         view,

@@ -6,7 +6,7 @@ Reading order: ``backup_moment`` (the pause), ``backup_sources`` (one master), `
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 
 import attrs
@@ -32,11 +32,14 @@ from cluster.admin.connection import Link, call, call_keys, call_text, info_fiel
 from cluster.admin.errors import AdminError, NodeError, Refused, ReplyError
 from cluster.admin.interrupt import interrupted_by_signals
 from cluster.admin.nodes.node_table import slots_text
+from cluster.admin.nodes.user_differences import differing_users
 from cluster.admin.nodes.user_rules import portable_rules
 from cluster.admin.nodes.versions import version_text
 
 
-def back_up(context: Context, contact: Address, path: str, pause_ms: int | None = None) -> bool:
+def back_up(
+    context: Context, contact: Address, path: str, pause_ms: int | None = None, with_users: bool = True
+) -> bool:
     """Save the cluster or the single server at ``contact`` into a new folder."""
     console = context.console
     with interrupted_by_signals(), NewFolder(path) as folder:
@@ -44,7 +47,8 @@ def back_up(context: Context, contact: Address, path: str, pause_ms: int | None 
         moment = catch_moment(context, contact, pause_ms)
         try:
             links = [context.connect(source.address) for _, source in moment.shards]
-            functions, users = _save_functions(context, links, folder), _save_users(context, links, folder)
+            functions = _save_functions(context, links, folder)
+            users = _save_users(context, links, folder) if with_users else None
         except NodeError as failure:
             raise Refused(f"[ERR] No backup: {cause_of(failure)}.") from None
         files = _transfer(context, moment, folder)
@@ -56,7 +60,11 @@ def back_up(context: Context, contact: Address, path: str, pause_ms: int | None 
         keys, slots = sum(shard.keys.values()), len(shard.owned_slots)
         console.line(f"{shard.address} -> {shard.file.name} | {keys} keys | {slots} slots | {shard.file.size} bytes")
     size = sum(file.size for file in manifest.files)
-    console.ok(f"[OK] Saved {manifest.key_count} keys of {len(shards)} shard(s) in {path}.")
+    saved = f"Saved {manifest.key_count} keys of {len(shards)} shard(s) in {path}"
+    if console.has_left_out:
+        console.error(f"[ERR] {saved}, but not all users. With --no-users, a backup needs none.")
+    else:
+        console.ok(f"[OK] {saved}.")
     console.verbose(f"All masters had paused and forked after {moment.pause_ms} ms.")
     console.hint(f"To load it: {PROGRAM} restore {contact} {path}")
     totals = {"folder": folder.path, "keys": manifest.key_count, "bytes": size, "pause_ms": moment.pause_ms}
@@ -107,14 +115,25 @@ def _save_users(context: Context, links: Sequence[Link], folder: NewFolder) -> F
     except ReplyError as error:
         if not error.text.startswith(("NOPERM", "ERR unknown")):
             raise
-        _warn(context, f"The backup has no users, because {cause_of(error)}")
+        if error.text.startswith("NOPERM"):
+            context.console.left_out("user", "*", cause_of(error))
+        else:  # Redis 5 has no users.
+            _warn(context, f"The backup has no users, because {cause_of(error)}")
         return None
     users = {name: line for table in reversed(tables) for name, line in table.items()}
     for link, table in zip(links, tables, strict=True):
-        differing = (name for name, line in users.items() if not is_same_user(table.get(name), line))
-        if names := sorted(name.decode("utf-8", "replace") for name in differing):
-            _warn(context, f"{link.address} lacks users of {USERS_NAME}, or has other rules: {', '.join(names)}")
+        if names := sorted(name.decode("utf-8", "replace") for name in users.keys() - table.keys()):
+            _warn(context, f"{link.address} lacks users of {USERS_NAME}: {', '.join(names)}")
+        others = {name: line for name, line in table.items() if not is_same_user(line, users[name])}
+        for name in differing_users(link, _rules(others), links[0], _rules(users)):
+            context.console.left_out("user", name, f"{link.address} has other rules for it than {USERS_NAME}")
     return folder.write(USERS_NAME, [users[name] + b"\n" for name in sorted(users)])
+
+
+def _rules(lines: Mapping[bytes, bytes]) -> dict[str, str]:
+    """Return the rules of each user from its line of ACL LIST."""
+    words = (line.decode("utf-8", "replace").split(" ", 2) for line in lines.values())
+    return {name: rules for _, name, rules in words}
 
 
 def is_same_user(line: bytes | None, other: bytes) -> bool:

@@ -23,7 +23,7 @@ class MasterState:
     """The answers of a master while its writes were paused."""
 
     address: Address
-    info: Mapping[str, str]
+    info: Mapping[str, str]  # INFO, and CLUSTER INFO if the user may ask for it.
     rows: Sequence[NodeRow]  # Empty for a single server.
 
     @property
@@ -69,6 +69,9 @@ def plan_shards(states: Sequence[MasterState]) -> list[ShardPlan]:
             else:
                 guests[target].add(slot)
     _check_coverage(by_id, owned)
+    for state in states:
+        if state.myself.slot_ranges and (doubt := _doubt_about_data(state)):
+            raise NoMoment(f"{state.address} may lack the keys of the slots {slots_text(state.myself.slots)}: {doubt}")
     guests = {node_id: slots - owned[node_id] for node_id, slots in guests.items()}
     open_slots = set[int]().union(*guests.values())
     plans = [
@@ -83,6 +86,24 @@ def plan_shards(states: Sequence[MasterState]) -> list[ShardPlan]:
         if owned[node_id] or guests[node_id]
     ]
     return sorted(plans, key=lambda plan: (not plan.slots, plan.slots))
+
+
+def _doubt_about_data(state: MasterState) -> str:
+    """Return the reason why another node may have more data than this master, or an empty text.
+
+    Hashslot 0.2 refuses the snapshot itself while it waits for its replicas. Other servers only show these signs.
+    """
+    info = state.info
+    replicas = sum(row.is_replica and row.master_id == state.myself.node_id for row in state.rows)
+    is_unwritten = not state.keys and info.get("master_repl_offset") == "0"
+    signs = {
+        "it loads its data": "1" in (info.get("loading"), info.get("async_loading")),
+        "its durable shard has no majority": info.get("durable_state") == "fail",
+        "it does not serve, and a replica may have newer data": replicas and info.get("cluster_state") == "fail",
+        "it has started empty, and a replica is missing": is_unwritten
+        and replicas > int(info.get("connected_slaves", 0)),
+    }
+    return next((reason for reason, is_shown in signs.items() if is_shown), "")
 
 
 def _check_masters(by_id: Mapping[str, MasterState]) -> None:

@@ -40,7 +40,7 @@ class Source:
         self.info = info
         self._questions: list[tuple[Argument, ...]] = [("INFO",)]
         if info.get("cluster_enabled") == "1":
-            self._questions.append(("CLUSTER", "NODES"))
+            self._questions.extend([("CLUSTER", "NODES"), ("CLUSTER", "INFO")])
 
     def prepare(self, context: Context) -> None:
         """Do all that can be done before the pause."""
@@ -57,13 +57,19 @@ class Source:
 
     def paused_state(self) -> list[bytes]:
         """Wait until the master is paused. Return its answers for :meth:`parse_state`."""
-        count = 1 + len(self._questions)
-        return [raise_error(self.link, self.link.receive(ANSWER_TIMEOUT_S)) for _ in range(count)][1:]
+        raise_error(self.link, self.link.receive(ANSWER_TIMEOUT_S))
+        answers = []
+        for question in self._questions:
+            answer = self.link.receive(ANSWER_TIMEOUT_S)
+            is_optional = question == ("CLUSTER", "INFO") and str(answer).startswith("NOPERM")
+            answers.append(b"" if is_optional else raise_error(self.link, answer))
+        return answers
 
     def parse_state(self, answers: list[bytes]) -> MasterState:
         try:
             info, *nodes = (answer.decode("utf-8", "replace") for answer in answers)
-            return MasterState(self.address, info_fields(info), parse_nodes(nodes[0]) if nodes else ())
+            fields = info_fields("\n".join([*nodes[1:], info]))
+            return MasterState(self.address, fields, parse_nodes(nodes[0]) if nodes else ())
         except (AttributeError, ValueError):
             raise UnexpectedReply(self.address, "INFO or CLUSTER NODES") from None
 

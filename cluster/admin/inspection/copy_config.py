@@ -64,7 +64,7 @@ def copy_config(
         except NodeError as error:
             reason = f"{address} refuses: {error.text}" if isinstance(error, ReplyError) else str(error)
             # The error for an unknown command repeats the arguments, which can be passwords.
-            context.console.error(f"[ERR] {without_hashes(reason.partition(', with args')[0])}")
+            context.console.left_out("node", str(address), without_hashes(reason.partition(", with args")[0]))
             if copied:
                 context.console.warn(f"*** {address} has the {' and the '.join(copied)}, but has not saved that.")
             all_well = False

@@ -211,7 +211,7 @@ def differences(facts: Sequence[Facts]) -> Iterator[Finding]:
 
 def _setting(setting: Setting, facts: Sequence[Facts]) -> Iterator[Finding]:
     name = setting.name
-    groups = _grouped(facts, lambda fact: _comparable(name, fact.settings[name]))
+    groups = _grouped(facts, lambda fact: comparable(name, fact.settings[name]))
     if len(groups) < 2:
         return
     model = setting.choose(name, groups)
@@ -252,7 +252,7 @@ def _plain_ports(facts: Sequence[Facts]) -> Iterator[Finding]:
             )
 
 
-def _comparable(name: str, value: str) -> Hashable:
+def comparable(name: str, value: str) -> Hashable:
     """Return a value without the spelling and the order that a server has chosen."""
     words = [_SYNONYMS.get(word, word) for word in value.split()]
     forms: dict[str, Hashable] = {

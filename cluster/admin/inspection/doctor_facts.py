@@ -74,7 +74,7 @@ def gather(context: Context, view: ClusterView) -> list[Facts]:
             try:
                 facts.append(_facts_of(view, node))
             except NodeError as error:
-                context.console.complain(str(error))
+                context.console.left_out("node", str(node.address), str(error))
     with_users = [fact for fact in facts if fact.users is not None]
     for oldest in sorted(with_users, key=lambda fact: release(info_fields(fact.info))):
         with contextlib.suppress(NodeError):

@@ -19,7 +19,7 @@ from cluster.admin.console import Console
 from cluster.admin.errors import AdminError
 from cluster.admin.inspection.history_merge import Testimony, merge, parse_testimony
 from cluster.admin.nodes.versions import is_hashslot, is_valkey, version_text
-from cluster.admin.nodes.view import ClusterNode, load_view, read_nodes
+from cluster.admin.nodes.view import ClusterNode, load_view, read_nodes, report_absent
 from cluster.admin.printable import printable_name
 from cluster.history import wording
 from cluster.history.events import Event, Kind, Party
@@ -52,6 +52,10 @@ def show_history(context: Context, contact: Address, *, only_failovers: bool) ->
         console.line("No node knows of a failover." if only_failovers else "No node knows of an event.")
     for remark in _remarks(testimonies, gaps):
         console.warn(printable_name(remark))
+    report_absent(context, view, given_up=False)
+    for gap in gaps:
+        if gap.is_refusal:
+            console.left_out("node", gap.node.address, "it refuses its events")
     console.result(
         {
             "events": [_as_json(event) for event in events],

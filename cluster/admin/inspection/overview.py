@@ -14,7 +14,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import ErrorReply, Reply, call
 from cluster.admin.errors import NodeError, ReplyError, UsageError
 from cluster.admin.nodes.databases import sum_over_databases
-from cluster.admin.nodes.view import ClusterNode, ClusterView
+from cluster.admin.nodes.view import ClusterNode, ClusterView, report_absent
 from cluster.admin.passwords import shown_command
 from cluster.admin.printable import printable_name
 from cluster.slots.hashing import SLOT_COUNT
@@ -33,6 +33,10 @@ class MasterSummary:
     slot_count: int
     replica_count: int
 
+    def as_json(self) -> dict[str, object]:
+        counts = {"keys": self.key_count, "slots": self.slot_count, "replicas": self.replica_count}
+        return {"address": str(self.node.address), "id": self.node.node_id, **counts}
+
 
 def summarise(view: ClusterView) -> list[MasterSummary]:
     """Ask every master for its number of keys."""
@@ -42,8 +46,8 @@ def summarise(view: ClusterView) -> list[MasterSummary]:
     ]
 
 
-def show_keys(context: Context, view: ClusterView) -> None:
-    """Print the number of keys, slots and replicas of each master."""
+def show_keys(context: Context, view: ClusterView) -> list[MasterSummary]:
+    """Print and return the number of keys, slots and replicas of each master."""
     summaries = summarise(view)
     # Only a terminal gets aligned columns. A pipe gets redis-cli's exact spacing.
     width = _column_widths(summaries) if context.console.is_terminal else (0, 0, 0)
@@ -56,6 +60,7 @@ def show_keys(context: Context, view: ClusterView) -> None:
     keys = sum(summary.key_count for summary in summaries)
     context.console.ok(f"[OK] {keys} keys in {len(summaries)} masters.")
     context.console.line(f"{keys / SLOT_COUNT:.2f} keys per slot on average.")
+    return summaries
 
 
 def _column_widths(summaries: Sequence[MasterSummary]) -> tuple[int, int, int]:
@@ -73,7 +78,9 @@ def call_everywhere(
     console = context.console
     console.info(">>> Calling " + " ".join(shown_command(command)))
     all_well = True
-    for node in view.nodes:
+    replies: dict[str, str] = {}
+    console.result({"replies": replies})
+    for node in [*view.nodes, *view.failed_nodes]:
         if not is_wanted(node):
             continue
         try:
@@ -81,11 +88,15 @@ def call_everywhere(
             reply = node.link.receive(_CALL_TIMEOUT_S)
         except NodeError as error:
             console.line(f"{node.address}: Failed!")
-            console.complain(str(error))
+            console.left_out("node", str(node.address), str(error))
             all_well = False
         else:
             console.data(f"{printable_name(str(node.address))}: {raw_text(reply)}")
-            all_well = all_well and not isinstance(reply, ErrorReply)
+            replies[str(node.address)] = raw_text(reply)
+            if isinstance(reply, ErrorReply):
+                # Only the code word, because an error can repeat arguments, such as passwords.
+                console.left_out("node", str(node.address), f"it refuses the command: {str(reply).partition(' ')[0]}")
+                all_well = False
     return all_well
 
 
@@ -112,16 +123,18 @@ def set_node_timeout(context: Context, view: ClusterView, timeout_ms: int) -> bo
         raise UsageError(f"Setting a node timeout of less than {SHORTEST_NODE_TIMEOUT_MS} milliseconds is a bad idea.")
     console = context.console
     console.info(">>> Reconfiguring node timeout in every cluster node...")
-    failures = 0
-    for node in view.nodes:
+    report_absent(context, view)
+    nodes, failures = [*view.nodes, *view.failed_nodes], 0
+    for node in nodes:
         try:
             call(node.link, "CONFIG", "SET", "cluster-node-timeout", timeout_ms)
             call(node.link, "CONFIG", "REWRITE")
         except NodeError as error:
             reason = error.text if isinstance(error, ReplyError) else str(error)
             console.error(f"ERR setting node-timeout for {node.address}: {reason}")
+            console.left_out("node", str(node.address), reason)
             failures += 1
         else:
             console.warn(f"*** New timeout set for {node.address}")
-    console.info(f">>> New node timeout set. {len(view.nodes) - failures} OK, {failures} ERR.")
+    console.info(f">>> New node timeout set. {len(nodes) - failures} OK, {failures} ERR.")
     return failures == 0

@@ -24,6 +24,7 @@ from cluster.admin.inspection.check import check_cluster
 from cluster.admin.inspection.doctor import node_timeout_ms
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.membership.create import connect_empty_node, wait_for_state_ok
+from cluster.admin.membership.hand_over_differences import require_same_setup
 from cluster.admin.membership.hand_over_plan import (
     Member,
     Newcomer,
@@ -61,7 +62,9 @@ class CannotCopy(Refused):
     """The failure of a new node to get all data of its master."""
 
 
-def hand_over(context: Context, view: ClusterView, words: Sequence[str], accept: bool) -> bool:
+def hand_over(
+    context: Context, view: ClusterView, words: Sequence[str], accept: bool, allow_differences: bool = False
+) -> bool:
     """Replace nodes of the cluster. ``words`` are new nodes for all of its nodes, or pairs ``old=new``."""
     console = context.console
     _require_complete(view)
@@ -96,6 +99,8 @@ def hand_over(context: Context, view: ClusterView, words: Sequence[str], accept:
             console.warn(f"   [WARNING] {new.address}: {objection}")
         if has_plain_port(old_info) and not has_plain_port(new_info):
             console.warn(f"   [WARNING] {new.address}: has no cluster-plain-port, so plain clients cannot use it")
+    pairs = [(work.node(one.old_id), work.node(one.new_id)) for one in work.replacements]
+    require_same_setup(context, pairs, allow_differences)
     if not accept and not console.confirm("Can I replace these nodes?"):
         raise Aborted("*** Not accepted. Nothing was changed.")
     try:

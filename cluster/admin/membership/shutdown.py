@@ -19,7 +19,15 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import call, call_text, info_fields
 from cluster.admin.errors import Aborted, AdminError, CannotConnect, ConnectionLost, NodeError, Refused, ReplyError
 from cluster.admin.interrupt import interrupted_by_signals
-from cluster.admin.membership.shutdown_plan import FILE_SETTINGS, Obstacle, Report, obstacles, roles
+from cluster.admin.membership.shutdown_plan import (
+    FILE_SETTINGS,
+    Obstacle,
+    Report,
+    cautions,
+    obstacles,
+    roles,
+    unsaved_changes,
+)
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.node_config import read_setting, redis_cli
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
@@ -33,6 +41,7 @@ _CATCH_UP_MS: Final = 20_000
 _EXIT_MS: Final = 10_000
 _SAVE_MS: Final = 24 * 3600 * 1000
 _STOPS_WRITES: Final = "stop-writes-on-bgsave-error"
+_QUESTIONS: Final = (("INFO",), ("INFO", "unsaved"), ("CLUSTER", "INFO"))
 _UNTOUCHED: Final = "No node was stopped."
 
 
@@ -47,18 +56,25 @@ class _Stop:
     is_paused: bool = False
 
 
-def shut_down(context: Context, view: ClusterView, accept: bool, wait_ms: int) -> bool:
+def shut_down(context: Context, view: ClusterView, accept: bool, wait_ms: int, allow_unsaved: bool = False) -> bool:
     """Run the command ``shutdown``. ``wait_ms`` limits each wait for obstacles that usually pass."""
     with interrupted_by_signals():
-        return _shut_down(context, view, accept, wait_ms)
+        return _shut_down(context, view, accept, wait_ms, allow_unsaved)
 
 
-def _shut_down(context: Context, view: ClusterView, accept: bool, wait_ms: int) -> bool:
+def _shut_down(context: Context, view: ClusterView, accept: bool, wait_ms: int, allow_unsaved: bool) -> bool:
     console = context.console
     nodes = [*view.nodes, *view.failed_nodes]
     console.info(f">>> Checking {len(nodes)} nodes")
     reports = _wait_until_ready(context, view, nodes, wait_ms)
+    unsaved = list(unsaved_changes(reports))
+    if unsaved and not allow_unsaved:
+        raise _refusal(unsaved)
     _show_plan(context, reports)
+    warnings = [*(f"{each.text}." for each in unsaved), *cautions(reports)]
+    for warning in warnings:
+        console.warn(f"*** WARNING: {warning}")
+    console.result({"warnings": warnings})
     stops = [_Stop(node, report) for node, report in zip(nodes, reports, strict=True)]
     try:
         if not accept and not console.confirm("Stop all these nodes?"):
@@ -96,10 +112,11 @@ def _report(view: ClusterView, node: ClusterNode) -> Report:
     return Report(
         node.address,
         tuple(read_nodes(link)),
-        info_fields(call_text(link, "INFO")) | info_fields(call_text(link, "CLUSTER", "INFO")),
+        info_fields("\n".join(call_text(link, *words) for words in _QUESTIONS)),
         tuple(read_setting(link, name) for name in FILE_SETTINGS),
         refusal="" if "syntax error" in answer else answer,
         moving=slots_in(moves_of(view, node)) if node.is_master else frozenset(),
+        save_points=read_setting(link, "save"),
     )
 
 

@@ -14,6 +14,8 @@ from cluster.admin.nodes.node_table import NodeRow, ownership, slots_text
 from cluster.admin.nodes.versions import release
 
 FILE_SETTINGS: Final = ("dir", "dbfilename", "cluster-config-file")
+_CHOOSE_FILES: Final = frozenset({"appendonly", "dir", "dbfilename"})
+"""The directives that decide which files a start loads, and that CONFIG SET can change."""
 _BUSY: Final = (
     ("loading", "1", "loads its data"),
     ("async_loading", "1", "loads its data"),
@@ -31,10 +33,16 @@ class Report:
 
     address: Address
     rows: tuple[NodeRow, ...]
-    fields: Mapping[str, str]  # INFO and CLUSTER INFO.
+    fields: Mapping[str, str]  # INFO, INFO unsaved and CLUSTER INFO.
     files: tuple[str | None, ...] = (None, None, None)  # The values of FILE_SETTINGS; None if CONFIG is refused.
     refusal: str = ""  # The reason why the node would refuse SHUTDOWN.
     moving: frozenset[int] = frozenset()  # The slots of its open whole moves.
+    save_points: str | None = None
+
+    @property
+    def unsaved(self) -> frozenset[str]:
+        """The directives that a start sets back. Only Hashslot 0.2 tells them."""
+        return frozenset(filter(None, self.fields.get("unsaved_directives", "").split(",")))
 
     @property
     def myself(self) -> NodeRow:
@@ -63,6 +71,43 @@ def obstacles(reports: Sequence[Report]) -> list[Obstacle]:
     """Return all reasons why a start after a stop might not bring back the same cluster."""
     checks = (_absent_nodes, _refusals, _files, _moves, _busy_nodes, _opinions)
     return list(dict.fromkeys(obstacle for check in checks for obstacle in check(reports)))
+
+
+def unsaved_changes(reports: Sequence[Report]) -> Iterator[Obstacle]:
+    """Find the nodes whose start would load other files or other users than the present ones."""
+    call = f"{PROGRAM} call {reports[0].address}"
+    for report in reports:
+        if names := sorted(report.unsaved & _CHOOSE_FILES):
+            yield Obstacle(
+                f"a start of {report.address} undoes the change of {' and '.join(names)}, and can load old data",
+                "Set such directives back, or save them unless the command line sets them:\n"
+                f"  {call} CONFIG REWRITE\nOr change the configuration yourself, and add --allow-unsaved.",
+            )
+        if report.fields.get("unsaved_users") == "1":
+            yield Obstacle(
+                f"a start of {report.address} undoes changes of its users",
+                "Save the users, with ACL SAVE if they have an aclfile, or add --allow-unsaved:\n"
+                f"  {call} CONFIG REWRITE",
+            )
+
+
+def cautions(reports: Sequence[Report]) -> Iterator[str]:
+    """Describe the risks of the next start that do not prevent the stop."""
+    without_aof = [report for report in reports if report.fields.get("aof_enabled") == "0"]
+    texts = {
+        "cannot tell whether a start finds 'appendonly yes' in the configuration. It would then load old data": [
+            report for report in without_aof if "unsaved_directives" not in report.fields
+        ],
+        "will not save again, so a later crash can load this old snapshot. Delete the file after the start": [
+            report for report in without_aof if report.save_points == ""
+        ],
+    }
+    for report in reports:
+        if names := sorted(report.unsaved - _CHOOSE_FILES):
+            texts.setdefault(f"will lose the change of {', '.join(names)}", []).append(report)
+    for text, concerned in texts.items():
+        if concerned:
+            yield f"{', '.join(str(report.address) for report in concerned)} {text}."
 
 
 def roles(reports: Sequence[Report]) -> list[tuple[object, ...]]:

@@ -78,6 +78,8 @@ class ClusterView:
     unreachable_masters: int = 0
     failed_nodes: list[ClusterNode] = attrs.field(factory=list)
     """The nodes that answered although the cluster marks them as failed. They are not among ``nodes``."""
+    absent: list[NodeRow] = attrs.field(factory=list)
+    """The nodes that did not answer, as the contact node lists them."""
 
     @property
     def contact(self) -> ClusterNode:
@@ -153,6 +155,8 @@ def load_view(context: Context, contact: Address) -> ClusterView:
         if row.is_myself:
             continue
         node = _load_other(context, row)
+        if not row.is_in_handshake and (node is None or node.node_id != row.node_id):
+            view.absent.append(row)
         if node is not None and "fail" in row.flags:
             context.console.warn(f"*** WARNING: {node.address} answers, but is marked as failed in the cluster.")
             view.failed_nodes.append(node)
@@ -163,6 +167,21 @@ def load_view(context: Context, contact: Address) -> ClusterView:
             view.nodes.append(node)
     _count_replicas(context, view)
     return view
+
+
+def report_absent(
+    context: Context, view: ClusterView, *, masters: bool = True, replicas: bool = True, given_up: bool = True
+) -> None:
+    """Report the nodes that did not answer as left out. The flags choose the nodes that the command needs.
+
+    The cluster has ``given_up`` a node without slots that it marks as failed. A report is complete without such nodes.
+    """
+    for row in view.absent:
+        if not given_up and "fail" in row.flags and not row.slot_ranges:
+            continue
+        if replicas if row.is_replica else masters:
+            name = f"{row.host}:{row.port}" if row.host and row.port else row.node_id
+            context.console.left_out("node", name, "it does not answer, or refuses this tool")
 
 
 def _load_other(context: Context, row: NodeRow) -> ClusterNode | None:

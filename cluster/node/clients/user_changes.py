@@ -60,6 +60,8 @@ class UserChanges:
         self._acl.on_change = self._rules_changed
         self._acl.on_removal = self._removed
         server.config.rewriters.append(self._rewrite)
+        server.config.after_rewrite.append(self._note_rewrite)
+        self._saved: frozenset[bytes] = frozenset()  # The lines of the users that the next start creates.
 
     def password_changed(self) -> None:
         """Apply the requirepass directive: it is the password of the default user."""
@@ -145,6 +147,18 @@ class UserChanges:
                 self._load_file()
             except DefinitionError as refusal:
                 raise ConfigError(f"Aborting Redis startup because of ACL errors: {_text(refusal.message)}") from None
+        self._saved = self._lines()
+
+    def has_unsaved_changes(self) -> bool:
+        """Return whether the next start creates other users than the present ones."""
+        return self._saved != self._lines()
+
+    def _lines(self) -> frozenset[bytes]:
+        return frozenset(users_text(self._acl.users()).splitlines())
+
+    def _note_rewrite(self) -> None:
+        if not self._server.settings.aclfile:
+            self._saved = self._lines()
 
     def _load_configured(self, words: list[bytes]) -> None:
         """Create the user of one ``user`` line. Raises DefinitionError."""
@@ -186,6 +200,7 @@ class UserChanges:
             reason = os.fsencode(failure.strerror or str(failure))
             raise DefinitionError(b"Error loading ACLs, opening file '%b': %b" % (path, reason)) from None
         self._acl.replace_all(parse_users(self._acl, text, path))
+        self._saved = self._lines()
 
     def save(self) -> None:
         """Replace the ACL file in one step (ACL SAVE). Raises CommandError; the reason is logged."""
@@ -201,6 +216,7 @@ class UserChanges:
             doing = _DOING.get(replacement.step, "Writing")
             self._server.log.warning(f"{doing} ACL file for ACL SAVE: {failure.strerror}")
             raise CommandError(_NOT_SAVED) from None
+        self._saved = self._lines()
 
     def _require_file(self) -> None:
         if not self._server.settings.aclfile:

@@ -71,6 +71,10 @@ class Config:
         """The ``sentinel ...`` directives in the order of the file. Sentinel reads them when it starts."""
         self.module_settings: dict[str, str] = {}
         """The ``module.name value`` directives: settings of modules, which this server does not load."""
+        self.after_rewrite: list[Callable[[], None]] = []
+        """The functions that CONFIG REWRITE calls when the new file is on disk."""
+        self._on_command_line: set[bytes] = set()
+        self._at_next_start: dict[Directive, Any] = {}  # The former values of the directives that CONFIG SET has named.
         self.rewriters: list[Callable[[ConfText], None]] = []
         """The functions that CONFIG REWRITE calls for state outside of Settings: ACL users and Sentinel's state."""
         self._listeners: dict[str, list[Listener]] = {}
@@ -123,6 +127,7 @@ class Config:
         except ConfigError as error:
             raise config_file.with_version(error, self.settings.dialect) from None
         self._user_lines = None
+        self._on_command_line = {line.arguments[0] for line in config_file.directives(overrides)}
         for attribute, default in (VALKEY_DEFAULTS if self.settings.dialect.has_valkey_defaults else {}).items():
             setattr(self._defaults, attribute, default)
             if attribute not in self._configured:
@@ -353,6 +358,12 @@ class Config:
             if row.flags & Flag.VOLATILE or getattr(self.settings, row.attribute) != old:
                 changed.append((name.lower(), row))
         self._tell(changed, before)
+        self._at_next_start = before | self._at_next_start
+
+    def unsaved(self) -> list[str]:
+        """Return the directives that CONFIG SET has changed, and that the next start sets back."""
+        changed = (row for row, value in self._at_next_start.items() if getattr(self.settings, row.attribute) != value)
+        return sorted(row.name for row in changed)
 
     def _settable(self, pairs: Sequence[tuple[bytes, bytes]], is_local_client: bool, loading: bool) -> list[Directive]:
         """Return the rows of the pairs, in order. Raises CommandError for the first that may not be set."""
@@ -426,6 +437,10 @@ class Config:
         """Replace the configuration file, and wait until the new one is on disk. Raises OSError."""
         assert self.path is not None
         replace_file(self.path, self._rewritten(force_all))
+        overridden = self._on_command_line
+        self._at_next_start = {row: old for row, old in self._at_next_start.items() if row.name.encode() in overridden}
+        for note in self.after_rewrite:
+            note()
 
     def _rewritten(self, force_all: bool) -> bytes:
         try:

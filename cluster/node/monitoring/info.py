@@ -454,6 +454,12 @@ def _debug(server: Server) -> Iterator[Field]:
     yield "eventloop_cmd_per_cycle_max", statistics.most_commands_in_pass
 
 
+def _unsaved(server: Server) -> Iterator[Field]:
+    """Yield the changes that the next start undoes."""
+    yield "unsaved_directives", ",".join(server.config.unsaved())
+    yield "unsaved_users", int(server.access.has_unsaved_changes())
+
+
 SECTIONS: dict[bytes, tuple[str, Section]] = {
     b"server": ("Server", _server),
     b"clients": ("Clients", _clients),
@@ -471,9 +477,10 @@ SECTIONS: dict[bytes, tuple[str, Section]] = {
     b"cluster_info": ("Cluster Info", _cluster_info),
     b"keyspace": ("Keyspace", _keyspace),
     b"debug": ("Debug", _debug),
+    b"unsaved": ("Unsaved", _unsaved),
 }
 _NOT_DEFAULT = frozenset({b"commandstats", b"latencystats", b"cluster_info"})
-_ONLY_BY_NAME = frozenset({b"debug"})
+_ONLY_BY_NAME = frozenset({b"debug", b"unsaved"})
 
 
 def info_text(server: Server, wanted: set[bytes], plain: Callable[[str, object], object] | None = None) -> bytes:

@@ -59,6 +59,8 @@ class Backups:
             raise CommandError(_REPLICA)
         if server.saving.is_loading or server.scripting.is_busy:
             raise CommandError(b"TRYAGAIN this node loads its data, or runs a script")
+        if server.cluster is not None and server.cluster.lacks_data:
+            raise CommandError(b"TRYAGAIN this master has started without its data, and waits for a replica")
         if server.durable is not None and not server.durable.is_outside_of_shards():
             if not server.durable.admit(client):
                 raise CommandError(b"TRYAGAIN this node has only just become master")

@@ -129,3 +129,24 @@ def test_the_spelling_of_valkey_is_no_difference_between_users() -> None:
     assert not is_same_user(line + b" -flushall", line)
     assert not is_same_user(line.replace(b" on ", b" off "), line)
     assert not is_same_user(None, line)
+
+
+@pytest.mark.parametrize(
+    ("info", "doubt"),
+    [
+        ({"cluster_state": "fail", "db0": "keys=1"}, "a replica may have newer data"),
+        ({"master_repl_offset": "0", "connected_slaves": "0"}, "it has started empty"),
+        ({"async_loading": "1"}, "it loads its data"),
+        ({"durable_state": "fail"}, "has no majority"),
+        ({"master_repl_offset": "0", "connected_slaves": "1", "cluster_state": "ok"}, None),
+        ({"master_repl_offset": "0", "connected_slaves": "0", "db0": "keys=1"}, None),
+    ],
+)
+def test_a_master_that_may_lack_its_data_is_refused(info: dict[str, str], doubt: str | None) -> None:
+    rows = parse_nodes(f"{A} h:7000@1 myself,master - 0 0 1 connected 0-16383\n{B} h:7001@1 slave {A} 0 0 1 connected")
+    state = MasterState(Address("h", 7000), {"role": "master", **info}, rows)
+    if doubt is None:
+        assert planned(state)
+    else:
+        with pytest.raises(NoMoment, match=f"h:7000 may lack the keys of the slots .*{doubt}"):
+            planned(state)

@@ -33,7 +33,7 @@ def test_a_target_without_config_does_not_show_the_password(nodes: Stoppable) ->
     nodes.processes[1].refuses["CONFIG"] = error
 
     assert not copy(nodes, "masterauth")
-    assert nodes.person.seen == "[ERR] 10.0.0.2:7000 refuses: ERR unknown command 'CONFIG'\n"
+    assert nodes.person.complaints.endswith(": 10.0.0.2:7000 refuses: ERR unknown command 'CONFIG'\n")
 
 
 def test_a_change_that_is_not_saved_is_named(nodes: Stoppable) -> None:
@@ -41,4 +41,4 @@ def test_a_change_that_is_not_saved_is_named(nodes: Stoppable) -> None:
     nodes.processes[1].refuses["CONFIG REWRITE"] = "ERR Rewriting config file: Read-only file system"
 
     assert not copy(nodes, "masterauth")
-    assert "10.0.0.2:7000 has the setting masterauth, but has not saved that" in nodes.person.seen
+    assert "10.0.0.2:7000 has the setting masterauth, but has not saved that" in nodes.person.complaints

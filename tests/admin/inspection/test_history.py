@@ -103,7 +103,8 @@ def test_a_node_keeps_its_events_over_restarts_and_no_name_controls_the_terminal
                 operator.call("CLUSTER", "EVENTS")
             document, lines = history(node.port, Credentials("secret", "eve\x1b[2J\udcff"))
             assert not document["ok"] and not document["events"]
-            assert lines == f"{node.address} refuses its events to a user without CLUSTER NODES and CLIENT LIST.\n"
+            assert lines.startswith(f"{node.address} refuses its events to a user without CLUSTER NODES and CLIENT")
+            assert [each["name"] for each in document["left_out"]] == [node.address]
             operator.send("SHUTDOWN", "NOSAVE")
             eventually(lambda: not node.running)
         path.write_bytes(b"\0half a li\n" + path.read_bytes() + path.read_bytes()[:30])

@@ -1,0 +1,23 @@
+"""The comparison of the users of two nodes, which may run different servers."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping
+
+from cluster.admin.connection import Link, call_text, info_fields
+from cluster.admin.errors import ReplyError
+from cluster.admin.nodes.node_config import read_categories
+from cluster.admin.nodes.user_rules import meaning
+from cluster.admin.nodes.versions import release
+
+
+def differing_users(link: Link, users: Mapping[str, str], other_link: Link, others: Mapping[str, str]) -> list[str]:
+    """Return the users that both nodes have, with rules of another meaning."""
+    names = [name for name, rules in users.items() if meaning(rules, {}) != meaning(others.get(name, rules), {})]
+    categories: Mapping[str, frozenset[str]] = {}
+    if names:
+        with contextlib.suppress(ReplyError):
+            oldest = min(link, other_link, key=lambda one: release(info_fields(call_text(one, "INFO", "server"))))
+            categories = read_categories(oldest)
+    return sorted(name for name in names if meaning(users[name], categories) != meaning(others[name], categories))

@@ -1,0 +1,72 @@
+"""Settings and users that a node's next start or its successor lacks: ``shutdown`` and ``hand-over`` refuse."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+
+import pytest
+
+from cluster.admin.errors import Refused
+from tests.support.clusters import ClusterFixture
+from tests.support.loading import tool
+from tests.support.servers import OurNode
+
+USER = ("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all")
+
+
+def unsaved(node: OurNode) -> tuple[str, str]:
+    info = node.info("unsaved")
+    return str(info["unsaved_directives"]), str(info["unsaved_users"])
+
+
+@pytest.mark.slow
+def test_a_node_tells_the_changes_that_its_files_lack(tmp_path: Path) -> None:
+    (users := tmp_path / "users.acl").write_text("")
+    with OurNode(aclfile=str(users)) as node:
+        assert unsaved(node) == ("", "0")
+        node.call("CONFIG", "SET", "maxmemory-samples", 7, "hz", 20)
+        node.call("CONFIG", "SET", "maxmemory-samples", 5)
+        node.call(*USER)
+        assert unsaved(node) == ("hz", "1")
+        node.call("CONFIG", "REWRITE")
+        assert unsaved(node) == ("", "1")
+        node.call("ACL", "SAVE")
+        assert unsaved(node) == ("", "0")
+
+
+@pytest.mark.slow
+def test_a_stop_is_refused_until_the_start_finds_the_same_files_and_users() -> None:
+    with ClusterFixture(1, appendonly="yes") as cluster:
+        (node,) = cluster.nodes
+        node.call("CONFIG", "SET", "appendonly", "no")
+        node.call(*USER)
+        with pytest.raises(Refused, match=r"change of appendonly, .* changes of its users"):
+            tool("shutdown", node.address, "--yes")
+
+        node.call("CONFIG", "REWRITE")
+        assert "a later crash can load this old snapshot" in tool("shutdown", node.address, "--yes")
+        node.wait_exit()
+        lines = (node.directory / "redis.conf").read_text()
+        assert "appendonly no" in lines and "user app on" in lines
+
+
+@pytest.mark.slow
+def test_a_hand_over_is_refused_until_its_advice_has_made_the_nodes_equal() -> None:
+    with ClusterFixture(1, appendonly="yes") as cluster, OurNode(cluster=True) as new:
+        (old,) = cluster.nodes
+        old.call(*USER)
+        old.call("ACL", "SETUSER", "reader", "on", "+get")
+        new.call("ACL", "SETUSER", "reader", "on", "+ping")
+        new.call("FUNCTION", "LOAD", "#!lua name=own\nredis.register_function('f', function() end)")
+        with pytest.raises(Refused) as refusal:
+            tool("hand-over", old.address, new.address, "--yes")
+        for loss in ("appendonly 'no' instead", "lacks the user app", "rules for the user reader", "its library own"):
+            assert loss in str(refusal.value)
+
+        new.call("FUNCTION", "FLUSH")
+        for command in refusal.value.hint.splitlines()[1:]:
+            tool(*shlex.split(command)[1:])
+        tool("hand-over", old.address, new.address, "--yes")
+        assert new.call("AUTH", "app", "secret") == b"OK"
+        assert new.call("CONFIG", "GET", "appendonly")[1] == b"yes"
