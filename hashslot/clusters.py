@@ -147,7 +147,7 @@ class Cluster(ServerSet):
         master = self._disturb(node)
         if not self.replicas_of(master):
             raise ValueError(f"{master!r} has no running replica")
-        slot = self._views([master])[master].own[1].first
+        slot = min(self._views([master])[master].own[1])
 
         def is_replaced() -> bool:
             return self.master_of(slot) is not master
@@ -402,10 +402,8 @@ class _Slots:
             for first, _, last in (text.partition("-") for text in texts if not text.startswith("["))
         ]
 
-    @property
-    def first(self) -> int:
-        """The lowest slot."""
-        return self._ranges[0][0]
+    def __iter__(self) -> Iterator[int]:
+        return (slot for first, last in self._ranges for slot in range(first, last + 1))
 
     def __contains__(self, slot: int) -> bool:
         return any(first <= slot <= last for first, last in self._ranges)

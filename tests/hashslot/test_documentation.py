@@ -1,9 +1,10 @@
-"""The examples of docs/reference/testing.md, run as they stand there, each with the pytest.ini of its folder."""
+"""The manual's examples of tests, run as they stand there, each with the pytest.ini of its folder."""
 
 from __future__ import annotations
 
 import re
 import sys
+import textwrap
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -12,14 +13,17 @@ import pytest
 from tests.support.servers import REPOSITORY
 from tests.support.wheels import run
 
-EXAMPLES = re.findall(
-    r"^```\w+\n# (\S+)\n(.*?)^```$", (REPOSITORY / "docs" / "reference" / "testing.md").read_text(), re.M | re.S
-)
+PAGES = (REPOSITORY / "docs" / "reference" / "testing.md", REPOSITORY / "docs" / "how-to" / "test-with-faults.md")
+EXAMPLES = [
+    (name, textwrap.dedent(text))
+    for page in PAGES
+    for name, text in re.findall(r"^ *```\w+\n *# (\S+)\n(.*?)^ *```$", page.read_text(), re.M | re.S)
+]
 FRAMEWORKS = {"test_django_cache.py": "django", "test_celery.py": "celery"}
 
 
 def test_every_example_has_a_name() -> None:
-    assert {name for name, _ in EXAMPLES} >= {"pytest.ini", "test_orders.py", *FRAMEWORKS}
+    assert {name for name, _ in EXAMPLES} >= {"pytest.ini", "test_orders.py", "test_charge.py", *FRAMEWORKS}
 
 
 @pytest.mark.parametrize("name", [name for name, _ in EXAMPLES if name.endswith(".py")])
