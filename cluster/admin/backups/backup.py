@@ -6,6 +6,7 @@ Reading order: ``backup_moment`` (the pause), ``backup_sources`` (one master), `
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 
@@ -48,14 +49,18 @@ def back_up(
         try:
             links = [context.connect(source.address) for _, source in moment.shards]
             functions = _save_functions(context, links, folder)
-            users = _save_users(context, links, folder) if with_users else None
+            saved_users = _users_of_masters(context, links) if with_users else {}
         except NodeError as failure:
             raise Refused(f"[ERR] No backup: {cause_of(failure)}.") from None
+        lines = [saved_users[name] + b"\n" for name in sorted(saved_users)]
+        users = folder.write(USERS_NAME, lines) if lines else None
         files = _transfer(context, moment, folder)
         shards = tuple(_describe(plan, file) for (plan, _), file in zip(moment.shards, files, strict=True))
         manifest = Manifest(FORMAT_VERSION, moment.unix_ms, shards, functions, users)
         folder.write(MANIFEST_NAME, [manifest_text(manifest).encode()])
         folder.publish()
+    if users is not None:
+        _name_users_of_other_nodes(context, moment, saved_users)
     for shard in shards:
         keys, slots = sum(shard.keys.values()), len(shard.owned_slots)
         console.line(f"{shard.address} -> {shard.file.name} | {keys} keys | {slots} slots | {shard.file.size} bytes")
@@ -108,8 +113,8 @@ def _save_functions(context: Context, links: Sequence[Link], folder: NewFolder) 
     return None if payload is None else folder.write(FUNCTIONS_NAME, [payload])
 
 
-def _save_users(context: Context, links: Sequence[Link], folder: NewFolder) -> File | None:
-    """Save the users of all masters. If masters differ about a user, the first one that knows it counts."""
+def _users_of_masters(context: Context, links: Sequence[Link]) -> dict[bytes, bytes]:
+    """Return each user's line of ACL LIST. If masters differ about a user, the first one that knows it counts."""
     try:
         tables = [{line.split(b" ")[1]: line for line in call_keys(link, "ACL", "LIST")} for link in links]
     except ReplyError as error:
@@ -119,7 +124,7 @@ def _save_users(context: Context, links: Sequence[Link], folder: NewFolder) -> F
             context.console.left_out("user", "*", cause_of(error))
         else:  # Redis 5 has no users.
             _warn(context, f"The backup has no users, because {cause_of(error)}")
-        return None
+        return {}
     users = {name: line for table in reversed(tables) for name, line in table.items()}
     for link, table in zip(links, tables, strict=True):
         if names := sorted(name.decode("utf-8", "replace") for name in users.keys() - table.keys()):
@@ -127,7 +132,21 @@ def _save_users(context: Context, links: Sequence[Link], folder: NewFolder) -> F
         others = {name: line for name, line in table.items() if not is_same_user(line, users[name])}
         for name in differing_users(link, _rules(others), links[0], _rules(users)):
             context.console.left_out("user", name, f"{link.address} has other rules for it than {USERS_NAME}")
-    return folder.write(USERS_NAME, [users[name] + b"\n" for name in sorted(users)])
+    return users
+
+
+def _name_users_of_other_nodes(context: Context, moment: Moment, saved: Mapping[bytes, bytes]) -> None:
+    """Report the users that only replicas or masters without slots have. A backup needs no answer of such a node."""
+    masters = {plan.node_id for plan, _ in moment.shards}
+    for row in moment.shards[0][0].state.rows:
+        if row.node_id in masters or not row.is_connected or {"fail", "fail?", "handshake"} & set(row.flags):
+            continue
+        address = Address(row.host, row.port)
+        with contextlib.suppress(NodeError):
+            for name in call(context.connect(address), "ACL", "USERS", timeout_s=2):
+                if name not in saved:
+                    reason = f"{address} has it, but no master with slots"
+                    context.console.left_out("user", name.decode("utf-8", "replace"), reason)
 
 
 def _rules(lines: Mapping[bytes, bytes]) -> dict[str, str]:

@@ -1,0 +1,33 @@
+"""The users that a backup leaves out."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.support.clusters import ClusterFixture
+from tools.redis_cluster_cli import main
+
+
+@pytest.mark.slow
+def test_users_that_the_backup_lacks_are_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    with ClusterFixture(2, 1) as cluster:
+        first, second, replica, _ = cluster.calm().nodes
+        first.call("ACL", "SETUSER", "app", "on", "+get")
+        second.call("ACL", "SETUSER", "app", "on", "+set")
+        replica.call("ACL", "SETUSER", "reader", "on")
+        first.call("ACL", "SETUSER", "saver", "on", ">secret", "+@all", "-acl")
+        second.call("ACL", "SETUSER", "saver", "on", ">secret", "+@all", "-acl")
+
+        def left_out(folder: str, *options: str) -> list[str]:
+            capsys.readouterr()
+            status = main(["backup", first.address, str(tmp_path / folder), "--json", "--pause", "20000", *options])
+            names = [each["name"] for each in json.loads(capsys.readouterr().out).get("left_out", [])]
+            assert status == bool(names) and (tmp_path / folder / "manifest.json").exists()
+            return names
+
+        assert left_out("different") == ["app", "reader"]
+        assert left_out("refused", "--user", "saver", "-a", "secret") == ["*"]
+        assert left_out("asked", "--no-users") == []
