@@ -392,7 +392,7 @@ COMMANDS: dict[str, Command] = {
         at_most=2,
         add_options=_shutdown_options,
         example="shutdown 127.0.0.1:7000 --yes",
-        more="A plain start of the nodes brings back the same cluster. If a node does not answer, cannot save or\n"
+        more="A start of the nodes brings back the same cluster. If a node does not answer, cannot save or\n"
         "refuses the command, no node is stopped.",
     ),
     "backup": Command(
