@@ -330,8 +330,8 @@ class Settings:
     cluster_blacklist_ttl: int = 60  # seconds after CLUSTER FORGET in which gossip does not add the node again
     cluster_manual_failover_timeout: int = 5000  # ms after which CLUSTER FAILOVER is given up
     cluster_config_save_behavior: str = "sync"  # whether Valkey ends if it cannot save nodes.conf
-    cluster_slot_migration_log_max_len: int = 1000  # atomic slot migrations that Valkey lists
-    slot_migration_max_failover_repl_bytes: int = 0  # bytes that may be unsent at the end of an atomic migration
+    cluster_slot_migration_log_max_len: int = 1000  # ended whole moves that a node lists, up to 1000
+    slot_migration_max_failover_repl_bytes: int = 0  # unsent bytes at a move's pause, from 64 KB; -1: any
     cluster_compatibility_sample_ratio: int = 0  # percent of commands that Redis 8 checks for use in a cluster
 
     # --- Clients and protocol

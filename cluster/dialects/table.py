@@ -84,6 +84,9 @@ class Dialect:
             b"ERR member {} does not exist" if valkey else b"ERR could not decode requested zset member"
         )
 
+        # --- Whole moves
+        self.counts_imported_keys: Final = valkey  # CLUSTER COUNTKEYSINSLOT counts the keys of an open import.
+
         # --- Streams
         self.notes_every_read_attempt: Final = newer  # An empty read or claim creates or sees its consumer.
         self.shows_consumer_activity: Final = newer  # XINFO shows `inactive` and `active-time`.

@@ -32,7 +32,7 @@ GRANT_MS: Final = 10_000
 COPIES_MAX: Final = 10
 """The number of snapshots that one master sends for a move."""
 UNSENT_BYTES_MAX: Final = 65536
-"""Writes are paused only when no more than this waits for the socket."""
+"""Writes are paused only when no more than this waits for the socket, unless a setting allows more."""
 CANCELLED: Final = "Cancelled by the operator"
 NOT_OWNED: Final = "Slots are no longer owned by this node"
 _PASSING_ERRORS: Final = (
@@ -244,7 +244,12 @@ class Export(Job):
         assert self.link is not None
         # In the pause, the target would not hear that a MIGRATE deletes its keys.
         is_calm = not self._ctx.owners.slots_under_way() & self.entry.slots and not self.link.awaits_replicas
-        if self._is_stored() and self.link.unsent_bytes <= UNSENT_BYTES_MAX and is_calm:
+        unsent_bytes, allowed_bytes = self.link.unsent_bytes, self._ctx.settings.slot_migration_max_failover_repl_bytes
+        is_drained = allowed_bytes < 0 or unsent_bytes <= max(allowed_bytes, UNSENT_BYTES_MAX)
+        if self._ctx.debug.prevents_pause:
+            self._entered()
+        elif self._is_stored() and is_drained and is_calm:
+            self._log(f"Pausing writes (remaining_repl_size is {unsent_bytes}) to allow slot migration to finish.")
             self._send(wire.PAUSED)
             self.link.takes_data, self._paused_ms = False, self._ctx.now_ms
             self._enter(State.PAUSED)

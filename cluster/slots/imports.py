@@ -227,6 +227,8 @@ class Import(Job):
             self._claim()
 
     def _claim(self) -> None:
+        if self._ctx.debug.prevents_claim:
+            return
         self._ctx.owners.take(self.entry.slots, self.entry.peer)
         self._enter(State.CLAIMED)
 

@@ -86,6 +86,14 @@ class DataFacts(Protocol):
     def unix_s(self) -> int: ...
 
 
+@attrs.define
+class DebugHolds:
+    """The switches of DEBUG SLOTMIGRATION, with which a test keeps a move open."""
+
+    prevents_pause: bool = False
+    prevents_claim: bool = False
+
+
 @attrs.define(eq=False)
 class MoveContext:
     """The state and the services that a job may use."""
@@ -100,6 +108,7 @@ class MoveContext:
     effects: list[Effect] = attrs.field(factory=list)
     deleted: int = 0
     """The doomed slots whose keys are gone."""
+    debug: DebugHolds = attrs.field(factory=DebugHolds)
 
     @property
     def doubt_ms(self) -> int:

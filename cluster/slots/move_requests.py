@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from cluster.errors import CommandError
@@ -25,13 +26,14 @@ class Greeting(NamedTuple):
     """None from a source of Valkey."""
 
 
-def parse_orders(words: list[bytes]) -> list[tuple[int, str]]:
-    """Return the slots and the target of each move. ``words`` follow MIGRATESLOTS."""
+def parse_orders(words: list[bytes], check: Callable[[int], None] = lambda _slots: None) -> list[tuple[int, str]]:
+    """Return the slots and the target of each move. ``words`` follow MIGRATESLOTS, and ``check`` sees the slots."""
     orders, at = [], 0
     while at < len(words):
         if _keyword(words[at]) != b"slotsrange":
             raise CommandError(_SYNTAX)
         slots, at = _parse_ranges(words, at + 1)
+        check(slots)
         if at + 1 >= len(words) or _keyword(words[at]) != b"node":
             raise CommandError(_SYNTAX)
         if len(words[at + 1]) != NODE_ID_LENGTH:

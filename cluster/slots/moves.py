@@ -50,6 +50,7 @@ class Moves:
         """The jobs that this process has ended, for reports."""
         self.restriction = Restrict()
         self._old_files = OldFiles(self._ctx)
+        self.debug = self._ctx.debug
         owners.hooks.on_promotion.append(self._on_promotion)
 
     @property
@@ -159,6 +160,15 @@ class Moves:
         for (slots, _), peer in zip(orders, peers, strict=True):
             name = f"{ctx.rng.getrandbits(160):040x}"
             self.jobs[name] = Export(ctx, Entry(name, True, Phase.EXPORTING, slots, peer, ctx.data.unix_s(), name))
+
+    def require_one_owner(self, slots: int, now_ms: int) -> None:
+        """Check the slots of an order before its other words, as Valkey does. Raises CommandError."""
+        owners = self._ctx.owners
+        self._require_master(1, now_ms)
+        if unserved := slots & ~owners.mine() & ~owners.claimed(slots):
+            raise CommandError(b"ERR Slot %d has no node served" % lowest_slot(unserved))
+        if slots & owners.mine() and slots & ~owners.mine():
+            raise CommandError(b"ERR Requested slots span multiple shards")
 
     def cancel(self) -> None:
         """Execute CLUSTER CANCELSLOTMIGRATIONS. A move whose slots are granted goes on. Raises CommandError."""

@@ -41,6 +41,7 @@ from cluster.sessions.redirections import as_told_to
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
 from cluster.slots.hashing import SLOT_COUNT, key_slot
+from cluster.slots.ledger import Phase
 
 if TYPE_CHECKING:
     from cluster.gossip.effects import LocalEffect
@@ -176,6 +177,10 @@ def cluster_countkeysinslot(client: Session, argv: list[bytes]) -> bytes:
     slot = parse_integer(argv[2])
     if not 0 <= slot < SLOT_COUNT:
         raise CommandError(b"ERR Invalid slot")
+    moves = client.server.moves
+    if client.db.keyspace.hides_slots and client.server.settings.dialect.counts_imported_keys and moves is not None:
+        if moves.engine.ledger.slots_in(Phase.IMPORTING, Phase.COMPLETE) >> slot & 1:
+            return integer(client.db.table.slot_size(slot))
     return integer(client.db.visible_slot_size(slot))
 
 

@@ -6,6 +6,7 @@ Source: cluster_migrateslots.c of Valkey 9.1. The fields from ``keys_total`` on 
 from __future__ import annotations
 
 from functools import lru_cache
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
@@ -37,8 +38,8 @@ def _moves(client: Session) -> MoveAdapter:
 @command("cluster|migrateslots", Flag.MAY_REPLICATE, Flag.NOSCRIPT)
 def cluster_migrateslots(client: Session, argv: list[bytes]) -> bytes | None:
     """Handle CLUSTER MIGRATESLOTS (SLOTSRANGE (<start> <end>)... NODE <node-id>)..."""
-    moves = _moves(client)
-    moves.engine.start(parse_orders(argv[2:]), clock.monotonic_ms())
+    moves, now_ms = _moves(client), clock.monotonic_ms()
+    moves.engine.start(parse_orders(argv[2:], lambda slots: moves.engine.require_one_owner(slots, now_ms)), now_ms)
     return _ordered(client, moves)
 
 
@@ -65,7 +66,8 @@ def cluster_getslotmigrations(client: Session, argv: list[bytes]) -> bytes:
     engine, myself = _moves(client).engine, cluster_state(client).myself
     my_id = (myself.master or myself).node_id
     reports = []
-    for entry in (*reversed(engine.ledger.open.values()), *reversed(engine.ledger.ended.values())):
+    ended = islice(reversed(engine.ledger.ended.values()), client.server.settings.cluster_slot_migration_log_max_len)
+    for entry in (*reversed(engine.ledger.open.values()), *ended):
         is_final = entry.name in engine.ledger.ended and entry.name not in engine.jobs
         pairs, fields = (_encode_final if is_final else _encode)(engine, entry, my_id)
         reports.append(client.encoder.map_header(pairs) + fields)

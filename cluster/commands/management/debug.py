@@ -440,6 +440,21 @@ def _clusterlink(client: Session, arguments: list[bytes]) -> bytes:
     return OK
 
 
+@subcommand(b"slotmigration", 2)
+def _slotmigration(client: Session, arguments: list[bytes]) -> bytes:
+    """Keep whole moves open: at their source before the pause of writes, or at their target before the claim."""
+    moves, option = client.server.moves, arguments[0].lower()
+    if option not in (b"prevent-pause", b"prevent-failover"):
+        raise _UnknownSubcommand
+    if moves is not None:
+        if option == b"prevent-pause":
+            moves.engine.debug.prevents_pause = arguments[1] != b"0"
+        else:
+            moves.engine.debug.prevents_claim = arguments[1] != b"0"
+        moves.wake()
+    return OK
+
+
 @subcommand(b"fault", 1, _ANY)
 def _fault(client: Session, arguments: list[bytes]) -> bytes:
     """Make this node fail in a chosen way, or know at once what a node timeout would tell it (not in Redis)."""

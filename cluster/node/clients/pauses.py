@@ -110,6 +110,8 @@ class ClientPauses:
             return "failover_in_progress", "write", self._failover_until_ms - now_ms
         if now_ms < self._writes_until_ms:
             return "client_pause", "write", self._writes_until_ms - now_ms
+        if self.paused_slots or self.closed_slots:
+            return "slot_migration_in_progress", "write", 0
         return "none", "none", 0
 
     def holds_writes(self) -> bool:

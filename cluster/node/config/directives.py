@@ -357,8 +357,8 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("cluster-blacklist-ttl", _LONG, known=IN_VALKEY),
     _row("cluster-manual-failover-timeout", Number(1, INT_MAX), known=IN_VALKEY),
     _row("cluster-config-save-behavior", Choice(("sync", "best-effort")), NONE, REMEMBERED, known=IN_VALKEY),
-    _row("cluster-slot-migration-log-max-len", _LONG, NONE, REMEMBERED, known=IN_VALKEY),
-    _row("slot-migration-max-failover-repl-bytes", Number(-1, LONG_MAX), NONE, REMEMBERED, known=IN_VALKEY),
+    _row("cluster-slot-migration-log-max-len", _LONG, known=IN_VALKEY),
+    _row("slot-migration-max-failover-repl-bytes", Number(-1, LONG_MAX), known=IN_VALKEY),
     _row("cluster-compatibility-sample-ratio", Number(0, 100), NONE, REMEMBERED, known=IN_REDIS_8),
     # Clients and protocol
     _row("client-output-buffer-limit", OutputBufferLimits()),

@@ -240,7 +240,7 @@ class _Connection:
                     with trio.CancelScope() as self._wait:
                         await self._step()
         except OSError as problem:
-            self._end(lost=f"Unable to connect to the target: {text_of(problem)}")
+            self._end(lost=f"Unable to connect to target node: {text_of(problem)}")
         except Exception:
             self._server.report_exception()
             self._end(lost="The link has failed with an internal error")
@@ -382,7 +382,7 @@ class _Connection:
         """End a connection that has failed. Valkey closes it without a word when it gives up an import."""
         may_have_cause = self.link.reply and not self.link.is_extended
         advice = " (CLUSTER GETSLOTMIGRATIONS at the target may tell why)" if may_have_cause else ""
-        self._end(lost=f"Connection lost to the target: {text_of(problem)}{advice}")
+        self._end(lost=f"Connection lost to target: {text_of(problem)}{advice}")
 
     def _end(self, *, lost: str = "", failure: str = "") -> None:
         """End the connection, and tell the engine the cause."""

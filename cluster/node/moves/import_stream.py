@@ -20,7 +20,7 @@ from cluster.replication.stream import StreamError, StreamParser
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command, Flag
 from cluster.slots.hashing import SLOT_COUNT, key_slot
-from cluster.slots.move_effects import ABORT, ACK, SNAPSHOT_EOF
+from cluster.slots.move_effects import ABORT, ACK, FAILOVER_GRANTED, PAUSED, SNAPSHOT_EOF
 from cluster.slots.ranges import bits_to_ranges
 
 if TYPE_CHECKING:
@@ -39,6 +39,8 @@ _IGNORED: Final = (b"ping", b"spublish")
 """The commands that change no data. The subscribers of a moving slot are at its source."""
 _RESERVE_BYTES: Final = 512 * 1024
 """The room that an import leaves below maxmemory. Otherwise its stream, or a new client, would cause evictions."""
+_STEPS: Final = (SNAPSHOT_EOF, PAUSED, FAILOVER_GRANTED)
+"""The messages of a source, in their order."""
 _SHOWN_BYTES: Final = 64
 _MINUS: Final = ord("-")
 
@@ -159,6 +161,8 @@ class ImportStream:
         if name == b"cluster" and len(argv) > 2 and argv[1].lower() == b"syncslots":
             if self._is_in_transaction and argv[2].upper() not in (ACK, ABORT):
                 self._fail(f"The source has sent '{_shown(argv[2])}' inside a transaction")
+            elif not self._is_due(argv[2].upper()):
+                self._fail(f"The source has sent an unexpected '{_shown(argv[2])}'")
             else:
                 self._link.hear(argv[2:])
             if argv[2].upper() == SNAPSHOT_EOF and not self._link.is_extended:
@@ -176,6 +180,13 @@ class ImportStream:
                 self._fail_with(argv, refusal)
             elif not row.is_write or self._has_room(size_bytes, len(argv)):
                 self._run(row, argv, size_bytes)
+
+    def _is_due(self, word: bytes) -> bool:
+        """Return False for a step that the source repeats, or takes before the previous one."""
+        if word not in _STEPS:
+            return True
+        heard = self._link.messages
+        return word not in heard and heard.issuperset(_STEPS[: _STEPS.index(word)])
 
     def _is_selected(self, argv: list[bytes]) -> bool:
         """Return whether a SELECT changes nothing. Valkey sends one before each slot."""
