@@ -283,6 +283,7 @@ class _Claims:
         self._group = group
         self._just_ids = just_ids
         self._consumer: Consumer | None = None
+        self._is_new = False
         self.changes = 0
         self.effects: list[list[bytes]] = []
         self.claimed: list[bytes] = []
@@ -321,12 +322,18 @@ class _Claims:
         self.claimed.append(id_reply(entry_id) if self._just_ids else node.encode([position])[0])
         self._note_change(id_argument, pending)
 
+    def finish(self) -> None:
+        """Replicate a new consumer that has claimed nothing. Otherwise its claims create it."""
+        if self._is_new and not self.claimed:
+            self.effects.append([b"XGROUP", b"CREATECONSUMER", self._key, self._group_name, self._consumer_name])
+
     def _claimant(self) -> Consumer:
         if self._consumer is None:
             client, group = self._client, self._group
             consumer = group.consumers.get(self._consumer_name)
             if consumer is None:
                 consumer = create_consumer(client.db, self._key, self._group_name, group, self._consumer_name)
+                self._is_new = True
             consumer.seen_ms = client.db.keyspace.now_ms
             self._consumer = consumer
         return self._consumer
@@ -414,6 +421,7 @@ def xclaim(client: Session, argv: list[bytes]) -> bytes:
     if moves_on and not claims.changes:
         claims.effects.append(position_effect(argv[1], argv[2], group))
         client.db.count_changes()
+    claims.finish()
     return array(claims.claimed)
 
 
@@ -447,6 +455,7 @@ def xautoclaim(client: Session, argv: list[bytes]) -> bytes:
         elif pending.is_idle(least_idle_ms, now_ms):
             claims.claim(entry_id, place, id_text(entry_id), now_ms)
             count -= 1
+    claims.finish()
     return array([id_reply(next_id), array(claims.claimed), array(deleted)])
 
 

@@ -206,11 +206,11 @@ def _read_in_group(client: Session, request: ReadRequest) -> list[bytes]:
                 found += [bulk(key), array(entries)]
                 db.count_changes()
             continue
-        if last_id == _NEW and not (stream.length and stream.greatest_id() > group.last_id):
+        if last_id == _NEW and not _has_new_entries(stream, group):
             if client.server.settings.dialect.notes_every_read_attempt:
                 _consumer(db, key, request, group)
             continue
-        consumer = _consumer(db, key, request, group)
+        consumer = _consumer(db, key, request, group, delivers=last_id == _NEW)
         if last_id == _NEW:
             entries = _deliver(client, key, request, stream, group, consumer, request.count)
         else:
@@ -251,15 +251,20 @@ def _reply(client: Session, found: list[bytes]) -> bytes:
 # Reading in a group ---------------------------------------------------------------------------------------------
 
 
-def _consumer(db: Database, key: bytes, request: ReadRequest, group: Group) -> Consumer:
-    """Return the consumer that reads; create it if it does not exist."""
+def _has_new_entries(stream: StreamValue, group: Group) -> bool:
+    return stream.length > 0 and stream.greatest_id() > group.last_id
+
+
+def _consumer(db: Database, key: bytes, request: ReadRequest, group: Group, *, delivers: bool = False) -> Consumer:
+    """Return the consumer that reads; create it if it does not exist. ``delivers``: it gets new entries now."""
     now_ms = db.keyspace.now_ms
     consumer = group.consumers.get(request.consumer)
     if consumer is not None:
         consumer.seen_ms = now_ms
         return consumer
     consumer = create_consumer(db, key, request.group, group, request.consumer)
-    if request.no_ack or request.least_idle_ms != _NO_CLAIM:  # Otherwise the XCLAIM commands create it on replicas.
+    if request.no_ack or request.least_idle_ms != _NO_CLAIM or not delivers:
+        # Otherwise the XCLAIM commands create it on replicas.
         request.effects.append([b"XGROUP", b"CREATECONSUMER", key, request.group, request.consumer])
     return consumer
 
@@ -480,7 +485,7 @@ class _BlockedReader:
         if group is None:
             entries = encode_range(stream, after + 1, MAX_ID, most)
         else:
-            consumer = _consumer(db, key, request, group)
+            consumer = _consumer(db, key, request, group, delivers=_has_new_entries(stream, group))
             entries = _deliver(client, key, request, stream, group, consumer, most)
             _propagate_at_once(db, request)
         return _reply(client, [bulk(key), array(entries)])

@@ -46,16 +46,12 @@ class SlotOrder:
 
     slots: int
     """One bit for each slot."""
-    functions: Sequence[bytes] = ()
-    """The sources of the libraries."""
     takes_vector_sets: bool = True
     key_save_delay_us: int = 0
 
 
 def write_slots(keyspace: Keyspace, order: SlotOrder, write: Callable[[bytes], object]) -> Iterator[int]:
     """Give whole commands to ``write``. Yield the number of new keys now and then. Raises UnfitValue."""
-    for source in order.functions:
-        write(_encode((b"FUNCTION", b"LOAD", b"REPLACE", source)))
     slots, selected = bits_to_slots(order.slots), 0
     # The last database comes first, so that a target without it refuses before much is sent.
     for index, database in sorted(keyspace.used.items(), reverse=True):

@@ -75,7 +75,7 @@ class DataFacts(Protocol):
     def databases(self) -> int: ...
 
     def free_bytes(self) -> int | None:
-        """Return the room below ``maxmemory``, or None without a limit."""
+        """Return the room below ``maxmemory`` after all possible evictions, or None without a limit."""
 
     def ask_for_sync(self) -> Callable[[], bool]:
         """Return a function that tells whether the append-only file, as far as it is ever synced, has all writes."""

@@ -97,7 +97,7 @@ class Send(NamedTuple):
 
 
 class SendSnapshot(NamedTuple):
-    """Send the functions and the keys of the link's slots as commands, then all later writes to these slots."""
+    """Send the missing functions and the keys of the link's slots as commands, then all later writes to these slots."""
 
     link: Link
 

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.dialects.table import DIALECTS, VALKEY_9_1
 from tests.support.clusters import ClusterFixture
-from tests.support.servers import OurNode
+from tests.support.servers import OurNode, Server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
 
@@ -41,6 +41,7 @@ def test_a_move_is_refused_or_waits_for_the_end_of_a_pause_and_is_reported() -> 
             ((0, 0, "NODE", source_id), "ERR Target node can not be this node."),
             ((0, 16384, "NODE", target_id), "ERR Invalid or out of range slot"),
             ((0, 0, "NODE"), "ERR syntax error"),
+            ((0, 16383), "ERR Requested slots span multiple shards"),
         ):
             assert str(client.ask("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *words)) == text
         source.call("SET", "b", "value")
@@ -58,3 +59,38 @@ def test_a_move_is_refused_or_waits_for_the_end_of_a_pause_and_is_reported() -> 
         assert (report[b"source_node"].decode(), report[b"target_node"].decode()) == (source_id, target_id)
         assert [report[name] for name in (b"keys_total", b"keys_done", b"remaining_ms", b"attempts")] == [1, 1, 0, 1]
         assert (source.call("DBSIZE"), target.call("GET", "b")) == (0, b"value")
+
+
+def test_debug_holds_a_move_between_full_caches_and_the_target_keeps_its_library() -> None:
+    cache = {"maxmemory": "4mb", "maxmemory_policy": "allkeys-lru", "repl_backlog_size": "16kb"}
+    with ClusterFixture(masters=2, compatible_with=VALKEY_9_1, enable_debug_command="yes", **cache) as cluster:
+        source, target = cluster.calm().nodes
+
+        def states(node: Server) -> list[bytes]:
+            return [job[job.index(b"state") + 1] for job in node.call("CLUSTER", "GETSLOTMIGRATIONS")]
+
+        for node, version, name in ((source, 1, "shop"), (target, 2, "shop"), (source, 3, "new")):
+            code = f"#!lua name={name}\nredis.register_function('{name}', function() return {version} end)"
+            node.call("FUNCTION", "LOAD", code)
+        for node, tag, count in ((source, "b", 10), (target, "a", 50)):
+            for number in range(count):
+                node.call("SETRANGE", f"{{{tag}}}{number}", 100_000, "x")
+        assert target.info("stats")["evicted_keys"] != "0"
+        source.call("DEBUG", "SLOTMIGRATION", "PREVENT-PAUSE", 1)
+        target.call("DEBUG", "SLOTMIGRATION", "PREVENT-FAILOVER", 1)
+
+        source.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 3300, 3300, "NODE", cluster.node_id(target))
+        eventually(lambda: states(source) == [b"waiting-to-pause"])
+        source.call("SET", "b", "late")
+        eventually(lambda: target.call("CLUSTER", "COUNTKEYSINSLOT", 3300) == 11)
+        source.call("DEBUG", "SLOTMIGRATION", "PREVENT-PAUSE", 0)
+        eventually(lambda: states(source) == [b"failover-granted"])
+        assert source.info("clients")["paused_reason"] == "slot_migration_in_progress"
+        assert states(target) == [b"failover-requested"]
+        target.call("DEBUG", "SLOTMIGRATION", "PREVENT-FAILOVER", 0)
+        eventually(lambda: states(source) == [b"success"])
+
+        assert [target.call("FCALL", name, 1, "b") for name in ("shop", "new")] == [2, 3]
+        assert all("other code in the library 'shop'" in node.log_text() for node in (source, target))
+        source.call("CONFIG", "SET", "cluster-slot-migration-log-max-len", 0)
+        assert states(source) == []

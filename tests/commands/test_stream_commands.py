@@ -129,6 +129,7 @@ def test_events_and_changes(bench: ServerHarness, client: BenchClient, request_:
             "XGROUP CREATECONSUMER s g d | XGROUP SETID s g 3-0 ENTRIESREAD 3",
         ),
         ("XREADGROUP GROUP g c STREAMS s 0", None),
+        ("XREADGROUP GROUP g d STREAMS s 0", "XGROUP CREATECONSUMER s g d"),
         ("XCLAIM s g d 0 1-0 LASTID 2-5", claim("1-0", count=2, consumer="d", last_id="2-5")),
         ("XCLAIM s g d 0 9-9 LASTID 2-5", "XGROUP SETID s g 2-5 ENTRIESREAD 1"),
         ("XCLAIM s g d 0 9-9", None),

@@ -21,13 +21,13 @@ def written(keyspace: Keyspace, order: SlotOrder) -> tuple[int, bytes]:
     return sum(write_slots(keyspace, order, pieces.append)), b"".join(pieces)
 
 
-def test_functions_come_first_and_then_the_keys_of_the_slots_in_all_databases() -> None:
+def test_the_snapshot_has_the_keys_of_the_slots_in_all_databases() -> None:
     keyspace = Keyspace(4, has_slots=True)
     for index, key, at_ms in ((0, b"a", 5), (0, b"{a}2", None), (0, b"b", 7), (1, b"b", None), (3, b"a", None)):
         keyspace.databases[index].load(key, b"x", at_ms)
-    commands = "FUNCTION LOAD REPLACE code; SELECT 3; SET a x; SELECT 0; SET {a}2 x; SET a x; PEXPIREAT a 5"
+    commands = "SELECT 3; SET a x; SELECT 0; SET {a}2 x; SET a x; PEXPIREAT a 5"
     expected = b"".join(encode(*command.split()) for command in commands.split(";"))
-    assert written(keyspace, SlotOrder(SLOT_OF_A, [b"code"])) == (3, expected)
+    assert written(keyspace, SlotOrder(SLOT_OF_A)) == (3, expected)
 
 
 def test_the_commands_end_in_database_0() -> None:

@@ -50,6 +50,15 @@ def test_writes_pause_only_when_the_link_has_drained() -> None:
     assert bench.engine.restriction == Restrict(paused=SLOTS)
 
 
+@pytest.mark.parametrize("allowed_bytes", [-1, 1 << 30])
+def test_a_setting_allows_more_unsent_bytes_at_the_pause(allowed_bytes: int) -> None:
+    bench = source()
+    bench.engine._ctx.settings.slot_migration_max_failover_repl_bytes = allowed_bytes
+    bench.link.unsent_bytes = 1 << 30
+    bench.hear(wire.REQUEST_PAUSE)
+    assert bench.engine.restriction == Restrict(paused=SLOTS)
+
+
 def test_writes_pause_only_when_the_replicas_of_valkey_have_caught_up() -> None:
     bench = source(is_valkey=True)
     bench.link.awaits_replicas = True

@@ -1,7 +1,8 @@
 """The part that ``reshard``, ``rebalance`` and ``del-node`` share: the way in which slots go from shard to shard.
 
-Invariants  All transfers are checked before the first begins. The target has the source's functions before it gets a
-            slot. Notes go to standard error, because scripts read the lines of redis-cli on standard output.
+Invariants  All transfers are checked before the first begins. The target gets the libraries that it lacks before it
+            gets a slot, and keeps its own. Notes go to standard error, because scripts read the lines of redis-cli
+            on standard output.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.nodes.durable_shards import is_durable
 from cluster.admin.nodes.plain_shards import require_port_unused
-from cluster.admin.nodes.versions import is_hashslot
+from cluster.admin.nodes.versions import is_hashslot, is_valkey, release
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself
 from cluster.admin.printable import printable_name
 from cluster.admin.slots.move_checks import require_readable
@@ -50,6 +51,7 @@ class Transfers:
     _shards: list[Shard] = attrs.field(factory=list)
     _named: set[str] = attrs.field(factory=set)
     """The nodes of which the user has been warned."""
+    _warnings: set[str] = attrs.field(factory=set)
 
     def route(self, source_id: str, target_id: str, slots: Sequence[int]) -> Route:
         """Choose the way for some slots, and change nothing. Raises Refused if the slots cannot move."""
@@ -75,7 +77,19 @@ class Transfers:
                 f"*** The shard of {target.address} is not durable, unlike that of {source.address}. "
                 "A failover there can lose writes."
             )
+        if route.is_whole and _loses_writes(source):
+            self._warn(
+                f"*** {source.address} runs Valkey, which loses the writes of MSETEX to slots that move as a whole. "
+                "If clients use MSETEX, stop them for the move, or add --key-by-key (not for durable shards)."
+            )
+        self._compare_functions(source, target)
         return route
+
+    def _warn(self, text: str) -> None:
+        """Print a warning, but only once."""
+        if text not in self._warnings:
+            self._warnings.add(text)
+            self.context.console.complain(text)
 
     def _go_key_by_key(self, route: Route, cause: str, lacking: Sequence[ClusterNode], remedy: str) -> None:
         for node in (route.source.master, route.target.master):
@@ -150,22 +164,32 @@ class Transfers:
             with console.progress("Moving slots", len(route.slots)) as bar, StopAtNextStep(console) as stop:
                 self._carry_out(route, bar, 0, stop)
 
-    def _bring_functions(self, source: ClusterNode, target: ClusterNode) -> None:
-        """Load the source's libraries into the target. Their code, unlike FUNCTION DUMP, suits every version."""
-        console = self.context.console
+    def _compare_functions(self, source: ClusterNode, target: ClusterNode) -> dict[bytes, bytes]:
+        """Warn of the libraries that differ, and return those that the target lacks."""
         libraries = _libraries(source)
         present = _libraries(target) if libraries else {}
         for name, code in libraries.items():
-            if present.get(name) == code:
-                continue
-            library = f"the library {printable_name(name)} of {source.address}"
+            if present.get(name, code) != code:
+                self._warn(
+                    f"*** {source.address} and {target.address} have different code in the library "
+                    f"{printable_name(name)}. {target.address} keeps its own, also for the slots that it gets."
+                )
+        return {name: code for name, code in libraries.items() if name not in present}
+
+    def _bring_functions(self, source: ClusterNode, target: ClusterNode) -> None:
+        """Load the missing libraries into the target. Their code, unlike FUNCTION DUMP, suits every version."""
+        for name, code in self._compare_functions(source, target).items():
             try:
-                call(target.link, "FUNCTION", "LOAD", "REPLACE", code)
+                call(target.link, "FUNCTION", "LOAD", code)
             except ReplyError as error:
-                console.complain(f"*** {target.address} refuses {library}: {error.text}")
-            else:
-                if name in present:
-                    console.complain(f"*** {target.address} had other code under this name, and now has {library}.")
+                reason = f"{target.address} refuses it: {error.text}"
+                self.context.console.left_out("library", name.decode("utf-8", "replace"), reason)
+
+
+def _loses_writes(source: ClusterNode) -> bool:
+    """Return whether the source leaves MSETEX out of a whole move. Valkey has that command and this fault from 9.1."""
+    info = info_fields(call_text(source.link, "INFO", "server"))
+    return is_valkey(info) and release(info) >= (9, 1)
 
 
 def _has_stray_keys(route: Route) -> bool:

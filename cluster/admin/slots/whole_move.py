@@ -165,7 +165,8 @@ class WholeMove:
         if "NOPERM" in job.message:
             raise Obstacle(
                 f"the masteruser of {source} lacks permissions at {target} ({job.message})",
-                "Allow that user CLUSTER SYNCSLOTS, SELECT, FUNCTION LOAD and writes to all keys, with ACL SETUSER.",
+                "Allow that user CLUSTER SYNCSLOTS, SELECT, FUNCTION LIST, FUNCTION LOAD and writes to all keys, "
+                "with ACL SETUSER.",
             )
         if _LOGIN_FAILURE.search(job.message):
             raise Obstacle(
@@ -177,7 +178,8 @@ class WholeMove:
         if re.search(r"\bOOM\b", job.message):
             raise Refused(
                 f"[ERR] The move {pair} has failed: {job.message}",
-                hint=f"Raise maxmemory of {target}. If it is a cache that may evict keys instead, add --key-by-key.",
+                hint=f"Raise maxmemory of {target}, or move fewer slots at a time. "
+                "If it is a cache, --key-by-key lets it evict the keys that it gets too.",
             )
         # A source of Hashslot, which counts keys, has tried again by itself.
         if job.keys_total >= 0 or not _LOST_PEER.search(job.message) or self._starts >= _STARTS_MAX:

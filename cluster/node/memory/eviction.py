@@ -86,6 +86,13 @@ class MemoryLimit:
         """True if ``tick`` must be called ten times a second."""
         return self.is_near
 
+    @property
+    def evicts(self) -> bool:
+        """True if the settings let this node evict keys."""
+        server = self._server
+        is_importing = server.settings.import_mode and not server.replication.state.is_replica
+        return self.policy is not Policy.NOEVICTION and not is_importing
+
     # Settings -----------------------------------------------------------------------------------------------
 
     def settings_changed(self) -> None:
@@ -156,6 +163,16 @@ class MemoryLimit:
             return free_bytes
         return self._limit_bytes - self._measure()  # The backlog may have grown since the last measurement.
 
+    def make_room_for(self, size_bytes: int) -> bool:
+        """Evict keys until this much is free below the limit, which must be set. Return False if that cannot be done.
+
+        As before a client's write, the timer continues an eviction that takes too long.
+        """
+        if self.free_bytes() >= size_bytes:
+            return True
+        may_fit = self.evicts and self._may_evict() and size_bytes < self._limit_bytes
+        return may_fit and self._evict(_TIMER_SLICE_US, size_bytes)
+
     # Checks before commands ---------------------------------------------------------------------------------
 
     def check(self, client: Client, row: Command, flags: int) -> None:
@@ -223,42 +240,40 @@ class MemoryLimit:
             return False
         return not (server.replication.state.is_replica and server.settings.replica_ignore_maxmemory)
 
-    def _evict(self, least_us: int = 0) -> bool:
-        """Evict until the memory is within the limit or the time is up. Return False if no key can be evicted."""
+    def _evict(self, least_us: int = 0, spare_bytes: int = 0) -> bool:
+        """Evict until ``spare_bytes`` are free or the time is up. Return False if no key can be evicted."""
         server = self._server
         limit = server.settings.maxmemory
         if not limit or not self._may_evict():
             self._ceiling_bytes = sys.maxsize
             return True
-        if self._used() <= limit:
+        if self._used() <= limit - spare_bytes:
             self._ceiling_bytes = sys.maxsize
             self._note_exceeded(False)
             return True
-        if self.policy is Policy.NOEVICTION or (
-            server.settings.import_mode and not server.replication.state.is_replica
-        ):
+        if not self.evicts:
             self._note_exceeded(True)
             return False
         server.handlers.end_series()  # The time of evictions belongs to no command.
         began_us = clock.monotonic_us()
         deadline_us = began_us + max(time_limit_us(server.settings.maxmemory_eviction_tenacity), least_us)
-        has_room = self._evict_until(deadline_us)
+        has_room = self._evict_until(deadline_us, self._limit_bytes - spare_bytes)
         if server.keyspace.effects:
             server.dispatcher.end_unit(is_atomic=False)
         server.latency.note(b"eviction-cycle", clock.monotonic_us() - began_us)
         self._note_exceeded(self._timer_runs or not has_room)
         return has_room
 
-    def _evict_until(self, deadline_us: int) -> bool:
+    def _evict_until(self, deadline_us: int, limit_bytes: int) -> bool:
         """Evict keys until the limit is kept or the time is up. Return False if it is exceeded without keys."""
-        goal_bytes = self._limit_bytes - self._limit_bytes // _SLACK_SHARE
+        goal_bytes = limit_bytes - limit_bytes // _SLACK_SHARE
         server, evictor = self._server, self._evictor
         samples = server.settings.maxmemory_samples
         evicted = 0
         while (used := self._other_bytes + self._counted_bytes()) > goal_bytes:
             victim = evictor.choose(samples)
             if victim is None:
-                return self._used() <= self._limit_bytes
+                return self._used() <= limit_bytes
             try:
                 self._evict_key(*victim)
             except Exception:

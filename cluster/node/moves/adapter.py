@@ -20,6 +20,7 @@ from cluster.node.moves.cached_keys import invalidate_slots
 from cluster.node.moves.export_link import ExportLinks
 from cluster.node.moves.held_orders import HeldOrders
 from cluster.node.moves.import_link import ImportLinks
+from cluster.node.moves.room import room_bytes
 from cluster.node.moves.trimming import Trimming
 from cluster.persistence.aof_adapter import AofState
 from cluster.slots.move_effects import Close, Connect, Effect, Link, Log, Record, Restrict, Send, SendSnapshot
@@ -54,10 +55,7 @@ class ServerData:
         return len(self._server.keyspace.databases)
 
     def free_bytes(self) -> int | None:
-        server = self._server
-        if not server.settings.maxmemory:
-            return None
-        return server.settings.maxmemory - server.memory.used_bytes() + server.memory_limit.not_counted_bytes()
+        return room_bytes(self._server)
 
     def ask_for_sync(self) -> Callable[[], bool]:
         aof, settings = self._server.aof, self._server.settings

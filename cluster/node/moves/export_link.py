@@ -1,7 +1,7 @@
 """The source's links in whole moves: the connections to the targets, and the order of their output.
 
-Order       A link sends its first messages, the snapshot, and then writes and messages as they arose. Only ACK and
-            ABORT overtake the snapshot. Writes and messages leave with the :meth:`ExportLinks.flush` of their pass.
+Order       A link sends its first messages, libraries, the snapshot, and then writes and messages as they arose.
+            Only ACK and ABORT overtake the snapshot. Writes and messages leave with the flush of their pass.
 Invariants  The fork of a snapshot and the beginning of the collection of writes are one step, between two commands.
             The child's output is read only while the socket takes it. Writes wait in memory, up to the limit of the
             class replica in client-output-buffer-limit.
@@ -20,6 +20,7 @@ import trio
 from cluster import clock
 from cluster.gossip.sockets import open_connection
 from cluster.node.moves.byte_queue import ByteQueue
+from cluster.node.moves.libraries import ask_for_libraries, commands_for
 from cluster.node.moves.slot_writes import SlotWrites
 from cluster.node.moves.snapshot_child import SlotSnapshot
 from cluster.node.moves.valkey_replicas import wait_for_replicas
@@ -131,6 +132,8 @@ class _Connection:
         self.is_closing = False
         self._socket: socket.socket | None = None
         self._address = ("", 0)
+        self._libraries: dict[bytes, bytes] | None = None
+        """The target's libraries, if it has told them."""
         self._reader = ReplyReader(reply_bytes_max=LINE_BYTES_MAX)
         self._queued = ByteQueue()
         """The output of the present pass."""
@@ -202,8 +205,8 @@ class _Connection:
         self.wants_snapshot = False
         if self._life.cancel_called:
             return
-        functions = server.scripting.functions.sources()
-        order = SlotOrder(link.slots, functions, link.is_extended, settings.rdb_key_save_delay)
+        self._ready.add(commands_for(server, link, self._libraries))
+        order = SlotOrder(link.slots, link.is_extended, settings.rdb_key_save_delay)
         try:
             self.snapshot = SlotSnapshot(server.keyspace, order)
         except OSError as problem:
@@ -254,6 +257,8 @@ class _Connection:
             raise ConnectionAbortedError("its address is unknown")
         uses_second_port = settings.tls_replication != settings.tls_cluster and node.plain_port
         port = node.plain_port if uses_second_port else node.port
+        if server.scripting.functions.sources():
+            self._libraries = await ask_for_libraries(server, node.ip, port)
         sock = await open_connection(node.ip, port, settings.bind_source_addr)
         if settings.tls_replication:
             sock = await encrypt_link(server, sock, is_server=False)

@@ -3,7 +3,8 @@
 Role        They run as a master's stream does: without routing and limits, and expired keys are shown. Unlike such a
             stream, they go to this node's replicas and append-only file.
 Invariants  Only writes to the link's slots run, and FUNCTION LOAD, and only if the link's user may run them. Anything
-            else ends the move, and so does an error. No command runs that would exceed maxmemory by its size.
+            else ends the move, and so does an error. No library of the target is replaced (libraries.py).
+Memory      Before each write, the target evicts its own keys as far as its policy allows. Without room, the move ends.
 Transactions  MULTI and EXEC only enclose their commands, which run at once. No client sees the keys, and a move that
             ends early drops them. A message of the engine inside a transaction ends the move.
 """
@@ -16,6 +17,8 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock
 from cluster.node.clients.connection import Client
 from cluster.node.execution.checks import disk_error
+from cluster.node.moves.libraries import LIBRARY, keeps_own
+from cluster.node.moves.room import RESERVE_BYTES
 from cluster.replication.stream import StreamError, StreamParser
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command, Flag
@@ -37,8 +40,8 @@ _WORD_BYTES: Final = 48
 """The memory that a word of a command is expected to need, besides its bytes."""
 _IGNORED: Final = (b"ping", b"spublish")
 """The commands that change no data. The subscribers of a moving slot are at its source."""
-_RESERVE_BYTES: Final = 512 * 1024
-"""The room that an import leaves below maxmemory. Otherwise its stream, or a new client, would cause evictions."""
+UNLISTED_WRITES: Final = (b"pfcount", b"vadd", b"vrem", b"vsetattr")
+"""The commands that change a value and are not always in the category ``@write``. The right for SET allows them."""
 _STEPS: Final = (SNAPSHOT_EOF, PAUSED, FAILOVER_GRANTED)
 """The messages of a source, in their order."""
 _SHOWN_BYTES: Final = 64
@@ -126,7 +129,7 @@ class ImportStream:
         batch = ahead[first:end]
         parser.take_up_to(end)
         encoded = parser.release()
-        if self._has_room(len(encoded), words):
+        if self._make_room(len(encoded), words):
             keys = len(session.db.table)
             is_exact = encoded.startswith(b"*%d\r\n" % len(batch[0]))  # Empty requests may stand before the first.
             self._server.dispatcher.run_requests(session, batch, encoded if is_exact else None)
@@ -137,11 +140,11 @@ class ImportStream:
             session.out.clear()
         return True
 
-    def _has_room(self, size_bytes: int, words: int) -> bool:
-        """Return whether writes of this size fit below maxmemory. If not, end the move."""
+    def _make_room(self, size_bytes: int, words: int) -> bool:
+        """Make room for writes of this size below maxmemory, or end the move and return False."""
         server = self._server
-        needed_bytes = size_bytes + words * _WORD_BYTES + _RESERVE_BYTES
-        if server.settings.maxmemory and server.memory_limit.free_bytes() < needed_bytes:
+        needed_bytes = size_bytes + words * _WORD_BYTES + RESERVE_BYTES
+        if server.settings.maxmemory and not server.memory_limit.make_room_for(needed_bytes):
             self._fail(OUT_OF_MEMORY)
             return False
         return True
@@ -158,7 +161,12 @@ class ImportStream:
 
     def _take(self, argv: list[bytes], size_bytes: int) -> None:
         name = argv[0].lower()
-        if name == b"cluster" and len(argv) > 2 and argv[1].lower() == b"syncslots":
+        is_message = name == b"cluster" and len(argv) > 2 and argv[1].lower() == b"syncslots"
+        if is_message and len(argv) == 4 and argv[2].upper() == LIBRARY:
+            self._take_library(argv[3], size_bytes)
+        elif name == b"function" and len(argv) > 2 and argv[1].lower() == b"load":
+            self._take_library(argv[-1], size_bytes)
+        elif is_message:
             if self._is_in_transaction and argv[2].upper() not in (ACK, ABORT):
                 self._fail(f"The source has sent '{_shown(argv[2])}' inside a transaction")
             elif not self._is_due(argv[2].upper()):
@@ -173,13 +181,20 @@ class ImportStream:
                 self._fail(f"The source has sent an unexpected '{_shown(argv[0])}'")
             self._is_in_transaction = name == b"multi"
         elif name not in _IGNORED and not (name == b"select" and self._is_selected(argv)):
-            row = self._server.commands.resolve_replicated(argv)
-            if row is None or row.handler is None:
-                self._fail_with(argv, b"unknown command")
-            elif refusal := self._refusal(row, argv):
-                self._fail_with(argv, refusal)
-            elif not row.is_write or self._has_room(size_bytes, len(argv)):
-                self._run(row, argv, size_bytes)
+            self._take_command(argv, size_bytes)
+
+    def _take_library(self, code: bytes, size_bytes: int) -> None:
+        if not keeps_own(self._server, self._link, code):
+            self._take_command([b"FUNCTION", b"LOAD", code], size_bytes)
+
+    def _take_command(self, argv: list[bytes], size_bytes: int) -> None:
+        row = self._server.commands.resolve_replicated(argv)
+        if row is None or row.handler is None:
+            self._fail_with(argv, b"unknown command")
+        elif refusal := self._refusal(row, argv):
+            self._fail_with(argv, refusal)
+        elif not row.is_write or self._make_room(size_bytes, len(argv)):
+            self._run(row, argv, size_bytes)
 
     def _is_due(self, word: bytes) -> bool:
         """Return False for a step that the source repeats, or takes before the previous one."""
@@ -198,15 +213,14 @@ class ImportStream:
         if not row.accepts(len(argv)):
             return b"wrong number of arguments"
         denial = server.acl.check(session.user, row, argv, session.db.index)
-        if denial is not None:
+        if denial is not None and not (row.name in UNLISTED_WRITES and self._may_set(argv[1])):
             server.access.note_denial(self._client, denial.reason, denial.subject(argv))
             return denial.reply_text()
         if row.name == b"select":
             return b""
         if row.name != b"function|load":
             keys = keys_of(row, argv)
-            is_write = row.is_write or row.name == b"pfcount"  # It stores its result in the value.
-            if not is_write or not keys or row.flags & Flag.ADMIN or row.name == b"migrate":
+            if not (row.is_write or row.name in UNLISTED_WRITES) or not keys or row.flags & Flag.ADMIN or row.name == b"migrate":
                 return b"it is not allowed in a slot migration"
             for key in keys:
                 if not self._slots[key_slot(key)]:
@@ -214,6 +228,11 @@ class ImportStream:
         if not self._link.takes_data:
             return b"the migration takes no further data"
         return disk_error(server) or b""
+
+    def _may_set(self, key: bytes) -> bool:
+        server, session, argv = self._server, self._session, [b"SET", key, b""]
+        row = server.commands.resolve_replicated(argv)
+        return row is not None and server.acl.check(session.user, row, argv, session.db.index) is None
 
     def _run(self, row: Command, argv: list[bytes], size_bytes: int) -> None:
         server, session = self._server, self._session
@@ -226,7 +245,7 @@ class ImportStream:
         if session.has_failed:
             self._fail_with(argv, reply or b"")
         elif row.is_write:
-            self._has_room(0, 0)  # A short command can add much data.
+            self._make_room(0, 0)  # A short command can add much data.
         session.out.clear()
 
 

@@ -2,8 +2,8 @@
 
 Invariants  A link gets all writes to its slots from the fork of its snapshot on, or it ends.
             A link gets no MULTI and no EXEC, because no client of the target sees the slots before the move's end.
-Functions   A library that is loaded during a move is sent too. Deletions of libraries are not sent, because the target
-            may need the libraries for its other slots.
+Functions   A library that is loaded during a move is offered to the target (libraries.py). Deletions of libraries are
+            not sent, because the target may need the libraries for its other slots.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Final
 from cluster.dialects.families import Family
 from cluster.housekeeping import ReportException
 from cluster.keyspace.effects import FileOnly, Housekeeping
+from cluster.node.moves.libraries import offer
 from cluster.persistence.dump_payload import only_reader
 from cluster.persistence.function_payload import restore_libraries
 from cluster.persistence.slot_snapshot import vector_set_refusal
@@ -40,8 +41,6 @@ class _Receiver:
         self.link = link
         self._write = write
         self._database = 0
-        self._libraries: dict[bytes, bytes] = {}
-        """The source that was last sent for each first line, which names the library."""
 
     def take(self, database: int, argv: list[bytes], row: Command | None) -> None:
         link = self.link
@@ -51,7 +50,7 @@ class _Receiver:
                 link.lost = link.lost or LATE_WRITE
         elif not link.is_extended and row is not None and _writes_vector_set(row, argv):
             link.failure = link.failure or vector_set_refusal(argv[1])
-        else:
+        elif link.is_extended or row is None or row.is_write:  # Valkey would want the right for a read.
             if database != self._database:
                 self._database = database
                 self._write(encode_select(database))
@@ -62,11 +61,8 @@ class _Receiver:
             self._database = NO_DATABASE
 
     def take_library(self, source: bytes) -> None:
-        """Send a library, unless the target has it. Otherwise two nodes with moves to each other would echo it."""
-        first_line = source.partition(b"\n")[0]
-        if self.link.takes_data and self._libraries.get(first_line) != source:
-            self._libraries[first_line] = source
-            self._write(encode_command((b"FUNCTION", b"LOAD", b"REPLACE", source)))
+        if self.link.takes_data and (message := offer(self.link, source)):
+            self._write(message)
 
 
 def _writes_vector_set(row: Command, argv: list[bytes]) -> bool:

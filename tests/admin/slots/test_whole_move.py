@@ -33,6 +33,22 @@ class MovingNode(ModelNode):
     failure: str = ""
     is_durable: bool = False
     has_moves: bool = True
+    version: bytes = b""
+    libraries: dict[bytes, bytes] = attrs.field(factory=dict)
+    """The code by name. The code of a library is its name, a blank, and any text."""
+
+    def do_info(self, command: Sequence[bytes]) -> Reply:
+        return super().do_info(command) + self.version
+
+    def do_function(self, command: Sequence[bytes]) -> Reply:
+        if command[1] == b"LIST":
+            return [[b"library_name", name, b"library_code", code] for name, code in self.libraries.items()]
+        if command[1] != b"LOAD":
+            return super().do_function(command)
+        if command[-1].endswith(b"unfit"):
+            return ErrorReply("ERR Function f already exists")
+        self.libraries[command[-1].split()[0]] = command[-1]
+        return b"OK"
 
     def do_cluster_info(self, command: Sequence[bytes]) -> Reply:
         return super().do_cluster_info(command) + b"durable_writes:yes\r\n" * self.is_durable
@@ -304,3 +320,37 @@ def test_a_plain_target_of_durable_shards_is_named_once(durable: set[int], notes
 
     assert scene.reshard(slot_count=100, sources="all", target=C)
     assert scene.person.complaints.count(f"The shard of {C} is not durable") == notes
+
+
+@pytest.mark.parametrize("key_by_key", [False, True])
+def test_the_target_gets_missing_libraries_and_keeps_its_own(key_by_key: bool) -> None:
+    scene = Scene.make()
+    scene.nodes[0].libraries = {b"shop": b"shop 1", b"same": b"same 1", b"new": b"new 1"}
+    scene.nodes[1].libraries = {b"shop": b"shop 2", b"same": b"same 1"}
+
+    assert scene.reshard(MoveOptions(key_by_key=key_by_key))
+    assert scene.nodes[1].libraries == {b"shop": b"shop 2", b"same": b"same 1", b"new": b"new 1"}
+    (warning,) = scene.person.complaints.splitlines()
+    assert "different code in the library" in warning and "shop" in warning
+    assert not scene.person.context.console.has_left_out
+
+
+def test_a_refused_library_is_left_out() -> None:
+    scene = Scene.make()
+    scene.nodes[0].libraries = {b"shop": b"shop unfit"}
+
+    scene.reshard(MoveOptions(key_by_key=True))
+    assert scene.person.context.console.has_left_out
+
+
+@pytest.mark.parametrize(
+    ("version", "key_by_key", "warnings"),
+    [(b"9.1.0", False, 1), (b"9.1.0", True, 0), (b"9.0.3", False, 0), (b"9.1.2\r\nhashslot_version:0.1.0", False, 0)],
+)
+def test_a_source_that_loses_msetex_is_named(version: bytes, key_by_key: bool, warnings: int) -> None:
+    scene = Scene.make()
+    for node in scene.nodes:
+        node.version = b"valkey_version:%b\r\n" % version
+
+    assert scene.reshard(MoveOptions(key_by_key=key_by_key))
+    assert scene.person.complaints.count("loses the writes of MSETEX") == warnings

@@ -185,7 +185,7 @@ def test_the_rules_of_the_links_user_hold(source: HandSource) -> None:
     assert "'SET': NOPERM" in source.has_failed()
 
 
-def test_an_import_evicts_nothing(source: HandSource) -> None:
+def test_an_import_fails_when_only_its_own_keys_are_left_to_evict(source: HandSource) -> None:
     target = source.target
     target.call("SET", "{foo}k", 1)
     limit = int(target.info("memory")["used_memory"]) + 1_000_000
@@ -195,7 +195,7 @@ def test_an_import_evicts_nothing(source: HandSource) -> None:
         with contextlib.suppress(ConnectionError):  # The target closes the link a second after its refusal.
             source.send(*[("SET", f"{{}}k{number}", bytes(1000)) for number in range(1500)])
         assert source.has_failed() == OUT_OF_MEMORY
-        assert target.info("stats")["evicted_keys"] == "0"
+        assert target.info("stats")["evicted_keys"] == "1"
     finally:
         target.call("CONFIG", "SET", "maxmemory", 0)
 

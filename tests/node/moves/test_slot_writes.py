@@ -105,15 +105,14 @@ def test_a_flush_ends_the_move(watched: Watched) -> None:
     assert (watched.link.failure, watched.sent) == ("Data was flushed", [])
 
 
-def test_all_links_get_new_libraries_once_and_no_deletion(watched: Watched) -> None:
+def test_all_links_are_offered_new_libraries_and_get_no_deletion(watched: Watched) -> None:
     changed = LIBRARY + " -- changed"
     watched.client.pipeline(
         ("FUNCTION", "LOAD", LIBRARY),
-        ("FUNCTION", "LOAD", "REPLACE", LIBRARY),
         ("FUNCTION", "RESTORE", dump_libraries([changed.encode()]), "FLUSH"),
         ("FUNCTION", "DELETE", "one"),
     )
-    expected = [encode("FUNCTION", "LOAD", "REPLACE", source) for source in (LIBRARY, changed)]
+    expected = [encode("CLUSTER", "SYNCSLOTS", "LIBRARY", source) for source in (LIBRARY, changed)]
     assert watched.sent == watched.sent_to_other == expected
 
 
@@ -129,3 +128,10 @@ def test_a_removed_link_gets_nothing(watched: Watched) -> None:
     watched.writes.remove(watched.link)
     watched.run("SET a 1; SET b 1")
     assert (watched.sent, watched.sent_to_other) == ([], encoded("SET b 1"))
+
+
+def test_valkey_gets_no_read_and_no_offer(watched: Watched) -> None:
+    watched.link.is_extended = False
+    watched.run("PFADD a 1; PFCOUNT a")
+    watched.client.ask("FUNCTION", "LOAD", LIBRARY)
+    assert watched.sent == encoded("PFADD a 1")

@@ -1,0 +1,35 @@
+"""The memory that the target of a whole move has for the keys: below maxmemory, and by evictions of its own keys."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from cluster.slots.hashing import SLOT_COUNT
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+RESERVE_BYTES: Final = 512 * 1024
+"""The room that an import leaves below maxmemory, for its own stream and for new clients."""
+_ALL_SLOTS: Final = (1 << SLOT_COUNT) - 1
+
+
+def room_bytes(server: Server) -> int | None:
+    """Return an estimate of the data that this node can import, or None without a limit.
+
+    The target refuses a larger move at once, because the move would evict all that it can and then fail.
+    """
+    limit = server.memory_limit
+    if not server.settings.maxmemory:
+        return None
+    free_bytes = server.settings.maxmemory - server.memory.used_bytes() + limit.not_counted_bytes()
+    return free_bytes + max(_evictable_bytes(server) - 2 * RESERVE_BYTES, 0) if limit.evicts else free_bytes
+
+
+def _evictable_bytes(server: Server) -> int:
+    keyspace = server.keyspace
+    size = keyspace.size_of(_ALL_SLOTS & ~keyspace.hidden.bits)
+    if server.memory_limit.policy.takes_all_keys or not size.keys:
+        return size.memory_bytes
+    expiring = sum(keyspace.hidden.count_visible_expiring(database.table) for database in keyspace.used.values())
+    return size.memory_bytes * expiring // size.keys
