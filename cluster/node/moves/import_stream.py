@@ -40,7 +40,7 @@ _WORD_BYTES: Final = 48
 """The memory that a word of a command is expected to need, besides its bytes."""
 _IGNORED: Final = (b"ping", b"spublish")
 """The commands that change no data. The subscribers of a moving slot are at its source."""
-UNLISTED_WRITES: Final = (b"pfcount", b"vadd", b"vrem", b"vsetattr")
+UNLISTED_WRITES: Final = (b"pfcount", b"vadd", b"vrem", b"vsetattr", b"hgetdel", b"hgetex", b"delex")
 """The commands that change a value and are not always in the category ``@write``. The right for SET allows them."""
 _STEPS: Final = (SNAPSHOT_EOF, PAUSED, FAILOVER_GRANTED)
 """The messages of a source, in their order."""

@@ -107,7 +107,8 @@ def test_every_write_and_every_type_arrive_with_the_documented_rights(dialect: s
         for target, commands in ((Node(second), stream), (Node(third), snapshot)):
             assert target.take(b"".join(commands), is_restricted=True) == ""
             assert target.facts() == source.facts()
-        user, rows = target.server.acl.users[b"mover"], target.server.commands.by_spelling.values()
+        user = next(user for user in target.server.acl.users() if user.name == b"mover")
+        rows = target.server.commands.by_spelling.values()
         writes_with_keys = {row.name: row for row in rows if row.is_write and row.single_key}
         check = target.server.acl.check
         denied = {name for name, row in writes_with_keys.items() if check(user, row, [name, *[b"1"] * 9], 0)}
