@@ -220,7 +220,8 @@ class ImportStream:
             return b""
         if row.name != b"function|load":
             keys = keys_of(row, argv)
-            if not (row.is_write or row.name in UNLISTED_WRITES) or not keys or row.flags & Flag.ADMIN or row.name == b"migrate":
+            is_write = row.is_write or row.name in UNLISTED_WRITES
+            if not is_write or not keys or row.flags & Flag.ADMIN or row.name == b"migrate":
                 return b"it is not allowed in a slot migration"
             for key in keys:
                 if not self._slots[key_slot(key)]:
