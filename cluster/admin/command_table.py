@@ -108,6 +108,7 @@ def json_option(parser: argparse.ArgumentParser) -> None:
 
 def _create_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--replicas", type=int, default=0, metavar="N", help="replicas per master (default 0)")
+    json_option(parser)
 
 
 def _check_options(parser: argparse.ArgumentParser) -> None:
@@ -130,6 +131,7 @@ def _key_options(
 def _move_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--key-by-key", action="store_true", help="use MIGRATE even if both nodes have whole moves")
     _key_options(parser)
+    json_option(parser)
 
 
 def _fix_options(parser: argparse.ArgumentParser) -> None:
@@ -175,6 +177,7 @@ def _del_node_options(parser: argparse.ArgumentParser) -> None:
 def _add_node_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--slave", action="store_true", help="add it as a replica, of the master with the fewest")
     parser.add_argument("--master-id", metavar="NODE", help="add it as a replica of this master: id or host:port")
+    json_option(parser)
 
 
 def _backup_options(parser: argparse.ArgumentParser) -> None:
@@ -209,6 +212,7 @@ def _copy_config_options(parser: argparse.ArgumentParser) -> None:
 
 def _lost_writes_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--write-back", action="store_true", help="write back what is provably safe")
+    json_option(parser)
 
 
 def _restore_options(parser: argparse.ArgumentParser) -> None:
@@ -425,6 +429,7 @@ COMMANDS: dict[str, Command] = {
         "host:port new_host:new_port ...",
         "join nodes to a cluster",
         at_least=2,
+        add_options=json_option,
         example="meet 127.0.0.1:7000 127.0.0.1:7006",
     ),
     "replicate": Command(
@@ -432,6 +437,7 @@ COMMANDS: dict[str, Command] = {
         "make a node the replica of a master (id or host:port)",
         at_least=2,
         at_most=2,
+        add_options=json_option,
         example="replicate 127.0.0.1:7006 127.0.0.1:7000",
     ),
     "add-node": Command(

@@ -56,6 +56,7 @@ class Console:
     _json_stream: TextIO | None = None  # Standard output with --json. ``out`` is standard error then.
     _result: dict[str, object] = attrs.field(factory=dict)
     _omissions: list[dict[str, str]] = attrs.field(factory=list)
+    _last_error: str | None = None  # The cause in --json of a command that fails without an exception.
     _bar: ProgressBar | None = None
 
     @classmethod
@@ -109,6 +110,8 @@ class Console:
         """Flush all output. With ``--json``, print the document."""
         self.flush()
         if self._json_stream is not None:
+            if error is None and not is_ok and not self._omissions:
+                error = self._last_error
             document = {**self._result, "ok": is_ok, **({} if error is None else {"error": error})}
             if self._omissions:
                 document["left_out"] = self._omissions
@@ -148,6 +151,7 @@ class Console:
 
     def error(self, text: str) -> None:
         """Print an error on standard error, unless redis-cli prints it on standard output."""
+        self._last_error = text.strip().removeprefix("[ERR] ").removeprefix("*** ")
         self._print_problem(text, _RED)
 
     def finding(self, text: str, *, is_error: bool = False) -> None:
