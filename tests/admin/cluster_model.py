@@ -26,7 +26,7 @@ from cluster.admin.errors import CannotConnect, ConnectionLost
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 
 
-@attrs.define(eq=False)
+@attrs.define(eq=False, repr=False)  # The nodes contain one another, so a failed test would take minutes to print them.
 class ModelNode:
     """A node of the model: its role, its keys, and its own table of the cluster."""
 
@@ -361,7 +361,7 @@ def _words_by_owner(owners: dict[int, str]) -> Mapping[str, list[str]]:
     return owned
 
 
-@attrs.define(eq=False)
+@attrs.define(eq=False, repr=False)
 class ModelCluster:
     """All nodes of the model, with their gossip."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import re
 import socket
@@ -49,8 +50,8 @@ def replace(master: OurNode, replica: Server) -> Path:
 
 def write_back(server: Server, *paths: Path) -> str:
     done = hashslot_cli("lost-writes", server.address, *map(str, paths), "--write-back")
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
+    assert done.returncode == (" 0 left out" not in done.stdout), done.stdout + done.stderr
+    return done.stdout + done.stderr
 
 
 def test_lost_writes_are_saved_and_can_be_written_back(pair: tuple[OurNode, Server]) -> None:
@@ -76,8 +77,10 @@ def test_lost_writes_are_saved_and_can_be_written_back(pair: tuple[OurNode, Serv
     listed = hashslot_cli("lost-writes", replica.address)
     assert listed.returncode == 0 and '  "kept": 1 write, unchanged\n' in listed.stdout
     assert replica.call("GET", "kept") == b"0"
-    done = hashslot_cli("lost-writes", replica.address, "--write-back")
-    assert done.returncode == 0 and "2 writes written back, 3 left out" in done.stdout
+    done = hashslot_cli("lost-writes", replica.address, "--write-back", "--json")
+    assert done.returncode == 1 and "2 writes written back, 3 left out" in done.stderr
+    reason = "3 writes cannot be written back: a key has changed since"
+    assert json.loads(done.stdout)["left_out"] == [{"kind": "file", "name": str(path), "reason": reason}]
     assert [replica.call("GET", name) for name in ("kept", "changed", "first")] == [b"1", b"since", b"0"]
     assert replica.call("LRANGE", "new\n", 0, -1) == [b"element"]
 

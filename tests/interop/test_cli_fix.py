@@ -49,8 +49,8 @@ def test_fix_keeps_the_values_that_clients_see(cluster: ClusterFixture) -> None:
     ask(source, database, "MSET", "{06S}a", "new", "{06S}b", "same")
     fixed = hashslot_cli("fix", target.address)
 
-    assert fixed.returncode == 0, fixed.stdout + fixed.stderr
-    assert "*** Leaving 1 key(s) of slot 0" in fixed.stderr and "    - {06S}a" in fixed.stderr
+    assert fixed.returncode == 1, fixed.stdout + fixed.stderr
+    assert "Left out: key {06S}a" in fixed.stderr and fixed.stderr.count("Left out") == 1
     assert values(source) == [b"new", b"same", b"moved"]
 
     # A move to that target is interrupted, and the target dies.

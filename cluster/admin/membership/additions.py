@@ -1,25 +1,26 @@
 """The commands that add and change nodes: ``meet``, ``replicate``, ``add-node``.
 
-Invariants  ``add-node`` adds no node that has data or knows other nodes.
+Invariants  ``add-node`` adds no node that has data or knows other nodes. The new node gets the cluster's users.
+            No command deletes the only copy of a key (data_checks.py).
 Source      clusterManagerCommandAddNode in redis-cli.c, which has no meet or replicate of its own.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import Link, call, call_text, info_field
+from cluster.admin.connection import call, call_text, info_fields
 from cluster.admin.errors import CannotConnect, NodeError, Refused, ReplyError
 from cluster.admin.inspection.check import check_cluster
-from cluster.admin.inspection.copy_config import copy_command
+from cluster.admin.inspection.copy_config import copy_command, copy_config
 from cluster.admin.membership.create import connect_empty_node, wait_for_state_ok
+from cluster.admin.membership.data_checks import require_fit, require_no_rivals, require_other_copy
 from cluster.admin.membership.join import introduce, meet_command, wait_for_join
-from cluster.admin.nodes.durable_shards import require_eligible
+from cluster.admin.nodes.failing_replicas import failure_of
 from cluster.admin.nodes.node_config import read_libraries, read_users
-from cluster.admin.nodes.plain_shards import require_can_follow
 from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_myself, read_nodes, require_cluster_mode
 
 _ROLE_TIMEOUT_MS = 10_000
@@ -28,7 +29,7 @@ _POLL_MS = 100
 
 
 def meet(context: Context, contact: Address, newcomers: Sequence[Address]) -> bool:
-    """Join the ``newcomers`` to the cluster of ``contact``. They keep their data and slots."""
+    """Join the ``newcomers`` to the cluster of ``contact``. They keep their data."""
     console = context.console
     view = load_view(context, contact)
     nodes: list[ClusterNode] = []
@@ -36,6 +37,7 @@ def meet(context: Context, contact: Address, newcomers: Sequence[Address]) -> bo
         link = context.connect(address)
         require_cluster_mode(link)
         nodes.append(read_myself(link))
+    require_no_rivals(view, nodes)
     console.info(">>> Sending CLUSTER MEET messages to join the cluster")
     introduce(view.contact, nodes)
     # Clusters with overlapping slots resolve that by config epoch. The command does not wait for it.
@@ -56,10 +58,13 @@ def replicate(context: Context, replica: Address, master_name: str) -> bool:
         raise Refused(f"[ERR] Node {master.address} is not a master: it replicates {master.master_id} itself.")
     if node.slots:
         raise Refused(f"[ERR] Node {node.address} is not empty! Reshard data away and try again.")
-    require_eligible(master, node)
-    require_can_follow(master, node)
+    require_fit(master, node)
+    if node.master_id != master.node_id:
+        require_other_copy(view, node)
     configure_replica(context, node, master)
     if not _wait_for_sync(context, node):
+        if failure := _why_no_copy(node, master):
+            raise Refused(f"[ERR] {node.address} {failure}.", hint="Its log says more.")
         context.console.warn(
             f"*** {node.address} is still copying the data of {master.address}. Follow it with:\n"
             f"      redis-cli -h {node.address.host} -p {node.address.port} INFO replication"
@@ -82,10 +87,23 @@ def configure_replica(context: Context, node: ClusterNode, master: ClusterNode) 
 
 def _wait_for_sync(context: Context, node: ClusterNode) -> bool:
     def in_sync() -> bool:
-        return info_field(call_text(node.link, "INFO", "replication"), "master_link_status") == "up"
+        info = _replication(node)
+        return info.get("master_link_status") == "up" and not failure_of(info)
 
     with context.console.progress("Copying the data", 1) as bar:
         return context.wait_until(in_sync, _SYNC_SHOWN_MS, _POLL_MS, lambda _waited_ms: bar.show(0))
+
+
+def _why_no_copy(node: ClusterNode, master: ClusterNode) -> str:
+    """Return the end of a sentence about a replica that gets no data; nothing if its copy only takes long."""
+    info = _replication(node)
+    is_listed = any(f",port={node.address.port}," in text for text in _replication(master).values())
+    is_copying = is_listed or info.get("master_sync_in_progress") == "1" or info.get("master_link_status") == "up"
+    return failure_of(info) or ("" if is_copying else f"is a replica of {master.address} now, but gets no data from it")
+
+
+def _replication(node: ClusterNode) -> dict[str, str]:
+    return info_fields(call_text(node.link, "INFO", "replication"))
 
 
 def add_node(context: Context, newcomer: Address, contact: Address, as_replica: bool, master_name: str | None) -> bool:
@@ -104,17 +122,18 @@ def add_node(context: Context, newcomer: Address, contact: Address, as_replica: 
     if master is None:
         _bring_functions(context, view, node)
     else:
-        require_eligible(master, node)
-        require_can_follow(master, node)
+        require_fit(master, node)
+    _bring_users(context, view, node)
     console.info(f">>> Send CLUSTER MEET to node {newcomer} to make it join the cluster.")
     call(node.link, *meet_command(view.contact))
     wait_for_join(context, [*view.nodes, node])
     if master is not None:
         configure_replica(context, node, master)
     # A node that has just joined refuses commands for a moment. Without this wait, a rebalance directly after fails.
-    wait_for_state_ok(context, [node])
-    _name_missing_users(context, view, node)
-    console.ok("[OK] New node added correctly.")
+    if not wait_for_state_ok(context, [node]):
+        console.warn(f"*** {newcomer} has joined the cluster, but does not serve yet.")
+    if not console.has_left_out:
+        console.ok("[OK] New node added correctly.")
     return True
 
 
@@ -140,6 +159,8 @@ def _bring_functions(context: Context, view: ClusterView, node: ClusterNode) -> 
             ">>> Failed retrieving Functions from the cluster, skip this step as Redis version do not support function "
             f"command (error = '{error.text}')"
         )
+        if not error.text.startswith("ERR unknown command"):
+            console.left_out("library", "*", f"{view.contact.address} refuses to list its libraries: {error.text}")
         return
     console.info(f">>> Send FUNCTION LIST to {node.address} to verify there is no functions in it")
     if call(node.link, "FUNCTION", "LIST"):
@@ -154,7 +175,7 @@ def _bring_functions(context: Context, view: ClusterView, node: ClusterNode) -> 
         if "payload" not in error.text:  # A server refuses the dump of a newer one, but can load its code.
             raise
     # The contact may lack libraries, or have an unusual version of one.
-    libraries = [_if_told(read_libraries, master) for master in view.masters if master.slots]
+    libraries = [_libraries_of(context, master) for master in view.masters if master.slots]
     loaded = read_libraries(node.link)
     for name in sorted({name for each in libraries for name in each}):
         ((code, _),) = Counter(each[name] for each in libraries if name in each).most_common(1)
@@ -163,19 +184,42 @@ def _bring_functions(context: Context, view: ClusterView, node: ClusterNode) -> 
             call(node.link, "FUNCTION", "LOAD", "REPLACE", code)
 
 
-def _name_missing_users(context: Context, view: ClusterView, node: ClusterNode) -> None:
-    """Warn of the cluster's users that the new node lacks. Users are not replicated, so a replica lacks them too."""
-    known = set(_if_told(read_users, node))
-    for donor in view.nodes if known else ():
-        if missing := sorted(set(_if_told(read_users, donor)) - known):
-            known.update(missing)
-            command = copy_command(donor.address, [node.address], "--acl-user", missing)
-            context.console.warn(f"*** WARNING: {node.address} lacks the users {', '.join(missing)}. To copy them:")
-            context.console.complain(f"      {context.console.suggestion(command)}")
-
-
-def _if_told(read: Callable[[Link], dict[str, str]], node: ClusterNode) -> dict[str, str]:
+def _libraries_of(context: Context, master: ClusterNode) -> dict[str, str]:
     try:
-        return read(node.link)
-    except NodeError:
+        return read_libraries(master.link)
+    except NodeError as error:
+        if not (isinstance(error, ReplyError) and error.text.startswith("ERR unknown command")):
+            context.console.left_out("library", "*", str(error).replace("\n", " "))
         return {}
+
+
+def _bring_users(context: Context, view: ClusterView, node: ClusterNode) -> None:
+    """Give the new node the users that all nodes have. Users are not replicated, so a replica needs them too.
+
+    A user that only some nodes have may be a deleted one. It is named, and not copied.
+    """
+    present = _user_names(node)
+    names_of = {donor: names for donor in (view.nodes if present else ()) if (names := _user_names(donor))}
+    for donor, names in names_of.items():
+        missing = names - present
+        common = sorted(missing.intersection(*names_of.values()))
+        if common:
+            context.console.complain(f"*** {node.address} gets the cluster's users {', '.join(common)}.")
+        if common and not copy_config(context, donor.address, [node.address], [], common, []):
+            for name in common:
+                context.console.left_out("user", name, f"{node.address} has not taken or saved it")
+        if rare := sorted(missing.difference(common)):
+            command = copy_command(donor.address, [node.address], "--acl-user", rare)
+            context.console.warn(
+                f"*** WARNING: {node.address} lacks the users {', '.join(rare)}, which only some nodes have. "
+                f"To copy them:\n      {context.console.suggestion(command)}"
+            )
+        present |= missing
+
+
+def _user_names(node: ClusterNode) -> set[str]:
+    """Return the names of a node's users; none if the node does not tell them to this tool's user."""
+    try:
+        return set(read_users(node.link))
+    except ReplyError:
+        return set()

@@ -32,7 +32,7 @@ from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import key_counts
 from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.plain_shards import require_can_follow
-from cluster.admin.nodes.view import ClusterNode, load_view, read_myself, require_cluster_mode
+from cluster.admin.nodes.view import ClusterNode, load_view, read_myself, report_absent, require_cluster_mode
 
 _STATE_OK_TIMEOUT_MS = 15_000
 _STATE_POLL_MS = 100
@@ -80,8 +80,10 @@ def create_cluster(
     except KeyboardInterrupt:
         raise Aborted("*** Interrupted.", hint=_START_OVER) from None
     view = load_view(context, nodes[0].address)
+    report_absent(context, view)
     is_healthy = check_cluster(context, view).is_healthy
-    wait_for_state_ok(context, nodes)
+    if not wait_for_state_ok(context, nodes) and is_healthy and has_members:
+        raise Refused("[ERR] The cluster is formed, but not all nodes serve.", hint="Their logs say more.")
     return is_healthy and has_members
 
 

@@ -1,6 +1,7 @@
 """``del-node``: remove a node from its cluster, whether it answers or not.
 
-Invariants  No node with slots or in a whole move is removed. About the slots of a silent node, all others are asked.
+Invariants  No node with slots, in a move, or with the only copy of keys is removed. About the slots of a silent node,
+            all others are asked.
             A server that has another id than the cluster expects at its address gets no order. A second run finishes
             a removal.
 Source      clusterManagerCommandDeleteNode in redis-cli.c, which knows only the nodes that answer.
@@ -16,6 +17,7 @@ from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import call
 from cluster.admin.errors import NodeError, Refused, ReplyError
 from cluster.admin.inspection.check import check_cluster
+from cluster.admin.membership.data_checks import require_no_import, require_other_copy
 from cluster.admin.nodes.durable_shards import remove_member
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.view import SHORTEST_ID_PREFIX, ClusterNode, ClusterView, load_view, read_nodes
@@ -49,6 +51,9 @@ def delete_node(context: Context, contact: Address, name: str, moving: MoveOptio
             raise Refused(f"[ERR] {describe_job(view, job)}.", hint="Try again after its end, or add --move-slots.")
     if node is None:
         _refuse_slots(node_id, rows, contact)
+    else:
+        require_other_copy(view, node)
+    require_no_import(view, node_id)
     masters = [master for master in view.masters if master.node_id in members]
     if not masters and any(other.master_id == node_id for other in members.values()):
         raise Refused(f"[ERR] No other master answers, so the replicas of node {name} would have none.")
@@ -62,10 +67,8 @@ def delete_node(context: Context, contact: Address, name: str, moving: MoveOptio
         call(node.link, "CLUSTER", "RESET", "SOFT")
     for row in listed.values():
         if row.node_id != node_id and row.node_id not in members:
-            console.warn(
-                f"*** Node {row.node_id} ({Address(row.host, row.port)}) does not answer, and still knows the removed "
-                "node. Repeat this command when it is back."
-            )
+            reason = "it does not answer, and still knows the removed node. Repeat this command when it is back"
+            console.left_out("node", str(Address(row.host, row.port)) if row.host else row.node_id, reason)
     return all(outcomes)
 
 
@@ -129,6 +132,6 @@ def _forget(context: Context, other: ClusterNode, node_id: str, masters: list[Cl
         if isinstance(error, ReplyError) and error.text == f"ERR Unknown node {node_id}":
             return True  # An earlier run or the cluster's gossip has told it.
         context.console.error(str(error))
-        context.console.error(f"[ERR] {other.address} still knows the node. Repeat this command.")
+        context.console.left_out("node", str(other.address), "it still knows the removed node. Repeat this command")
         return False
     return True

@@ -22,7 +22,8 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import Link, call, call_text, info_field
 from cluster.admin.console import Console
 from cluster.admin.errors import AdminError, Refused, ReplyError
-from cluster.admin.nodes.view import load_view
+from cluster.admin.nodes.node_config import read_setting
+from cluster.admin.nodes.view import load_view, report_absent
 from cluster.admin.printable import printable_name
 from cluster.admin.recovery.lost_write_groups import CHANGED, Group, doubt_about_file, group_writes
 from cluster.admin.recovery.successor import Successor, Unproven, digests_of, names_of_keys, replica_fields
@@ -66,10 +67,10 @@ class Review:
 def list_lost_writes(context: Context, contact: Address, paths: Sequence[str], *, write_back: bool) -> bool:
     """List the lost writes in files; with ``write_back``, write back what can be. Return whether that succeeded."""
     console = context.console
-    servers = _find_servers(context, contact)
     are_named = bool(paths)
+    servers = _find_servers(context, contact, needs_all=not are_named)
     paths = paths or _find_files(context, servers)
-    if not paths:
+    if not paths and not console.has_left_out:
         console.ok("No file with lost writes was found on this machine.")
     is_complete = True
     for path in paths:
@@ -79,7 +80,7 @@ def list_lost_writes(context: Context, contact: Address, paths: Sequence[str], *
         except OSError as error:
             if are_named:
                 raise Refused(f"[ERR] Cannot read {path}: {error.strerror}") from None
-            console.error(f"[ERR] Cannot read {path}: {error.strerror}")
+            console.left_out("file", path, f"Cannot read it: {error.strerror}")
             is_complete = False
             continue
         with contextlib.ExitStack() as streams:
@@ -87,8 +88,8 @@ def list_lost_writes(context: Context, contact: Address, paths: Sequence[str], *
             _show(console, path, review)
             if write_back:
                 _write_back(console, path, review)
-                is_complete = is_complete and not review.has_failed
-        _show_doubts(console, review)
+            is_complete = is_complete and not review.has_failed
+        _show_doubts(console, path, review, write_back=write_back)
         if review.writable and not write_back:
             console.hint("\nTo write back what has not changed, add --write-back.")
     return is_complete
@@ -97,12 +98,14 @@ def list_lost_writes(context: Context, contact: Address, paths: Sequence[str], *
 # --- servers and files ------------------------------------------------------------------------------------------------
 
 
-def _find_servers(context: Context, contact: Address) -> Servers:
+def _find_servers(context: Context, contact: Address, *, needs_all: bool) -> Servers:
+    """Connect to the servers. With ``needs_all``, one that does not answer is left out, because it may have files."""
     link = context.connect(contact)
     if info_field(call_text(link, "INFO", "cluster"), "cluster_enabled") == "1":
         view = load_view(context, contact)
+        report_absent(context, view, masters=needs_all, replicas=needs_all)
         masters = {slot: node.link for node in view.masters for slot in node.slots}
-        return Servers([node.link for node in view.nodes], masters)
+        return Servers([node.link for node in (*view.nodes, *view.failed_nodes)], masters)
     info = call_text(link, "INFO", "replication")
     host, port = info_field(info, "master_host"), info_field(info, "master_port")
     master = context.connect(Address(host, int(port))) if host and port else link
@@ -112,8 +115,11 @@ def _find_servers(context: Context, contact: Address) -> Servers:
         fields = replica_fields(info_field(info, f"slave{number}") or "")
         try:
             links.append(context.connect(Address(fields["ip"], int(fields["port"]))))
-        except (AdminError, KeyError):
-            continue  # Not every replica needs to be a server that can be reached from here.
+        except KeyError:
+            continue
+        except AdminError as error:
+            if needs_all and fields["port"] != "0":  # A follower of the stream without a port is no server.
+                context.console.left_out("node", f"{fields['ip']}:{fields['port']}", _reason(error))
     return Servers(links, master=master)
 
 
@@ -126,10 +132,9 @@ def _find_files(context: Context, servers: Servers) -> list[str]:
         found = glob.glob(os.path.join(glob.escape(folder), f"{PREFIX}*.txt"))
         paths.update(found)
         lost = info_field(call_text(link, "INFO", "replication"), "lost_writes")
-        if lost and not found:
-            context.console.warn(
-                f"{link.address} has lost {lost} writes. Its files are not readable here: {folder}/{PREFIX}*.txt"
-            )
+        if lost and not found and read_setting(link, "save-lost-writes") != "no":
+            reason = f"{link.address} has lost {lost} writes. Its files are not readable here"
+            context.console.left_out("file", f"{folder}/{PREFIX}*.txt", reason)
     return sorted(paths, key=os.path.basename)
 
 
@@ -225,13 +230,18 @@ def _show(console: Console, path: str, review: Review) -> None:
         console.line(f"  and {len(keys) - len(listed)} more keys")
 
 
-def _show_doubts(console: Console, review: Review) -> None:
+def _show_doubts(console: Console, path: str, review: Review, *, write_back: bool) -> None:
+    """Name the reasons against writing back. With ``write_back``, the writes count as left out."""
     counts = Counter[str]()
     for group in review.groups:
         if group.doubt:
             counts[group.doubt] += len(group.commands)
     for doubt, count in counts.items():
-        console.warn(f"{_counted(count)} cannot be written back: {doubt}.")
+        text = f"{_counted(count)} cannot be written back: {doubt}"
+        if write_back:
+            console.left_out("file", path, text)
+        else:
+            console.warn(f"{text}.")
 
 
 def _counted(writes: int) -> str:
@@ -255,7 +265,7 @@ def _write_back(console: Console, path: str, review: Review) -> None:
                 ended[successor] = group.doubt
     written = sum(len(group.commands) for group in review.groups if not group.doubt)
     left_out = sum(len(group.commands) for group in review.groups) - written
-    console.ok(f"{written} writes written back, {left_out} left out.")
+    (console.line if left_out else console.ok)(f"{written} writes written back, {left_out} left out.")
     if written:
         # The remark is for the next reader. The master's stream prevents a repetition, so the file may be read-only.
         with contextlib.suppress(OSError), open(path, "a") as file:

@@ -61,7 +61,7 @@ def fix_cluster(context: Context, view: ClusterView, options: FixOptions, rng: r
     # In a migration, clients get the source's copy of a key that both ends have. So that copy replaces the other.
     fixer = _Fixer(context, view, SlotMover(context, view, attrs.evolve(options.move, replace=True)))
     fixer.run(_checked_repairs(context, view, findings, options, rng), findings)
-    return _is_repaired(context, view) and not (options.search_multiple_owners and fixer.has_left_keys)
+    return _is_repaired(context, view)
 
 
 def _checked_repairs(
@@ -154,7 +154,6 @@ class _Fixer:
     context: Context
     view: ClusterView
     mover: SlotMover
-    has_left_keys: bool = False
 
     def run(self, repairs: Sequence[Repair], findings: Findings) -> None:
         for repair in repairs:
@@ -211,14 +210,10 @@ class _Fixer:
                 set_slot(holder, slot, "IMPORTING", owner)  # Otherwise MIGRATE gets a redirection.
             with self._shown_move(slot, holder, owner) as on_keys:
                 left = self.mover.return_keys(slot, holder, owner, on_keys)
-            if left:
-                self.has_left_keys = True
-                console.warn(
-                    f"*** Leaving {len(left)} key(s) of slot {slot} on {holder.address}. "
-                    f"The owner {owner.address} has other values, which clients see:"
-                )
             for index, key in left:
-                console.warn(f"    - {printable_name(key)}" + (f" (database {index})" if index else ""))
+                place = f"{holder.address} (database {index})" if index else holder.address
+                reason = f"it stays on {place}, because the owner {owner.address} has another value, which clients see"
+                console.left_out("key", printable_name(key), reason)
         console.info(f">>> Setting {slot} as STABLE in {holder.address}")
         self._close(slot, holder)
 

@@ -15,7 +15,7 @@ from cluster.admin.console import ProgressBar
 from cluster.admin.errors import Aborted, AdminError, Refused
 from cluster.admin.inspection.check import check_cluster
 from cluster.admin.interrupt import StopAtNextStep
-from cluster.admin.nodes.view import ClusterView, load_view
+from cluster.admin.nodes.view import ClusterView, load_view, report_absent
 from cluster.admin.slots.cost_plan import loads_of, plan_by_cost
 from cluster.admin.slots.move_jobs import jobs_of
 from cluster.admin.slots.reshard import maybe_open
@@ -109,6 +109,7 @@ def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, mo
         view = after_open_jobs(context, view, move_options)
     slots_of = {node.node_id: set(node.slots) for node in view.masters if node.slots or options.use_empty_masters}
     weights = {node_id: weights.get(node_id, 1.0) for node_id in slots_of}
+    report_absent(context, view, masters=options.use_empty_masters, replicas=False)
     if check_cluster(context, view, quiet=True).errors:
         raise Refused(
             "*** Please fix your cluster problems before rebalancing",

@@ -7,7 +7,7 @@ Invariants  Because of the order of the steps, clients reach every key at any ti
 
             1. Target: SETSLOT IMPORTING. It accepts clients that send ASKING.
             2. Source: SETSLOT MIGRATING. It answers ASK for keys that it does not have.
-            3. MIGRATE the keys until the source has none, in any database.
+            3. MIGRATE the keys until the source has none, in any database. The source must still serve then.
             4. Target: SETSLOT NODE. It takes a new config epoch and announces it.
             5. Source: SETSLOT NODE. If this came before step 4, a failure of the target could leave the slot without
                an owner.
@@ -35,12 +35,14 @@ from cluster.admin.connection import (
     call,
     call_int,
     call_keys,
+    call_text,
+    info_field,
     raise_error,
 )
 from cluster.admin.errors import AdminError, NodeError, Refused, ReplyError
 from cluster.admin.nodes.databases import require_databases, selected, used_databases
 from cluster.admin.nodes.node_table import slot_ranges
-from cluster.admin.nodes.view import ClusterNode, ClusterView
+from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself
 from cluster.admin.printable import printable_name
 from cluster.slots.hashing import key_slot
 
@@ -88,6 +90,8 @@ class SlotMover:
     _silent_masters: set[str] = attrs.field(factory=set)
     _one_by_one: set[str] = attrs.field(factory=set)
     """The ids of nodes that take only one slot in a command, as Redis does."""
+    _serving: set[str] = attrs.field(factory=set)
+    """The ids of the sources that were found to serve."""
     _database: int = 0
     """The database whose keys are being moved."""
     _listed: tuple[list[int], list[bytes]] = ([], [])
@@ -100,6 +104,7 @@ class SlotMover:
         is_open = slot in source.migrating or slot in target.importing
         if not is_open:  # Otherwise fix has checked the databases of this slot.
             require_databases(source, target)
+        self._await_source(source)
         if target.importing.get(slot) != source.node_id:
             set_slot(target, slot, "IMPORTING", source)
         try:
@@ -145,6 +150,7 @@ class SlotMover:
         Return None, with nothing changed, if one of the nodes takes only one slot in a command.
         """
         require_databases(source, target)
+        self._await_source(source)
         text = _slots_text(slots)
         if not self._set_several(target, text, "IMPORTING", source):
             return None
@@ -277,7 +283,18 @@ class SlotMover:
             on_keys(len(keys))
         return moved
 
+    def _await_source(self, source: ClusterNode) -> None:
+        """Wait until a new source serves. A master that has restarted lists no keys while its replica has them."""
+        if source.node_id not in self._serving and not self._wait_while_down(lambda: _serves(source)):
+            raise Refused(f"[ERR] {source.address} answers CLUSTERDOWN, so it may lack keys. It keeps its slots.")
+        self._serving.add(source.node_id)
+
     def _hand_over(self, slot: int | str, source: ClusterNode, target: ClusterNode) -> None:
+        if not _serves(source):
+            self._serving.discard(source.node_id)
+            self._await_source(source)
+            if read_myself(source.link).is_replica:  # Its successor can have keys that the source did not list.
+                raise Refused(f"[ERR] {source.address} is no master any more. Its shard keeps the slots.")
         set_slot(target, slot, "NODE", target)
         source.link.send("CLUSTER", "SETSLOT", slot, "NODE", target.node_id)
         self.tell_other_masters(slot, source, target)  # Meanwhile, the source does its part.
@@ -339,12 +356,17 @@ class SlotMover:
         That happens during a failover of another master, and while the target is starting.
         """
         reply: Reply = None
-        is_told = False
 
         def is_answered() -> bool:
             nonlocal reply
             reply = self._migrate(source, target, keys, replace=False)
             return not (isinstance(reply, ErrorReply) and _CLUSTER_IS_DOWN in str(reply))
+
+        self._wait_while_down(is_answered)
+        return reply
+
+    def _wait_while_down(self, is_up: Callable[[], bool]) -> bool:
+        is_told = False
 
         def on_wait(waited_ms: int) -> None:
             nonlocal is_told
@@ -352,8 +374,7 @@ class SlotMover:
                 is_told = True
                 self.context.console.complain("*** The cluster is down for the moment: waiting for it to come back.")
 
-        self.context.wait_until(is_answered, _DOWN_PATIENCE_MS, _DOWN_POLL_MS, on_wait)
-        return reply
+        return self.context.wait_until(is_up, _DOWN_PATIENCE_MS, _DOWN_POLL_MS, on_wait)
 
     def _migrate(self, source: ClusterNode, target: ClusterNode, keys: Sequence[bytes], replace: bool) -> Reply:
         self._send_migrate(source, target, keys, replace)
@@ -363,6 +384,10 @@ class SlotMover:
         source.link.send(
             *migrate_command(target, keys, self.options.timeout_ms, replace, self.context.credentials, self._database)
         )
+
+
+def _serves(node: ClusterNode) -> bool:
+    return info_field(call_text(node.link, "CLUSTER", "INFO"), "cluster_state") == "ok"
 
 
 def _databases_of_slot(node: ClusterNode, slot: int) -> list[int]:

@@ -93,7 +93,7 @@ def test_a_new_master_gets_the_functions_of_the_cluster() -> None:
     )
 
 
-def test_a_new_master_gets_libraries_that_the_contact_lacks_and_hears_of_missing_users(
+def test_a_new_master_gets_libraries_that_the_contact_lacks(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     cluster = three_masters()
@@ -106,19 +106,11 @@ def test_a_new_master_gets_libraries_that_the_contact_lacks_and_hears_of_missing
             return [[b"library_name", b"lib", b"library_code", b"code"]] if node.address in libraries else []
         return ErrorReply("ERR DUMP payload version or checksum are wrong") if command[1] == b"RESTORE" else b""
 
-    def acl(node: ModelNode, _command: list[bytes]) -> Reply:
-        return [b"user default on", *([] if node.address == NEW else [b"user app on #abcdef"])]
-
     monkeypatch.setattr(ModelNode, "do_function", function)
-    monkeypatch.setattr(ModelNode, "do_acl", acl, raising=False)
     person = person_at(cluster)
 
     assert add_node(person.context, NEW, A, as_replica=False, master_name=None)
     assert libraries[NEW] == b"code"
-    assert (
-        f"lacks the users app. To copy them:\n      redis-cluster-cli copy-config {A} {NEW} --acl-user=app\n"
-        in person.complaints
-    )
 
 
 def test_a_new_master_with_functions_of_its_own_is_refused() -> None:
@@ -242,7 +234,7 @@ def test_a_second_run_tells_the_nodes_that_were_down() -> None:
     master.is_down = replica.is_down = True
     person = person_at(cluster)
     assert delete_node(person.context, A, replica.node_id)
-    assert f"({master.address}) does not answer, and still knows the removed node" in person.complaints
+    assert f"Left out: node {master.address}: it does not answer, and still knows" in person.complaints
 
     master.is_down = False
     assert delete_node(person.context, A, replica.node_id)

@@ -244,10 +244,10 @@ def test_stale_copies_get_neither_the_slot_nor_the_keys_and_are_named(replace: b
     one.data, two.data = keys(0, 1, 11), {**keys(*range(12)), KEYS[0]: b"old", KEYS[11]: b"old"}
     fixed, person = fix(cluster, move=MoveOptions(replace=replace), search_multiple_owners=search)
 
-    assert fixed is not search  # The search would find the copies again.
+    assert fixed and person.context.console.has_left_out
     assert_whole(cluster, A)
     assert two.data == {KEYS[0]: b"old", KEYS[11]: b"old"}
-    assert "clients see:\n    - {open}:0\n    - {open}:11\n" in person.seen
+    assert [line.split()[4] for line in person.complaints.splitlines()] == ["{open}:0:", "{open}:11:"]
     assert "--replace" not in person.seen + person.complaints
 
 

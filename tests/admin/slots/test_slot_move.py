@@ -403,3 +403,23 @@ def test_a_tool_that_dies_while_it_moves_many_slots_loses_nothing(steps_done: in
     scene.cluster.gossip()
     assert scene.everything_is_readable()
     assert not any(node.migrating or node.importing for node in scene.cluster.nodes)
+
+
+@pytest.mark.parametrize("is_open", [False, True])
+def test_a_source_that_has_restarted_without_keys_keeps_its_slot(
+    monkeypatch: pytest.MonkeyPatch, is_open: bool
+) -> None:
+    """It answers CLUSTERDOWN and lists no keys, until its replica takes over."""
+    scene, info = given_scene(), ModelNode.do_cluster_info
+    scene.source.data = {}
+
+    def cluster_info(node: ModelNode, words: Sequence[bytes]) -> bytes:
+        is_down = node is scene.source and (SLOT in node.migrating or not is_open)
+        return b"cluster_state:fail\r\n" if is_down else info(node, words)
+
+    monkeypatch.setattr(ModelNode, "do_cluster_info", cluster_info)
+
+    with pytest.raises(Refused, match="answers CLUSTERDOWN, so it may lack keys"):
+        scene.move()
+    assert SLOT in scene.source.slots and SLOT not in scene.target.slots
+    assert bool(scene.steps()) is is_open
