@@ -1,0 +1,394 @@
+"""The commands that change data: the servers and data that each needs, its words, and what its success promises."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+import attrs
+
+from checks.tool_faults import contents
+from checks.tool_faults.contents import Contents, Entry, Key, differences, lacking_libraries, lacking_users, read_keys
+from checks.tool_faults.site import CLUSTER, FEW, SLOTS_OF, Site, wait_for_copy
+from checks.tool_faults.tool import run_tool
+from tests.support.clusters import CALM_NODE_TIMEOUT, SLOTS, key_slot, nodes_seen_by
+from tests.support.servers import Server
+from tests.support.waiting import eventually
+
+READ_ONLY: Final = frozenset({"check", "info", "watch", "doctor", "history"})
+"""The commands that change nothing. The local commands, which start and break servers for tests, need no job either."""
+
+
+@attrs.frozen
+class Task:
+    """A command that is ready to run, and the conditions for its end. Each condition returns what is wrong."""
+
+    words: Sequence[object]
+    is_done: Callable[[], list[str]]
+    """The condition after exit status 0."""
+    is_kept: Callable[[], list[str]]
+    """The condition after exit status 1."""
+    may_stop_nodes: bool = False
+    refusal: str = ""
+    """A pattern for the cause, if the command must fail also without a fault."""
+
+
+@attrs.frozen
+class Job:
+    """One way to call a command."""
+
+    prepare: Callable[[Site], Task]
+    steps: int
+    """About the number of the tool's requests that change a node."""
+    roles: Sequence[str] = CLUSTER
+    is_repeatable: bool = True
+    """True if the same command, after ``fix``, finishes the job when the fault has ended."""
+    bystanders: Sequence[str] = ()
+    """The roles that the command does not use. They get no fault."""
+
+
+# --- conditions -------------------------------------------------------------------------------------------------------
+
+
+def _keys(site: Site, contact: str, known: Mapping[Key, Entry]) -> dict[Key, Entry]:
+    """Return the keys that the clients of a cluster or a single server see."""
+    nodes = site.members(contact) if site[contact].cluster else [site[contact]]
+    return read_keys(site[contact], set(known).union(*map(contents.names_on, nodes)))
+
+
+def _owners(site: Site, contact: str) -> list[Server]:
+    ports = {view.port for view in nodes_seen_by(site[contact]).values() if view.slots}
+    return [node for node in site.servers.values() if node.port in ports]
+
+
+def _extras(site: Site, expected: Contents, contact: str = "second") -> list[str]:
+    """Compare the libraries of the masters, and the users of the masters and of the cluster's first nodes."""
+    owners = _owners(site, contact)
+    nodes = [node for node in site.members(contact) if node in owners or node in map(site.servers.get, CLUSTER)]
+    problems = [text for node in nodes for text in lacking_users(node, expected)]
+    return problems + [text for node in owners for text in lacking_libraries(node, expected)]
+
+
+def _holds(site: Site, expected: Contents, contact: str = "second") -> list[str]:
+    """Compare the cluster with the expected contents."""
+    found = _keys(site, contact, expected.keys)
+    return differences("the cluster", expected.keys, found) + _extras(site, expected, contact)
+
+
+def _copies(site: Site, contact: str = "second") -> list[str]:
+    """Compare the keys of each replica with those of its master."""
+    by_port = {node.port: node for node in site.members(contact)}
+    masters = {node: node.call("ROLE") for node in by_port.values()}
+    return [
+        f"the replica {node.address} has other keys than its master"
+        for node, role in masters.items()
+        if role[0] == b"slave" and contents.names_on(node) != contents.names_on(by_port[role[2]])
+    ]
+
+
+def _unless(is_true: object, problem: str) -> list[str]:
+    return [] if is_true else [problem]
+
+
+def _keeping(site: Site, words: Sequence[object], effect: Callable[[], list[str]], contact: str = "second") -> Task:
+    """Return the task of a command that must leave the contents of the cluster as they are."""
+
+    def is_kept() -> list[str]:
+        return _holds(site, site.data, contact)
+
+    return Task(words, lambda: is_kept() + _copies(site, contact) + effect(), is_kept)
+
+
+def _filled(site: Site) -> str:
+    """Make the cluster, write its data, and return the address of one of its nodes."""
+    site.form()
+    site.fill(site.draw("own"))
+    return site.address(site.rng.choice(CLUSTER))
+
+
+def _has_slots(site: Site, role: str, slots: range) -> Callable[[], list[str]]:
+    def effect() -> list[str]:
+        views = [view for node in site.members(role) for view in nodes_seen_by(node).values()]
+        shard = {site[one].port for one in (("first", "replica") if role == "first" else (role,))}
+        owners = {view.port for view in views if not view.slots.isdisjoint(slots)}
+        is_open = any(view.is_master and (view.migrating or view.importing) for view in views)
+        return _unless(owners <= shard, "the slots have not moved") + _unless(not is_open, "a slot is open")
+
+    return effect
+
+
+def _follows(site: Site, role: str, master: str) -> list[str]:
+    return _unless(site[role].info("replication").get("master_port") == str(site[master].port), f"{role} is no replica")
+
+
+# --- slots ------------------------------------------------------------------------------------------------------------
+
+
+def _reshard(*options: object) -> Callable[[Site], Task]:
+    def prepare(site: Site) -> Task:
+        contact = _filled(site)
+        target, slots = site.rng.choice((("second", range(FEW)), ("first", SLOTS_OF["second"][:-1])))
+        words = ["reshard", contact, "--to", site.address(target), "--ranges", f"{slots[0]}-{slots[-1]}", *options]
+        return _keeping(site, words, _has_slots(site, target, slots))
+
+    return prepare
+
+
+def _rebalance(*options: object) -> Callable[[Site], Task]:
+    def prepare(site: Site) -> Task:
+        weights = f"{site.address('first')}={SLOTS - 2 * FEW}", f"{site.address('second')}={2 * FEW}"
+        words = ["rebalance", _filled(site), *options, "--weight", *weights]
+        return _keeping(site, words, _has_slots(site, "second", range(FEW)))
+
+    return prepare
+
+
+def _fix(site: Site) -> Task:
+    """Leave a slot open, with one of its keys at the target."""
+    contact, first, second = _filled(site), site["first"], site["second"]
+    name = site.rng.choice([name for index, name in site.data.keys if index == 0 and key_slot(name) < FEW])
+    slot = key_slot(name)
+    second.call("CLUSTER", "SETSLOT", slot, "IMPORTING", site.node_id("first"))
+    first.call("CLUSTER", "SETSLOT", slot, "MIGRATING", site.node_id("second"))
+    first.call("MIGRATE", "127.0.0.1", second.port, name, 0, 60_000)
+    wait_for_copy(first, site["replica"])
+    return _keeping(site, ["fix", contact, "--pipeline", 2], _has_slots(site, "second", range(slot, slot + 1)))
+
+
+# --- members ----------------------------------------------------------------------------------------------------------
+
+
+def _create(site: Site) -> Task:
+    def is_done() -> list[str]:
+        states = {node.cluster_info()["cluster_state"] for node in site.servers.values()}
+        return _unless(states == {"ok"} and len(site.members("new")) == len(site.servers), "there is no cluster")
+
+    return Task(["create", *map(site.address, site.servers)], is_done, list)
+
+
+def _is_member(site: Site, role: str) -> list[str]:
+    return _unless(all(site[role] in site.members(one) for one in CLUSTER), f"a node does not know {role}")
+
+
+def _meet(site: Site) -> Task:
+    return _keeping(site, ["meet", _filled(site), site.address("new")], lambda: _is_member(site, "new"))
+
+
+def _add_node(*, as_replica: bool) -> Callable[[Site], Task]:
+    def prepare(site: Site) -> Task:
+        def effect() -> list[str]:
+            problems = lacking_users(site["new"], site.data) + lacking_libraries(site["new"], site.data)
+            return problems + _is_member(site, "new") + (_follows(site, "new", "second") if as_replica else [])
+
+        options = ["--master-id", site.address("second")] * as_replica
+        return _keeping(site, ["add-node", site.address("new"), _filled(site), *options], effect)
+
+    return prepare
+
+
+def _replicate(site: Site) -> Task:
+    _filled(site)
+    words = ["replicate", site.address("replica"), site.address("second")]
+    return _keeping(site, words, lambda: _follows(site, "replica", "second"))
+
+
+def _del_node(role: str, *options: object) -> Callable[[Site], Task]:
+    def prepare(site: Site) -> Task:
+        _filled(site)
+        others = [other for other in CLUSTER if other != role]
+
+        def effect() -> list[str]:
+            return [f"{other} still knows {role}" for other in others if site[role] in site.members(other)]
+
+        words = ["del-node", site.address(site.rng.choice(others)), site.node_id(role), *options]
+        return _keeping(site, words, effect, contact="first")
+
+    return prepare
+
+
+def _hand_over(site: Site) -> Task:
+    def effect() -> list[str]:
+        is_replaced = site["new"] in _owners(site, "second") and site["first"] not in site.members("second")
+        is_stored = site["new"].info("persistence")["aof_enabled"] == "1"
+        return _unless(is_replaced, "first was not replaced") + _unless(is_stored, "new has no append-only file")
+
+    task = _keeping(site, ["hand-over", _filled(site), f"{site.address('first')}={site.address('new')}"], effect)
+    if site.rng.random() < 0.2:
+        return attrs.evolve(task, refusal="lacks the user")
+    contents.write_extras(site["new"], Contents(users=site.data.users))
+    return task
+
+
+def _shutdown(site: Site) -> Task:
+    contact = _filled(site)
+    pids = {node: node.pid for node in site.servers.values()}
+
+    def effect() -> list[str]:
+        return [f"{node.address} has not stopped" for node, pid in pids.items() if node.pid == pid]
+
+    return attrs.evolve(_keeping(site, ["shutdown", contact, "--wait", 5], effect), may_stop_nodes=True)
+
+
+# --- settings ---------------------------------------------------------------------------------------------------------
+
+
+def _copy_config(site: Site) -> Task:
+    _filled(site)
+    extra = attrs.evolve(site.draw("other"), keys={})
+    contents.write_extras(site["second"], extra)
+
+    def effect() -> list[str]:
+        return lacking_users(site["first"], extra) + lacking_libraries(site["first"], extra)
+
+    words = ["copy-config", site.address("second"), site.address("first"), "--acl-user=other", "--library=other"]
+    return _keeping(site, words, effect)
+
+
+def _call(site: Site) -> Task:
+    contact, extra = _filled(site), Contents(libraries=site.draw("other").libraries)
+    words = ["call", "--only-masters", contact, "FUNCTION", "LOAD", "REPLACE", extra.libraries["other"]]
+    return _keeping(site, words, lambda: _extras(site, extra))
+
+
+def _set_timeout(site: Site) -> Task:
+    timeout = b"%d" % (CALM_NODE_TIMEOUT + 1)
+
+    def effect() -> list[str]:
+        values = {node.call("CONFIG", "GET", "cluster-node-timeout")[1] for node in site.servers.values()}
+        return _unless(values == {timeout}, "a node has the old timeout")
+
+    return _keeping(site, ["set-timeout", _filled(site), timeout.decode()], effect)
+
+
+# --- keys -------------------------------------------------------------------------------------------------------------
+
+
+def _backup(site: Site) -> Task:
+    contact, folder = _filled(site), site.folder / "backup"
+
+    def effect() -> list[str]:
+        ending = run_tool(["restore", site.address("spare"), str(folder), "--replace", "--yes"])
+        if ending.status != 0:
+            return [f"the backup cannot be restored: {ending.out}{ending.err}"]
+        problems = differences("the backup", site.data.keys, _keys(site, "spare", site.data.keys))
+        return problems + lacking_users(site["spare"], site.data) + lacking_libraries(site["spare"], site.data)
+
+    return _keeping(site, ["backup", contact, folder], effect)
+
+
+def _fill_source(site: Site) -> Contents:
+    data = site.draw("other", fits=False)
+    contents.write_keys(site["source"], data.keys)
+    contents.write_extras(site["source"], data)
+    return data
+
+
+def _restore(*, replaces: bool) -> Callable[[Site], Task]:
+    def prepare(site: Site) -> Task:
+        site.form()
+        own, folder = site.draw("own"), site.folder / "backup"
+        site.fill(own if replaces else attrs.evolve(own, keys={}))
+        saved = _fill_source(site)
+        ending = run_tool(["backup", site.address("source"), str(folder)])
+        assert ending.status == 0, ending
+        site["source"].kill9()
+
+        def is_done() -> list[str]:
+            kept = Contents(users=own.users, libraries={} if replaces else own.libraries)
+            return _holds(site, saved | kept) + _copies(site)
+
+        def is_kept() -> list[str]:
+            """Demand the old contents, unless --replace has begun its work. Then a repetition must finish it."""
+            if replaces and site.was_sound_at_start:
+                return _extras(site, Contents(users=own.users))
+            found = _keys(site, "second", site.data.keys)
+            arrived = {key: entry for key, entry in saved.keys.items() if key in found}
+            return differences("the cluster", {**site.data.keys, **arrived}, found) + _extras(site, site.data)
+
+        return Task(
+            ["restore", site.address(site.rng.choice(CLUSTER)), folder, *["--replace"] * replaces], is_done, is_kept
+        )
+
+    return prepare
+
+
+def _import(*, copies: bool) -> Callable[[Site], Task]:
+    def prepare(site: Site) -> Task:
+        contact = _filled(site)
+        site.has_databases = site.rng.random() < 0.2  # A single server's database 1 is not imported, which is an error.
+        data = _fill_source(site)
+
+        def is_done() -> list[str]:
+            problems = differences("the source", data.keys if copies else {}, _keys(site, "source", data.keys))
+            return problems + _holds(site, site.data | attrs.evolve(data, users={})) + _copies(site)
+
+        def is_kept() -> list[str]:
+            expected, left = (site.data | data).keys, _keys(site, "source", data.keys)
+            problems = differences("source and cluster", expected, _keys(site, "second", expected) | left)
+            return problems + differences("the source", data.keys if copies else left, left) + _extras(site, site.data)
+
+        words = ["import", contact, "--from", site.address("source"), *["--copy"] * copies]
+        return Task(words, is_done, is_kept, refusal="database|DB 1" * site.has_databases)
+
+    return prepare
+
+
+def _lost_writes(site: Site) -> Task:
+    """Let a master accept writes after its replica has taken over."""
+    former, successor = site["former"], site["successor"]
+    kept, lost = site.draw("own"), site.draw("other")
+    successor.call("REPLICAOF", "127.0.0.1", former.port)
+    wait_for_copy(former, successor)
+    contents.write_keys(former, kept.keys)
+    wait_for_copy(former, successor)
+    successor.call("REPLICAOF", "NO", "ONE")
+    contents.write_keys(former, dict(list(lost.keys.items())[::4]))
+    everything = _keys(site, "former", {})
+    former.call("REPLICAOF", "127.0.0.1", successor.port)
+    eventually(lambda: "The lost writes are in" in former.log_text())
+    wait_for_copy(successor, former)
+    (path,) = former.directory.glob("lost-writes*.txt")
+    text = path.read_bytes()
+
+    def is_kept() -> list[str]:
+        found = _keys(site, "successor", everything)
+        expected = {key: entry for key, entry in everything.items() if key in kept.keys or key in found}
+        return differences("the master", expected, found) + _unless(
+            path.read_bytes().startswith(text), "the file is cut"
+        )
+
+    def is_done() -> list[str]:
+        return differences("the master", everything, _keys(site, "successor", everything))
+
+    return Task(["lost-writes", successor.address, "--write-back"], is_done, is_kept)
+
+
+_WITH_NEW: Final = (*CLUSTER, "new")
+_WITH_SOURCE: Final = (*CLUSTER, "source")
+_KEY_BY_KEY: Final = ("--key-by-key", "--pipeline", 4)
+JOBS: Final = {
+    "create": Job(_create, 8, ("new", "new-2", "new-3"), is_repeatable=False),
+    "meet": Job(_meet, 1, _WITH_NEW),
+    "add-node": Job(_add_node(as_replica=False), 4, _WITH_NEW, is_repeatable=False),
+    "add-node --slave": Job(_add_node(as_replica=True), 4, _WITH_NEW, is_repeatable=False),
+    "replicate": Job(_replicate, 1),
+    "del-node": Job(_del_node("replica"), 3, is_repeatable=False),
+    "del-node --move-slots": Job(_del_node("second", "--move-slots"), 4, is_repeatable=False),
+    "hand-over": Job(_hand_over, 9, _WITH_NEW, is_repeatable=False),
+    "shutdown": Job(_shutdown, 8),
+    "reshard": Job(_reshard(), 1),
+    "reshard --key-by-key": Job(_reshard(*_KEY_BY_KEY), 10),
+    "rebalance": Job(_rebalance(), 1),
+    "rebalance --key-by-key": Job(_rebalance(*_KEY_BY_KEY), 10),
+    "fix": Job(_fix, 6),
+    "copy-config": Job(_copy_config, 3),
+    "call": Job(_call, 2),
+    "set-timeout": Job(_set_timeout, 6),
+    "backup": Job(_backup, 6, (*CLUSTER, "spare"), bystanders=("spare",)),
+    "restore": Job(_restore(replaces=False), 12, _WITH_SOURCE, bystanders=("source",)),
+    "restore --replace": Job(_restore(replaces=True), 14, _WITH_SOURCE, bystanders=("source",)),
+    "import": Job(_import(copies=False), 8, _WITH_SOURCE),
+    "import --copy": Job(_import(copies=True), 5, _WITH_SOURCE),
+    "lost-writes": Job(_lost_writes, 10, ("former", "successor"), is_repeatable=False),
+}
+"""The jobs by their names. The first word of a name is the command."""

@@ -1,0 +1,193 @@
+"""One run: a job under a fault, and the verdict about its end."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import random
+import re
+import traceback
+from collections.abc import Callable, Sequence
+from typing import Final
+
+import attrs
+
+from checks.tool_faults.faults import EMPTY, FAULTS, NONE, OTHER_VERSION, Trouble
+from checks.tool_faults.jobs import JOBS, Task
+from checks.tool_faults.site import CLUSTER, Site, started
+from checks.tool_faults.tool import Director, Ending, Moment, run_tool
+from cluster.admin.command_line import help_text
+from tests.support.clusters import NOT_YET
+from tests.support.servers import Kind, OurNode, Server
+from tests.support.waiting import PATIENCE, Timeout, eventually
+
+_OTHER_KINDS: Final[tuple[Kind, ...]] = ("real", "valkey-9.1")
+_FINAL: Final = (OTHER_VERSION, EMPTY)
+"""The faults after which the same words cannot succeed: the version stays, or the master is another node."""
+_COMPLAINT: Final = re.compile(r"^(?!>>>|[MS]: |\[OK\]|Moving ).*", re.MULTILINE)
+"""The lines that can name a cause. The others list addresses in any case."""
+
+
+@attrs.frozen
+class Case:
+    """A job, a fault, and the seed that chooses the victim, the moment and the data."""
+
+    job: str
+    fault: str
+    seed: int
+
+    def __str__(self) -> str:
+        return f"--job '{self.job}' --fault {self.fault} --seed {self.seed}"
+
+
+@attrs.frozen
+class Outcome:
+    """The end of a run."""
+
+    story: str
+    """The victim and the moment."""
+    ending: Ending
+    problems: Sequence[str]
+
+    def __str__(self) -> str:
+        summary = f"{self.story}: exit {self.ending.status}"
+        if not self.problems:
+            return summary
+        output = [line[:300] for text in (self.ending.err, self.ending.out) for line in text.splitlines()[-14:]]
+        return "\n".join(
+            [summary, *(f"  FAILED: {text}" for text in self.problems), *(f"    {text}" for text in output)]
+        )
+
+
+def is_possible(job: str, fault: str) -> bool:
+    """Return whether a job can meet a fault.
+
+    An empty master needs a cluster. The two jobs about its silent replica would test nothing.
+    """
+    return fault != EMPTY or ("replica" in JOBS[job].roles and job not in ("del-node", "replicate"))
+
+
+def run(case: Case, patience_s: float = PATIENCE) -> Outcome:
+    """Run a case. If the tool ends before the fault strikes, repeat the case with an earlier moment."""
+    steps = JOBS[case.job].steps
+    while not isinstance(outcome := _attempt(case, steps, patience_s), Outcome):
+        steps = outcome
+    return outcome
+
+
+def report(case: Case, patience_s: float) -> tuple[str, str]:
+    """Run a case. Return "done", "refused" or "failed", and the text of the outcome."""
+    try:
+        outcome = run(case, patience_s)
+    except Exception:
+        return "failed", f"FAILED: the check itself has an error\n{traceback.format_exc()}"
+    return "failed" if outcome.problems else "refused" if outcome.ending.status else "done", str(outcome)
+
+
+def _attempt(case: Case, steps: int, patience_s: float) -> Outcome | int:
+    """Return the outcome, or a lower number of steps if the fault did not strike."""
+    job, fault, rng = JOBS[case.job], FAULTS[case.fault], random.Random(str(case))
+    is_other = case.fault == OTHER_VERSION
+    # Only a former master of Hashslot saves its lost writes.
+    victims = [role for role in job.roles if role not in job.bystanders and not (is_other and role == "former")]
+    victims += [role for role in victims if role != "replica"]  # Most commands do little with a replica.
+    role, kind = "first" if case.fault == EMPTY else rng.choice(victims), rng.choice(_OTHER_KINDS)
+    step = 0 if rng.random() < 0.25 else round(0.5 + rng.random() * steps)
+    moment = Moment(step, rng.choice((None, None, 0, 5, 30)), rng.choice((None, None, 3)))
+    moment = Moment(0) if fault.is_from_start else moment
+    OurNode.is_forked = True
+    with started(job.roles, {role: kind} if is_other else {}, rng) as site:
+        task = job.prepare(site)
+        site.was_sound_at_start = moment.step > 0 or moment.heals_after is not None
+        director, words = Director(fault, Trouble(site, site[role]), moment), _words(task)
+        ending = director.run(words)
+        if not director.has_struck and ending.status == 0:
+            return min(director.steps, moment.step - 1)
+        director.heal()
+        problems = _judge_output(ending, words, _cause(case, task, site[role]))
+        problems += ["the command fails without a fault"] * (
+            case.fault == NONE and ending.status != 0 and not task.refusal
+        )
+        if task.may_stop_nodes:
+            _start_again(site)
+        problems += _lasting(task.is_done if ending.status == 0 else task.is_kept, patience_s)
+        if not problems and ending.status != 0 and job.is_repeatable and case.fault not in _FINAL and not task.refusal:
+            problems += _repeat(site, task, words, patience_s)
+        return Outcome(f"{role} is {kind}" if is_other else f"{role}, {moment}", ending, problems)
+
+
+def _words(task: Task) -> list[str]:
+    name, *rest = map(str, task.words)
+    return [name, "--yes", *["--json"] * ("--json" in help_text([name])), *rest]
+
+
+def _cause(case: Case, task: Task, victim: Server) -> str:
+    """Return a pattern for the words that name the cause of a failure."""
+    return "|".join(filter(None, (rf":{victim.port}\b", FAULTS[case.fault].words, task.refusal)))
+
+
+def _judge_output(ending: Ending, words: Sequence[str], cause: str) -> list[str]:
+    """Return what is wrong with the exit status, the document of ``--json``, and the name of the cause."""
+    if ending.status not in (0, 1):
+        return [f"the tool ends with {'an exception' if ending.status is None else ending.status}"]
+    problems = []
+    if ending.status == 1 and not re.search(cause, "\n".join(_COMPLAINT.findall(ending.out + ending.err))):
+        problems.append("no line names the cause")
+    if "--json" in words:
+        try:
+            document = json.loads(ending.out)
+        except ValueError:
+            return [*problems, "standard output is no JSON"]
+        is_ok = ending.status == 0
+        if document.get("ok") is not is_ok or bool(document.get("error") or document.get("left_out")) is is_ok:
+            problems.append("--json contradicts the exit status, or has no cause")
+    return problems
+
+
+def _lasting(condition: Callable[[], list[str]], patience_s: float) -> list[str]:
+    """Return the problems that the nodes do not mend by themselves."""
+    problems: list[str] = []
+
+    def is_met() -> bool:
+        try:
+            problems[:] = condition()
+        except (*NOT_YET, KeyError) as error:
+            problems[:] = [f"the data cannot be read: {error!r}"]
+        return not problems
+
+    with contextlib.suppress(Timeout):
+        eventually(is_met, patience_s, interval=0.3)
+    return problems
+
+
+def _start_again(site: Site) -> None:
+    """Start the nodes that the tool has stopped."""
+
+    def has_ended(node: Server) -> bool:
+        with contextlib.suppress(OSError), node.raw() as connection:
+            connection.ask("PING")
+            return False
+        return True
+
+    stopped = [node for node in site.servers.values() if has_ended(node)]
+    for node in stopped:
+        node.wait_exit()
+        node.start(wait=False)
+    for node in stopped:
+        node.wait_ready()
+
+
+def _repeat(site: Site, task: Task, words: Sequence[str], patience_s: float) -> list[str]:
+    """Do as an operator after the fault's end: run ``fix`` and the command again, until they succeed."""
+
+    def succeeds() -> list[str]:
+        fix = [["fix", site.address(CLUSTER[0])]] * (words[0] in ("reshard", "rebalance"))
+        failures = (ending for command in (*fix, words) if (ending := run_tool(command)).status != 0)
+        failure = next(failures, None)
+        if task.may_stop_nodes:
+            _start_again(site)
+        return [] if failure is None else [f"a repetition fails: {(failure.err + failure.out)[-600:]}"]
+
+    return _lasting(succeeds, patience_s) or [
+        f"after a repetition, {text}" for text in _lasting(task.is_done, patience_s)
+    ]
