@@ -10,6 +10,7 @@ import pytest
 from cluster.keyspace.digest import EMPTY_DIGEST
 from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.values import mix_value
+from cluster.node.process.shutdown import restart_arguments
 from tests.support.servers import OurNode
 from tests.support.sessions import ServerHarness
 from tests.support.waiting import eventually
@@ -86,6 +87,12 @@ def test_a_restart_keeps_process_and_arguments(how: str, keys: int) -> None:
         eventually(lambda: node.info("persistence")["loading"] == "0")
         assert node.call("DBSIZE") == keys
         assert node.call("CONFIG", "GET", "maxclients")[1] == (b"1234" if keys else b"10000")
+
+
+def test_a_restart_finds_a_config_file_with_a_relative_path(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sys.orig_argv", ["python", "-m", "cluster.node", "redis.conf", "--port", "1"])
+    monkeypatch.setattr("sys.argv", ["__main__.py", "redis.conf", "--port", "1"])
+    assert restart_arguments("/etc/redis.conf") == ["-m", "cluster.node", "/etc/redis.conf", "--port", "1"]
 
 
 def test_a_restart_that_cannot_save_is_refused() -> None:

@@ -240,7 +240,7 @@ class Stopping:
         if server.bus is not None:
             server.bus.close()
         time.sleep(delay_ms / 1000)
-        os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
+        os.execv(sys.executable, [sys.executable, *restart_arguments(server.config.path)])
 
     def _finish(self) -> bool:
         """Complete the shutdown and end the process; return False if it must continue."""
@@ -356,3 +356,11 @@ class Stopping:
                 os.unlink(settings.pidfile or "/var/run/redis.pid")
             except OSError:
                 pass
+
+
+def restart_arguments(config_path: str | None) -> list[str]:
+    """Return the interpreter's arguments with the config file's absolute path, because the directory has changed."""
+    words = sys.orig_argv[1:]
+    if config_path is not None and len(sys.argv) > 1:
+        words[1 - len(sys.argv)] = config_path
+    return words
