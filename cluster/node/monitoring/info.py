@@ -133,6 +133,7 @@ def _server(server: Server) -> Iterator[Field]:
     yield "hashslot_build", "plain" if str(dispatch.__file__).endswith(".py") else "compiled"
     if settings.cluster_plain_port:
         yield "hashslot_plain_port", settings.cluster_plain_port
+        yield "hashslot_client_port", settings.tls_port if settings.tls_cluster else settings.port
     yield "python_version", platform.python_version()
 
 
