@@ -216,9 +216,19 @@ def _lost_writes_options(parser: argparse.ArgumentParser) -> None:
 
 
 def _restore_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--replace", action="store_true", help="delete all keys and functions of the target first")
-    parser.add_argument("--check", action="store_true", help="only verify; without an address, only the files")
-    parser.add_argument("--no-users", action="store_true", help="do not create the users that the target lacks")
+    add = parser.add_argument
+    add("--slots", metavar="SLOTS", help="only the keys of slots such as 0-99,120")
+    add("--match", action="append", default=[], metavar="PATTERN", help="only keys that match, as in SCAN; repeatable")
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--missing", action="store_true", help="only the keys that the target lacks; its others stay")
+    mode.add_argument(
+        "--replace", action="store_true", help="first delete the target's keys: all, or those of --slots and --match"
+    )
+    add("--skip-unreadable", action="store_true", help="name and skip damaged files and values that cannot be loaded")
+    add("--check", action="store_true", help="only verify, and show the plan; without an address, only the files")
+    users = parser.add_mutually_exclusive_group()
+    users.add_argument("--users", action="store_true", help="create the users that the target lacks, even deleted ones")
+    users.add_argument("--no-users", action="store_true", help="create no users")
     json_option(parser)
 
 
@@ -228,6 +238,8 @@ def _import_options(parser: argparse.ArgumentParser) -> None:
     add("--from-user", metavar="NAME", help="ACL user at the source")
     add("--from-pass", metavar="PASSWORD", help="password of the source")
     add("--from-askpass", action="store_true", help="ask for the password of the source")
+    add("--all-databases", action="store_true", help="import every database of a single server under its number")
+    add("--no-functions", action="store_true", help="import no function libraries")
     add("--copy", action="store_true", help="keep the keys at the source")
     add("--replace", action="store_true", help="overwrite keys that the target has with another value")
     add("--timeout", type=int, default=60_000, metavar="MS", help="time-out of one reply (default 60000)")
@@ -472,7 +484,8 @@ COMMANDS: dict[str, Command] = {
         add_options=_restore_options,
         example="restore 127.0.0.1:7000 backups/monday",
         more="The target can have any number of shards. Files, types and memory are checked before the first write.\n"
-        "A target with other keys is refused. After an interruption, repeat the command.",
+        "A target with other keys needs --missing, --slots, --match or --replace. --replace asks on a terminal.\n"
+        "After an interruption, repeat the command.",
     ),
     "import": Command(
         _CONTACT,

@@ -158,10 +158,21 @@ def run_hand_over(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.loading.restore import RestoreOptions, restore
+    from cluster.admin.loading.restore import restore
+    from cluster.admin.loading.restore_plan import RestoreOptions
+    from cluster.admin.loading.selection import parse_slots
 
     first, *paths = arguments.words
-    options = RestoreOptions(arguments.replace, arguments.check, not arguments.no_users)
+    options = RestoreOptions(
+        replace=arguments.replace,
+        only_checks=arguments.check,
+        users=arguments.users if arguments.users or arguments.no_users else None,
+        slots=None if arguments.slots is None else parse_slots(arguments.slots),
+        patterns=tuple(map(os.fsencode, arguments.match)),
+        only_missing=arguments.missing,
+        skips_unreadable=arguments.skip_unreadable,
+        accept=getattr(arguments, "yes", False),
+    )
     if arguments.check and (os.path.exists(first) or parse_address(first) is None):
         return restore(context, None, arguments.words, options)
     if not paths:

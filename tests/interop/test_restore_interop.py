@@ -99,6 +99,7 @@ def test_from_three_shards(three: ClusterFixture, singles: dict[Kind, Server], t
         tool("restore", five.calm().nodes[0].address, ours)
         assert data(five.nodes) == expected
     for kind, folder in (("ours", theirs), ("real", ours), ("valkey-9.1", ours)):
+        singles[kind].call("FUNCTION", "FLUSH")
         tool("restore", singles[kind].address, folder, "--replace")
         assert data([singles[kind]]) == expected, kind
 
@@ -171,6 +172,21 @@ def test_a_replica_of_the_target_is_no_source(singles: dict[Kind, Server]) -> No
             tool("import", master.address, "--from", replica.address, "--copy", "--replace")
         with pytest.raises(Refused, match="is not a master"):
             tool("import", replica.address, "--from", master.address)
+    finally:
+        replica.call("REPLICAOF", "NO", "ONE")
+
+
+def test_a_replica_must_hold_the_values_too(singles: dict[Kind, Server], tmp_path: Path) -> None:
+    master, replica = singles["ours"], singles["real"]
+    fill(master, EXPIRING_FIELDS)
+    file = saved(master, tmp_path / "fields.rdb")
+    fill(master, [("CONFIG", "SET", "repl-diskless-sync-delay", 0), ("SET", "live", 1)])
+    replica.call("REPLICAOF", "127.0.0.1", master.port)
+    try:
+        eventually(lambda: replica.info("replication")["master_link_status"] == "up")
+        with pytest.raises(Refused, match="is a hash with expiring fields"):
+            tool("restore", master.address, file, "--replace")
+        assert master.call("KEYS", "*") == [b"live"]
     finally:
         replica.call("REPLICAOF", "NO", "ONE")
 

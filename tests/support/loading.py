@@ -47,10 +47,22 @@ class _WatchedLink:
         self.connection.close()
 
 
-def tool(*words: object, before: Before | None = None, out: io.StringIO | None = None) -> str:
-    """Run a command of the CLI, and return its output. A failure raises AdminError."""
+class _Keyboard(io.StringIO):
+    def isatty(self) -> bool:
+        return True
+
+
+def tool(
+    *words: object,
+    before: Before | None = None,
+    out: io.StringIO | None = None,
+    typed: str | None = None,
+    leaves_out: bool = False,
+) -> str:
+    """Run a command of the CLI, and return its output. A failure raises AdminError. With ``typed``, on a terminal."""
     out = out or io.StringIO()
-    context = Context(Console(out, out, io.StringIO(), is_terminal=False, has_colours=False, progress_stream=None))
+    answers = io.StringIO() if typed is None else _Keyboard(typed)
+    context = Context(Console(out, out, answers, typed is not None, has_colours=False, progress_stream=None))
     if before is not None:
 
         def open_link(address: Address, credentials: Credentials) -> _WatchedLink:
@@ -59,7 +71,8 @@ def tool(*words: object, before: Before | None = None, out: io.StringIO | None =
         context.open_link = open_link
     name, arguments = parse([str(word) for word in words])
     try:
-        assert runner_of(name)(context, arguments), out.getvalue()
+        is_ok = runner_of(name)(context, arguments)
+        assert (is_ok, context.console.has_left_out) == (not leaves_out, leaves_out), out.getvalue()
     finally:
         context.close()
     assert before is None or before.count <= 0, "the tool has not sent that command"

@@ -13,6 +13,7 @@ import argparse
 import contextlib
 import getpass
 import hashlib
+import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
@@ -22,17 +23,20 @@ import attrs
 from cluster.admin.address import Address, Url, is_url, parse_address, parse_url
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import Credentials, ErrorReply, Reply, call, call_text
-from cluster.admin.errors import Refused, ReplyError, UnexpectedReply, UsageError
+from cluster.admin.errors import Refused, ReplyError, UsageError
 from cluster.admin.interrupt import StopAtNextStep
-from cluster.admin.loading.key_loader import BATCH_KEYS, KeyLoader, Presence, bounded, key_text
+from cluster.admin.loading.key_loader import KeyLoader, Presence, bounded, key_name, key_text, require_loaded
 from cluster.admin.loading.key_router import Command, KeyRouter, Request
-from cluster.admin.loading.payloads import CannotHold, Entry, entry_of
-from cluster.admin.loading.restore_extras import load_libraries, missing_libraries, read_libraries
-from cluster.admin.loading.restore_room import free_bytes, memory_of, no_room
+from cluster.admin.loading.libraries import compare_libraries, load_libraries, read_libraries
+from cluster.admin.loading.payloads import CannotHold, Entry, entry_of, shape_of
+from cluster.admin.loading.replicas import open_target
+from cluster.admin.loading.restore_room import costs_of, free_bytes, memory_of, no_room
+from cluster.admin.loading.selection import scan
 from cluster.admin.nodes.databases import key_counts
 from cluster.admin.nodes.node_table import ownership
 from cluster.admin.nodes.plain_shards import has_plain_port
 from cluster.admin.nodes.versions import release
+from cluster.admin.printable import printable_name
 from cluster.admin.tls import TlsOptions
 from cluster.clock import unix_ms
 from cluster.slots.hashing import key_slot
@@ -63,6 +67,9 @@ class ImportOptions:
     copy: bool = False
     replace: bool = False
     timeout_ms: int = 60_000
+    names_database: bool = False  # The URL has asked for one database, so the others are not missed.
+    all_databases: bool = False
+    with_functions: bool = True
 
 
 class _Read(NamedTuple):
@@ -93,14 +100,27 @@ def parse_options(arguments: argparse.Namespace, target: Credentials) -> ImportO
             raise UsageError("[ERR] No password was entered.") from None
     tls = TlsOptions.of(arguments) if url.is_tls else None
     login = Credentials(password, arguments.from_user or url.user, tls)
-    return ImportOptions(url.address, login, url.database, arguments.copy, arguments.replace, arguments.timeout)
+    names_database = re.search(r"://.*/\d+$", arguments.from_) is not None
+    if names_database and arguments.all_databases:
+        raise UsageError("[ERR] The URL names one database, so --all-databases must be left out.")
+    return ImportOptions(
+        url.address,
+        login,
+        url.database,
+        arguments.copy,
+        arguments.replace,
+        arguments.timeout,
+        names_database,
+        arguments.all_databases,
+        not arguments.no_functions,
+    )
 
 
 def import_keys(context: Context, contact: Address, options: ImportOptions) -> bool:
     """Import the keys of the source. Raises Refused if some were left out."""
     context.console.info(f">>> Importing data from {options.source} to cluster {contact}")
     with (
-        contextlib.closing(KeyRouter(context, contact, context.credentials)) as target,
+        contextlib.closing(open_target(context, contact)) as target,
         contextlib.closing(KeyRouter(context, options.source, options.credentials)) as source,
     ):
         source.timeout_s = target.timeout_s = options.timeout_ms / 1000
@@ -124,7 +144,7 @@ class _Import:
             for info in loader.infos.values()
         )
         is_plain = any(map(has_plain_port, loader.infos.values()))
-        self._keeps_databases = source.is_cluster or (is_plain and not options.database)
+        self._keeps_databases = source.is_cluster or options.all_databases or (is_plain and not options.database)
         self._counts = Counter(imported=0, left_out=0, deleted_meanwhile=0)
 
     def run(self) -> bool:
@@ -134,8 +154,16 @@ class _Import:
         if self._keeps_databases and databases:
             self._loader.require_database(databases[-1])
         for database in sorted(counts.keys() - databases):
-            self._console.warn(f"*** WARNING: DB {database} is not imported (keys: {counts[database]}).")
-        self._copy_libraries()
+            if self._options.names_database:
+                self._console.warn(f"*** WARNING: DB {database} is not imported (keys: {counts[database]}).")
+            else:
+                advice = "--all-databases imports it. A URL that ends with /0 asks for database 0 alone."
+                self._console.left_out("database", str(database), f"It has {counts[database]} keys. {advice}")
+        for replica in self._loader.replicas:
+            if replica.silence and replica.master is not None:
+                self._console.warn(f"*** WARNING: The replica {replica.address} is not checked. {replica.silence}")
+        if self._options.with_functions and self._has_exact_times:  # Functions came with Redis 7.0 too.
+            self._copy_libraries()
         try:
             with StopAtNextStep(self._console, "batch") as stop:
                 for database in databases:
@@ -155,8 +183,11 @@ class _Import:
                 raise Refused(f"[ERR] {address} belongs to the source and to the target.")
             if info.get("role") == "slave" and info.get("master_replid", "") in histories:
                 raise Refused(f"[ERR] The source {address} is a replica of the target.")
+            require_loaded(address, info)
+            if self._source.is_cluster and self._is_down(address):
+                raise Refused(f"[ERR] The source {address} reports that its cluster is down, so it may lack keys.")
             if info.get("master_link_status") == "down":
-                self._console.warn(f"*** WARNING: {address} has no link to its master, so keys may be old or missing.")
+                self._console.left_out("node", str(address), "It has no link to its master, so it may lack keys.")
             if self._options.copy:
                 continue
             if info.get("role") != "master":
@@ -168,6 +199,13 @@ class _Import:
                     f"[ERR] Source {address} replied with error:\n{error.text}",
                     "A script deletes each key that has not changed meanwhile. --copy needs no scripts.",
                 ) from None
+
+    def _is_down(self, address: Address) -> bool:
+        """Return whether a master serves no keys. SCAN answers even then, also while the master waits for its data."""
+        link = self._source.link(address)
+        link.send("CLUSTER", "INFO")
+        reply = link.receive()
+        return isinstance(reply, bytes) and b"cluster_state:fail" in reply
 
     def _count_keys(self) -> Counter[int]:
         """Return the number of keys in each database of the source."""
@@ -186,15 +224,29 @@ class _Import:
 
     def _copy_libraries(self) -> None:
         """Give the target the function libraries of the source. The keys do not depend on the success."""
-        target = self._loader.router
+        target, console = self._loader.router, self._console
+        libraries: dict[bytes, bytes] = {}
+        problems: dict[bytes, str] = {}
         try:
-            libraries = read_libraries(self._source.link(self._source.masters[0])) if self._has_exact_times else {}
-            if self._options.replace:
-                load_libraries(target, dict.fromkeys(target.masters, tuple(libraries.values())), "REPLACE")
-            else:
-                load_libraries(target, missing_libraries(target, libraries), "APPEND")
-        except (Refused, ReplyError) as error:
-            self._console.warn(f"*** WARNING: Functions are not imported. {str(error).removeprefix('[ERR] ')}")
+            for address in self._source.masters:
+                for name, code in read_libraries(self._source.link(address)).items():
+                    if libraries.setdefault(name, code) != code:
+                        problems[name] = f"{address} has another version of it, which is not imported."
+            wanted, differing = compare_libraries(target, libraries, replace=self._options.replace)
+        except ReplyError as error:
+            if libraries or not error.text.startswith("ERR unknown command"):
+                console.left_out("library", "*", f"{error.address} answers: {error.text}. --no-functions accepts that.")
+            return
+        if not self._options.replace:
+            problems |= {name: f"{address} has other code under this name." for name, address in differing.items()}
+        for address, names in wanted.items():
+            for name in names:
+                try:
+                    load_libraries(target.link(address), [libraries[name]])
+                except ReplyError as error:
+                    problems[name] = f"{address} refuses it: {error.text}"
+        for name, reason in problems.items():
+            console.left_out("library", printable_name(name), reason)
 
     def _conclude(self, databases: Sequence[int], layout: object) -> bool:
         console, counts = self._console, self._counts
@@ -202,6 +254,8 @@ class _Import:
         if self._options.copy:
             if layout != self._layout():
                 problems.append("Slots of the source were moving, so keys may be missing. Repeat the command.")
+            if changed := [str(address) for address in self._infos if self._has_changed(address)]:
+                problems.append(f"{', '.join(changed)} has restarted or loaded other data, so keys may be missing.")
             if counts["left_out"]:
                 problems.append(f"Keys that were left out: {counts['left_out']}.")
         else:
@@ -210,10 +264,17 @@ class _Import:
                 problems.append(f"Keys that are still at the source, left out or written meanwhile: {left}.")
         if self._evicts and (evicted := self._loader.evicted_keys()):
             problems.append(f"The target has evicted {evicted} keys, because maxmemory is too low.")
+        if console.has_left_out and not problems:
+            problems.append("The parts named above are left out.")
         if problems:
             raise Refused(f"[ERR] Imported {counts['imported']} keys. " + " ".join(problems))
         console.ok(f"[OK] Imported {counts['imported']} keys.")
         return True
+
+    def _has_changed(self, address: Address) -> bool:
+        before, now = self._infos[address], self._source.info(address)
+        has_new_master = before.get("role") == "slave" and before.get("master_replid") != now.get("master_replid")
+        return has_new_master or before.get("run_id") != now.get("run_id")
 
     # The keys
 
@@ -231,19 +292,12 @@ class _Import:
     def _batches(self, database: int) -> Iterator[list[bytes]]:
         """Yield the keys of all masters, in batches whose values are small enough for this program's memory."""
         for address in self._source.masters:
-            cursor = b"0"
-            while True:
-                match call(self._source.link(address, database), "SCAN", cursor, "COUNT", BATCH_KEYS):
-                    case [bytes(cursor), list(keys)]:
-                        replies = self._source.run(database, [(key, (b"MEMORY", b"USAGE", key)) for key in keys])
-                    case _:
-                        raise UnexpectedReply(address, "SCAN")
+            for keys in scan(self._source, address, database):
+                replies = self._source.run(database, [(key, (b"MEMORY", b"USAGE", key)) for key in keys])
                 sizes = {
                     key: size if type(size) is int else _GUESSED_BYTES for key, size in zip(keys, replies, strict=True)
                 }
                 yield from bounded(sizes, sizes.__getitem__)
-                if cursor == b"0":
-                    break
 
     def _move(self, database: int, keys: list[bytes]) -> None:
         """Import some keys. Raises Refused if the target has one of them with another value."""
@@ -263,7 +317,9 @@ class _Import:
                 break
         for key in keys:
             entry = next(read.entry for read in reads if read.entry.key == key)
-            self._warn("left_out", entry, "stays at the source: it changes too often, or the target's master does")
+            self._leave_out(entry, "It changes too often, or the target's master does.")
+        for entry in conflicts:
+            self._leave_out(entry, "The target has another value for it.")
         if conflicts:
             raise Refused(
                 f"[ERR] The target has another value for the key {key_text(conflicts[0])}: "
@@ -286,8 +342,10 @@ class _Import:
             entry = entry_of(target_database, key, payload, None if time < 0 else origin_ms + time)
             try:
                 self._loader.check(entry)
+                if self._evicts:
+                    entry = entry._replace(size=max(entry.size, self._memory_of(entry)))
             except CannotHold as kind:
-                self._warn("left_out", entry, f"is left out: the target cannot hold {kind}")
+                self._leave_out(entry, f"The target cannot hold {kind}.")
             else:
                 digest = b"" if self._options.copy else hashlib.sha1(payload).hexdigest().encode()
                 reads.append(_Read(entry, digest, time))
@@ -308,12 +366,17 @@ class _Import:
         written |= {entry.key for entry in entries} - {entry.key for entry in conflicts}
         return conflicts
 
+    def _memory_of(self, entry: Entry) -> int:
+        """Return the memory that a key needs at its master. The reply to DUMP is compressed."""
+        owner = self._loader.router.owner(key_slot(entry.key))
+        return memory_of(entry, shape_of(entry), costs_of(self._loader.all_infos.get(owner, {}) if owner else {}))
+
     def _require_room(self, entries: Sequence[Entry]) -> None:
         """Raise Refused before the target evicts keys: its own, or those that have left the source."""
         target = self._loader.router
         needs: Counter[Address | None] = Counter()
         for entry in entries:
-            needs[target.owner(key_slot(entry.key))] += 2 * memory_of(entry)  # The request needs memory too.
+            needs[target.owner(key_slot(entry.key))] += entry.size + len(entry.body)  # The request needs memory too.
         for address in target.masters:
             info = target.info(address, "memory")
             free = free_bytes(info)
@@ -352,13 +415,16 @@ class _Import:
                 f"Migrating {key_text(entry)} to {self._loader.router.owner(key_slot(entry.key))}: OK"
             )
 
-    def _warn_deleted(self, entry: Entry) -> None:
-        if entry.expire_ms is None or entry.expire_ms > unix_ms():
-            self._warn("deleted_meanwhile", entry, "was deleted at the source while it moved. The target keeps it")
+    def _leave_out(self, entry: Entry, reason: str) -> None:
+        self._counts["left_out"] += 1
+        self._console.left_out("key", key_name(entry), reason)
 
-    def _warn(self, counter: str, entry: Entry, text: str) -> None:
-        self._counts[counter] += 1
-        if self._counts[counter] <= _NAMED_KEYS or self._console.is_verbose:
+    def _warn_deleted(self, entry: Entry) -> None:
+        if entry.expire_ms is not None and entry.expire_ms <= unix_ms():
+            return
+        self._counts["deleted_meanwhile"] += 1
+        if self._counts["deleted_meanwhile"] <= _NAMED_KEYS or self._console.is_verbose:
+            text = "was deleted at the source while it moved. The target keeps it"
             self._console.warn(f"*** WARNING: The key {key_text(entry)} {text}.")
-        elif self._counts[counter] == _NAMED_KEYS + 1:
+        elif self._counts["deleted_meanwhile"] == _NAMED_KEYS + 1:
             self._console.warn("*** WARNING: There are more such keys. --verbose names all.")

@@ -9,15 +9,17 @@ from __future__ import annotations
 import contextlib
 import enum
 import os
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final, TypeVar
 
 from cluster.admin.address import Address
-from cluster.admin.connection import ErrorReply, Reply, call
+from cluster.admin.connection import ErrorReply, Reply, call, call_text
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.loading.key_router import Command, KeyRouter, Request
 from cluster.admin.loading.payloads import CannotHold, Entry, Format, entry_of, is_same_value, module_of, sealed
-from cluster.admin.nodes.versions import release, version_text
+from cluster.admin.loading.replicas import find_replicas
+from cluster.admin.nodes.versions import is_hashslot, is_redis_from, release, version_text
 from cluster.admin.printable import printable_name
 from cluster.clock import unix_ms
 from cluster.slots.hashing import SLOT_COUNT, key_slot
@@ -32,6 +34,7 @@ _LIMITS: Final = {"proto-max-bulk-len": 512 << 20, "client-query-buffer-limit": 
 """The defaults, for a target that refuses CONFIG."""
 _NAME_BYTES: Final = 100
 _EMPTY_STRING: Final = b"\0\0"
+_MODULE_NAME: Final = re.compile(r"^module:name=([^,]+)", re.MULTILINE)
 _MODULE_TYPES: Final = {"vectorset": "a vector set", "hashslotV": "a vector set of Hashslot"}
 
 
@@ -42,13 +45,14 @@ class Presence(enum.Enum):
     SAME = enum.auto()
     UNFINISHED = enum.auto()
     DIFFERENT = enum.auto()
+    NOT_COMPARED = enum.auto()
 
 
 class KeyLoader:
     """The writer of keys to a cluster or a single server."""
 
     def __init__(self, router: KeyRouter) -> None:
-        """Ask the masters what they accept. Raises Refused if the target cannot take keys."""
+        """Ask the nodes what they accept. Raises Refused if the target cannot take keys."""
         self.router = router
         router.require_all_slots()
         self.infos = {address: router.info(address) for address in router.masters}
@@ -56,10 +60,15 @@ class KeyLoader:
         for address, info in self.infos.items():
             if info.get("role") != "master":
                 raise Refused(f"[ERR] {address} is not a master.")
+            require_loaded(address, info)
+        self.replicas = find_replicas(router, self.infos)
+        self.all_infos = self.infos | {replica.address: replica.info for replica in self.replicas if replica.info}
+        """INFO of each master and replica that answers."""
+        for address, info in self.all_infos.items():
             if release(info) < (7, 0):
                 raise Refused(f"[ERR] {address} has version {version_text(info)}. A target needs 7.0 or later.")
         limits = (min(self._limit(address, name) for address in self.infos) for name in _LIMITS)
-        self.format = Format.of(list(self.infos.values()), *limits)
+        self.format = Format.of(list(self.all_infos.values()), *limits)
         self._modules: dict[str, bool] = {}
         self._changes: set[str] = set()
 
@@ -72,8 +81,8 @@ class KeyLoader:
         return _LIMITS[name]
 
     def require_database(self, database: int) -> None:
-        """Raise Refused if a master lacks a database."""
-        for address in self.infos:
+        """Raise Refused if a node lacks a database."""
+        for address in self.all_infos:
             try:
                 self.router.link(address, database)
             except ReplyError as error:
@@ -96,9 +105,24 @@ class KeyLoader:
         if module is None:
             return
         if module not in self._modules:
-            self._modules[module] = not str(self._try_value(entry.body, _unused_key())).startswith("ERR")
+            is_refused = str(self._try_value(entry.body, _unused_key())).startswith("ERR")
+            self._modules[module] = not is_refused and all(
+                self._can_follow(replica.address, module) for replica in self.replicas if replica.info
+            )
         if not self._modules[module]:
             raise CannotHold(_MODULE_TYPES.get(module, f"a value of the module type {module}"))
+
+    def _can_follow(self, replica: Address, module: str) -> bool:
+        """Return whether a replica reads a module's type that the masters read. A replica refuses a trial write."""
+        info = self.all_infos[replica]
+        if is_hashslot(info):
+            return module in _MODULE_TYPES
+        if module in _MODULE_TYPES:
+            return module == "vectorset" and is_redis_from(info, (8, 0))
+        return self._module_names(replica) >= self._module_names(next(iter(self.infos)))
+
+    def _module_names(self, address: Address) -> set[str]:
+        return set(_MODULE_NAME.findall(call_text(self.router.link(address), "INFO", "modules")))
 
     def require_writable(self) -> None:
         """Raise Refused if a master takes no keys, for another reason than its memory."""
@@ -109,14 +133,15 @@ class KeyLoader:
                 _require_accepted(owner, "RESTORE", self._try_value(_EMPTY_STRING, key))
                 owners = (owners - {owner}) & set(map(self.router.owner, range(SLOT_COUNT)))  # Slots may have moved.
 
-    def require_flushable(self) -> None:
-        """Raise Refused if a master would refuse ``flush``. The command is queued, and never executed."""
+    def require_deletable(self, *, everything: bool) -> None:
+        """Raise Refused if a master would refuse to delete keys. The command is queued, and never executed."""
+        command = ("FLUSHALL", "SYNC") if everything else ("DEL", _unused_key().decode())
         for address in self.router.masters:
             with contextlib.closing(self.router.new_link(address)) as link:
                 link.send("MULTI")
                 if link.receive() == b"OK":
-                    link.send("FLUSHALL", "SYNC")
-                    _require_accepted(address, "FLUSHALL", link.receive())
+                    link.send(*command)
+                    _require_accepted(address, command[0], link.receive())
 
     def _try_value(self, body: bytes, key: bytes) -> Reply:
         """Send a value whose time has passed. A server decodes such a value, and stores nothing."""
@@ -144,6 +169,21 @@ class KeyLoader:
                     raise self._refusal(entry, reply)
                 busy.append(entry)
         return busy
+
+    def add(self, entries: Sequence[Entry]) -> None:
+        """Write the keys of a batch that the target lacks. A key that a client writes meanwhile stays."""
+        states = list(zip(entries, self.presence(entries), strict=True))
+        self.write([entry for entry, state in states if state is Presence.ABSENT], replace=False)
+        self.write([entry for entry, state in states if state is Presence.UNFINISHED], replace=True)
+
+    def presence(self, entries: Sequence[Entry]) -> list[Presence]:
+        """Return the states of a batch at the target, without a look at the values."""
+        replies = self._run(entries, [(entry.key, (b"PEXPIRETIME", entry.key)) for entry in entries])
+        for entry, reply in zip(entries, replies, strict=True):
+            if isinstance(reply, ErrorReply):
+                raise self._refusal(entry, reply)
+        states = {-2: Presence.ABSENT, UNFINISHED_MS: Presence.UNFINISHED}
+        return [states.get(reply, Presence.NOT_COMPARED) for reply in replies]
 
     def _write_in_pieces(self, entry: Entry) -> None:
         """Build a value with one command after the other. A lost connection may repeat one, so begin again then."""
@@ -212,12 +252,18 @@ class KeyLoader:
         return Refused(f"[ERR] The target refuses the key {key_text(entry)}: {reply}")
 
 
+def require_loaded(address: Address, info: Mapping[str, str]) -> None:
+    """Raise Refused if a node is loading. Its numbers of keys and its memory are not final then."""
+    if info.get("loading") == "1":
+        raise Refused(f"[ERR] {address} is loading its data.", "Nothing was changed. Repeat the command afterwards.")
+
+
 def _unused_key() -> bytes:
     return os.urandom(16).hex().encode()
 
 
 def _require_accepted(address: Address | None, name: str, reply: Reply) -> None:
-    if isinstance(reply, ErrorReply) and not str(reply).startswith("OOM"):
+    if isinstance(reply, ErrorReply) and not str(reply).startswith(("OOM", "MOVED", "ASK")):
         raise Refused(f"[ERR] {address} refuses {name}: {reply}", "Nothing was changed.")
 
 
@@ -229,6 +275,11 @@ def key_text(entry: Entry) -> str:
     """Return the name of a key for a message."""
     name = printable_name(entry.key[:_NAME_BYTES]) + ("..." if len(entry.key) > _NAME_BYTES else "")
     return f"'{name}'" + (f" in database {entry.database}" if entry.database else "")
+
+
+def key_name(entry: Entry) -> str:
+    """Return the whole name of a key for a list of keys that were left out."""
+    return printable_name(entry.key) + (f" in database {entry.database}" if entry.database else "")
 
 
 def bounded(items: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:

@@ -9,6 +9,7 @@ Invariants  A command runs twice only if its connection was lost, which ``losses
 from __future__ import annotations
 
 import itertools
+import re
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final, TypeAlias
@@ -16,6 +17,7 @@ from typing import Final, TypeAlias
 from cluster.admin.address import Address, parse_port
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import (
+    IDLE_MS,
     REPLY_TIMEOUT_S,
     Connection,
     Credentials,
@@ -39,6 +41,7 @@ PATIENCE_MS: Final = 60_000
 _PAUSE_S: Final = 0.05
 _QUICK_TRIES: Final = 3
 _WAIT_MS: Final = 1000
+_ONLINE_REPLICA: Final = re.compile(r",state=online,offset=(\d{1,20})")
 _PASSING: Final = ("MOVED", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "BUSY")
 """The errors after which a command has not run, and may succeed later."""
 
@@ -59,13 +62,14 @@ class KeyRouter:
         self._links: dict[Address, Link] = {}
         self._selected: dict[Address, int] = {}
         self._silent: set[Address] = set()  # The cluster may not know yet that these nodes have failed.
-        self._unsettled: set[Address] = set()
+        self._unsettled: dict[Address, int] = {}  # With the time of the first write.
         self._settled_losses = 0
         self._owners: list[Address | None] = [contact] * SLOT_COUNT
         self._contact_id = ""
         self._turns = itertools.count()
         try:
-            self.is_cluster = self.info(contact).get("cluster_enabled") == "1"
+            self.contact_info = self.info(contact)
+            self.is_cluster = self.contact_info.get("cluster_enabled") == "1"
             if self.is_cluster:
                 self._read_owners(contact)
         except BaseException:
@@ -150,12 +154,15 @@ class KeyRouter:
             for first, last in row.slot_ranges:
                 self._owners[first : last + 1] = [address] * (last + 1 - first)
 
-    def _drop(self, address: Address) -> None:
+    def forget(self, address: Address) -> None:
+        """Close the connection to a node that does not answer."""
         self._silent.add(address)
-        link = self._links.pop(address, None)
-        if link is not None:
+        if (link := self._links.pop(address, None)) is not None:
             link.close()
-            self.losses += 1
+
+    def _drop(self, address: Address) -> None:
+        self.losses += address in self._links
+        self.forget(address)
 
     # Commands
 
@@ -195,6 +202,7 @@ class KeyRouter:
         again: dict[int, Address | None] = dict.fromkeys(groups.pop(None, ()))
         cause, is_stale, informant = "Its slot has no master.", bool(again), None
         sent: list[tuple[Link, list[int]]] = []
+        sent_ms = self.context.now_ms()
         for address, indexes in groups.items():
             assert address is not None
             commands: list[Command] = []
@@ -220,7 +228,7 @@ class KeyRouter:
                 continue
             refused = [index for index in indexes if type(replies[index]) is ErrorReply]
             if len(refused) < len(indexes):
-                self._unsettled.add(link.address)
+                self._unsettled.setdefault(link.address, sent_ms)
             for index in refused:
                 word, *rest = str(replies[index]).split(" ")
                 if word == "ASK" or word in _PASSING:
@@ -245,35 +253,40 @@ class KeyRouter:
 
     def settle(self) -> bool:
         """Wait until the replicas have the writes since the last call. Return False if some may be lost."""
-        addresses, self._unsettled = self._unsettled, set()
-        is_safe = all(map(self._is_replicated, addresses)) and self.losses == self._settled_losses
+        times, self._unsettled = self._unsettled, {}
+        is_safe = all(map(self._is_replicated, times, times.values())) and self.losses == self._settled_losses
         if not is_safe:
             self.refresh()
         self._settled_losses = self.losses
         return is_safe
 
-    def _is_replicated(self, address: Address) -> bool:
+    def _is_replicated(self, address: Address, written_ms: int) -> bool:
         """Wait for the replicas of a master. Return False if the node is gone, or is no master now."""
         if address in self.rows and "fail" in self.rows[address].flags:
             return False
         deadline_ms = self.context.now_ms() + PATIENCE_MS
+        written_offset = None
         try:
             while True:
                 info = self.info(address, "replication")
                 if info.get("role") != "master":
                     return False
-                replicas = sum("state=online" in text for text in info.values())
-                if not replicas:
+                if written_offset is None:
+                    written_offset = int(info.get("master_repl_offset", 0))
+                offsets = [int(found[1]) for text in info.values() if (found := _ONLINE_REPLICA.search(text))]
+                if all(offset >= written_offset for offset in offsets):
                     return True
                 link = self.link(address)
-                link.send("WAIT", replicas, _WAIT_MS)
+                link.send("WAIT", len(offsets), _WAIT_MS)
+                is_same_connection = self.context.now_ms() - written_ms < IDLE_MS  # WAIT covers only its own writes.
                 confirmed = link.receive()
                 if not isinstance(confirmed, int):  # The node has a new role, or the user may not send WAIT.
                     return self.info(address, "replication").get("role") == "master"
-                if confirmed >= replicas:
+                if confirmed >= len(offsets) and is_same_connection:
                     return True
                 if self.context.now_ms() >= deadline_ms:
                     raise Refused(f"[ERR] A replica of {address} does not confirm the keys that were written.")
+                self.context.sleep_s(_PAUSE_S)
         except (CannotConnect, ConnectionLost):
             self._drop(address)
             return False

@@ -6,8 +6,8 @@ Invariants  A value's bytes pass unchanged if the target reads their layout. Oth
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
 import attrs
 
@@ -16,7 +16,10 @@ from cluster.dialects.families import Family
 from cluster.errors import RdbError
 from cluster.keyspace.consumer_groups import RELEASED
 from cluster.keyspace.expiring_hashes import ExpiringHash, has_times
+from cluster.keyspace.glob import compile_glob
 from cluster.keyspace.hashes import HashValue
+from cluster.keyspace.lists import NODE_BYTES, NODE_ELEMENTS, ListValue
+from cluster.keyspace.packed import MOST_BYTES, MOST_SEARCHED
 from cluster.keyspace.producers import PRODUCERS_GROUP
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
@@ -36,7 +39,18 @@ from cluster.persistence.rdb_format import (
     module_type_name,
 )
 
-__all__ = ["CannotHold", "Entry", "Format", "entry_of", "is_same_value", "module_of", "sealed"]
+__all__ = [
+    "CannotHold",
+    "Entry",
+    "Format",
+    "Shape",
+    "compile_glob",
+    "entry_of",
+    "is_same_value",
+    "module_of",
+    "sealed",
+    "shape_of",
+]
 
 _REDIS_7_2_VERSION: Final = 11
 _FIRST_VERSIONS: Final[dict[int, int]] = {
@@ -57,15 +71,26 @@ _REQUEST_ROOM: Final = 1 << 16
 _TEXT_PIECE_BYTES: Final = 1 << 19
 _WORDS_PER_ELEMENT: Final = {b"RPUSH": 1, b"SADD": 1, b"HMSET": 2, b"ZADD": 2}
 _CLOCK_ERROR_MS: Final = 5000
+_COMPRESSED_STRING: Final = b"\0\xc3"
 
 
 class CannotHold(Exception):
     """A value that the target cannot store. The text names the kind of value."""
 
 
+class Shape(NamedTuple):
+    """The facts about a value that decide on its memory."""
+
+    kind: str  # A key of the tables in restore_room.py.
+    text_bytes: int  # Of all elements, without compression.
+    elements: int = 1
+    expiring_fields: int = 0
+    words: int = 0  # The fields and values in the entries of a stream.
+
+
 @attrs.frozen
 class Format:
-    """The payloads that all masters of a target accept."""
+    """The payloads that all nodes of a target accept."""
 
     versions: frozenset[int]
     is_hashslot: bool
@@ -74,7 +99,7 @@ class Format:
 
     @classmethod
     def of(cls, infos: Sequence[Mapping[str, str]], bulk_bytes: int, request_bytes: int) -> Format:
-        """Return the format for masters with these fields of INFO."""
+        """Return the format for nodes with these fields of INFO."""
         versions = frozenset.intersection(*map(_versions_read_by, infos))
         return cls(versions, any(map(is_hashslot, infos)), bulk_bytes, request_bytes - _REQUEST_ROOM)
 
@@ -182,11 +207,69 @@ def module_of(entry: Entry) -> str | None:
     return module_type_name(Cursor(entry.body, 1).length()) if entry.body[0] == RdbType.MODULE_2 else None
 
 
-def _decoded(entry: Entry) -> Any:
+def shape_of(entry: Entry) -> Shape:
+    """Decode a value, and return its shape. Raises CannotHold if the value is damaged."""
+    code = entry.body[0]
+    if code == RdbType.STRING and not entry.body.startswith(_COMPRESSED_STRING):
+        return Shape("string", len(entry.body))
+    if lacking_feature(code, entry.version) or module_of(entry) not in (None, "vectorset", "hashslotV"):
+        return Shape("other", entry.size)
+    value = _decoded(entry, accepts_damage=True)
+    if isinstance(value, bytes | int):
+        return Shape("string", len(value) if isinstance(value, bytes) else 0)
+    for kind, shape in _SHAPES.items():
+        if isinstance(value, kind):
+            return shape(value)
+    return Shape("other", value.memory_bytes(0))
+
+
+def _list_shape(value: ListValue) -> Shape:
+    size, count = sum(map(len, value)), len(value)
+    if count <= MOST_SEARCHED and size <= NODE_BYTES:
+        return Shape("small list", size, count)
+    is_packed = count > 2 * NODE_ELEMENTS and size * NODE_ELEMENTS <= NODE_BYTES * count
+    return Shape("packed list" if is_packed else "list", size, count)
+
+
+def _hash_shape(value: HashValue) -> Shape:
+    size = sum(len(field) + len(text) for field, text in value.fields.items())
+    times = len(value.times) if isinstance(value, ExpiringHash) else 0
+    return Shape("small hash" if value.is_compact and size <= MOST_BYTES else "hash", size, len(value), times)
+
+
+def _set_shape(value: SetValue) -> Shape:
+    if value.encoding() == b"intset":
+        bits = max(abs(int(member)) for member in value).bit_length()
+        return Shape("integers", len(value) * (2 if bits < 16 else 4 if bits < 32 else 8), len(value))
+    size = sum(map(len, value))
+    return Shape("small set" if len(value) <= MOST_SEARCHED and size <= MOST_BYTES else "set", size, len(value))
+
+
+def _sorted_set_shape(value: SortedSetValue) -> Shape:
+    size = sum(len(member) for member, _ in value.scores.items())
+    return Shape("small zset" if value.is_compact else "zset", size, len(value))
+
+
+def _stream_shape(value: StreamValue) -> Shape:
+    size = sum(node.size_bytes() for node in value.nodes)
+    size += sum(group.memory_bytes() for group in value.groups.values())
+    return Shape("stream", size, len(value), words=sum(len(pairs) for _, pairs in value.entries()))
+
+
+_SHAPES: Final[dict[type, Callable[[Any], Shape]]] = {
+    ListValue: _list_shape,
+    HashValue: _hash_shape,
+    SetValue: _set_shape,
+    SortedSetValue: _sorted_set_shape,
+    StreamValue: _stream_shape,
+}
+
+
+def _decoded(entry: Entry, *, accepts_damage: bool = False) -> Any:
     if lacking := lacking_feature(entry.body[0], entry.version):
         raise CannotHold(f"{lacking} of Redis 8")
     try:
-        return restore(sealed(entry.body, entry.version), check_crc=False)
+        return restore(sealed(entry.body, entry.version), check_crc=False, accepts_damage=accepts_damage)
     except RdbError as error:
         cause = str(error.__cause__ or error).rpartition(" -> ")[2]
         raise CannotHold(f"a value of type {entry.body[0]} in RDB version {entry.version} ({cause})") from None

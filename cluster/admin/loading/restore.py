@@ -1,64 +1,33 @@
 """``restore``: load RDB files into a running cluster of any shape, or into a single server.
 
-Invariants  All checks come before the first write.
-            Without ``replace``, no value is lost: each key at the target must be in the files, with the same value and
-            expiry time. An interrupted restore leaves only such keys, so it can be repeated.
-            With ``replace``, the keys and functions of the target become those of the files.
+Invariants  All checks (restore_plan.py) come before the first write.
+            Without ``replace``, no value is lost. A whole restore then needs a target whose keys are all in the files,
+            with the same values and expiry times. An interrupted restore leaves only such keys, so it can be repeated.
+            With ``replace``, the target's keys in the selection become those of the files. Other keys stay.
 """
 
 from __future__ import annotations
 
 import contextlib
-import re
-from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import groupby
+import time
+from collections.abc import Iterable, Sequence
 from typing import Final
 
-import attrs
-
 from cluster.admin.address import Address
-from cluster.admin.backups.manifest import verify
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import call_text
+from cluster.admin.connection import ErrorReply
 from cluster.admin.console import Console
-from cluster.admin.errors import AdminError, Refused
-from cluster.admin.loading.key_loader import KeyLoader, Presence, bounded, key_text
-from cluster.admin.loading.key_router import KeyRouter
-from cluster.admin.loading.payloads import CannotHold, Entry
-from cluster.admin.loading.restore_extras import NoMemory, create_users, load_libraries, missing_libraries
+from cluster.admin.errors import Aborted, AdminError, Refused, ReplyError
+from cluster.admin.loading.key_loader import KeyLoader
+from cluster.admin.loading.libraries import compare_libraries, load_libraries
+from cluster.admin.loading.replicas import open_target
 from cluster.admin.loading.restore_files import Files, find_files
-from cluster.admin.loading.restore_room import memory_of, require_room
-from cluster.clock import unix_ms
-from cluster.slots.hashing import SLOT_COUNT
+from cluster.admin.loading.restore_plan import UNCHANGED, Plan, RestoreOptions, batches, check_files, check_target
+from cluster.admin.loading.restore_users import create_users, names_of
+from cluster.admin.loading.selection import Selection, selected_keys
+from cluster.admin.printable import printable_name
 
 _ROUNDS: Final = 3
-_KB: Final = 1024
-_KEYSPACE_LINE: Final = re.compile(r"^db\d+:keys=(\d{1,20}),expires=(\d{1,20})", re.MULTILINE)
-_REPLACE_HINT: Final = "Nothing was changed. With --replace, all keys of the target are deleted first."
-
-
-@attrs.frozen
-class RestoreOptions:
-    """The options of the command."""
-
-    replace: bool = False
-    only_checks: bool = False
-    with_users: bool = True
-
-
-@attrs.define
-class Plan:
-    """The keys that a restore writes."""
-
-    keys: int = 0
-    expired: int = 0
-    databases: set[int] = attrs.field(factory=set)
-    bytes_by_slot: list[int] = attrs.field(factory=lambda: [0] * SLOT_COUNT)
-    misfits: Counter[str] = attrs.field(factory=Counter)
-    """The number of keys for each kind of value that the target cannot hold."""
-    examples: dict[str, str] = attrs.field(factory=dict)
-    """A key for each of these kinds."""
 
 
 def restore(context: Context, contact: Address | None, paths: Sequence[str], options: RestoreOptions) -> bool:
@@ -68,154 +37,123 @@ def restore(context: Context, contact: Address | None, paths: Sequence[str], opt
         files = stack.enter_context(contextlib.closing(find_files(paths)))
         loader = None
         if contact is not None:
-            loader = KeyLoader(
-                stack.enter_context(contextlib.closing(KeyRouter(context, contact, context.credentials)))
-            )
-        plan = _check_files(console, files, loader)
+            loader = KeyLoader(stack.enter_context(contextlib.closing(open_target(context, contact))))
+        plan = check_files(console, files, loader, options)
+        _show_origin(console, files)
         if loader is not None:
-            _check_target(console, files, plan, loader, options.replace)
+            check_target(console, files, plan, loader, options)
+            _show_plan(console, plan, options)
         if loader is None or options.only_checks:
-            console.ok("[OK] The files are intact" + (f", and can be restored to {contact}." if contact else "."))
-            return True
+            subject = "The other files are intact" if files.skipped else "The files are intact"
+            return _conclude(console, subject + (f", and can be restored to {contact}." if contact else "."))
+        asks = plan.doomed.total() and not options.accept and console.is_terminal and console.answers.isatty()
+        if asks and not console.confirm(f"Delete {plan.doomed.total()} keys of {contact}, and restore the backup?"):
+            raise Aborted(f"*** {UNCHANGED}")
         try:
-            _load(console, files, loader, options.replace)
+            written = _load(console, files, plan, loader, options)
         except AdminError as error:
             error.hint = f"{error.hint} The restore is incomplete. Mend the cause, and repeat the command.".strip()
             raise
-        console.result({"users": create_users(loader.router, files.user_lines() if options.with_users else ())})
-        console.ok(f"[OK] Restored {plan.keys} keys to {contact}.")
-        return True
+        console.result({"restored_keys": written})
+        return _conclude(console, f"Restored {written} keys to {contact}.")
 
 
-def _check_files(console: Console, files: Files, loader: KeyLoader | None) -> Plan:
-    console.info(f">>> Checking {len(files.files)} RDB files")
-    with console.progress("Checking (KB)", files.total_bytes // _KB) as bar:
-        if files.manifest is not None:
-            verify(files.folder, files.manifest, lambda done: bar.show(done // _KB, "checksums"))
-        plan = _plan(files.survey(lambda done: bar.show(done // _KB, "keys")), loader)
-        if files.has_shared_slots:
-            plan = _plan(files.entries(lambda done: bar.show(done // _KB, "keys in several files")), loader)
-    for warning in dict.fromkeys(files.warnings):
-        console.warn(f"*** WARNING: {warning}")
-    console.line(f"Keys: {plan.keys}, expired keys: {plan.expired}, function libraries: {len(files.libraries)}")
+def _conclude(console: Console, text: str) -> bool:
+    if console.has_left_out:
+        console.complain(f"[ERR] {text} The parts named above are left out.")
+    else:
+        console.ok(f"[OK] {text}")
+    return not console.has_left_out
+
+
+def _show_origin(console: Console, files: Files) -> None:
+    unix_ms, addresses = files.origin()
+    date = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(min(unix_ms // 1000, 1 << 36)))
+    if addresses:
+        console.line(f"Backup of {date}, from {', '.join(addresses)}.")
+    else:
+        console.line(f"The files do not tell their origin. The oldest was last changed on {date}.")
+    console.result({"created_unix_ms": unix_ms, "origin": addresses})
+
+
+def _show_plan(console: Console, plan: Plan, options: RestoreOptions) -> None:
+    if options.replace:
+        console.line(f"To delete: {plan.selection}. The target has {plan.doomed.total()}.")
+        for address, count in (+plan.doomed).items():
+            console.line(f"  {address}: {count} keys")
+    kept = f" The target keeps its own value for {plan.present} others." if plan.present else ""
+    console.line(f"To restore: {plan.keys - plan.present} keys.{kept}")
+    verb = "to overwrite" if plan.replaces_libraries else "that keep the target's code"
+    lists = {
+        "Function libraries to add": plan.new_libraries,
+        f"Function libraries {verb}": plan.differing_libraries,
+        "Users to create": plan.users.created,
+        "Kept users that have other rules or passwords in the backup": plan.users.differing,
+    }
+    for title, names in lists.items():
+        if names:
+            console.line(f"{title}: {', '.join(names_of(names))}.")
     console.result(
         {
-            "files": [file.path for file in files.files],
-            "keys": plan.keys,
-            "expired_keys": plan.expired,
-            "function_libraries": len(files.libraries),
-            "estimated_bytes": sum(plan.bytes_by_slot),
+            "keys_to_delete": plan.doomed.total(),
+            "kept_keys": plan.present,
+            "new_libraries": names_of(plan.new_libraries),
+            "differing_libraries": names_of(plan.differing_libraries),
+            "users_to_create": names_of(plan.users.created),
         }
     )
-    return plan
 
 
-def _plan(entries: Iterable[tuple[int, Entry]], loader: KeyLoader | None) -> Plan:
-    plan, now_ms = Plan(), unix_ms()
-    for slot, entry in entries:
-        if _has_expired(entry, now_ms):
-            plan.expired += 1
-            continue
-        plan.keys += 1
-        plan.databases.add(entry.database)
-        plan.bytes_by_slot[slot] += memory_of(entry)
-        try:
-            if loader is not None:
-                loader.check(entry)
-        except CannotHold as kind:
-            plan.misfits[str(kind)] += 1
-            plan.examples.setdefault(str(kind), key_text(entry))
-    return plan
-
-
-def _has_expired(entry: Entry, now_ms: int) -> bool:
-    return entry.expire_ms is not None and entry.expire_ms < now_ms
-
-
-def _check_target(console: Console, files: Files, plan: Plan, loader: KeyLoader, replace: bool) -> None:
-    if plan.misfits:
-        lines = (f"\n  {plan.examples[kind]} is {kind} (such keys: {count})" for kind, count in plan.misfits.items())
-        raise Refused("[ERR] The target cannot hold some values. Nothing was changed." + "".join(lines))
-    if plan.databases:
-        loader.require_database(max(plan.databases))
-    require_room(loader, plan.bytes_by_slot)
-    loader.require_writable()
-    if replace:
-        loader.require_flushable()
-    else:
-        missing_libraries(loader.router, files.libraries)
-        _require_no_foreign_keys(console, files, loader)
-
-
-def _require_no_foreign_keys(console: Console, files: Files, loader: KeyLoader) -> None:
-    """Raise Refused unless the files have every key of the target, with the same value and expiry time."""
-    lasting, expiring = _count_keys(loader.router)
-    if not lasting + expiring:
-        return
-    refusal = f"[ERR] The target is not empty (keys: {lasting + expiring})"
-    own_lasting = own_expiring = 0
-    # A server counts an expired key until a command asks for that key.
-    for batch in _batches(console, "Comparing (KB)", files, with_expired=True):
-        for entry, state in zip(batch, loader.compare(batch), strict=True):
-            if state is Presence.DIFFERENT:
-                raise Refused(f"{refusal}, and its key {key_text(entry)} differs from the backup.", _REPLACE_HINT)
-            if state is Presence.SAME and entry.expire_ms is None:
-                own_lasting += 1
-            elif state is not Presence.ABSENT:
-                own_expiring += 1
-    lasting, expiring = _count_keys(loader.router)  # Keys may have expired meanwhile.
-    if foreign := max(lasting - own_lasting, 0) + max(expiring - own_expiring, 0):
-        raise Refused(f"{refusal}. Keys that are not in the backup: {foreign}.", _REPLACE_HINT)
-    console.line(f"The target has {own_lasting + own_expiring} of these keys already, and no others.")
-
-
-def _count_keys(router: KeyRouter) -> tuple[int, int]:
-    """Return the numbers of the target's keys without and with an expiry time."""
-    texts = (call_text(router.link(address), "INFO", "keyspace") for address in router.masters)
-    rows = [(int(keys), int(expiring)) for text in texts for keys, expiring in _KEYSPACE_LINE.findall(text)]
-    return sum(keys - expiring for keys, expiring in rows), sum(expiring for _, expiring in rows)
-
-
-def _batches(console: Console, label: str, files: Files, *, with_expired: bool = False) -> Iterator[list[Entry]]:
-    """Yield the keys in batches of one database, and show the progress."""
-    now_ms = unix_ms()
-    with console.progress(label, files.total_bytes // _KB) as bar:
-        entries = (entry for _, entry in files.entries(lambda done: bar.show(done // _KB)))
-        for _, group in groupby(entries, lambda entry: entry.database):
-            alive = (entry for entry in group if with_expired or not _has_expired(entry, now_ms))
-            yield from bounded(alive, lambda entry: entry.size + len(entry.key))
-
-
-def _clear(console: Console, files: Files, loader: KeyLoader) -> None:
-    """Replace the functions, and delete the keys. If the target refuses the functions, it still has its keys."""
+def _load(console: Console, files: Files, plan: Plan, loader: KeyLoader, options: RestoreOptions) -> int:
+    """Write all keys, and return their number. Begin again after a failover, which can lose acknowledged writes."""
     router = loader.router
-    sources = dict.fromkeys(router.masters, tuple(files.libraries.values()))
-    full = {}  # These masters take functions only after the deletion.
-    for address, own in sources.items():
-        try:
-            load_libraries(router, {address: own}, "FLUSH")
-        except NoMemory:
-            full[address] = own
-    console.info(f">>> Deleting the {sum(_count_keys(router))} keys of the target")
-    loader.flush()
-    load_libraries(router, full, "FLUSH")
-
-
-def _load(console: Console, files: Files, loader: KeyLoader, replace: bool) -> None:
-    """Write all keys. Begin again after a failover, because the new master may lack acknowledged writes."""
-    router = loader.router
+    # The libraries come first: if a master refuses them, it still has its keys. A full master takes them later.
+    for address, _, error in _load_libraries(plan, loader):
+        if not (options.replace and error.startswith("OOM")):
+            advice = " FUNCTION DELETE removes the target's library with that function." if "exists" in error else ""
+            raise Refused(f"[ERR] {address} refuses the function libraries: {error}", f"No key was changed.{advice}")
+    create_users(loader, plan.users)  # A target with keys may count as one that has deleted them.
     for _ in range(_ROUNDS):
-        if replace:
-            _clear(console, files, loader)
-        else:
-            load_libraries(router, missing_libraries(router, files.libraries), "APPEND")
+        if options.replace:
+            console.info(f">>> Deleting {plan.selection}")
+            _delete(loader, plan.selection)
+        refusals = _load_libraries(plan, loader)
         console.info(f">>> Restoring to {len(router.masters)} masters")
-        for batch in _batches(console, "Restoring (KB)", files):
-            loader.write(batch, replace=True)
+        for batch in batches(console, "Restoring (KB)", files, plan.selection):
+            if options.is_partial and not options.replace:
+                loader.add(batch)
+            else:
+                loader.write(batch, replace=True)
         if router.settle():
             break
         console.warn("*** WARNING: A master has failed or was replaced, and may have lost keys. Beginning again.")
     else:
         raise Refused(f"[ERR] A master has failed or was replaced in each of {_ROUNDS} tries.")
+    for address, names, error in refusals:
+        for name in names:
+            console.left_out("library", printable_name(name), f"{address} refuses it: {error}")
     if evicted := loader.evicted_keys():
         raise Refused(f"[ERR] The target has evicted {evicted} keys, because maxmemory is too low.")
+    return plan.keys - plan.present
+
+
+def _load_libraries(plan: Plan, loader: KeyLoader) -> Iterable[tuple[Address, list[bytes], str]]:
+    """Give each master the libraries that it lacks. Return the masters that refuse, with the names and the errors."""
+    refusals = []
+    for address, names in compare_libraries(loader.router, plan.libraries, replace=plan.replaces_libraries)[0].items():
+        try:
+            load_libraries(loader.router.link(address), [plan.libraries[name] for name in names])
+        except ReplyError as error:
+            refusals.append((address, names, error.text))
+    return refusals
+
+
+def _delete(loader: KeyLoader, selection: Selection) -> None:
+    if selection.is_everything:
+        loader.flush()
+        return
+    for _ in range(2):  # A key can move to a master that is done already.
+        for address, database, keys in selected_keys(loader.router, selection):
+            for reply in loader.router.run(database, [(key, (b"DEL", key)) for key in keys]):
+                if isinstance(reply, ErrorReply):
+                    raise Refused(f"[ERR] {address} refuses DEL: {reply}")

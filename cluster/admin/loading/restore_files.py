@@ -1,4 +1,4 @@
-"""The files that ``restore`` reads: a backup, a folder of plain RDB files, or single files.
+"""The files that ``restore`` reads: a backup, a folder of bare RDB files, or single files.
 
 Invariants  :meth:`Files.entries` yields each key once. If several files have a key, the copy with the highest rank
             counts, and among equal ranks that of the last file. The names of such keys are kept on disk.
@@ -11,12 +11,13 @@ import json
 import os
 import sqlite3
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from typing import Final
 
 import attrs
 
-from cluster.admin.backups.manifest import MANIFEST_NAME, Manifest, read_manifest
+from cluster.admin.backups.manifest import MANIFEST_NAME, File, Manifest, ShardFile, read_manifest
+from cluster.admin.backups.manifest import verify as verify_files
 from cluster.admin.errors import Refused, UsageError
 from cluster.errors import RdbError
 from cluster.persistence.dump_payload import verify
@@ -24,12 +25,20 @@ from cluster.persistence.function_payload import dump_libraries, restore_librari
 from cluster.persistence.rdb_entries import Entry, EntryParser
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 
-__all__ = ["Files", "dump_libraries", "find_files", "library_name"]
+__all__ = ["Files", "Unreadable", "dump_libraries", "find_files", "library_name"]
 
 _NODES_NAME: Final = "nodes.json"
 _CHECKSUM_BYTES: Final = 8
 _IGNORED, _STRAY, _IMPORTING, _OWNED = range(4)
 """The ranks of a key in a file, by the state of its slot on the node that has written the file."""
+
+
+class Unreadable(Refused):
+    """A file that is missing or damaged."""
+
+    def __init__(self, path: str, message: str) -> None:
+        super().__init__(message)
+        self.path = path
 
 
 @attrs.define
@@ -38,6 +47,9 @@ class RdbFile:
 
     path: str
     ranks: bytes = bytes([_OWNED]) * SLOT_COUNT
+    owned: Set[int] | None = None
+    """The slots of the node that has written it. None: nothing tells them."""
+    source: tuple[Manifest, ShardFile] | None = None
     slots: set[int] = attrs.field(factory=set)
     """The slots in which it has keys that are not ignored. ``Files.survey`` finds them."""
 
@@ -51,14 +63,68 @@ class Files:
     manifest: Manifest | None = None
     libraries: dict[bytes, bytes] = attrs.field(factory=dict)
     """The sources of the function libraries by their names. ``survey`` finds them."""
+    disputed_libraries: set[bytes] = attrs.field(factory=set)
+    """The names under which the files have different code."""
     warnings: list[str] = attrs.field(factory=list)
+    skipped: dict[str, str] = attrs.field(factory=dict)
+    """The unreadable files that are left out, with the reasons."""
+    skipped_slots: set[int] = attrs.field(factory=set)
+    _verified: set[str] = attrs.field(factory=set)
     _shared_slots: set[int] = attrs.field(factory=set)
     _winners: sqlite3.Connection | None = None
 
     @property
     def total_bytes(self) -> int:
-        with _reading(self.folder):
-            return sum(os.path.getsize(file.path) for file in self.files)
+        return sum(os.path.getsize(file.path) for file in self.files if os.path.isfile(file.path))
+
+    def origin(self) -> tuple[int, list[str]]:
+        """Return the Unix time in ms of the oldest file, and the addresses of the masters if manifests tell them."""
+        times = [
+            file.source[0].created_unix_ms if file.source else int(os.path.getmtime(file.path) * 1000)
+            for file in self.files
+        ]
+        addresses = [file.source[1].address for file in self.files if file.source]
+        return min(times, default=0), addresses if len(addresses) == len(times) else []
+
+    def keep_only(self, slots: Set[int]) -> None:
+        """Drop the files that have no key of these slots, so that their damage does not matter."""
+        self.files = [file for file in self.files if any(file.ranks[slot] != _IGNORED for slot in slots)]
+
+    def skip(self, error: Unreadable) -> bool:
+        """Leave a file out. Return False if that does not help, or leaves nothing to restore."""
+        if error.path in self.skipped or error.path not in [path for path, _, _ in self._parts()]:
+            return False
+        self.skipped[error.path] = str(error).removeprefix("[ERR] ")
+        for file in self.files:
+            if file.path == error.path:  # The other end of an open slot has only a part of its keys.
+                self.skipped_slots.update(file.owned or (), file.source[1].importing if file.source else ())
+        self.files = [file for file in self.files if file.path != error.path]
+        return bool(self.files)
+
+    def _parts(self) -> Iterator[tuple[str, Manifest | None, File | None]]:
+        """Yield the path of each file, and its description in a manifest."""
+        for file in self.files:
+            yield (file.path, file.source[0], file.source[1].file) if file.source else (file.path, None, None)
+        for part in (self.manifest.functions, self.manifest.users) if self.manifest else ():
+            if (path := self._path_of(part)) is not None:
+                yield path, self.manifest, part
+
+    def _path_of(self, part: File | None) -> str | None:
+        path = None if part is None else os.path.join(self.folder, part.name)
+        return None if path in self.skipped else path
+
+    def verify(self, on_progress: Callable[[int], None]) -> None:
+        """Compare the files with their manifests. Raises Unreadable."""
+        done = 0
+        for path, manifest, part in self._parts():
+            if manifest is None or part is None or path in self._verified:
+                continue
+            try:
+                verify_files(os.path.dirname(path), attrs.evolve(manifest, shards=(), functions=None, users=part))
+            except Refused as error:
+                raise Unreadable(path, str(error)) from None
+            self._verified.add(path)
+            on_progress(done := done + part.size)
 
     @property
     def has_shared_slots(self) -> bool:
@@ -71,7 +137,7 @@ class Files:
 
     def survey(self, on_progress: Callable[[int], None]) -> Iterator[tuple[int, Entry]]:
         """Check all files, and yield each key with its slot. This comes before ``entries``. Raises Refused."""
-        strays = 0
+        strays, self.libraries, self.disputed_libraries = 0, {}, set()
         for index, slot, entry in self._read(on_progress, is_first=True):
             file = self.files[index]
             file.slots.add(slot)
@@ -79,12 +145,11 @@ class Files:
             yield slot, entry
         if strays:
             self.warnings.append(f"Keys in slots that {_NODES_NAME} gives to another node are loaded too: {strays}.")
-        if self.manifest is not None and self.manifest.functions is not None:
-            path = os.path.join(self.folder, self.manifest.functions.name)
+        if self.manifest is not None and (path := self._path_of(self.manifest.functions)):
             with _reading(path), open(path, "rb") as stream:
                 payload = stream.read()
                 verify(payload)
-                self.libraries = {library_name(source): source for source in restore_libraries(payload)}
+                self.libraries |= {library_name(source): source for source in restore_libraries(payload)}
         counts = Counter(slot for file in self.files for slot in file.slots)
         self._shared_slots = {slot for slot, count in counts.items() if count > 1}
         if self._shared_slots:
@@ -128,9 +193,9 @@ class Files:
             with _reading(file.path), open(file.path, "rb") as stream:
                 size = stream.seek(0, os.SEEK_END)
                 if not size:
-                    raise Refused(f"[ERR] {file.path} is empty.")
+                    raise Unreadable(file.path, f"[ERR] {file.path} is empty.")
                 stream.seek(max(size - _CHECKSUM_BYTES, 0))
-                has_checksum = any(stream.read()) or self.manifest is not None
+                has_checksum = any(stream.read()) or file.source is not None
                 stream.seek(0)
                 parser = EntryParser(size, decodes=is_first and not has_checksum)
                 for portion in parser.portions(stream):
@@ -148,15 +213,13 @@ class Files:
     def _add_libraries(self, sources: Iterable[bytes]) -> None:
         for source in sources:
             name = library_name(source)
-            if self.libraries.setdefault(name, source) != source and self.manifest is None:
-                text = name.decode("utf-8", "replace")
-                self.warnings.append(f"The files differ in the function library '{text}'. The first file counts.")
+            if self.libraries.setdefault(name, source) != source:
+                self.disputed_libraries.add(name)
 
     def user_lines(self) -> list[bytes]:
         """Return the lines of the backup's ACL file."""
-        if self.manifest is None or self.manifest.users is None:
+        if self.manifest is None or (path := self._path_of(self.manifest.users)) is None:
             return []
-        path = os.path.join(self.folder, self.manifest.users.name)
         with _reading(path), open(path, "rb") as stream:
             return stream.read().splitlines()
 
@@ -176,15 +239,15 @@ def _reading(path: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise Refused(f"[ERR] Cannot read {error.filename or path}: {error.strerror or error}") from None
+        raise Unreadable(path, f"[ERR] Cannot read {error.filename or path}: {error.strerror or error}") from None
     except (RdbError, sqlite3.Error) as error:
-        raise Refused(f"[ERR] Cannot use {path}: {error}") from None
+        raise Unreadable(path, f"[ERR] Cannot use {path}: {error}") from None
 
 
 def find_files(paths: Sequence[str]) -> Files:
     """Return the files of one folder, or the named files. Raises Refused if a part of a backup is missing."""
     if not any(map(os.path.isdir, paths)):
-        return Files([RdbFile(path) for path in dict.fromkeys(paths)])
+        return Files([_named_file(path) for path in dict.fromkeys(paths)])
     if len(paths) > 1:
         raise UsageError("[ERR] Name one folder, or any number of RDB files.")
     folder = paths[0]
@@ -192,10 +255,7 @@ def find_files(paths: Sequence[str]) -> Files:
         names = sorted(os.listdir(folder))
     if MANIFEST_NAME in names:
         manifest = read_manifest(folder)
-        files = [
-            RdbFile(os.path.join(folder, shard.file.name), _ranks(shard.owned_slots, shard.importing, _IGNORED))
-            for shard in manifest.shards
-        ]
+        files = [_shard_file(os.path.join(folder, shard.file.name), manifest, shard) for shard in manifest.shards]
         return Files(files, folder, manifest)
     if any(name.endswith(".incr.aof") for name in names):
         raise Refused(
@@ -211,6 +271,21 @@ def find_files(paths: Sequence[str]) -> Files:
     return Files([RdbFile(os.path.join(folder, name)) for name in names_of_files], folder, warnings=[warning])
 
 
+def _shard_file(path: str, manifest: Manifest, shard: ShardFile) -> RdbFile:
+    owned = shard.owned_slots
+    return RdbFile(path, _ranks(owned, shard.importing, _IGNORED), owned, (manifest, shard))
+
+
+def _named_file(path: str) -> RdbFile:
+    """Return a single file. A manifest beside it tells its slots."""
+    with contextlib.suppress(Refused, OSError):
+        manifest = read_manifest(os.path.dirname(path))
+        for shard in manifest.shards:
+            if (shard.file.name, shard.file.size) == (os.path.basename(path), os.path.getsize(path)):
+                return _shard_file(path, manifest, shard)
+    return RdbFile(path)
+
+
 def _files_of_redis_cli(folder: str, names: list[str]) -> Files:
     """Return the files of ``redis-cli --cluster backup``. Slots may have moved during it, so no key is ignored."""
     path = os.path.join(folder, _NODES_NAME)
@@ -224,7 +299,7 @@ def _files_of_redis_cli(folder: str, names: list[str]) -> Files:
                 raise Refused(f"[ERR] {folder} lacks the file of the master {node['host']}:{node['port']}.")
             owned = {slot for ends in node["slots"] for slot in range(ends[0], min(ends[-1], SLOT_COUNT - 1) + 1)}
             ranks = _ranks(owned, map(int, node.get("importing", ())), _STRAY)
-            found.files.append(RdbFile(os.path.join(folder, name), ranks))
+            found.files.append(RdbFile(os.path.join(folder, name), ranks, owned))
             covered |= owned
     except (ValueError, TypeError, LookupError, RecursionError) as error:
         raise Refused(f"[ERR] {path} is damaged: {error!r}") from None

@@ -1,58 +1,152 @@
-"""The memory that keys need at a target, and the memory that its masters have for them.
+"""The memory that keys need at a target, and the memory that its masters and replicas have for them.
 
-Limits      The need is an estimate. The callers therefore also watch for evictions.
+Limits      The need is an estimate for the default limits of the compact encodings. The callers therefore also watch
+            for evictions.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Final
+
+import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.errors import Refused
-from cluster.admin.loading.key_loader import KeyLoader
-from cluster.admin.loading.payloads import Entry
+from cluster.admin.loading.key_loader import BATCH_BYTES, KeyLoader
+from cluster.admin.loading.payloads import Entry, Shape
 from cluster.admin.nodes.databases import total_keys
+from cluster.admin.nodes.versions import is_hashslot
+from cluster.slots.hashing import SLOT_COUNT
 
-_KEY_BYTES: Final = 56
-_EXPIRY_BYTES: Final = 24
-_MEMBER_BYTES: Final = 32
 _MB: Final = 1 << 20
 
 
-def memory_of(entry: Entry) -> int:
+@attrs.frozen(eq=False)
+class Costs:
+    """The bytes that one kind of server needs besides the texts, from the growth of its ``used_memory``."""
+
+    expiry: int
+    text_percent: int  # An allocator rounds the size of a text up.
+    stream_word: int
+    kinds: Mapping[str, tuple[int, int]]
+    """The bytes for a key and for each element, by ``Shape.kind``."""
+
+
+def _costs(expiry: int, text_percent: int, stream_word: int, column: int) -> Costs:
+    return Costs(expiry, text_percent, stream_word, {kind: row[column] for kind, row in _KINDS.items()})
+
+
+_KINDS: Final = {
+    # kind: Redis and Valkey, the compiled build, the Python build
+    "string": ((105, 0), (70, 0), (292, 0)),
+    "small list": ((210, 3), (90, 3), (520, 52)),
+    "list": ((210, 3), (2000, 49), (2000, 52)),
+    "packed list": ((210, 3), (11000, 5), (11000, 5)),
+    "small hash": ((115, 6), (85, 5), (500, 130)),
+    "hash": ((220, 62), (120, 49), (500, 135)),
+    "integers": ((115, 0), (95, 0), (450, 0)),
+    "small set": ((200, 50), (75, 2), (460, 100)),
+    "set": ((200, 56), (120, 41), (460, 117)),
+    "small zset": ((110, 10), (90, 9), (610, 115)),
+    "zset": ((750, 107), (200, 75), (610, 125)),
+    "stream": ((750, 1), (650, 2), (1250, 180)),
+    "other": ((105, 32), (70, 32), (292, 32)),
+}
+_OF_REDIS: Final = _costs(45, 112, 0, 0)
+_OF_COMPILED_BUILD: Final = _costs(20, 103, 0, 1)
+_OF_PYTHON_BUILD: Final = _costs(170, 100, 54, 2)
+_FIELD_EXPIRY_BYTES: Final = 120
+
+
+def costs_of(info: Mapping[str, str]) -> Costs:
+    """Return the costs of the node with this INFO."""
+    if not is_hashslot(info):
+        return _OF_REDIS
+    return _OF_COMPILED_BUILD if info.get("hashslot_build") == "compiled" else _OF_PYTHON_BUILD
+
+
+def memory_of(entry: Entry, shape: Shape, costs: Costs) -> int:
     """Estimate the memory for a key."""
-    overhead = _KEY_BYTES + _MEMBER_BYTES * entry.members + (0 if entry.expire_ms is None else _EXPIRY_BYTES)
-    return len(entry.key) + entry.size + overhead
+    for_key, for_element = costs.kinds[shape.kind]
+    size = len(entry.key) + for_key + shape.text_bytes * costs.text_percent // 100 + for_element * shape.elements
+    size += costs.stream_word * shape.words + _FIELD_EXPIRY_BYTES * shape.expiring_fields
+    return size + (0 if entry.expire_ms is None else costs.expiry)
+
+
+@attrs.define
+class Needs:
+    """The memory for the keys of each slot, on each kind of server that the target has."""
+
+    by_slot: dict[Costs, list[int]]
+    has_limit: bool  # A node of the target has maxmemory.
+
+    @classmethod
+    def at(cls, loader: KeyLoader | None) -> Needs:
+        infos = [{}] if loader is None else loader.all_infos.values()
+        return cls({costs_of(info): [0] * SLOT_COUNT for info in infos}, any(map(_limit, infos)))
+
+    def add(self, slot: int, entry: Entry, shape: Shape | None) -> None:
+        """Count a key. Without a shape, the estimate is too rough for a decision."""
+        shape = shape or Shape("other", entry.size, entry.members)
+        for costs, sizes in self.by_slot.items():
+            sizes[slot] += memory_of(entry, shape, costs)
+
+    @property
+    def total_bytes(self) -> int:
+        return max(map(sum, self.by_slot.values()))
+
+    @property
+    def slots(self) -> list[int]:
+        """The slots that get keys."""
+        return [slot for slot, size in enumerate(next(iter(self.by_slot.values()))) if size]
+
+
+def _limit(info: Mapping[str, str]) -> int:
+    return int(info.get("maxmemory", 0))
 
 
 def free_bytes(info: Mapping[str, str], *, without_keys: bool = False) -> int | None:
     """Return the memory that a node has left, now or after a flush. None: it has no maxmemory."""
-    limit = int(info.get("maxmemory", 0))
     used = int(info.get("used_memory", 0)) - int(info.get("mem_not_counted_for_evict", 0))
     if without_keys and total_keys(info):
-        used = min(used, int(info.get("used_memory_startup", 0)) + int(info.get("mem_replication_backlog", 0)))
-    return max(limit - used, 0) if limit else None
+        kept = ("used_memory_startup", "mem_replication_backlog", "mem_clients_normal", "mem_cluster_links")
+        used = min(used, sum(int(info.get(name, 0)) for name in kept))
+    return max(_limit(info) - used, 0) if _limit(info) else None
 
 
-def require_room(loader: KeyLoader, bytes_by_slot: Sequence[int]) -> None:
-    """Raise Refused if a master cannot hold its share in place of its present keys."""
-    needs: Counter[Address | None] = Counter()
-    for slot, size in enumerate(bytes_by_slot):
-        needs[loader.router.owner(slot)] += size
-    for address, info in loader.infos.items():
-        free = free_bytes(info, without_keys=True)
-        if free is not None and needs[address] > free:
-            raise no_room(address, info, needs[address], free)
+def require_room(loader: KeyLoader, needs: Needs, freed: Counter[Address] | None) -> None:
+    """Raise Refused if a master or a replica cannot hold the share of its shard.
+
+    ``freed`` is the memory of the keys that each master deletes first. None: the share takes the place of all keys.
+    """
+    masters = {address: address for address in loader.infos}
+    masters |= {replica.address: replica.master for replica in loader.replicas if replica.info and replica.master}
+    for address, master in masters.items():
+        info = loader.all_infos[address]
+        if (free := free_bytes(info, without_keys=freed is None)) is None:
+            continue
+        sizes = needs.by_slot[costs_of(info)]
+        needed = sum(size for slot, size in enumerate(sizes) if size and loader.router.owner(slot) == master)
+        needed += min(needed // 4, BATCH_BYTES) + min(needed, _backlog_growth(info))  # Requests need memory too.
+        free += 0 if freed is None else freed[master]
+        if needed > free:
+            raise no_room(address, info, needed, free)
+
+
+def _backlog_growth(info: Mapping[str, str]) -> int:
+    if info.get("repl_backlog_active") != "1":
+        return 0
+    return max(int(info.get("repl_backlog_size", 0)) - int(info.get("mem_replication_backlog", 0)), 0)
 
 
 def no_room(address: Address, info: Mapping[str, str], needed: int, free: int) -> Refused:
-    """Return the error for a master whose maxmemory is too low."""
+    """Return the error for a node whose maxmemory is too low."""
     policy = info.get("maxmemory_policy", "noeviction")
     effect = "" if policy == "noeviction" else f" With {policy}, it would evict keys."
     return Refused(
-        f"[ERR] {address} has no room: the keys need about {needed / _MB:.1f} MB, "
-        f"and maxmemory leaves {free / _MB:.1f} MB.{effect}",
+        f"[ERR] {'The replica ' if info.get('role') == 'slave' else ''}{address} has no room: "
+        f"the keys need about {needed / _MB:.1f} MB, and maxmemory leaves {free / _MB:.1f} MB.{effect}",
         hint="Raise maxmemory, or add shards.",
     )

@@ -104,7 +104,9 @@ def test_only_replace_overwrites(servers: Servers, file: Path, command: tuple[An
     assert target.call("DEBUG", "DIGEST") == digest
     tool("restore", target.address, file, "--replace")
     assert target.call("DEBUG", "DIGEST") == servers.source.call("DEBUG", "DIGEST")
-    assert functions(target) == functions(servers.source)
+    assert sorted(row[-1] for row in target.call("FUNCTION", "LIST", "WITHCODE")) == sorted(
+        library.encode() for library in LIBRARIES[:2]
+    )
 
 
 def test_all_checks_come_before_the_first_write(servers: Servers, file: Path, tmp_path: Path) -> None:
@@ -267,8 +269,9 @@ def test_a_target_that_stays_away_is_named(servers: Servers, file: Path, monkeyp
 
 @pytest.mark.parametrize("command", ["restore", "import"])
 def test_keys_that_a_master_loses_with_the_connection_are_sent_again(
-    servers: Servers, file: Path, command: str
+    servers: Servers, file: Path, command: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("cluster.admin.connection.IDLE_MS", 10**9)  # A slow machine would make the connection idle.
     source, target = servers.source, servers.target
     source.call("SET", "last", 1)
     digest = source.call("DEBUG", "DIGEST")

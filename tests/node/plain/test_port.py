@@ -12,6 +12,7 @@ import pytest
 from cluster.node.plain.port import OPEN_SLOTS
 from cluster.sessions.registry import load_command_table
 from tests.support.clusters import key_slot, meet
+from tests.support.loading import tool
 from tests.support.ports import lease_port
 from tests.support.servers import OurNode, hashslot_cli, parse_info
 from tests.support.waiting import eventually
@@ -185,6 +186,17 @@ def test_the_tools_bring_all_databases_and_take_no_slot(shard: Shard, plain: Raw
     refused = hashslot_cli("reshard", address, "--from", "all", "--to", spare_id, "--slots", "1", "--yes")
     assert refused.returncode == 1
     assert "has a plain port, which needs one shard" in refused.stdout + refused.stderr
+
+
+@pytest.mark.slow
+def test_a_restore_at_the_plain_port_gives_every_node_the_users(
+    shard: Shard, plain: RawConnection, tmp_path: Path
+) -> None:
+    with OurNode() as source:
+        source.call("ACL", "SETUSER", "restored", "on", ">word")
+        tool("backup", source.address, tmp_path / "copy")
+    tool("restore", f"127.0.0.1:{shard.port}", tmp_path / "copy")
+    assert [node.call("ACL", "DELUSER", "restored") for node in (shard.master, shard.replica)] == [1, 1]
 
 
 def test_a_whole_move_ends_the_sessions_before_it_copies(shard: Shard, plain: RawConnection) -> None:

@@ -1,0 +1,39 @@
+"""The slots that the files of a restore do not cover. ``--replace`` must not delete keys there.
+
+Limits      A bare RDB file does not tell its slots, so they are guessed from its keys. ``--slots`` ends the guessing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Set
+from typing import Final
+
+from cluster.admin.loading.key_router import KeyRouter
+from cluster.admin.loading.restore_files import Files
+from cluster.admin.nodes.node_table import ALL_SLOTS, slot_ranges
+from cluster.slots.hashing import SLOT_COUNT
+
+_CHANCE: Final = 1e-9
+_SHORTEST_GAP: Final = SLOT_COUNT // 16
+"""Keys with running numbers leave shorter gaps more often than random keys do."""
+
+
+def uncovered_slots(files: Files, router: KeyRouter, *, trusts_bare_files: bool) -> Set[int]:
+    """Return the slots of which the files are known or likely to lack the keys."""
+    described = {slot for file in files.files if file.owned is not None for slot in file.owned}
+    if all(file.owned is not None for file in files.files):
+        return ALL_SLOTS - described
+    if trusts_bare_files:
+        return set()
+    used = described.union(*(file.slots for file in files.files))
+    if files.skipped:
+        return ALL_SLOTS - used
+    owners = set(map(router.owner, used))
+    return unlikely_gaps(used) | {slot for slot in ALL_SLOTS if router.owner(slot) not in owners}
+
+
+def unlikely_gaps(used: Set[int]) -> set[int]:
+    """Return the runs of slots without keys that are too long for the keys of a whole data set."""
+    gaps = (range(first, last + 1) for first, last in slot_ranges(ALL_SLOTS - used))
+    long_gaps = (gap for gap in gaps if len(gap) >= _SHORTEST_GAP)
+    return {slot for gap in long_gaps if (1 - len(gap) / SLOT_COUNT) ** len(used) < _CHANCE for slot in gap}

@@ -1,0 +1,291 @@
+"""The checks of ``restore``, and the plan that results from them. Nothing here changes the target."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Set
+from itertools import groupby
+from typing import Final
+
+import attrs
+
+from cluster.admin.address import Address
+from cluster.admin.connection import call_text
+from cluster.admin.console import Console
+from cluster.admin.errors import Refused
+from cluster.admin.loading.key_loader import KeyLoader, Presence, bounded, key_name, key_text
+from cluster.admin.loading.key_router import KeyRouter
+from cluster.admin.loading.libraries import compare_libraries
+from cluster.admin.loading.payloads import CannotHold, Entry, shape_of
+from cluster.admin.loading.restore_cover import uncovered_slots
+from cluster.admin.loading.restore_files import Files, Unreadable
+from cluster.admin.loading.restore_room import Needs, require_room
+from cluster.admin.loading.restore_users import UserPlan, plan_users
+from cluster.admin.loading.selection import Selection, selected_keys
+from cluster.admin.nodes.node_table import ALL_SLOTS, slots_text
+from cluster.admin.printable import printable_name
+from cluster.clock import unix_ms
+from cluster.slots.hashing import key_slot
+
+_KB: Final = 1024
+_KEYSPACE_LINE: Final = re.compile(r"^db\d+:keys=(\d{1,20}),expires=(\d{1,20})", re.MULTILINE)
+UNCHANGED: Final = "Nothing was changed."
+_KEEP_HINT: Final = (
+    f"{UNCHANGED} --missing adds only the keys that the target lacks. --slots and --match choose a part of the backup."
+)
+_SKIP_HINT: Final = "--skip-unreadable restores the rest."
+
+
+@attrs.frozen
+class RestoreOptions:
+    """The options of the command."""
+
+    replace: bool = False
+    only_checks: bool = False
+    users: bool | None = None  # --users or --no-users.
+    slots: Set[int] | None = None
+    patterns: tuple[bytes, ...] = ()
+    only_missing: bool = False
+    skips_unreadable: bool = False
+    accept: bool = False
+
+    @property
+    def is_partial(self) -> bool:
+        """Whether the options ask for a part of the backup, which goes into a target that is in use."""
+        return bool(self.only_missing or self.patterns or (self.slots is not None and self.slots != ALL_SLOTS))
+
+
+@attrs.define
+class Plan:
+    """The changes that a restore makes."""
+
+    selection: Selection
+    needs: Needs
+    keys: int = 0
+    expired: int = 0
+    present: int = 0  # So many of ``keys`` stay as the target has them.
+    databases: set[int] = attrs.field(factory=set)
+    misfits: dict[str, list[Entry]] = attrs.field(factory=lambda: defaultdict(list))
+    """The keys, without values, for each kind of value that the target cannot hold."""
+    doomed: Counter[Address] = attrs.field(factory=Counter)
+    """The number of keys that each master deletes."""
+    libraries: dict[bytes, bytes] = attrs.field(factory=dict)
+    replaces_libraries: bool = False
+    new_libraries: set[bytes] = attrs.field(factory=set)
+    differing_libraries: set[bytes] = attrs.field(factory=set)
+    users: UserPlan = attrs.field(factory=UserPlan)
+
+
+def check_files(console: Console, files: Files, loader: KeyLoader | None, options: RestoreOptions) -> Plan:
+    """Read all files. Raises Refused if one is unreadable, or has a value that the target cannot hold."""
+    if options.slots is not None:
+        files.keep_only(options.slots)
+    console.info(f">>> Checking {len(files.files)} RDB files")
+    while True:
+        try:
+            plan = _survey(console, files, loader, options)
+            break
+        except Unreadable as error:
+            can_skip = files.skip(error)
+            if not (options.skips_unreadable and can_skip):
+                raise Refused(str(error), _SKIP_HINT if can_skip else "") from None
+    if plan.misfits and not options.skips_unreadable:
+        lines = (f"\n  {key_text(keys[0])} is {kind} (such keys: {len(keys)})" for kind, keys in plan.misfits.items())
+        raise Refused(f"[ERR] The target cannot hold some values. {UNCHANGED}" + "".join(lines), _SKIP_HINT)
+    skipped = [("file", path, reason) for path, reason in files.skipped.items()]
+    for kind, entries in plan.misfits.items():
+        skipped += [("key", key_name(entry), f"The target cannot hold {kind}.") for entry in entries]
+        plan.selection.spared.update((entry.database, entry.key) for entry in entries)
+    for kind, name, reason in skipped:
+        console.warn(f"*** WARNING: Skipping the {kind} {name}: {reason}")
+    for warning in dict.fromkeys(files.warnings):
+        console.warn(f"*** WARNING: {warning}")
+    plan.libraries = {} if options.patterns else files.libraries
+    console.line(f"Keys: {plan.keys}, expired keys: {plan.expired}, function libraries: {len(plan.libraries)}")
+    console.result(
+        {
+            "files": [file.path for file in files.files],
+            "keys": plan.keys,
+            "expired_keys": plan.expired,
+            "function_libraries": len(plan.libraries),
+            "estimated_bytes": plan.needs.total_bytes,
+            "skipped": [{"kind": kind, "name": name, "reason": reason} for kind, name, reason in skipped],
+        }
+    )
+    if not plan.keys and (options.patterns or (options.slots is not None and options.slots != ALL_SLOTS)):
+        raise Refused(f"[ERR] The backup has none of {plan.selection} (expired: {plan.expired}). {UNCHANGED}")
+    return plan
+
+
+def _survey(console: Console, files: Files, loader: KeyLoader | None, options: RestoreOptions) -> Plan:
+    with console.progress("Checking (KB)", files.total_bytes // _KB) as bar:
+        files.verify(lambda done: bar.show(done // _KB, "checksums"))
+        plan = _count(files.survey(lambda done: bar.show(done // _KB, "keys")), loader, options)
+        if files.has_shared_slots:
+            plan = _count(files.entries(lambda done: bar.show(done // _KB, "keys in several files")), loader, options)
+    plan.selection.slots = plan.selection.slots - files.skipped_slots
+    return plan
+
+
+def _count(entries: Iterable[tuple[int, Entry]], loader: KeyLoader | None, options: RestoreOptions) -> Plan:
+    selection = Selection(ALL_SLOTS if options.slots is None else options.slots, options.patterns)
+    plan, now_ms = Plan(selection, Needs.at(loader)), unix_ms()
+    decodes = options.replace or options.only_checks or plan.needs.has_limit  # Decoding takes most of the time.
+    for slot, entry in entries:
+        if not selection.has(entry.database, entry.key, slot):
+            continue
+        if _has_expired(entry, now_ms):
+            plan.expired += 1
+            continue
+        try:
+            if loader is not None:
+                loader.check(entry)
+            plan.needs.add(slot, entry, shape_of(entry) if decodes else None)
+        except CannotHold as kind:
+            plan.misfits[str(kind)].append(entry._replace(body=b""))
+        else:
+            plan.keys += 1
+            plan.databases.add(entry.database)
+    return plan
+
+
+def _has_expired(entry: Entry, now_ms: int) -> bool:
+    return entry.expire_ms is not None and entry.expire_ms < now_ms
+
+
+def batches(
+    console: Console, label: str, files: Files, selection: Selection, *, with_expired: bool = False
+) -> Iterator[list[Entry]]:
+    """Yield the selected keys in batches of one database, and show the progress."""
+    now_ms = unix_ms()
+    with console.progress(label, files.total_bytes // _KB) as bar:
+        pairs = files.entries(lambda done: bar.show(done // _KB))
+        entries = (entry for slot, entry in pairs if selection.has(entry.database, entry.key, slot))
+        for _, group in groupby(entries, lambda entry: entry.database):
+            alive = (entry for entry in group if with_expired or not _has_expired(entry, now_ms))
+            yield from bounded(alive, lambda entry: entry.size + len(entry.key))
+
+
+def check_target(console: Console, files: Files, plan: Plan, loader: KeyLoader, options: RestoreOptions) -> None:
+    """Complete the plan. Raises Refused if the restore would fail, or would lose keys that it must keep."""
+    if plan.databases:
+        loader.require_database(max(plan.databases))
+    freed: Counter[Address] | None = None  # None: all keys of the target make room.
+    if options.replace:
+        freed = _plan_deletion(files, plan, loader, options)
+    elif options.is_partial:
+        freed = Counter()
+        _plan_additions(console, files, plan, loader, options.only_missing)
+    require_room(loader, plan.needs, freed)
+    loader.require_writable()
+    if options.replace:
+        loader.require_deletable(everything=plan.selection.is_everything)
+    elif not options.is_partial:
+        _require_no_foreign_keys(console, files, plan, loader)
+    _plan_libraries(console, files, plan, loader.router, options)
+    if files.manifest is not None and (options.users or (options.users is None and not options.is_partial)):
+        plan.users = plan_users(loader, files.manifest, files.user_lines(), is_forced=bool(options.users))
+    _report_silent_nodes(console, plan, loader)
+
+
+def _plan_deletion(files: Files, plan: Plan, loader: KeyLoader, options: RestoreOptions) -> Counter[Address] | None:
+    """Count the keys that go, and return their memory on each master. Raises Refused if no file covers one."""
+    router, selection = loader.router, plan.selection
+    uncovered = uncovered_slots(files, router, trusts_bare_files=options.slots is not None) & selection.slots
+    if selection.is_everything and not uncovered:
+        plan.doomed.update({address: sum(_count_keys(router, [address])) for address in router.masters})
+        return None
+    freed: Counter[Address] = Counter()
+    exposed = 0
+    for address, database, keys in selected_keys(router, selection):
+        plan.doomed[address] += len(keys)
+        exposed += sum(key_slot(key) in uncovered for key in keys)
+        if plan.needs.has_limit and not selection.is_everything:
+            sizes = router.run(database, [(key, (b"MEMORY", b"USAGE", key)) for key in keys])
+            freed[address] += sum(size for size in sizes if type(size) is int)
+    if exposed:
+        is_known = all(file.owned is not None for file in files.files)
+        covered = slots_text(selection.slots - uncovered).replace("[", "").replace("]", "")
+        raise Refused(
+            f"[ERR] The files {'do not' if is_known else 'do not seem to'} cover the slots {_short(uncovered)}, "
+            f"in which the target would lose {exposed} keys.",
+            f"{UNCHANGED} Add the other files, or name the slots that the files stand for"
+            + (f": --slots {covered}" if is_known and covered else " with --slots."),
+        )
+    return None if selection.is_everything else freed
+
+
+def _short(slots: Set[int]) -> str:
+    ranges = slots_text(slots).split(",")
+    return ",".join(ranges[:8]) + (",..." if len(ranges) > 8 else "")
+
+
+def _plan_additions(console: Console, files: Files, plan: Plan, loader: KeyLoader, only_missing: bool) -> None:
+    """Count only the keys that the target lacks. Raises Refused for another value, unless ``only_missing``."""
+    plan.needs = Needs.at(loader)
+    for batch in batches(console, "Comparing (KB)", files, plan.selection):
+        for entry, state in zip(batch, loader.presence(batch) if only_missing else loader.compare(batch), strict=True):
+            if state in (Presence.ABSENT, Presence.UNFINISHED):
+                plan.needs.add(key_slot(entry.key), entry, shape_of(entry) if plan.needs.has_limit else None)
+            elif state is Presence.DIFFERENT:
+                raise Refused(f"[ERR] The target's key {key_text(entry)} differs from the backup.", _KEEP_HINT)
+            else:
+                plan.present += 1
+
+
+def _require_no_foreign_keys(console: Console, files: Files, plan: Plan, loader: KeyLoader) -> None:
+    """Raise Refused unless the files have every key of the target, with the same value and expiry time."""
+    router = loader.router
+    lasting, expiring = _count_keys(router, router.masters)
+    if not lasting + expiring:
+        return
+    refusal = f"[ERR] The target is not empty (keys: {lasting + expiring})"
+    own_lasting = own_expiring = 0
+    # A server counts an expired key until a command asks for that key.
+    for batch in batches(console, "Comparing (KB)", files, plan.selection, with_expired=True):
+        for entry, state in zip(batch, loader.compare(batch), strict=True):
+            if state is Presence.DIFFERENT:
+                raise Refused(f"{refusal}, and its key {key_text(entry)} differs from the backup.", _KEEP_HINT)
+            if state is Presence.SAME and entry.expire_ms is None:
+                own_lasting += 1
+            elif state is not Presence.ABSENT:
+                own_expiring += 1
+    lasting, expiring = _count_keys(router, router.masters)  # Keys may have expired meanwhile.
+    if foreign := max(lasting - own_lasting, 0) + max(expiring - own_expiring, 0):
+        raise Refused(f"{refusal}. Keys that are not in the backup: {foreign}.", _KEEP_HINT)
+    console.line(f"The target has {own_lasting + own_expiring} of these keys already, and no others.")
+
+
+def _count_keys(router: KeyRouter, masters: Iterable[Address]) -> tuple[int, int]:
+    """Return the numbers of keys without and with an expiry time."""
+    texts = (call_text(router.link(address), "INFO", "keyspace") for address in masters)
+    rows = [(int(keys), int(expiring)) for text in texts for keys, expiring in _KEYSPACE_LINE.findall(text)]
+    return sum(keys - expiring for keys, expiring in rows), sum(expiring for _, expiring in rows)
+
+
+def _plan_libraries(console: Console, files: Files, plan: Plan, router: KeyRouter, options: RestoreOptions) -> None:
+    plan.replaces_libraries = options.replace and not options.is_partial
+    wanted, differing = compare_libraries(router, plan.libraries, replace=plan.replaces_libraries)
+    if differing and not (options.replace or options.is_partial):
+        name, address = next(iter(differing.items()))
+        raise Refused(f"[ERR] {address} has other code in the function library '{printable_name(name)}'.", _KEEP_HINT)
+    plan.differing_libraries = set(differing)
+    plan.new_libraries = {name for names in wanted.values() for name in names} - differing.keys()
+    for name in sorted(files.disputed_libraries if plan.libraries and not options.is_partial else ()):
+        console.left_out("library", printable_name(name), "The files have several versions of it. Only one is loaded.")
+
+
+def _report_silent_nodes(console: Console, plan: Plan, loader: KeyLoader) -> None:
+    """Name the nodes that could not be checked. The restore goes on, because a lost machine is a usual cause for it."""
+    router = loader.router
+    concerned = set(map(router.owner, plan.needs.slots))
+    for replica in loader.replicas:
+        if not replica.silence:
+            continue
+        if plan.users.has_own_users:
+            console.left_out("node", str(replica.address), f"It is not checked, and gets no users. {replica.silence}")
+        elif replica.master in concerned and router.is_cluster:
+            console.left_out("node", str(replica.address), f"This replica is not checked. {replica.silence}")
+        elif replica.master in concerned:  # Its master lists it as connected, so WAIT shows that it has the keys.
+            console.warn(f"*** WARNING: The replica {replica.address} is not checked. {replica.silence}")

@@ -1,0 +1,134 @@
+"""The users of a restore.
+
+Invariants  No existing user changes, so a restore locks out neither the operator nor the replicas nor a client.
+            A target that was in use lacks a user because an operator has deleted it. It gets that user only on request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+import attrs
+
+from cluster.admin.address import Address
+from cluster.admin.backups.manifest import Manifest
+from cluster.admin.connection import Link, call, call_keys, call_text, info_field
+from cluster.admin.errors import NodeError, ReplyError
+from cluster.admin.loading.key_loader import KeyLoader
+from cluster.admin.nodes.databases import total_keys
+from cluster.admin.nodes.node_config import read_setting
+from cluster.admin.passwords import without_hashes
+from cluster.admin.printable import printable_name
+
+
+@attrs.define
+class UserPlan:
+    """The users of a backup, compared with those of each node."""
+
+    rules: dict[bytes, list[bytes]] = attrs.field(factory=dict)
+    lacking: dict[Address, list[bytes]] = attrs.field(factory=dict)
+    differing: set[bytes] = attrs.field(factory=set)
+    withheld: set[bytes] = attrs.field(factory=set)
+
+    @property
+    def created(self) -> set[bytes]:
+        return {name for names in self.lacking.values() for name in names}
+
+    @property
+    def has_own_users(self) -> bool:
+        """Whether the backup has other users than the one that every node has."""
+        return bool(self.rules.keys() - {b"default"})
+
+
+def plan_users(loader: KeyLoader, manifest: Manifest, lines: Sequence[bytes], *, is_forced: bool) -> UserPlan:
+    """Compare the users of all nodes with ``lines`` of ACL LIST. Report the users that will be left out."""
+    router, plan = loader.router, UserPlan(_rules_by_user(lines))
+    console, shares_users = router.context.console, False
+    for address in loader.all_infos if plan.rules else ():
+        try:
+            present = _rules_by_user(call_keys(router.link(address), "ACL", "LIST"))
+        except ReplyError as error:
+            if plan.has_own_users:
+                console.left_out("node", str(address), f"It gets no users: {error.text}. --no-users accepts that.")
+            continue
+        shared = plan.rules.keys() & present.keys()
+        shares_users |= bool(shared - {b"default"})
+        plan.differing |= {name for name in shared if _essence(present[name]) != _essence(plan.rules[name])}
+        if names := [name for name in plan.rules if name not in present]:
+            plan.lacking[address] = names
+    if not is_forced and _was_in_use(loader, manifest, shares_users):
+        plan.withheld, plan.lacking = plan.created, {}
+    for name in names_of(plan.withheld):
+        console.left_out("user", name, "It may have been deleted since the backup. Give --users or --no-users.")
+    return plan
+
+
+def _was_in_use(loader: KeyLoader, manifest: Manifest, shares_users: bool) -> bool:
+    """Return whether the target has a node of the backup, or two weaker signs that it has had the backup's users."""
+    if {shard.node_id for shard in manifest.shards} & {row.node_id for row in loader.router.rows.values()}:
+        return True
+    has_keys = any(map(total_keys, loader.infos.values()))
+    shares_address = not {shard.address for shard in manifest.shards}.isdisjoint(map(str, loader.all_infos))
+    return has_keys + shares_address + shares_users >= 2
+
+
+def create_users(loader: KeyLoader, plan: UserPlan) -> None:
+    """Create the users that each node lacks, and let the node save them."""
+    router, console = loader.router, loader.router.context.console
+    created: set[bytes] = set()
+    failed: set[bytes] = set()
+    unsaved: list[str] = []
+    for address, names in plan.lacking.items():
+        try:
+            link = router.link(address)
+            for name in names:
+                try:
+                    call(link, "ACL", "SETUSER", name, *plan.rules[name])
+                    created.add(name)
+                except ReplyError as error:
+                    failed.add(name)
+                    console.left_out("user", printable_name(name), f"{address} refuses it: {_reason(error)}")
+            if not _save(link):
+                unsaved.append(str(address))
+        except ReplyError as error:
+            console.left_out("node", str(address), f"It has not saved its new users: {_reason(error)}")
+        except NodeError as error:
+            failed.update(names)
+            console.left_out("node", str(address), f"It may lack users. {error}")
+    outcome = {"created": created, "kept": plan.differing, "failed": failed, "withheld": plan.withheld}
+    console.result({"users": {word: names_of(group) for word, group in outcome.items()} | {"unsaved_on": unsaved}})
+    if created:
+        console.line(f"Created users: {', '.join(names_of(created))}.")
+    if unsaved:
+        console.warn(f"*** WARNING: A restart drops the new users of nodes without a file: {', '.join(unsaved)}.")
+
+
+def _save(link: Link) -> bool:
+    """Write the users to the node's ACL file or configuration file. Return False if it has neither."""
+    if read_setting(link, "aclfile"):
+        call(link, "ACL", "SAVE")
+    elif info_field(call_text(link, "INFO", "server"), "config_file"):
+        call(link, "CONFIG", "REWRITE")
+    else:
+        return False
+    return True
+
+
+def _reason(error: ReplyError) -> str:
+    return without_hashes(error.text.partition(", with args")[0])  # The arguments can be passwords.
+
+
+def names_of(names: set[bytes] | Mapping[bytes, object]) -> list[str]:
+    """Return names of users or libraries for a message."""
+    return sorted(map(printable_name, names))
+
+
+def _rules_by_user(lines: Sequence[bytes]) -> dict[bytes, list[bytes]]:
+    """Parse lines of ACL LIST. Only Valkey knows ``alldbs``, which is the default there."""
+    rows = (line.replace(b"(alldbs ", b"(").replace(b" alldbs ", b" ").split() for line in lines)
+    return {words[1]: words[2:] for words in rows if len(words) > 1 and words[0] == b"user"}
+
+
+def _essence(rules: Sequence[bytes]) -> set[bytes]:
+    """Return the rules without those that only some versions list."""
+    return set(rules) - {b"sanitize-payload", b"resetchannels"}

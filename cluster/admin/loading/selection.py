@@ -1,0 +1,79 @@
+"""The part of the keys that a restore concerns, and the keys that a target has in that part."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Set
+
+import attrs
+
+from cluster.admin.address import Address
+from cluster.admin.connection import call, call_text
+from cluster.admin.errors import UnexpectedReply, UsageError
+from cluster.admin.loading.key_loader import BATCH_KEYS
+from cluster.admin.loading.key_router import KeyRouter
+from cluster.admin.loading.payloads import compile_glob
+from cluster.admin.nodes.databases import key_counts
+from cluster.admin.nodes.node_table import ALL_SLOTS, slots_text
+from cluster.admin.printable import printable_name
+from cluster.slots.hashing import SLOT_COUNT, key_slot
+from cluster.slots.ranges import SlotRangeError, expand, parse_range
+
+
+@attrs.define
+class Selection:
+    """The keys of some slots that match one of some patterns, in all databases."""
+
+    slots: Set[int] = ALL_SLOTS
+    patterns: tuple[bytes, ...] = ()  # Without patterns, every key matches.
+    spared: set[tuple[int, bytes]] = attrs.field(factory=set)
+    """Databases and keys that are no part of it, because the backup's value cannot be restored."""
+    _matchers: list[Callable[[bytes], bool]] = attrs.field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._matchers = list(map(compile_glob, self.patterns))
+
+    @property
+    def is_everything(self) -> bool:
+        return len(self.slots) == SLOT_COUNT and not self.patterns and not self.spared
+
+    def has(self, database: int, key: bytes, slot: int) -> bool:
+        if slot not in self.slots or (database, key) in self.spared:
+            return False
+        return not self._matchers or any(matches(key) for matches in self._matchers)
+
+    def __str__(self) -> str:
+        text = "all keys" if len(self.slots) == SLOT_COUNT else f"the keys of the slots {slots_text(self.slots)}"
+        if self.patterns:
+            text += " that match " + " or ".join(f"'{printable_name(pattern)}'" for pattern in self.patterns)
+        return text + (f", except {len(self.spared)} that are skipped" if self.spared else "")
+
+
+def parse_slots(text: str) -> frozenset[int]:
+    """Parse a text such as ``0-99,120``. The brackets in which the tool prints slots are allowed."""
+    try:
+        return frozenset(expand(parse_range(piece.strip("[]")) for piece in text.split(",")))
+    except SlotRangeError as error:
+        raise UsageError(f"[ERR] {error}. Example: --slots 0-99,120") from None
+
+
+def scan(router: KeyRouter, address: Address, database: int, *options: bytes) -> Iterator[list[bytes]]:
+    """Yield the keys of one database of a node, in portions."""
+    cursor = b"0"
+    while True:
+        match call(router.link(address, database), "SCAN", cursor, "COUNT", BATCH_KEYS, *options):
+            case [bytes(cursor), list(keys)]:
+                yield keys
+            case _:
+                raise UnexpectedReply(address, "SCAN")
+        if cursor == b"0":
+            return
+
+
+def selected_keys(router: KeyRouter, selection: Selection) -> Iterator[tuple[Address, int, list[bytes]]]:
+    """Yield the target's keys in the selection, in portions, each with its master and database."""
+    options = (b"MATCH", *selection.patterns) if len(selection.patterns) == 1 else ()
+    for address in router.masters:
+        for database in key_counts(call_text(router.link(address), "INFO", "keyspace")):
+            for keys in scan(router, address, database, *options):
+                if chosen := [key for key in keys if selection.has(database, key, key_slot(key))]:
+                    yield address, database, chosen
