@@ -245,11 +245,11 @@ class Admission:
                 self._queue_again(waiting)
             elif opening.is_unanswered(now_ms):
                 opening.time_out()
-        attempt(self._server.report_exception, self._advance, now_ms)
-        if is_thorough:
+        if is_thorough:  # Before the next attempt, which would keep the oldest connection waiting.
             self._reviewed_ms = now_ms
             self.watch_outage(now_ms)
             self._end_waits(now_ms)
+        attempt(self._server.report_exception, self._advance, now_ms)
 
     def _end_waits(self, now_ms: int) -> None:
         wait_ms = self._wait_ms

@@ -140,6 +140,24 @@ def test_a_long_outage_refuses_quickly_and_the_next_one_is_awaited_again(replica
     assert replica.waiting == 1
 
 
+def test_a_long_outage_refuses_quickly_also_if_the_master_turns_each_attempt_down(replica: Replica) -> None:
+    def turn_down(duration_ms: int) -> None:
+        for _ in range(duration_ms // 100):
+            while replica.openings:
+                opening = replica.openings.pop()
+                opening.link, opening.cause = None, b"the cluster is down"
+                if not opening.cancel.called:
+                    opening.on_end(opening)
+            replica.wait(100)
+
+    replica.connect()
+    turn_down(WAIT_MS + 500)
+    assert replica.waiting == 0
+    late = replica.connect()
+    turn_down(600)
+    assert late.recv(12) == b"-MASTERDOWN "
+
+
 def test_a_stall_of_the_node_is_no_outage(replica: Replica) -> None:
     replica.master = None
     replica.wait(100)
