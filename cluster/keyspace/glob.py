@@ -148,7 +148,7 @@ def _range(first: int, last: int, ignore_case: bool) -> list[int]:
     if ignore_case:
         low, high = _lower(low), _lower(high)
         return [byte for byte in range(256) if low <= _lower(_signed(byte)) <= high]
-    return [byte for byte in range(256) if low <= _signed(byte) <= high]
+    return [*range(max(low, 0), high + 1), *range(low + 256, min(high, -1) + 257)]
 
 
 def _signed(byte: int) -> int:

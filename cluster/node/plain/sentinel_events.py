@@ -9,23 +9,18 @@ from cluster.keyspace.glob import match_step_by_step
 from cluster.resp.encode import bulk_array
 from cluster.sessions.channels import SWITCH_MASTER
 
-_CHANNELS: Final = (
-    *(SWITCH_MASTER, b"switch-master", b"+reset-master", b"+sentinel", b"+slave", b"+replica"),
-    *(b"+sdown", b"-sdown", b"+odown", b"-odown", b"+slave-reconf-done", b"+replica-reconf-done"),
-    *(b"+failover-end", b"+failover-end-for-timeout", b"+convert-to-slave", b"+role-change", b"-role-change"),
-)
-"""The events to which libraries subscribe on a Sentinel. Only the first one has messages here."""
 NAME_BYTES_MAX: Final = 64
 """No event has a longer name."""
+_EVENT_STARTS: Final = (b"+", b"-", b"switch-", b"__sentinel__:")
+_WILDCARDS: Final = (b"*", b"?", b"[", b"\\")
 
 
 def names_event(name: bytes, *, is_pattern: bool) -> bool:
-    """Return whether a channel or a pattern is meant for a Sentinel. The name of each event begins with a sign."""
-    if len(name) > NAME_BYTES_MAX:
-        return False
-    if name.startswith((b"+", b"-", b"__sentinel__:")) or name in _CHANNELS:
-        return True
-    return is_pattern and any(_matches(name, channel) for channel in _CHANNELS)
+    """Return whether a channel or a pattern may be meant for a Sentinel.
+
+    Only the beginning counts, because a client without a login must not keep the node busy with matching.
+    """
+    return len(name) <= NAME_BYTES_MAX and name.startswith(_EVENT_STARTS + _WILDCARDS if is_pattern else _EVENT_STARTS)
 
 
 def _matches(pattern: bytes, channel: bytes) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.node.plain import sentinel_events
 from cluster.node.plain.sentinel_tap import Tap
 from tests.support.wire import encode
 
@@ -35,6 +36,11 @@ def test_patterns_and_resp3_in_single_bytes() -> None:
     assert all(tap.note_requests(bytes([byte])) for byte in requests)
     assert all(tap.note_replies(bytes([byte])) for byte in replies)
     assert tap.messages(b"text") == b">" + encode("pmessage", "+s*", CHANNEL, "text")[1:]
+
+
+def test_a_request_causes_no_matching_before_the_master_has_allowed_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(sentinel_events, "match_step_by_step")
+    assert Tap().note_requests(encode("PSUBSCRIBE", "*[" + "0-9" * 20 + "]"))
 
 
 def test_a_refused_subscriber_gets_nothing() -> None:
