@@ -78,6 +78,7 @@ class Move:
 
 def facts(node: Server) -> dict[str, Any]:
     """Return the facts that a move keeps. Commands cannot set the times at which a consumer was active."""
+    node.call("PFCOUNT", "hll:sparse")  # A target of Valkey gets no PFCOUNT, which stores its result in the value.
     found = held(node, each=True)
     del found["digest"], found["0 b'fields' digest"]  # Valkey computes the digest of expiring fields in another way.
     for stream in (fact for name, fact in found.items() if name.endswith("in full")):
