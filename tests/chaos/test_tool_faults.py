@@ -54,7 +54,7 @@ def parameter(case: Case) -> object:
     return pytest.param(case, marks=marks, id=f"{case.job.replace(' ', '')}-{case.fault}")
 
 
-@pytest.mark.parametrize("case", map(parameter, SELECTION))
+@pytest.mark.parametrize("case", [parameter(case) for case in SELECTION])
 def test_a_command_ends_with_all_data_or_with_a_cause(case: Case) -> None:
     outcome = run(case)
 
