@@ -298,10 +298,12 @@ def _restore(*, replaces: bool) -> Callable[[Site], Task]:
             return _holds(site, saved | kept) + _copies(site)
 
         def is_kept() -> list[str]:
-            """Demand the old contents, unless --replace has begun its work. Then a repetition must finish it."""
+            """Demand the old keys, or all new ones. If a fault hits --replace half way, a repetition must finish."""
             if replaces and site.was_sound_at_start:
                 return _extras(site, Contents(users=own.users))
             found = _keys(site, "second", site.data.keys)
+            if replaces and not differences("the cluster", saved.keys, found):
+                return _extras(site, Contents(users=own.users))  # Only a replica or a user was left out.
             arrived = {key: entry for key, entry in saved.keys.items() if key in found}
             return differences("the cluster", {**site.data.keys, **arrived}, found) + _extras(site, site.data)
 

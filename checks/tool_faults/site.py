@@ -129,6 +129,7 @@ def _server(role: str, kind: Kind) -> Server:
     users.touch()
     server.keeps_conf = True
     server.directives["aclfile"] = str(users)
+    server.directives["replica-ignore-disk-write-errors"] = "yes"  # Otherwise a full disk ends a replica, as in Redis.
     if server.cluster:
         server.directives["cluster-node-timeout"] = CALM_NODE_TIMEOUT
         server.directives |= {} if kind == "real" else {"cluster-databases": 2}

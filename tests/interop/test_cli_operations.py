@@ -149,7 +149,7 @@ def test_replicate_refuses_a_master_with_slots(shared: ClusterFixture) -> None:
     done = hashslot_cli("replicate", shared.nodes[0].address, shared.nodes[1].address)
 
     assert done.returncode == 1
-    assert "is not empty! Reshard data away and try again." in done.stdout
+    assert "is not empty! Reshard data away and try again." in done.stderr
 
 
 def test_rebalance_fills_a_new_master_and_empties_it_again(masters: ClusterFixture, kind: Kind) -> None:
@@ -369,7 +369,7 @@ def test_a_silent_node_is_named_within_seconds(masters: ClusterFixture) -> None:
     assert time.monotonic() - started < 20
     assert done.returncode == straight.returncode == 1
     expected = f"Lost the connection to Redis at {masters.nodes[1].address}: no answer within 5 seconds"
-    assert done.stderr == expected + "\n"
+    assert done.stderr.startswith(f"{expected}\n[ERR] Left out: node {masters.nodes[1].address}: ")
     assert straight.stderr == expected + "\n"
     assert "[ERR] Not all 16384 slots are covered by nodes.\n" in done.stdout
 

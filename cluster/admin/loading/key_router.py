@@ -41,7 +41,7 @@ PATIENCE_MS: Final = 60_000
 _PAUSE_S: Final = 0.05
 _QUICK_TRIES: Final = 3
 _WAIT_MS: Final = 1000
-_ONLINE_REPLICA: Final = re.compile(r",state=online,offset=(\d{1,20})")
+_ONLINE_REPLICA: Final = re.compile(r"ip=(.*),port=(\d+),state=online,offset=(\d{1,20})")
 _PASSING: Final = ("MOVED", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "BUSY")
 """The errors after which a command has not run, and may succeed later."""
 
@@ -273,19 +273,21 @@ class KeyRouter:
                     return False
                 if written_offset is None:
                     written_offset = int(info.get("master_repl_offset", 0))
-                offsets = [int(found[1]) for text in info.values() if (found := _ONLINE_REPLICA.search(text))]
-                if all(offset >= written_offset for offset in offsets):
+                online = [found for text in info.values() if (found := _ONLINE_REPLICA.search(text))]
+                behind = [f"{found[1]}:{found[2]}" for found in online if int(found[3]) < written_offset]
+                if not behind:
                     return True
                 link = self.link(address)
-                link.send("WAIT", len(offsets), _WAIT_MS)
+                link.send("WAIT", len(online), _WAIT_MS)
                 is_same_connection = self.context.now_ms() - written_ms < IDLE_MS  # WAIT covers only its own writes.
                 confirmed = link.receive()
                 if not isinstance(confirmed, int):  # The node has a new role, or the user may not send WAIT.
                     return self.info(address, "replication").get("role") == "master"
-                if confirmed >= len(offsets) and is_same_connection:
+                if confirmed >= len(online) and is_same_connection:
                     return True
                 if self.context.now_ms() >= deadline_ms:
-                    raise Refused(f"[ERR] A replica of {address} does not confirm the keys that were written.")
+                    names = ", ".join(behind)
+                    raise Refused(f"[ERR] A replica of {address} does not confirm the keys that were written: {names}")
                 self.context.sleep_s(_PAUSE_S)
         except (CannotConnect, ConnectionLost):
             self._drop(address)
