@@ -1,4 +1,4 @@
-"""``shutdown``: stop all nodes with their roles and data, so that a plain start brings back the same cluster.
+"""``shutdown``: stop all nodes with their roles and data, so that a start brings back the same cluster.
 
 Steps       Check the nodes (shutdown_plan.py). Let each save in the background, as a trial. Pause writes until the
             replicas have them all. Then send SHUTDOWN SAVE NOW to all nodes, and only then read the answers.
