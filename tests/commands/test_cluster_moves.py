@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from cluster.dialects.table import DIALECTS, VALKEY_9_1
@@ -62,7 +64,7 @@ def test_a_move_is_refused_or_waits_for_the_end_of_a_pause_and_is_reported() -> 
 
 
 def test_debug_holds_a_move_between_full_caches_and_the_target_keeps_its_library() -> None:
-    cache = {"maxmemory": "4mb", "maxmemory_policy": "allkeys-lru", "repl_backlog_size": "16kb"}
+    cache: dict[str, Any] = {"maxmemory": "4mb", "maxmemory_policy": "allkeys-lru", "repl_backlog_size": "16kb"}
     with ClusterFixture(masters=2, compatible_with=VALKEY_9_1, enable_debug_command="yes", **cache) as cluster:
         source, target = cluster.calm().nodes
 
