@@ -14,7 +14,7 @@ from collections.abc import Callable, Set
 import attrs
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import call
+from cluster.admin.connection import call, call_text, info_fields
 from cluster.admin.errors import AdminError, ConnectionLost, NodeError, Refused, ReplyError
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.nodes.node_table import slot_ranges
@@ -28,6 +28,8 @@ _POLL_MS = 100
 _FIRST_POLL_MS = 5
 _SEARCH_EVERY_MS = 1000
 _STARTS_MAX = 3
+_SAVE_MS = 2000
+"""The time after the grant from which the tool asks whether the target can save."""
 _LOGIN_FAILURE = re.compile(r"NOAUTH|\bAUTH\b|WRONGPASS|unauthenticated")
 _LOST_PEER = re.compile(r"connect|no longer|primary|demoted|does not (know|agree)|already being imported", re.I)
 """The messages of Valkey's jobs that a failover or a restart has ended."""
@@ -83,6 +85,7 @@ class WholeMove:
     _is_waiting: bool = False
     """True while a node fails or refuses."""
     _is_cancelled: bool = False
+    _granted_ms: float | None = None
 
     def find_masters(self) -> None:
         """Wait until both shards have a master. They may have failed over since the plan was made."""
@@ -133,6 +136,7 @@ class WholeMove:
         if job is not None:
             self._name = job.name
             on_progress(job)
+            self._require_saving_target(job)
             # The command cancels all jobs of the node.
             if stop.is_requested and not self._is_cancelled and running == [job] and job.state != "failover-granted":
                 self._is_cancelled = True
@@ -155,6 +159,24 @@ class WholeMove:
             raise NodeError(self.target.master.address, f"The shard of {self.target.master.address} has no master.")
         self._start(jobs or [])
         return False
+
+    def _require_saving_target(self, job: Job) -> None:
+        """Raise NodeError while the target's disk fails after the grant. The nodes wait for it without a limit."""
+        now_ms, target = self.context.now_ms(), self.target.master
+        if job.state != "failover-granted" or self._granted_ms is None:
+            self._granted_ms = now_ms if job.state == "failover-granted" else None
+            return
+        info: dict[str, str] = {}
+        if now_ms - self._granted_ms > _SAVE_MS:
+            with contextlib.suppress(NodeError):  # The search for the masters reports a node that is down.
+                info = info_fields(call_text(target.link, "INFO", "persistence"))
+        field = "aof_last_write_status" if info.get("aof_enabled") == "1" else "rdb_last_bgsave_status"
+        if info.get(field) == "err":
+            raise NodeError(
+                target.address,
+                f"{target.address} has the slots, but cannot save them: {field} is err. "
+                f"{self.source.master.address} keeps its copy of the keys until that disk is repaired.",
+            )
 
     def _judge(self, job: Job) -> None:
         """Raise the error for a job that has not moved its slots, unless another attempt can succeed."""

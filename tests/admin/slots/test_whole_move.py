@@ -354,3 +354,24 @@ def test_a_source_that_loses_msetex_is_named(version: bytes, key_by_key: bool, w
 
     assert scene.reshard(MoveOptions(key_by_key=key_by_key))
     assert scene.person.complaints.count("loses the writes of MSETEX") == warnings
+
+
+@pytest.mark.parametrize("status", [b"rdb_last_bgsave_status:err", b"aof_enabled:1\r\naof_last_write_status:err"])
+def test_a_target_that_cannot_save_ends_the_wait(status: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.admin.slots.whole_move.PATIENCE_MS", 3000)
+    scene = Scene.make()
+    source, target = scene.nodes[:2]
+    target.version = status + b"\r\n"
+
+    def grant() -> None:
+        source.jobs[-1]["state"] = b"failover-granted"
+        scene.cluster.after = lambda _node, _command: _require_end(source)
+
+    scene.during_job(source, grant)
+    with pytest.raises(AdminError, match=f"Gave up after 3 seconds. {B} has the slots, but cannot save them") as end:
+        scene.reshard()
+    assert "The nodes may go on with 3 more" in end.value.hint
+
+
+def _require_end(source: MovingNode) -> None:
+    assert source.jobs[-1]["looks"] < 100, "the tool waits without a limit"
