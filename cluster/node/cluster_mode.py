@@ -211,9 +211,9 @@ def join_cluster(server: Server) -> None:
         server.engine.loaded_files = loaded_files(server)
         if server.events is not None:
             server.events.note_start()
-        has_outdated_keys = server.moves is not None and server.moves.engine.files_loaded()
-        if has_outdated_keys and server.engine.loaded_files.is_copy:
-            save_replaced_data(server)  # An operator may be restoring a backup from before a move.
+        if server.moves is not None:
+            is_copy = server.engine.loaded_files.is_copy  # An operator may be restoring a backup from before a move.
+            server.moves.engine.files_loaded(lambda: not is_copy or save_replaced_data(server))
         server.bus.data_loaded()
         if server.moves is not None and server.moves.engine.is_busy:
             server.moves.advance()  # No request may see the keys of an open move.

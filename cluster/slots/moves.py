@@ -12,7 +12,7 @@ Units       Monotonic milliseconds. Sets of slots are numbers with one bit for e
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
 from cluster.errors import CommandError
@@ -289,9 +289,12 @@ class Moves:
         if (entry := self.ledger.open.get(name)) is not None:
             self.follow(entry._replace(phase=Phase.SUCCESS if is_success else Phase.FAILED, message=message))
 
-    def files_loaded(self) -> bool:
-        """Note the end of the start's load, before slots and keys are compared. Return whether keys are outdated."""
-        self._old_files.files_loaded()
+    def files_loaded(self, may_delete: Callable[[], bool] = lambda: True) -> bool:
+        """Note the end of the start's load, before slots and keys are compared. Return whether keys are outdated.
+
+        ``may_delete`` is asked only if the files have keys of moved slots. Without its consent, these keys stay.
+        """
+        self._old_files.files_loaded(may_delete)
         self._note_moves()
         return bool(self._old_files.outdated)
 

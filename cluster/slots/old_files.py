@@ -12,6 +12,8 @@ Units       Sets of slots are numbers with one bit for each slot.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.move_context import MoveContext
 from cluster.slots.move_effects import Log, Record
@@ -31,12 +33,13 @@ class OldFiles:
         """True while :meth:`advance` has something to do."""
         return self._has_files and bool(self.outdated or self._ctx.ledger.departed != self._ctx.owners.departed())
 
-    def files_loaded(self) -> None:
+    def files_loaded(self, may_delete: Callable[[], bool]) -> None:
         """Compare the ledger of the loaded files with nodes.conf."""
         ctx = self._ctx
         missed = ctx.owners.departed() & ~ctx.ledger.departed
         slots = ctx.owners.claimed(missed) & ~ctx.owners.importing() if missed else 0
-        self.outdated, self._has_files = slots if slots and ctx.data.size_of(slots).keys else 0, True
+        self.outdated = slots if slots and ctx.data.size_of(slots).keys and may_delete() else 0
+        self._has_files = True
 
     def advance(self, *, may_record: bool) -> None:
         """Release the outdated keys if this master may add an entry, and keep the record in nodes.conf current."""

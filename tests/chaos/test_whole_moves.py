@@ -8,6 +8,7 @@ import select
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -335,6 +336,25 @@ def test_no_key_returns_from_the_old_snapshots_of_the_source_and_its_replica() -
         for _ in range(2):
             _assert_starts_without_keys(move, move.source)
         _assert_starts_without_keys(move, replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+
+
+@pytest.mark.slow
+def test_a_backup_from_before_a_move_loses_keys_only_after_a_copy_is_saved() -> None:
+    with ClusterFixture(masters=2) as cluster:
+        move = Move(cluster.calm())
+        source = move.source
+        source.call("SAVE")
+        dump = Path(source.call("CONFIG", "GET", "dir")[1].decode(), "dump.rdb")
+        # A backup of 2001. The reader does not check a sum of zero.
+        backup = re.sub(rb"(?s)(?<=ctime\xc2).{4}", b"AAA;", dump.read_bytes()[:-8], count=1) + bytes(8)
+        move.begin()
+        move.wait_for(b"success", source)
+        for kept in (0, KEYS):  # The second start does not overwrite the copy of the first.
+            source.kill9()
+            dump.write_bytes(backup)
+            source.start()
+            assert eventually(lambda: [source.call("DBSIZE")], ignore=NOT_YET) == [kept]
+            assert move.keys[0] in dump.with_name("replaced-dump.rdb").read_bytes()
 
 
 def _assert_starts_without_keys(move: Move, node: Server, *order: str) -> None:

@@ -17,19 +17,20 @@ KEPT_S: Final = 3600
 """The time for which the file is not overwritten: a master that restarts again and again has little data in between."""
 
 
-def save_replaced_data(server: Server) -> None:
-    """Write the data set beside ``dbfilename``, while clients wait. Log the outcome."""
+def save_replaced_data(server: Server) -> bool:
+    """Write the data set beside ``dbfilename``, while clients wait. Log the outcome, and return True on success."""
     saver, log = server.saving.saver, server.log
     name = PREFIX + server.settings.dbfilename
     unix_s = clock.unix_ms() // 1000
     if server.settings.rdb_del_sync_files:
         log.warning("No copy of the replaced data is saved, because rdb-del-sync-files is on.")
-        return
+        return False
     with contextlib.suppress(OSError):
         if unix_s - os.path.getmtime(os.path.join(saver.folder, name)) < KEPT_S:
             log.warning(f"No copy of the replaced data is saved, because {name} has one of the last hour.")
-            return
+            return False
     if save_file(server.keyspace, saver.folder, name, saver.options(None), unix_s, saver.log):
         log.warning(f"A copy of the replaced data is saved in {name}.")
-    else:
-        log.warning("No copy of the replaced data could be saved.")
+        return True
+    log.warning("No copy of the replaced data could be saved.")
+    return False
