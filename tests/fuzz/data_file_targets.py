@@ -65,7 +65,7 @@ class _Sink(_LoadingSink):
         self.seen.append(source)
 
 
-class _PlainSink(_Sink):
+class _UnpackedSink(_Sink):
     """The same without packed values."""
 
     packing_limits = None
@@ -106,7 +106,7 @@ def rdb_target() -> Target:
         data = whole(data)
         expected = outcome(_Sink(), (data,))
         assert outcome(_Sink(), halves(data, crc32(data))) == expected
-        assert outcome(_PlainSink(), (data,)) == expected
+        assert outcome(_UnpackedSink(), (data,)) == expected
         assert outcome(_Sink(), (data,), attrs.evolve(policy, total_bytes=len(data)))[0] == expected[0]
 
     head, end = b"REDIS0010\xfa\x09redis-ver\x067.0.15\xfa\x05ctime\xc2\0\0\0\1\xfe\x01\xfb\2\1", b"\xff" + bytes(8)
@@ -114,12 +114,15 @@ def rdb_target() -> Target:
     for layout, blob in _blobs():
         code, before, behind = _BLOBS[layout]
         keys.append(bytes((code, 1, 65)) + before + stored(blob) + behind)
+    template_values = stored(encode_listpack([b"0", b"x"]))
     function = stored(b"#!lua name=l\nreturn 1")
     samples = (
         *keys,
         b"\xfc" + bytes(7) + b"\x7f" + keys[0] + keys[1],
         head + keys[0] + b"\0\1b\1c" + end,
         b"\xf5" + function + b"\xf9\x05\xf8\x07\0\1k\1v",
+        b"REDIS0015\xf2\7\2\1a\1b\x20\1k\7\1x\1y\x1e\1l" + stored(encode_listpack([b"7", b"x", b"5"])) + end,
+        b"REDIS0015\x1f\1k\1\1\1a\1x\x1d\1l\0" + stored(encode_listpack([b"a"])) + template_values + end,
         b"\xf7\x81" + bytes(8) + b"\2\1\5\3abc\0",
     )
     tokens = (

@@ -9,6 +9,7 @@ from tests.fuzz.data_file_targets import aof_target, encodings_target, lzf_targe
 from tests.fuzz.protocol_targets import bus_target, replies_target, resp_target
 from tests.fuzz.target import Target
 from tests.fuzz.text_file_targets import acl_target, config_target, nodes_target, sentinel_target
+from tests.fuzz.value_targets import hyperloglog_target, numbers_target
 
 TARGETS: Final[dict[str, Callable[[], Target]]] = {
     "resp": resp_target,
@@ -23,5 +24,7 @@ TARGETS: Final[dict[str, Callable[[], Target]]] = {
     "config": config_target,
     "sentinel": sentinel_target,
     "acl": acl_target,
+    "numbers": numbers_target,
+    "hyperloglog": hyperloglog_target,
 }
 """The functions that create the targets, by name."""
