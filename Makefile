@@ -9,7 +9,7 @@ JOBS ?= auto
 # Further words for pytest, e.g.  make test PYTEST_ARGS="-k failover -x"
 PYTEST_ARGS ?=
 PYTEST = $(BIN)/python -m pytest -n $(JOBS) --dist loadfile --no-loadscope-reorder
-RELEASE_STEPS := test-packaging wheels test-pythons test-platforms test-sanitizer test-clients test-upgrade test-python-build fuzz simulate mutations
+RELEASE_STEPS := test-packaging test-python-build test-pythons test-sanitizer test-clients test-upgrade release-side-by-side test-platforms
 # Tests start Python hundreds of times. Without cached bytecode, each start would compile all that it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -22,9 +22,11 @@ mutations chaos: MINUTES = 10
 
 # The compiled build; see setup.py. Tests and benchmarks find it through HASHSLOT_PACKAGE.
 COMPILED := build/compiled
+install-wheel = $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --target $(1) \
+	--no-index --find-links dist hashslot && touch $(1)/.done
 
 .DEFAULT_GOAL := help
-.PHONY: help docs reference setup simulate mutations chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all release quick test-compiled test-python-build test-plain test-upgrade test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
+.PHONY: help docs reference setup simulate mutations chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all release release-side-by-side fuzz-wheel quick test-compiled test-python-build test-plain test-upgrade test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -72,6 +74,16 @@ test-all: $(VENV)/.development redis $(COMPILED)/.done  ## the rest, after `make
 
 release:  ## what a release needs beyond .ci/run; a skipped test is an error
 	CI=true $(MAKE) --keep-going --jobs=1 $(RELEASE_STEPS)
+
+# These steps only compute, so one cannot make the other miss a timeout.
+release-side-by-side: $(VENV)/.development
+	$(MAKE) --keep-going --jobs=2 --output-sync=target mutations fuzz-wheel simulate
+
+# Only the compiled build has the parsers in C.
+fuzz-wheel: wheels
+	rm -rf build/wheel
+	$(call install-wheel,build/wheel)
+	$(MAKE) fuzz COMPILED=build/wheel
 
 quick: $(VENV)/.testing  ## the tests of `make test` that start no server
 	$(PYTEST) --quick $(addprefix --ignore=tests/,interop chaos hashslot laptop tools) $(PYTEST_ARGS)
@@ -199,6 +211,4 @@ $(VENV)/.development: pyproject.toml | $(BIN)/python
 $(COMPILED)/.done: setup.py pyproject.toml $(shell find cluster -name '*.py' -o -name '*.[ch]') | $(BIN)/python
 	@rm -rf $(COMPILED)
 	@.ci/make-wheels $(BIN)/python
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --target $(COMPILED) \
-		--no-index --find-links dist hashslot
-	@touch $@
+	@$(call install-wheel,$(COMPILED))
