@@ -32,6 +32,7 @@ from cluster.persistence.rdb_cursor import Cursor
 from cluster.persistence.rdb_entries import Entry
 from cluster.persistence.rdb_format import (
     RDB_VERSION,
+    REDIS_8_10_VERSION,
     REDIS_8_VERSION,
     VALKEY_9_VERSION,
     RdbType,
@@ -64,7 +65,7 @@ _FIRST_VERSIONS: Final[dict[int, int]] = {
 _USUAL_TYPES: Final = frozenset(range(RdbType.SET_LISTPACK + 1)) - {RdbType.MODULE, RdbType.MODULE_2}
 _SMALL_BYTES: Final = 1 << 18
 """A size that fits the lowest limits of requests, also after a conversion."""
-_REDIS_VERSIONS: Final = {(7, 0): 10, (7, 2): 11, (7, 4): 12, (8, 6): 13, (8, 8): 14}
+_REDIS_VERSIONS: Final = {(7, 0): 10, (7, 2): 11, (7, 4): 12, (8, 6): 13, (8, 8): 14, (8, 10): 15}
 """The releases of Redis with a new version of the format."""
 _REQUEST_ROOM: Final = 1 << 16
 """The part of the query buffer that is left for the other words of a request, and for the next request."""
@@ -106,7 +107,7 @@ class Format:
     def payload(self, entry: Entry) -> bytes:
         """Return the payload for RESTORE. Raises CannotHold."""
         code = entry.body[0]
-        version = _FIRST_VERSIONS.get(code, entry.version)
+        version = _lowest_version(entry)
         if self._has_reserved_names(entry):
             return dump(self._value(entry))
         if version == RDB_VERSION:
@@ -134,7 +135,7 @@ class Format:
 
     def changes(self, entry: Entry) -> Iterator[str]:
         """Yield the differences that clients of the target see in a value, as the ends of sentences."""
-        is_converted = entry.body[0] not in _FIRST_VERSIONS and entry.version not in self.versions
+        is_converted = entry.body[0] not in _FIRST_VERSIONS and _lowest_version(entry) not in self.versions
         if self.is_hashslot or not (is_converted or self._has_reserved_names(entry)) or module_of(entry):
             return
         value = _decoded(entry)
@@ -183,9 +184,17 @@ class Format:
                 yield from ((*command[:2], *command[start : start + step]) for start in range(2, len(command), step))
 
 
+def _lowest_version(entry: Entry) -> int:
+    """Return the lowest version under which the bytes of a value can pass unchanged."""
+    if entry.body[0] == RdbType.STREAM_LISTPACKS_5:
+        return min(entry.version, _REDIS_VERSIONS[8, 8])
+    return _FIRST_VERSIONS.get(entry.body[0], entry.version)
+
+
 def _versions_read_by(info: Mapping[str, str]) -> frozenset[int]:
     if is_hashslot(info):
-        return frozenset({*_REDIS_VERSIONS.values(), VALKEY_9_VERSION}) - {_REDIS_7_2_VERSION}
+        # A node of 0.1 does not read version 15, and may be a replica that does not answer.
+        return frozenset({*_REDIS_VERSIONS.values(), VALKEY_9_VERSION}) - {_REDIS_7_2_VERSION, REDIS_8_10_VERSION}
     if is_valkey(info):
         return frozenset({RDB_VERSION, _REDIS_7_2_VERSION, *([VALKEY_9_VERSION] if release(info) >= (9,) else [])})
     return frozenset(version for first, version in _REDIS_VERSIONS.items() if release(info) >= first)
