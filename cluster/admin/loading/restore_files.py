@@ -69,6 +69,7 @@ class Files:
     skipped: dict[str, str] = attrs.field(factory=dict)
     """The unreadable files that are left out, with the reasons."""
     skipped_slots: set[int] = attrs.field(factory=set)
+    skips_bare_file: bool = False  # Nothing tells the slots of such a file.
     _verified: set[str] = attrs.field(factory=set)
     _shared_slots: set[int] = attrs.field(factory=set)
     _winners: sqlite3.Connection | None = None
@@ -98,6 +99,7 @@ class Files:
         for file in self.files:
             if file.path == error.path:  # The other end of an open slot has only a part of its keys.
                 self.skipped_slots.update(file.owned or (), file.source[1].importing if file.source else ())
+                self.skips_bare_file |= file.owned is None
         self.files = [file for file in self.files if file.path != error.path]
         return bool(self.files)
 

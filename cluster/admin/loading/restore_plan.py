@@ -18,11 +18,11 @@ from cluster.admin.loading.key_loader import KeyLoader, Presence, bounded, key_n
 from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.loading.libraries import compare_libraries
 from cluster.admin.loading.payloads import CannotHold, Entry, shape_of
-from cluster.admin.loading.restore_cover import uncovered_slots
+from cluster.admin.loading.restore_cover import slots_to_spare, uncovered_slots
 from cluster.admin.loading.restore_files import Files, Unreadable
 from cluster.admin.loading.restore_room import Needs, require_room
 from cluster.admin.loading.restore_users import UserPlan, plan_users
-from cluster.admin.loading.selection import Selection, selected_keys
+from cluster.admin.loading.selection import Selection, selected_keys, short_slots_text
 from cluster.admin.nodes.node_table import ALL_SLOTS, slots_text
 from cluster.admin.printable import printable_name
 from cluster.clock import unix_ms
@@ -99,6 +99,8 @@ def check_files(console: Console, files: Files, loader: KeyLoader | None, option
         plan.selection.spared.update((entry.database, entry.key) for entry in entries)
     for kind, name, reason in skipped:
         console.warn(f"*** WARNING: Skipping the {kind} {name}: {reason}")
+    if files.skipped_slots:
+        console.warn(f"*** WARNING: No key of the slots {short_slots_text(files.skipped_slots)} is restored.")
     for warning in dict.fromkeys(files.warnings):
         console.warn(f"*** WARNING: {warning}")
     plan.libraries = {} if options.patterns else files.libraries
@@ -121,15 +123,19 @@ def check_files(console: Console, files: Files, loader: KeyLoader | None, option
 def _survey(console: Console, files: Files, loader: KeyLoader | None, options: RestoreOptions) -> Plan:
     with console.progress("Checking (KB)", files.total_bytes // _KB) as bar:
         files.verify(lambda done: bar.show(done // _KB, "checksums"))
-        plan = _count(files.survey(lambda done: bar.show(done // _KB, "keys")), loader, options)
+        plan = _count(files, files.survey(lambda done: bar.show(done // _KB, "keys")), loader, options)
         if files.has_shared_slots:
-            plan = _count(files.entries(lambda done: bar.show(done // _KB, "keys in several files")), loader, options)
-    plan.selection.slots = plan.selection.slots - files.skipped_slots
+            entries = files.entries(lambda done: bar.show(done // _KB, "keys in several files"))
+            plan = _count(files, entries, loader, options)
+    plan.selection.slots = plan.selection.slots - slots_to_spare(files)
     return plan
 
 
-def _count(entries: Iterable[tuple[int, Entry]], loader: KeyLoader | None, options: RestoreOptions) -> Plan:
-    selection = Selection(ALL_SLOTS if options.slots is None else options.slots, options.patterns)
+def _count(
+    files: Files, entries: Iterable[tuple[int, Entry]], loader: KeyLoader | None, options: RestoreOptions
+) -> Plan:
+    slots = ALL_SLOTS if options.slots is None else options.slots
+    selection = Selection(slots - files.skipped_slots, options.patterns)
     plan, now_ms = Plan(selection, Needs.at(loader)), unix_ms()
     decodes = options.replace or options.only_checks or plan.needs.has_limit  # Decoding takes most of the time.
     for slot, entry in entries:
@@ -208,17 +214,12 @@ def _plan_deletion(files: Files, plan: Plan, loader: KeyLoader, options: Restore
         is_known = all(file.owned is not None for file in files.files)
         covered = slots_text(selection.slots - uncovered).replace("[", "").replace("]", "")
         raise Refused(
-            f"[ERR] The files {'do not' if is_known else 'do not seem to'} cover the slots {_short(uncovered)}, "
+            f"[ERR] The files {'do not' if is_known else 'do not seem to'} cover the slots {short_slots_text(uncovered)}, "
             f"in which the target would lose {exposed} keys.",
             f"{UNCHANGED} Add the other files, or name the slots that the files stand for"
             + (f": --slots {covered}" if is_known and covered else " with --slots."),
         )
     return None if selection.is_everything else freed
-
-
-def _short(slots: Set[int]) -> str:
-    ranges = slots_text(slots).split(",")
-    return ",".join(ranges[:8]) + (",..." if len(ranges) > 8 else "")
 
 
 def _plan_additions(console: Console, files: Files, plan: Plan, loader: KeyLoader, only_missing: bool) -> None:

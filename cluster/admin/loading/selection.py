@@ -42,10 +42,16 @@ class Selection:
         return not self._matchers or any(matches(key) for matches in self._matchers)
 
     def __str__(self) -> str:
-        text = "all keys" if len(self.slots) == SLOT_COUNT else f"the keys of the slots {slots_text(self.slots)}"
+        text = "all keys" if len(self.slots) == SLOT_COUNT else f"the keys of the slots {short_slots_text(self.slots)}"
         if self.patterns:
             text += " that match " + " or ".join(f"'{printable_name(pattern)}'" for pattern in self.patterns)
         return text + (f", except {len(self.spared)} that are skipped" if self.spared else "")
+
+
+def short_slots_text(slots: Set[int]) -> str:
+    """Return the first ranges of some slots for a message."""
+    ranges = slots_text(slots).split(",")
+    return ",".join(ranges[:8]) + (",..." if len(ranges) > 8 else "")
 
 
 def parse_slots(text: str) -> frozenset[int]:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import io
+import json
+import os
 import random
 import shutil
 from collections.abc import Iterator
@@ -98,6 +100,30 @@ def test_a_gap_in_the_slots_tells_a_shard_from_a_whole_data_set() -> None:
             slots = {key_slot(pattern % number) for number in range(count)}
             assert not unlikely_gaps(slots), (pattern, count)
         assert unlikely_gaps({slot for slot in slots if slot < 10923}) >= set(range(10923, 16384))
+
+
+def test_many_keys_show_the_gap_of_a_small_shard() -> None:
+    slots = {key_slot(b"user:%06d" % number) for number in range(20_000)}
+    assert not unlikely_gaps(slots)
+    assert unlikely_gaps(slots - set(range(5000, 5100))) >= set(range(5000, 5100))
+
+
+def test_one_end_of_an_open_slot_does_not_cover_it(two: ClusterFixture, backup: Path) -> None:
+    manifest, slot = json.loads((backup / "manifest.json").read_text()), key_slot(b"b")
+    manifest["shards"][0]["migrating"] = manifest["shards"][1]["importing"] = [slot]
+    (backup / "manifest.json").write_text(json.dumps(manifest))
+    words = ("--replace", "--slots", "0-8191", "--check")
+    with pytest.raises(Refused, match=rf"do not cover the slots \[{slot}\]"):
+        tool("restore", two.nodes[0].address, backup / "shard-1.rdb", *words)
+    tool("restore", two.nodes[0].address, backup, *words)
+
+
+@pytest.mark.parametrize("words", [(), ("--slots", "0-16383")], ids=["guessed", "stated"])
+def test_a_skipped_bare_file_costs_no_key(two: ClusterFixture, backup: Path, words: tuple[str, ...]) -> None:
+    (backup / "manifest.json").unlink()
+    os.truncate(backup / "shard-2.rdb", 300)
+    tool("restore", two.nodes[0].address, backup, "--replace", "--skip-unreadable", *words)
+    assert texts(two) == {key: "old" if is_low(key) else "new" for key in KEYS} | {"a": "new", "b": "new"}
 
 
 def test_match_and_missing_leave_other_keys_alone(two: ClusterFixture, backup: Path) -> None:
