@@ -254,14 +254,15 @@ class _Import:
         if self._options.copy:
             if layout != self._layout():
                 problems.append("Slots of the source were moving, so keys may be missing. Repeat the command.")
-            if changed := [str(address) for address in self._infos if self._has_changed(address)]:
-                problems.append(f"{', '.join(changed)} has restarted or loaded other data, so keys may be missing.")
             if counts["left_out"]:
                 problems.append(f"Keys that were left out: {counts['left_out']}.")
         else:
             self._source.refresh()
             if left := sum(count for database, count in self._count_keys().items() if database in databases):
                 problems.append(f"Keys that are still at the source, left out or written meanwhile: {left}.")
+        sources = [address for address in self._infos if self._options.copy or address in self._source.masters]
+        if changed := [str(address) for address in sources if self._has_changed(address)]:
+            problems.append(f"{', '.join(changed)} has restarted or loaded other data, so keys may be missing.")
         if self._evicts and (evicted := self._loader.evicted_keys()):
             problems.append(f"The target has evicted {evicted} keys, because maxmemory is too low.")
         if console.has_left_out and not problems:

@@ -291,3 +291,29 @@ def test_import_refuses_a_source_whose_cluster_is_down(singles: list[Server]) ->
         words = ("import", singles[1].address, "--from", source.address, "--copy")
         with pytest.raises(Refused, match="its cluster is down"):
             tool(*words, before=Before("CLUSTER", "INFO", stop_serving))
+
+
+@pytest.mark.parametrize("words", [(), ("--copy",)], ids=["move", "copy"])
+def test_import_names_a_source_that_has_restarted(singles: list[Server], words: tuple[str, ...]) -> None:
+    with OurNode(save="") as source:
+        source.call("SET", "a", 1)
+
+        def crash() -> None:
+            source.kill9()
+            source.start()
+
+        with pytest.raises(Refused, match=f"{source.address} has restarted"):
+            tool("import", singles[1].address, "--from", source.address, *words, before=Before(b"DUMP", b"a", crash))
+
+
+def test_import_refuses_a_source_that_is_loading(singles: list[Server]) -> None:
+    with OurNode() as source:
+        run(source, [*(("SET", key, bytes(2000)) for key in KEYS), ("SAVE",)])
+        run(source, [("CONFIG", "SET", "key-load-delay", 500_000, "loading-process-events-interval-bytes", 1024)])
+        source.call("CONFIG", "SET", "rdbcompression", "no")
+        with source.raw() as link:
+            link.send("DEBUG", "RELOAD")
+            eventually(lambda: str(source.info("persistence")["loading"]) == "1")
+            with pytest.raises(Refused, match="is loading its data"):
+                tool("import", singles[1].address, "--from", source.address, "--copy")
+        source.kill9()
