@@ -57,19 +57,22 @@ def plan_users(loader: KeyLoader, manifest: Manifest, lines: Sequence[bytes], *,
         if names := [name for name in plan.rules if name not in present]:
             plan.lacking[address] = names
     if not is_forced and _was_in_use(loader, manifest, shares_users):
-        plan.withheld, plan.lacking = plan.created, {}
+        # A user that all masters have is not deleted. ACL SETUSER does not reach their replicas.
+        plan.withheld = {name for address in loader.infos for name in plan.lacking.get(address, ())}
+        rests = {address: sorted(set(names) - plan.withheld) for address, names in plan.lacking.items()}
+        plan.lacking = {address: names for address, names in rests.items() if names}
     for name in names_of(plan.withheld):
         console.left_out("user", name, "It may have been deleted since the backup. Give --users or --no-users.")
     return plan
 
 
 def _was_in_use(loader: KeyLoader, manifest: Manifest, shares_users: bool) -> bool:
-    """Return whether the target has a node of the backup, or two weaker signs that it has had the backup's users."""
+    """Return whether the target has a node of the backup, or keys and an address or a user of the backup."""
     if {shard.node_id for shard in manifest.shards} & {row.node_id for row in loader.router.rows.values()}:
         return True
     has_keys = any(map(total_keys, loader.infos.values()))
     shares_address = not {shard.address for shard in manifest.shards}.isdisjoint(map(str, loader.all_infos))
-    return has_keys + shares_address + shares_users >= 2
+    return has_keys and (shares_address or shares_users)
 
 
 def create_users(loader: KeyLoader, plan: UserPlan) -> None:

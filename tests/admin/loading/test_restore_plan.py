@@ -198,6 +198,24 @@ def test_a_replica_gets_the_users_and_saves_them(singles: list[Server], backup: 
     assert "user app on" in users.read_text()
 
 
+def test_a_user_that_only_a_replica_lacks_is_not_deleted(singles: list[Server], backup: Path) -> None:
+    _, master, replica = singles
+    run(master, [("SET", "live", 1), ("ACL", "SETUSER", "app")])
+    tool("restore", master.address, backup, "--replace")
+    assert b"app" in replica.call("ACL", "USERS")
+
+
+def test_a_new_server_with_the_old_address_and_login_gets_the_users(singles: list[Server], tmp_path: Path) -> None:
+    server = singles[0]
+    run(server, [("ACL", "SETUSER", "app"), ("ACL", "SETUSER", "operator")])
+    try:
+        tool("backup", server.address, tmp_path / "backup", "--pause", 20_000)
+        server.call("ACL", "DELUSER", "app")
+        assert "Created users: app." in tool("restore", server.address, tmp_path / "backup")
+    finally:
+        server.call("ACL", "DELUSER", "operator")
+
+
 def test_a_replica_that_is_down_is_named(backup: Path) -> None:
     with ClusterFixture(masters=1, replicas=1, repl_diskless_sync_delay=0) as cluster:
         master, replica = cluster.calm().nodes
