@@ -381,7 +381,7 @@ class _Import:
         for address in target.masters:
             info = target.info(address, "memory")
             free = free_bytes(info)
-            if free is not None and needs[address] > free:
+            if free is not None and needs[address] > max(free, 0):
                 raise no_room(address, info, needs[address], free)
 
     def _delete(self, database: int, reads: Sequence[_Read]) -> set[bytes]:

@@ -18,11 +18,12 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import ErrorReply
 from cluster.admin.console import Console
 from cluster.admin.errors import Aborted, AdminError, Refused, ReplyError
-from cluster.admin.loading.key_loader import KeyLoader
+from cluster.admin.loading.key_loader import KeyLoader, Presence
 from cluster.admin.loading.libraries import compare_libraries, load_libraries
 from cluster.admin.loading.replicas import open_target
 from cluster.admin.loading.restore_files import Files, find_files
 from cluster.admin.loading.restore_plan import UNCHANGED, Plan, RestoreOptions, batches, check_files, check_target
+from cluster.admin.loading.restore_room import free_bytes, is_cache
 from cluster.admin.loading.restore_users import create_users, names_of
 from cluster.admin.loading.selection import Selection, selected_keys
 from cluster.admin.printable import printable_name
@@ -43,6 +44,8 @@ def restore(context: Context, contact: Address | None, paths: Sequence[str], opt
         if loader is not None:
             check_target(console, files, plan, loader, options)
             _show_plan(console, plan, options)
+            if options.is_partial and any(map(is_cache, loader.infos.values())):
+                console.line("The target is a cache. It evicts other keys if it lacks room.")
         if loader is None or options.only_checks:
             subject = "The other files are intact" if files.skipped else "The files are intact"
             return _conclude(console, subject + (f", and can be restored to {contact}." if contact else "."))
@@ -132,9 +135,23 @@ def _load(console: Console, files: Files, plan: Plan, loader: KeyLoader, options
     for address, names, error in refusals:
         for name in names:
             console.left_out("library", printable_name(name), f"{address} refuses it: {error}")
-    if evicted := loader.evicted_keys():
-        raise Refused(f"[ERR] The target has evicted {evicted} keys, because maxmemory is too low.")
+    _report_evictions(console, files, plan, loader)
     return plan.keys - plan.present
+
+
+def _report_evictions(console: Console, files: Files, plan: Plan, loader: KeyLoader) -> None:
+    """Name the evictions. Only a cache that still has all restored keys has lost nothing."""
+    evicted = loader.evicted_keys()
+    console.result({"evicted_keys": evicted})
+    if not evicted:
+        return
+    chosen = batches(console, "Looking for evicted keys (KB)", files, plan.selection)
+    lost = sum(loader.presence(batch).count(Presence.ABSENT) for batch in chosen)
+    text = f"The target has evicted {evicted} keys to stay below maxmemory"
+    if lost or not all(is_cache(info) for info in loader.infos.values() if free_bytes(info) is not None):
+        console.left_out("key", "*", f"{text}. It lacks {lost} keys of the backup.")
+    else:
+        console.warn(f"*** WARNING: {text}. It has all restored keys.")
 
 
 def _load_libraries(plan: Plan, loader: KeyLoader) -> Iterable[tuple[Address, list[bytes], str]]:

@@ -183,7 +183,7 @@ def check_target(console: Console, files: Files, plan: Plan, loader: KeyLoader, 
     elif options.is_partial:
         freed = Counter()
         _plan_additions(console, files, plan, loader, options.only_missing)
-    require_room(loader, plan.needs, freed)
+    require_room(loader, plan.needs, freed, [file.source[1] for file in files.files if file.source])
     loader.require_writable()
     if options.replace:
         loader.require_deletable(everything=plan.selection.is_everything)

@@ -6,13 +6,15 @@ Limits      The need is an estimate for the default limits of the compact encodi
 
 from __future__ import annotations
 
+import re
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 import attrs
 
 from cluster.admin.address import Address
+from cluster.admin.backups.manifest import ShardFile
 from cluster.admin.errors import Refused
 from cluster.admin.loading.key_loader import BATCH_BYTES, KeyLoader
 from cluster.admin.loading.payloads import Entry, Shape
@@ -21,6 +23,10 @@ from cluster.admin.nodes.versions import is_hashslot
 from cluster.slots.hashing import SLOT_COUNT
 
 _MB: Final = 1 << 20
+_HIGHEST_ESTIMATE_PERCENT: Final = 160
+_CACHE_EXCESS_PERCENT: Final = 10
+"""A full cache is a little above its maxmemory between two evictions."""
+_ALL_KEYS_EXPIRE: Final = re.compile(r"keys=(\d+),expires=\1\b")
 
 
 @attrs.frozen(eq=False)
@@ -108,31 +114,56 @@ def _limit(info: Mapping[str, str]) -> int:
 
 
 def free_bytes(info: Mapping[str, str], *, without_keys: bool = False) -> int | None:
-    """Return the memory that a node has left, now or after a flush. None: it has no maxmemory."""
+    """Return the memory that a node has left, now or after a flush. It can be negative. None: no maxmemory."""
     used = int(info.get("used_memory", 0)) - int(info.get("mem_not_counted_for_evict", 0))
     if without_keys and total_keys(info):
         kept = ("used_memory_startup", "mem_replication_backlog", "mem_clients_normal", "mem_cluster_links")
         used = min(used, sum(int(info.get(name, 0)) for name in kept))
-    return max(_limit(info) - used, 0) if _limit(info) else None
+    return _limit(info) - used if _limit(info) else None
 
 
-def require_room(loader: KeyLoader, needs: Needs, freed: Counter[Address] | None) -> None:
+def is_cache(info: Mapping[str, str]) -> bool:
+    """Return whether a node may evict each of its keys to make room."""
+    policy = info.get("maxmemory_policy", "") if _limit(info) else ""
+    all_expire = all(_ALL_KEYS_EXPIRE.match(text) for name, text in info.items() if name.startswith("db"))
+    return policy.startswith("allkeys-") or (policy.startswith("volatile-") and all_expire)
+
+
+def require_room(loader: KeyLoader, needs: Needs, freed: Counter[Address] | None, shards: Sequence[ShardFile]) -> None:
     """Raise Refused if a master or a replica cannot hold the share of its shard.
 
     ``freed`` is the memory of the keys that each master deletes first. None: the share takes the place of all keys.
+    A cache makes room by itself. ``shards`` are those of the backup's manifest.
     """
     masters = {address: address for address in loader.infos}
     masters |= {replica.address: replica.master for replica in loader.replicas if replica.info and replica.master}
     for address, master in masters.items():
         info = loader.all_infos[address]
-        if (free := free_bytes(info, without_keys=freed is None)) is None:
+        evicts = is_cache(loader.infos.get(master, {}))
+        if (free := free_bytes(info, without_keys=freed is None or evicts)) is None:
             continue
         sizes = needs.by_slot[costs_of(info)]
         needed = sum(size for slot, size in enumerate(sizes) if size and loader.router.owner(slot) == master)
-        needed += min(needed // 4, BATCH_BYTES) + min(needed, _backlog_growth(info))  # Requests need memory too.
-        free += 0 if freed is None else freed[master]
-        if needed > free:
-            raise no_room(address, info, needed, free)
+        extra = min(needed // 4, BATCH_BYTES) + min(needed, _backlog_growth(info))  # Requests need memory too.
+        free += 0 if freed is None or evicts else freed[master]
+        if not needed or needed + extra <= free:
+            continue
+        # The estimate is too high on purpose. The shard that has made the backup has measured the need.
+        measured = _measured_bytes(loader, master, shards) if freed is None else None
+        highest = _limit(info) * (100 + _CACHE_EXCESS_PERCENT) // 100 if evicts else _limit(info) - extra
+        if measured is None or measured > highest or needed * 100 > free * _HIGHEST_ESTIMATE_PERCENT:
+            raise no_room(address, info, needed + extra, free)
+
+
+def _measured_bytes(loader: KeyLoader, master: Address, shards: Sequence[ShardFile]) -> int | None:
+    """Return ``used_memory`` at the time of the backup, if the master's shard has made it, with the same slots."""
+    router = loader.router
+    addresses = [master, *(replica.address for replica in loader.replicas if replica.master == master)]
+    slots = {slot for slot in range(SLOT_COUNT) if router.owner(slot) == master}
+    for shard in shards:
+        if shard.address in map(str, addresses) and shard.owned_slots == slots and not shard.migrating:
+            return shard.used_memory or None
+    return None
 
 
 def _backlog_growth(info: Mapping[str, str]) -> int:
@@ -147,6 +178,6 @@ def no_room(address: Address, info: Mapping[str, str], needed: int, free: int) -
     effect = "" if policy == "noeviction" else f" With {policy}, it would evict keys."
     return Refused(
         f"[ERR] {'The replica ' if info.get('role') == 'slave' else ''}{address} has no room: "
-        f"the keys need about {needed / _MB:.1f} MB, and maxmemory leaves {free / _MB:.1f} MB.{effect}",
+        f"the keys need about {needed / _MB:.1f} MB, and maxmemory leaves {max(free, 0) / _MB:.1f} MB.{effect}",
         hint="Raise maxmemory, or add shards.",
     )

@@ -257,8 +257,8 @@ def test_a_restore_fails_if_the_target_evicts(servers: Servers, file: Path) -> N
         target.call("CONFIG", "SET", "maxmemory-policy", "allkeys-random", "maxmemory", 1)
         eventually(lambda: target.call("DBSIZE") == 0)
 
-    with pytest.raises(Refused, match="has evicted 4 keys"):
-        tool("restore", target.address, file, before=Before("INFO", "replication", evict))
+    output = tool("restore", target.address, file, before=Before("INFO", "replication", evict), leaves_out=True)
+    assert "has evicted 4 keys to stay below maxmemory. It lacks 4 keys of the backup." in output
 
 
 def test_a_target_that_stays_away_is_named(servers: Servers, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:

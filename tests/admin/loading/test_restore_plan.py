@@ -25,7 +25,11 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.slow
 
 KEYS = [f"k{number}" for number in range(200)]
-EMPTY: list[Command] = [("CONFIG", "SET", "maxmemory", 0, "timeout", 0), ("FLUSHALL",), ("FUNCTION", "FLUSH")]
+EMPTY: list[Command] = [
+    ("CONFIG", "SET", "maxmemory", 0, "maxmemory-policy", "noeviction", "timeout", 0),
+    ("FLUSHALL",),
+    ("FUNCTION", "FLUSH"),
+]
 
 
 @pytest.fixture(scope="module")
@@ -235,6 +239,37 @@ def test_a_stream_must_fit_the_master_and_the_replica(singles: list[Server], tmp
         with pytest.raises(Refused, match=f"{node.address} has no room"):
             tool("restore", target.address, file, "--replace")
     assert target.call("KEYS", "*") == [b"live"]
+
+
+def limit_memory(server: Server, room_bytes: int, policy: str) -> None:
+    limit = int(server.info("memory")["used_memory"]) + room_bytes
+    server.call("CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", policy)
+
+
+def test_a_full_cache_takes_one_key_and_its_own_backup(singles: list[Server], tmp_path: Path) -> None:
+    cache, backup = singles[0], tmp_path / "backup"
+    run(cache, [("SET", key, bytes(50_000), "EX", 9000 + number) for number, key in enumerate(KEYS)])
+    tool("backup", cache.address, backup, "--pause", 20_000)
+    cache.call("DEL", "k199")
+    limit_memory(cache, 0, "volatile-ttl")
+    assert "It has all restored keys." in tool("restore", cache.address, backup, "--match", "k199")
+    assert cache.call("STRLEN", "k199") == 50_000
+    assert "keys of the backup." in tool("restore", cache.address, backup, "--replace", leaves_out=True)
+    assert 150 < cache.call("DBSIZE") < 200
+    limit_memory(cache, -5_000_000, "volatile-ttl")
+    with pytest.raises(Refused, match="has no room"):
+        tool("restore", cache.address, backup, "--replace")
+
+
+def test_a_part_frees_no_room_on_a_node_far_above_maxmemory(singles: list[Server], tmp_path: Path) -> None:
+    server = singles[0]
+    server.call("SET", "a", "old")
+    file = saved(server, tmp_path / "one.rdb")
+    run(server, [("SET", "a", bytes(10_000)), ("SETRANGE", "large", 3_000_000, "x")])
+    limit_memory(server, -2_000_000, "noeviction")
+    with pytest.raises(Refused, match="has no room"):
+        tool("restore", server.address, file, "--match", "a", "--replace")
+    assert server.call("STRLEN", "a") == 10_000
 
 
 def test_the_estimate_is_near_the_memory_of_each_type(singles: list[Server]) -> None:
