@@ -110,6 +110,7 @@ _SKIPPERS: Final[dict[int, Callable[[Cursor], tuple[int, int]]]] = {
     RdbType.SET_LISTPACK: _skip_blob,
 }
 """The functions that skip a value. Each returns ``size`` and ``members`` of its Entry."""
+SKIPPED_TYPES: Final = frozenset(_SKIPPERS)
 
 
 def _as_usual_hash(fields: dict[bytes, bytes]) -> tuple[bytes, int, int]:

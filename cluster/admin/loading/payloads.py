@@ -29,7 +29,7 @@ from cluster.persistence.aof_base_writer import commands_of
 from cluster.persistence.crc64 import crc64
 from cluster.persistence.dump_payload import FOOTER_BYTES, dump, restore, version_of
 from cluster.persistence.rdb_cursor import Cursor
-from cluster.persistence.rdb_entries import Entry
+from cluster.persistence.rdb_entries import SKIPPED_TYPES, Entry
 from cluster.persistence.rdb_format import (
     RDB_VERSION,
     REDIS_8_10_VERSION,
@@ -47,6 +47,7 @@ __all__ = [
     "Shape",
     "compile_glob",
     "entry_of",
+    "has_exact_size",
     "is_same_value",
     "module_of",
     "sealed",
@@ -214,6 +215,11 @@ def entry_of(database: int, key: bytes, payload: bytes, expire_ms: int | None) -
 def module_of(entry: Entry) -> str | None:
     """Return the name of the module's type that a value has, or None for a type of the server itself."""
     return module_type_name(Cursor(entry.body, 1).length()) if entry.body[0] == RdbType.MODULE_2 else None
+
+
+def has_exact_size(entry: Entry) -> bool:
+    """Return whether ``size`` of an entry from a file is that of its value without compression."""
+    return entry.body[0] in SKIPPED_TYPES and entry.body[0] != RdbType.MODULE_2
 
 
 def shape_of(entry: Entry) -> Shape:

@@ -20,7 +20,7 @@ from cluster.admin.loading.libraries import compare_libraries
 from cluster.admin.loading.payloads import CannotHold, Entry, shape_of
 from cluster.admin.loading.restore_cover import slots_to_spare, uncovered_slots
 from cluster.admin.loading.restore_files import Files, Unreadable
-from cluster.admin.loading.restore_room import Needs, require_room
+from cluster.admin.loading.restore_room import Needs, SampledShapes, require_room
 from cluster.admin.loading.restore_users import UserPlan, plan_users
 from cluster.admin.loading.selection import Selection, selected_keys, short_slots_text
 from cluster.admin.nodes.node_table import ALL_SLOTS, slots_text
@@ -137,9 +137,12 @@ def _count(
     slots = ALL_SLOTS if options.slots is None else options.slots
     selection = Selection(slots - files.skipped_slots, options.patterns)
     plan, now_ms = Plan(selection, Needs.at(loader)), unix_ms()
-    decodes = options.replace or options.only_checks or plan.needs.has_limit  # Decoding takes most of the time.
+    # Decoding would double the time. Checksums vouch for the values, and the parser decodes a file without one.
+    decodes_all = options.only_checks or (options.replace and options.is_partial)
+    find_shape = shape_of if decodes_all else SampledShapes().of if plan.needs.has_limit else None
+    is_everything = selection.is_everything
     for slot, entry in entries:
-        if not selection.has(entry.database, entry.key, slot):
+        if not (is_everything or selection.has(entry.database, entry.key, slot)):
             continue
         if _has_expired(entry, now_ms):
             plan.expired += 1
@@ -147,7 +150,7 @@ def _count(
         try:
             if loader is not None:
                 loader.check(entry)
-            plan.needs.add(slot, entry, shape_of(entry) if decodes else None)
+            plan.needs.add(slot, entry, find_shape(entry) if find_shape else None)
         except CannotHold as kind:
             plan.misfits[str(kind)].append(entry._replace(body=b""))
         else:
@@ -167,7 +170,8 @@ def batches(
     now_ms = unix_ms()
     with console.progress(label, files.total_bytes // _KB) as bar:
         pairs = files.entries(lambda done: bar.show(done // _KB))
-        entries = (entry for slot, entry in pairs if selection.has(entry.database, entry.key, slot))
+        is_everything = selection.is_everything
+        entries = (entry for slot, entry in pairs if is_everything or selection.has(entry.database, entry.key, slot))
         for _, group in groupby(entries, lambda entry: entry.database):
             alive = (entry for entry in group if with_expired or not _has_expired(entry, now_ms))
             yield from bounded(alive, lambda entry: entry.size + len(entry.key))
@@ -213,8 +217,9 @@ def _plan_deletion(files: Files, plan: Plan, loader: KeyLoader, options: Restore
     if exposed:
         is_known = all(file.owned is not None for file in files.files)
         covered = slots_text(selection.slots - uncovered).replace("[", "").replace("]", "")
+        verb = "do not" if is_known else "do not seem to"
         raise Refused(
-            f"[ERR] The files {'do not' if is_known else 'do not seem to'} cover the slots {short_slots_text(uncovered)}, "
+            f"[ERR] The files {verb} cover the slots {short_slots_text(uncovered)}, "
             f"in which the target would lose {exposed} keys.",
             f"{UNCHANGED} Add the other files, or name the slots that the files stand for"
             + (f": --slots {covered}" if is_known and covered else " with --slots."),

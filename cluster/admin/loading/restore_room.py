@@ -17,7 +17,7 @@ from cluster.admin.address import Address
 from cluster.admin.backups.manifest import ShardFile
 from cluster.admin.errors import Refused
 from cluster.admin.loading.key_loader import BATCH_BYTES, KeyLoader
-from cluster.admin.loading.payloads import Entry, Shape
+from cluster.admin.loading.payloads import Entry, Shape, has_exact_size, shape_of
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.versions import is_hashslot
 from cluster.slots.hashing import SLOT_COUNT
@@ -26,6 +26,8 @@ _MB: Final = 1 << 20
 _HIGHEST_ESTIMATE_PERCENT: Final = 160
 _CACHE_EXCESS_PERCENT: Final = 10
 """A full cache is a little above its maxmemory between two evictions."""
+_SAMPLE_STEP: Final = 32
+_SAMPLED_BYTES: Final = 1024
 _ALL_KEYS_EXPIRE: Final = re.compile(r"keys=(\d+),expires=\1\b")
 
 
@@ -81,6 +83,24 @@ def memory_of(entry: Entry, shape: Shape, costs: Costs) -> int:
     return size + (0 if entry.expire_ms is None else costs.expiry)
 
 
+class SampledShapes:
+    """The shapes of many values, from few decodings. Small values of one type and size have similar shapes."""
+
+    def __init__(self) -> None:
+        self._groups: dict[tuple[int, int], tuple[int, Shape]] = {}
+
+    def of(self, entry: Entry) -> Shape:
+        """Return the shape of a value, or that of the last sample of its group. Raises CannotHold."""
+        if entry.size > _SAMPLED_BYTES or not has_exact_size(entry):
+            return shape_of(entry)
+        group = entry.body[0], entry.size
+        count, sample = self._groups.get(group, (0, None))
+        if sample is None or count < _SAMPLE_STEP or count % _SAMPLE_STEP == 0:
+            sample = shape_of(entry)
+        self._groups[group] = count + 1, sample
+        return sample
+
+
 @attrs.define
 class Needs:
     """The memory for the keys of each slot, on each kind of server that the target has."""
@@ -95,9 +115,12 @@ class Needs:
 
     def add(self, slot: int, entry: Entry, shape: Shape | None) -> None:
         """Count a key. Without a shape, the estimate is too rough for a decision."""
-        shape = shape or Shape("other", entry.size, entry.members)
         for costs, sizes in self.by_slot.items():
-            sizes[slot] += memory_of(entry, shape, costs)
+            if shape is None:
+                for_key, for_element = costs.kinds["other"]
+                sizes[slot] += len(entry.key) + for_key + entry.size + for_element * entry.members
+            else:
+                sizes[slot] += memory_of(entry, shape, costs)
 
     @property
     def total_bytes(self) -> int:

@@ -13,9 +13,11 @@ from pathlib import Path
 import pytest
 
 from cluster.admin.errors import Aborted, Refused
-from cluster.admin.loading.payloads import entry_of, shape_of
+from cluster.admin.loading import restore_room
+from cluster.admin.loading.payloads import Shape, entry_of, shape_of
 from cluster.admin.loading.restore_cover import unlikely_gaps
-from cluster.admin.loading.restore_room import costs_of, memory_of
+from cluster.admin.loading.restore_room import SampledShapes, costs_of, memory_of
+from cluster.persistence.rdb_entries import Entry, EntryParser
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.every_type import LIBRARIES, Command, run
 from tests.support.loading import Before, saved, tool
@@ -290,6 +292,24 @@ def test_the_estimate_is_near_the_memory_of_each_type(singles: list[Server]) -> 
             node.call("RESTORE", "k", 0, payload, "REPLACE")
             entry, used = entry_of(0, b"k", payload, None), node.call("MEMORY", "USAGE", "k", "SAMPLES", 0)
             assert 0.9 * used <= memory_of(entry, shape_of(entry), costs) <= 1.5 * used + 300, (creation[0][0], count)
+
+
+def test_few_decodings_give_the_shapes_of_many_values(
+    singles: list[Server], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run(singles[0], [("HSET", f"user:{number}", "name", "x" * 20) for number in range(640)])
+    run(singles[0], [("XADD", f"events:{number}", "1-1", "text", "x" * (2000 + number)) for number in range(64)])
+    content = saved(singles[0], tmp_path / "many.rdb").read_bytes()
+    entries = [entry for portion in EntryParser(len(content)).portions(io.BytesIO(content)) for entry in portion]
+    decoded, shapes = [], SampledShapes()
+
+    def counting(entry: Entry) -> Shape:
+        decoded.append(entry)
+        return shape_of(entry)
+
+    monkeypatch.setattr(restore_room, "shape_of", counting)
+    assert list(map(shapes.of, entries)) == list(map(shape_of, entries))
+    assert len(decoded) < len(entries) // 5
 
 
 def test_a_library_of_one_master_is_restored(two: ClusterFixture, singles: list[Server], tmp_path: Path) -> None:
