@@ -180,12 +180,17 @@ def test_a_replica_must_hold_the_values_too(singles: dict[Kind, Server], tmp_pat
     master, replica = singles["ours"], singles["real"]
     fill(master, EXPIRING_FIELDS)
     file = saved(master, tmp_path / "fields.rdb")
+    fill(singles["redis-8.8"], [])
+    singles["redis-8.8"].call("VADD", "vectors", "VALUES", 2, 1, 2, "element")
+    vectors = saved(singles["redis-8.8"], tmp_path / "vectors.rdb")
     fill(master, [("CONFIG", "SET", "repl-diskless-sync-delay", 0), ("SET", "live", 1)])
     replica.call("REPLICAOF", "127.0.0.1", master.port)
     try:
         eventually(lambda: replica.info("replication")["master_link_status"] == "up")
         with pytest.raises(Refused, match="is a hash with expiring fields"):
             tool("restore", master.address, file, "--replace")
+        with pytest.raises(Refused, match="'vectors' is a vector set"):
+            tool("restore", master.address, vectors, "--replace")
         assert master.call("KEYS", "*") == [b"live"]
     finally:
         replica.call("REPLICAOF", "NO", "ONE")

@@ -23,6 +23,7 @@ from cluster.admin.loading.restore_files import Files, Unreadable
 from cluster.admin.loading.restore_room import Needs, SampledShapes, require_room
 from cluster.admin.loading.restore_users import UserPlan, plan_users
 from cluster.admin.loading.selection import Selection, selected_keys, short_slots_text
+from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.node_table import ALL_SLOTS, slots_text
 from cluster.admin.printable import printable_name
 from cluster.clock import unix_ms
@@ -137,8 +138,9 @@ def _count(
     slots = ALL_SLOTS if options.slots is None else options.slots
     selection = Selection(slots - files.skipped_slots, options.patterns)
     plan, now_ms = Plan(selection, Needs.at(loader)), unix_ms()
-    # Decoding would double the time. Checksums vouch for the values, and the parser decodes a file without one.
-    decodes_all = options.only_checks or (options.replace and options.is_partial)
+    # Decoding doubles the time. A manifest shows that the values come unchanged from a running server.
+    deletes = options.replace and loader is not None and any(map(total_keys, loader.infos.values()))
+    decodes_all = options.only_checks or (deletes and not all(file.source for file in files.files))
     find_shape = shape_of if decodes_all else SampledShapes().of if plan.needs.has_limit else None
     is_everything = selection.is_everything
     for slot, entry in entries:

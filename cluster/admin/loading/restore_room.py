@@ -26,7 +26,8 @@ _MB: Final = 1 << 20
 _HIGHEST_ESTIMATE_PERCENT: Final = 160
 _CACHE_EXCESS_PERCENT: Final = 10
 """A full cache is a little above its maxmemory between two evictions."""
-_SAMPLE_STEP: Final = 32
+_FIRST_SAMPLES: Final = 16
+_SAMPLE_STEP: Final = 128
 _SAMPLED_BYTES: Final = 1024
 _ALL_KEYS_EXPIRE: Final = re.compile(r"keys=(\d+),expires=\1\b")
 
@@ -95,7 +96,7 @@ class SampledShapes:
             return shape_of(entry)
         group = entry.body[0], entry.size
         count, sample = self._groups.get(group, (0, None))
-        if sample is None or count < _SAMPLE_STEP or count % _SAMPLE_STEP == 0:
+        if sample is None or count < _FIRST_SAMPLES or count % _SAMPLE_STEP == 0:
             sample = shape_of(entry)
         self._groups[group] = count + 1, sample
         return sample

@@ -17,6 +17,7 @@ from cluster.admin.loading import restore_room
 from cluster.admin.loading.payloads import Shape, entry_of, shape_of
 from cluster.admin.loading.restore_cover import unlikely_gaps
 from cluster.admin.loading.restore_room import SampledShapes, costs_of, memory_of
+from cluster.persistence.crc64 import crc64
 from cluster.persistence.rdb_entries import Entry, EntryParser
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.every_type import LIBRARIES, Command, run
@@ -181,6 +182,16 @@ def test_a_skipped_key_keeps_its_value(singles: list[Server], tmp_path: Path) ->
     finally:
         target.call("CONFIG", "SET", "proto-max-bulk-len", "512mb")
     assert target.call("MGET", "a", "text") == [b"old", b"new"]
+
+
+def test_a_damaged_value_under_a_right_checksum_deletes_nothing(singles: list[Server], tmp_path: Path) -> None:
+    server, file = singles[0], tmp_path / "damaged.rdb"
+    content = b"REDIS0010\xfe\x00\x10\x04hash\x0bno listpack\xff"
+    file.write_bytes(content + crc64(content).to_bytes(8, "little"))
+    server.call("SET", "live", 1)
+    with pytest.raises(Refused, match="cannot hold some values"):
+        tool("restore", server.address, file, "--replace")
+    assert server.call("KEYS", "*") == [b"live"]
 
 
 def test_a_deleted_user_returns_only_on_request(two: ClusterFixture, backup: Path) -> None:
