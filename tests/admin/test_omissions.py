@@ -10,7 +10,7 @@ import pytest
 
 from cluster.admin import cli_context
 from cluster.admin.cli_context import Context
-from tests.admin.cluster_model import ModelCluster
+from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.inspection.test_doctor import healthy
 from tests.admin.people import person_at
 from tools.redis_cluster_cli import main
@@ -67,9 +67,24 @@ def test_a_node_that_the_command_does_not_need_is_no_omission(
     cluster: ModelCluster, run: Run, words: tuple[str, ...]
 ) -> None:
     stop(cluster, REPLICA)
-    status, document, _ = run(*words)
+    status, document, errors = run(*words)
 
-    assert (status, document.get("left_out")) == (0, None)
+    assert (status, document.get("left_out"), document["silent_nodes"]) == (0, None, [REPLICA])
+    assert f"No answer from {REPLICA}" in errors
+
+
+@pytest.mark.parametrize("name", ["check", "doctor", "history"])
+def test_a_report_names_a_replica_that_the_cluster_has_given_up(
+    cluster: ModelCluster, run: Run, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    stop(cluster, REPLICA)
+    listed = ModelNode.do_cluster_nodes
+    row = f"{REPLICA}@17001 slave".encode()
+    monkeypatch.setattr(ModelNode, "do_cluster_nodes", lambda *words: listed(*words).replace(row, row + b",fail"))
+    _, document, errors = run(name, CONTACT)
+
+    assert (document.get("left_out"), document["silent_nodes"]) == (None, [REPLICA])
+    assert f"No answer from {REPLICA}" in errors
 
 
 def test_only_the_lines_of_redis_cli_stay_on_standard_output() -> None:

@@ -175,13 +175,19 @@ def report_absent(
     """Report the nodes that did not answer as left out. The flags choose the nodes that the command needs.
 
     The cluster has ``given_up`` a node without slots that it marks as failed. A report is complete without such nodes.
+    A silent node that the command does not need gets a warning, and stands under ``silent_nodes`` in ``--json``.
     """
+    unneeded = []
     for row in view.absent:
-        if not given_up and "fail" in row.flags and not row.slot_ranges:
-            continue
-        if replicas if row.is_replica else masters:
-            name = f"{row.host}:{row.port}" if row.host and row.port else row.node_id
+        name = f"{row.host}:{row.port}" if row.host and row.port else row.node_id
+        is_excused = not given_up and "fail" in row.flags and not row.slot_ranges
+        if (replicas if row.is_replica else masters) and not is_excused:
             context.console.left_out("node", name, "it does not answer, or refuses this tool")
+        else:
+            unneeded.append(name)
+    if unneeded:
+        context.console.warn(f"*** WARNING: No answer from {', '.join(unneeded)}, which this command does not need.")
+        context.console.result({"silent_nodes": unneeded})
 
 
 def _load_other(context: Context, row: NodeRow) -> ClusterNode | None:
