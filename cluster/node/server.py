@@ -43,6 +43,7 @@ from cluster.node.persistence.aof import ServerAofAdapter
 from cluster.node.persistence.aof_waits import AofWaits
 from cluster.node.persistence.backups import Backups
 from cluster.node.persistence.snapshots import Snapshots
+from cluster.node.persistence.stop_snapshot import StopSnapshot
 from cluster.node.plain.port import PlainPort
 from cluster.node.plain.sentinel_commands import with_sentinel
 from cluster.node.process.oom_score import OomScore
@@ -177,6 +178,7 @@ class Server:
         # Files
         self.ledger_records: LedgerRecords = LedgerRecords(self)
         self.saving: Snapshots = Snapshots(self)
+        self.stop_snapshot: StopSnapshot = StopSnapshot(self)
         self.backups: Backups = Backups(self)
         self.aof_adapter = ServerAofAdapter(self)
         self.aof: AppendOnlyFile = AppendOnlyFile(self.keyspace, self.settings, self.saving.saver, self.aof_adapter)

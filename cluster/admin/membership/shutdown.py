@@ -79,6 +79,7 @@ def _shut_down(context: Context, view: ClusterView, accept: bool, wait_ms: int, 
     try:
         if not accept and not console.confirm("Stop all these nodes?"):
             raise Aborted(f"*** {_UNTOUCHED}")
+        _introduce(stops)
         _try_saving(context, nodes)
         for stop, report in zip(stops, _wait_until_ready(context, view, nodes, wait_ms), strict=True):
             stop.report = report
@@ -140,6 +141,18 @@ def _wait_until_ready(context: Context, view: ClusterView, nodes: Sequence[Clust
 def _refusal(found: Sequence[Obstacle]) -> Refused:
     remedies = dict.fromkeys(obstacle.remedy for obstacle in found if obstacle.remedy)
     return Refused(f"[ERR] {_UNTOUCHED[:-1]}: {'; '.join(each.text for each in found)}.", hint="\n".join(remedies))
+
+
+def _introduce(stops: Sequence[_Stop]) -> None:
+    """Tell the nodes of Hashslot, by the name of the connection, that the whole cluster stops.
+
+    After the start, a durable replica leaves the election to its master. A node without persistence uses its snapshot
+    only until its data changes.
+    """
+    for stop in stops:
+        if "durable_state" in stop.report.fields or "snapshot_for_one_start" in stop.report.fields:
+            with contextlib.suppress(ReplyError):
+                call(stop.node.link, "CLIENT", "SETNAME", CLUSTER_STOPPER)
 
 
 def _try_saving(context: Context, nodes: Sequence[ClusterNode]) -> None:
@@ -229,9 +242,6 @@ def _bring_in_step(context: Context, stops: Sequence[_Stop]) -> None:
     """Pause writes, and wait until every replica has all of its master's. Raises Refused."""
     context.console.info(">>> Pausing writes until the replicas have them all")
     for stop in stops:
-        if "durable_state" in stop.report.fields:  # After its start, such a replica leaves the election to its master.
-            with contextlib.suppress(ReplyError):
-                call(stop.node.link, "CLIENT", "SETNAME", CLUSTER_STOPPER)
         if not stop.report.myself.is_replica and stop.report.can_pause_writes:
             stop.is_paused = True
             try:

@@ -79,8 +79,9 @@ def unsaved_changes(reports: Sequence[Report]) -> Iterator[Obstacle]:
     for report in reports:
         if names := sorted(report.unsaved & _CHOOSE_FILES):
             yield Obstacle(
-                f"a start of {report.address} undoes the change of {' and '.join(names)}, and can load old data",
-                "Set such directives back, or save them unless the command line sets them:\n"
+                f"a start of {report.address} uses another value of {' and '.join(names)}, and can load old data",
+                "Give such directives their configured values with CONFIG SET. Or save the present values, unless the "
+                "command line sets them:\n"
                 f"  {call} CONFIG REWRITE\nOr change the configuration yourself, and add --allow-unsaved.",
             )
         if report.fields.get("unsaved_users") == "1":
@@ -99,7 +100,9 @@ def cautions(reports: Sequence[Report]) -> Iterator[str]:
             report for report in without_aof if "unsaved_directives" not in report.fields
         ],
         "will not save again, so a later crash can load this old snapshot. Delete the file after the start": [
-            report for report in without_aof if report.save_points == ""
+            report
+            for report in without_aof
+            if report.save_points == "" and report.fields.get("snapshot_for_one_start") != "1"
         ],
     }
     for report in reports:

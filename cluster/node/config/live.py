@@ -361,9 +361,22 @@ class Config:
         self._at_next_start = before | self._at_next_start
 
     def unsaved(self) -> list[str]:
-        """Return the directives that CONFIG SET has changed, and that the next start sets back."""
-        changed = (row for row, value in self._at_next_start.items() if getattr(self.settings, row.attribute) != value)
-        return sorted(row.name for row in changed)
+        """Return the directives that CONFIG SET has changed and the next start sets back, or an edited appendonly."""
+        upcoming = dict(self._at_next_start)
+        if (appendonly := self._appendonly_in_file()) is not None:
+            upcoming[BY_NAME[b"appendonly"]] = appendonly
+        return sorted(row.name for row, value in upcoming.items() if getattr(self.settings, row.attribute) != value)
+
+    def _appendonly_in_file(self) -> bool | None:
+        """Return the value in the file as it is now. None: it has none, or another place may override that value."""
+        if self.path is None or b"appendonly" in self._on_command_line or b"include" in self._on_command_line:
+            return None
+        try:
+            lines = [line.arguments for line in config_file.directives(config_file.read(self.path))]
+        except (OSError, ConfigError):
+            return None
+        last = next((words for words in reversed(lines) if words[0] in (b"appendonly", b"include")), [b""])
+        return last[-1].lower() == b"yes" if last[0] == b"appendonly" else None
 
     def _settable(self, pairs: Sequence[tuple[bytes, bytes]], is_local_client: bool, loading: bool) -> list[Directive]:
         """Return the rows of the pairs, in order. Raises CommandError for the first that may not be set."""

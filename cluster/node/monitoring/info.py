@@ -459,6 +459,7 @@ def _unsaved(server: Server) -> Iterator[Field]:
     """Yield the changes that the next start undoes."""
     yield "unsaved_directives", ",".join(server.config.unsaved())
     yield "unsaved_users", int(server.access.has_unsaved_changes())
+    yield "snapshot_for_one_start", int(server.stop_snapshot.is_for_one_start)
 
 
 SECTIONS: dict[bytes, tuple[str, Section]] = {

@@ -236,6 +236,7 @@ async def _load_data(server: Server) -> bool:
     except ConfigError as failure:
         server.log.warning(str(failure))
         return False
+    server.stop_snapshot.note_start()
     has_log = server.settings.appendonly and bool(server.aof.folder.manifest.files)
     loaded = await (load_at_start(server) if server.settings.appendonly else server.saving.load_at_start())
     if loaded:

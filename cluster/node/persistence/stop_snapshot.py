@@ -1,0 +1,105 @@
+"""The snapshot that carries a node without persistence over a stop of the whole cluster.
+
+Role        Such a node never saves again, so after a later crash it would load old data. The node therefore renames
+            the snapshot at the first change of its data. A note beside the snapshot tells the next start to do so.
+Invariants  Only a snapshot that the CLI's ``shutdown`` has ordered is renamed. The note names its size and time.
+            A node keeps its snapshots as soon as it has loaded another one, or another client has ordered one.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from cluster.causes import CLUSTER_STOPPER
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+    from cluster.sessions.session import Session
+
+_NOTE: Final = ".one-start"
+_OUTDATED: Final = ".outdated"
+
+
+class StopSnapshot:
+    """The lifetime of the snapshot that a stop of the whole cluster leaves on one server."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._has_other_snapshots = False
+        self._is_ordered = False
+        self._noted: str | None = None  # The path of the snapshot that has a note.
+
+    @property
+    def is_for_one_start(self) -> bool:
+        """Whether the node renames such a snapshot when its data changes."""
+        settings = self._server.settings
+        return not (settings.save or settings.appendonly or self._has_other_snapshots)
+
+    def note_start(self) -> None:
+        """Find out whether the snapshot on disk stems from a stop of the whole cluster."""
+        path = self._path()
+        if _has_note(path):
+            self._noted = path
+        else:
+            self._has_other_snapshots = os.path.exists(path)
+            _remove(path + _NOTE)
+
+    def note_order(self, client: Session) -> None:
+        """Note that ``client`` has sent SAVE or BGSAVE."""
+        if client.name == CLUSTER_STOPPER.encode():
+            self._is_ordered = True
+        else:
+            self._has_other_snapshots = True
+
+    def write_note(self) -> None:
+        """Mark the present snapshot as valid until the next change, if the node has no persistence."""
+        path = self._path()
+        if self.is_for_one_start and os.path.exists(path):
+            _remove(path + _OUTDATED)
+            try:
+                Path(path + _NOTE).write_bytes(_identity(path))
+                self._noted = path
+            except OSError as failure:
+                self._server.log.warning(f"Cannot write {path}{_NOTE}: {failure.strerror}. Delete {path} after use.")
+
+    def check(self) -> None:
+        """Rename the snapshot if the data has changed. The cron calls this ten times a second."""
+        server = self._server
+        if server.saving.child_is_active() or server.saving.is_loading:
+            return
+        if self._is_ordered:
+            self._is_ordered = False
+            self.write_note()
+        if (path := self._noted) is None or not server.keyspace.dirty:
+            return
+        self._noted = None
+        if self.is_for_one_start and _has_note(path):
+            try:
+                os.replace(path, path + _OUTDATED)
+                server.log.notice(f"Renamed {path} to {path}{_OUTDATED}: the data has changed, and saving is off.")
+            except OSError as failure:
+                server.log.warning(f"Cannot rename {path}: {failure.strerror}. After a crash, it brings old data back.")
+        _remove(path + _NOTE)
+
+    def _path(self) -> str:
+        return os.path.join(self._server.settings.dir, self._server.settings.dbfilename)
+
+
+def _identity(path: str) -> bytes:
+    status = os.stat(path)
+    return b"%d %d\n" % (status.st_size, status.st_mtime_ns)
+
+
+def _has_note(path: str) -> bool:
+    try:
+        return Path(path + _NOTE).read_bytes() == _identity(path)
+    except OSError:
+        return False
+
+
+def _remove(path: str) -> None:
+    with contextlib.suppress(OSError):
+        os.unlink(path)
