@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, TypeAlias
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import Link, call_text, info_fields
+from cluster.admin.connection import call_text, info_fields
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.inspection.copy_config import copy_command
 from cluster.admin.inspection.doctor_differences import SETTINGS, comparable
@@ -44,7 +44,8 @@ def require_same_setup(context: Context, pairs: Sequence[tuple[ClusterNode, Clus
         settings, users = _weaker_settings(context, old, new), _lost_users(context, old, new)
         losses += [f"{new.address} {text}" for text in (*settings.values(), *users.values(), *_lost_code(old, new))]
         for option, names in (("--setting", settings), ("--acl-user", users)):
-            commands += [copy_command(old.address, [new.address], option, names)] if names else []
+            commands += [copy_command(old.address, [new.address], option, names)] if any(names) else []
+        _warn_of_unsaved(context, new)
     losses = [printable_name(loss) for loss in losses]
     if losses and not allow:
         advice = "".join(f"\n  {command}" for command in commands)
@@ -58,7 +59,7 @@ def require_same_setup(context: Context, pairs: Sequence[tuple[ClusterNode, Clus
 
 def _weaker_settings(context: Context, old: ClusterNode, new: ClusterNode) -> dict[str, str]:
     """Return a description of each directive with which ``new`` loses more data. Warn of other differences."""
-    before, after = _of_both(context, "settings", read_settings, old, new)
+    before, after = _settings_of(context, old), _settings_of(context, new)
     differing = [
         setting.name
         for setting in SETTINGS
@@ -76,8 +77,15 @@ def _weaker_settings(context: Context, old: ClusterNode, new: ClusterNode) -> di
 
 
 def _lost_users(context: Context, old: ClusterNode, new: ClusterNode) -> dict[str, str]:
-    """Return a description of each user that ``new`` lacks, or has with other rules."""
-    before, after = _of_both(context, "users", read_users, old, new)
+    """Return a description of each user that ``new`` lacks, or has with other rules. "" stands for unknown users."""
+    try:
+        before, after = read_users(old.link), read_users(new.link)
+    except ReplyError as error:
+        if error.text.startswith("NOPERM"):
+            return {"": f"may lack users, because {error.address} refuses ACL LIST: {_reason(error)}"}
+        if release(info_fields(call_text(old.link, "INFO", "server"))) >= (6, 0):  # Older servers have no users.
+            context.console.warn(f"   [WARNING] {new.address}: its users are not compared: {_reason(error)}")
+        return {}
     lost = {name: f"lacks the user {name}" for name in before if name not in after}
     changed = differing_users(old.link, before, new.link, after)
     return lost | {name: f"has other rules for the user {name}" for name in changed}
@@ -91,14 +99,28 @@ def _lost_code(old: ClusterNode, new: ClusterNode) -> Iterator[str]:
             yield from (f"would lose its library {name}" for name, code in own.items() if kept.get(name) != code)
 
 
-def _of_both(
-    context: Context, subject: str, read: Callable[[Link], dict[str, str]], old: ClusterNode, new: ClusterNode
-) -> tuple[dict[str, str], dict[str, str]]:
-    """Return the answers of both nodes. If a node refuses, warn and return two empty tables."""
+def _settings_of(context: Context, node: ClusterNode) -> Settings:
+    """Return the node's settings. If it refuses CONFIG, warn and return those that INFO shows."""
     try:
-        return read(old.link), read(new.link)
+        return read_settings(node.link)
     except ReplyError as error:
-        if release(info_fields(call_text(old.link, "INFO", "server"))) >= (6, 0):  # Older servers have no users.
-            reason = error.text.partition(", with args")[0]
-            context.console.warn(f"   [WARNING] {new.address}: its {subject} are not compared: {reason}")
-        return {}, {}
+        context.console.warn(f"   [WARNING] {node.address}: most of its settings are not compared: {_reason(error)}")
+    info = info_fields(call_text(node.link, "INFO"))
+    shown = {
+        "appendonly": {"0": "no", "1": "yes"}.get(info.get("aof_enabled", "")),
+        "maxmemory": info.get("maxmemory"),
+        "maxmemory-policy": info.get("maxmemory_policy"),
+    }
+    return {name: value for name, value in shown.items() if value is not None}
+
+
+def _warn_of_unsaved(context: Context, new: ClusterNode) -> None:
+    """Warn if the new node is equal to the old one only until its next start. Only Hashslot 0.2 tells that."""
+    info = info_fields(call_text(new.link, "INFO", "unsaved"))
+    names = [name for name in info.get("unsaved_directives", "").split(",") if name in _SAFETY]
+    if names := names + ["users"] * (info.get("unsaved_users") == "1"):
+        context.console.warn(f"   [WARNING] {new.address}: a restart undoes its changes of {', '.join(names)}")
+
+
+def _reason(error: ReplyError) -> str:
+    return error.text.partition(", with args")[0]

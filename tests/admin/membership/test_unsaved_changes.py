@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import shlex
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from cluster.admin.errors import Refused
 from tests.support.clusters import ClusterFixture
 from tests.support.loading import tool
 from tests.support.servers import OurNode
+from tests.support.waiting import eventually
 
 USER = ("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all")
 
@@ -41,14 +43,61 @@ def test_a_stop_is_refused_until_the_start_finds_the_same_files_and_users() -> N
         (node,) = cluster.nodes
         node.call("CONFIG", "SET", "appendonly", "no")
         node.call(*USER)
-        with pytest.raises(Refused, match=r"change of appendonly, .* changes of its users"):
+        with pytest.raises(Refused, match=r"value of appendonly, .* changes of its users"):
             tool("shutdown", node.address, "--yes")
 
         node.call("CONFIG", "REWRITE")
+        node.call("SAVE")
         assert "a later crash can load this old snapshot" in tool("shutdown", node.address, "--yes")
         node.wait_exit()
         lines = (node.directory / "redis.conf").read_text()
         assert "appendonly no" in lines and "user app on" in lines
+
+
+@pytest.mark.slow
+def test_a_stop_is_refused_if_only_the_file_has_appendonly() -> None:
+    with ClusterFixture(1) as cluster:
+        (node,) = cluster.nodes
+        with (node.directory / "redis.conf").open("a") as file:
+            file.write("\nappendonly yes\n")
+        with pytest.raises(Refused, match="another value of appendonly"):
+            tool("shutdown", node.address, "--yes")
+        node.call("CONFIG", "SET", "appendonly", "yes")
+        assert "appendonly" not in unsaved(node)[0]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("saves_by_hand", [False, True])
+def test_without_persistence_the_snapshot_of_a_stop_counts_until_the_next_write(saves_by_hand: bool) -> None:
+    with ClusterFixture(1, save='""') as cluster:
+        (node,) = cluster.nodes
+        node.call("SET", "k", "old")
+        if saves_by_hand:
+            node.call("SAVE")
+        assert ("a later crash" in tool("shutdown", node.address, "--yes")) == saves_by_hand
+        node.wait_exit()
+        for _ in range(2):  # A start without a write does not use the snapshot up.
+            node.kill9()
+            node.start()
+            cluster.wait_ok()
+            assert node.call("GET", "k") == b"old"
+        node.call("DEL", "k")
+        eventually(lambda: not (node.directory / "dump.rdb.one-start").exists())
+        node.kill9()
+        node.start()
+        assert node.call("DBSIZE") == saves_by_hand
+        assert (node.directory / "dump.rdb.outdated").exists() != saves_by_hand
+
+
+@pytest.mark.slow
+def test_a_hand_over_does_not_pass_what_it_may_not_compare() -> None:
+    with ClusterFixture(1, appendonly="yes") as cluster, OurNode(cluster=True) as new:
+        new.call("ACL", "SETUSER", "default", "-config", "-acl")
+        out = io.StringIO()
+        with pytest.raises(Refused, match=r"(?s)appendonly 'no' instead.*may lack users") as refusal:
+            tool("hand-over", cluster.nodes[0].address, new.address, "--yes", out=out)
+        assert "--acl-user" not in refusal.value.hint
+        assert "a restart undoes its changes of users" in out.getvalue()
 
 
 @pytest.mark.slow
