@@ -118,7 +118,7 @@ FAULTS: Final = {
     "loading": Fault(_loading, "LOADING|loads its data"),
     "full": Fault(_full, r"\bOOM\b|maxmemory"),
     OTHER_VERSION: Fault(_nothing, is_from_start=True, skips_waits=False),  # The victim is Redis 7.0 or Valkey 9.1.
-    "cut": Fault(_cut, "Could not connect|Lost the connection"),
+    "cut": Fault(_cut, "Could not connect|Lost the connection|does not answer"),
     "full-disk": Fault(_full_disk, "MISCONF|File too large"),
     EMPTY: Fault(_empty, "CLUSTERDOWN|Lost the connection", is_from_start=True),
 }
