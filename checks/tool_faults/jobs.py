@@ -362,7 +362,8 @@ def _lost_writes(site: Site) -> Task:
     def is_done() -> list[str]:
         return differences("the master", everything, _keys(site, "successor", everything))
 
-    return Task(["lost-writes", successor.address, "--write-back"], is_done, is_kept)
+    # The file is named, because a master outside a cluster knows nothing of a former master that is down.
+    return Task(["lost-writes", successor.address, path, "--write-back"], is_done, is_kept)
 
 
 _WITH_NEW: Final = (*CLUSTER, "new")

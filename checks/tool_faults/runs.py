@@ -182,7 +182,8 @@ def _repeat(site: Site, task: Task, words: Sequence[str], patience_s: float) -> 
 
     def succeeds() -> list[str]:
         fix = [["fix", site.address(CLUSTER[0])]] * (words[0] in ("reshard", "rebalance"))
-        failures = (ending for command in (*fix, words) if (ending := run_tool(command)).status != 0)
+        again = [*words, *["--users"] * (words[0] == "restore")]  # A node that was down counts as having deleted them.
+        failures = (ending for command in (*fix, again) if (ending := run_tool(command)).status != 0)
         failure = next(failures, None)
         if task.may_stop_nodes:
             _start_again(site)

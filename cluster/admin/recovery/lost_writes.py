@@ -72,6 +72,8 @@ def list_lost_writes(context: Context, contact: Address, paths: Sequence[str], *
     paths = paths or _find_files(context, servers)
     if not paths and not console.has_left_out:
         console.ok("No file with lost writes was found on this machine.")
+        if not servers.masters:
+            console.complain("*** Only the master and its connected replicas were asked. Name the files of others.")
     is_complete = True
     for path in paths:
         try:
