@@ -1,7 +1,7 @@
 """The terminal: output, questions to the user, and the progress bar.
 
 Role        All output of the operations goes through this module. It alone decides what a terminal gets (colours, a
-            progress bar, hints) and what a pipe gets (only redis-cli's plain lines).
+            progress bar, hints) and what a pipe gets (only redis-cli's uncoloured lines).
 Invariants  Errors and warnings go to standard error, except redis-cli's own lines (shared_lines.py).
             No text controls the terminal: all of it passes printable.py, also on its way to a pipe, which may end at a
             terminal. Only :meth:`Console.data` gives a pipe the bytes as they are.
@@ -123,7 +123,7 @@ class Console:
             self.line(text)
 
     def line(self, text: str = "") -> None:
-        """Print a plain line on standard output."""
+        """Print an uncoloured line on standard output."""
         self._print(text, "")
 
     def data(self, text: str) -> None:

@@ -6,7 +6,7 @@ Invariants  0 <= slot < SLOT_COUNT. Every byte string has a slot.
 Spec        Redis Cluster specification, "Key distribution model" and "Hash tags" (keyHashSlot in cluster.c, crc16.c).
 
 The CRC is CRC16-XMODEM (polynomial 0x1021, initial value 0). The computation is in the kernel, because every command
-needs it: ``binascii.crc_hqx`` in the plain build, and C in the compiled one. The tests compare it with crcmod and with
+needs it: ``binascii.crc_hqx`` in the Python build, and C in the compiled one. The tests compare it with crcmod and with
 a bit-by-bit version.
 """
 

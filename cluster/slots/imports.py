@@ -9,9 +9,9 @@ Waits       Before its request for the grant, a slow replica ends the attempt. L
             replica: after a node timeout if requests for the slots wait, and after repl-timeout if it serves them.
             Only the wait for its own disk has no limit, because the source's keys may be the only lasting copy.
 Doubt       A master that finds the entry COMPLETE does not know whether the source has granted the slots. It waits for
-            RESUME. A source of Valkey never sends that, and a plain shard can lose its ledger. For these, slots that no
-            master claims count as granted. So do slots that the former master of a plain shard claims: a forced
-            failover has met the grant. That master follows its successor only when it has lost these slots too.
+            RESUME. A source of Valkey never sends that, and an ordinary shard can lose its ledger. For these, slots
+            that no master claims count as granted. So do slots that the former master of an ordinary shard claims: a
+            forced failover has met the grant. That master follows its successor only after it has lost these slots.
 Units       Monotonic milliseconds.
 """
 

@@ -119,7 +119,7 @@ def test_a_member_does_not_follow_its_former_master_into_another_shard() -> None
     run(Run(253805, Cluster(2, 2), faults, 5000, 100, settings, modes=("yes", "yes")))
 
 
-def test_the_operator_joins_a_plain_shard_that_a_failover_has_split() -> None:
+def test_the_operator_joins_an_ordinary_shard_that_a_failover_has_split() -> None:
     """A slot is added just before the failover. As in Redis, the replaced master keeps it."""
     faults = (
         *(Fault(5, "delete-slot", (0,)), Fault(95, "take-over", (2,)), Fault(295, "focus")),

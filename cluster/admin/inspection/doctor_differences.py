@@ -44,7 +44,7 @@ def _all(facts: Sequence[Facts]) -> Groups:
 
 
 def _by_durability(facts: Sequence[Facts]) -> Groups:
-    """Keep durable shards apart from plain ones, which rightly save less."""
+    """Keep durable shards apart from ordinary ones, which rightly save less."""
     return _grouped(facts, lambda fact: bool(fact.text("durable_writes")))
 
 

@@ -174,7 +174,7 @@ def _forget_dead(world: DenseWorld, node: DurableNode, _value: int) -> None:
 def _delete_slot(world: DenseWorld, node: DurableNode, _value: int) -> None:
     """Send CLUSTER DELSLOTS with the last slot of the node's shard, which has no keys."""
     slot = world.team_of(node).slots[-1]
-    # In a plain shard, as in Redis, a replaced master would keep the slot and stay a master.
+    # In an ordinary shard, as in Redis, a replaced master would keep the slot and stay a master.
     if node.shard.is_active:
         _send(node, partial(node.engine.operations.delete_slots, [(slot, slot)]))
 
@@ -191,7 +191,7 @@ def _add_slots(world: DenseWorld, node: DurableNode, _value: int) -> None:
 
 def _flush_slots(world: DenseWorld, node: DurableNode, _value: int) -> None:
     team = world.team_of(node)
-    if team.is_promised:  # A plain shard without slots has no master to which the repairs could go.
+    if team.is_promised:  # An ordinary shard without slots has no master to which the repairs could go.
         team.was_flushed |= _send(node, node.engine.operations.flush_slots)
 
 
@@ -234,7 +234,7 @@ def _delete_keys(world: AnySimulation, _machines: list[Machine], value: int) -> 
 def _delete_stray_slot(world: DenseWorld, node: DurableNode, _value: int) -> None:
     """Send CLUSTER DELSLOTS to a replaced master that has kept the slot of :func:`_delete_slot`.
 
-    In a plain shard, as in Redis, that happens if the successor has not heard that the slot was added again.
+    In an ordinary shard, as in Redis, that happens if the successor has not heard that the slot was added again.
     """
     team, myself = world.team_of(node), node.state.myself
     slot = team.slots[-1]

@@ -69,13 +69,13 @@ class Team:
         """Return the node to which the operator sends a master's commands, also in a shard that is not durable."""
         if self.is_promised:
             return self.leader()
-        plain = [node for node in self.nodes if not node.shard.is_active]
-        masters = [node for node in plain if node.state.myself.slot_count]
+        ordinary = [node for node in self.nodes if not node.shard.is_active]
+        masters = [node for node in ordinary if node.state.myself.slot_count]
         leader = self.leader()
         if leader is not None and (leader.state.myself.slot_count or not masters):
             return leader
         if not masters and self.was_flushed:
-            masters = [node for node in plain if node.state.myself.is_master and node.state.myself.replicas]
+            masters = [node for node in ordinary if node.state.myself.is_master and node.state.myself.replicas]
         return max(masters, key=lambda node: node.state.myself.config_epoch, default=None)
 
     def keepers(self, charter: Charter) -> list[DurableNode]:
@@ -154,7 +154,7 @@ def _in_era(team: Team, era: int, on_reply: Callable[[], None]) -> None:
 
 
 class DenseWorld(DurableWorld):
-    """The simulation of a cluster with durable and plain shards, and with an operator."""
+    """The simulation of a cluster with durable and ordinary shards, and with an operator."""
 
     def __init__(self, seed: int, modes: tuple[str, ...], nodes: int, **settings: int | bool | str) -> None:
         """Prepare a cluster of ``nodes`` nodes. ``modes`` has the value of ``durable-writes`` for each shard."""

@@ -187,7 +187,7 @@ DURABLE_STEPS: Final[dict[str, Perform]] = {
     "expect-replica": _expect(lambda node: node.state.myself.is_replica, "is a master without an election"),
     "expect-resigned": _expect(lambda node: node.shard.has_resigned, "does not step down without a majority"),
     "expect-own-shard": _expect(_has_own_shard, "has no shard with an id of its own"),
-    "expect-plain": _expect(lambda node: not node.shard.is_active, "begins durable writes without a replica"),
+    "expect-ordinary": _expect(lambda node: not node.shard.is_active, "begins durable writes without a replica"),
     "expect-not-elected": _expect(lambda node: not node.shard.leads, "is elected without complete data"),
     "expect-no-takeover": _expect(lambda node: node.shard.term < TAKEOVER_TERMS, "has taken over alone"),
 }

@@ -250,7 +250,7 @@ def _suspected_replica(_rng: Random) -> list[Fault]:
         Fault(0, "end-durable-writes", (1,)),
         Fault(500, "partition", (4,)),
         Fault(2500, "begin-durable-writes", (1,)),
-        Fault(3000, "expect-plain", (1,)),
+        Fault(3000, "expect-ordinary", (1,)),
     ]
 
 

@@ -110,7 +110,7 @@ def _one_blow(rng: Random, cluster: Cluster, _duration_ms: int, *, drains_percen
         blow = _blow(rng, cluster)
     return [
         _order(rng, cluster, 0, list(BUSY_SLOTS), drains_percent),
-        Fault(0, "wait", (), 5),  # A plain shard can lose the order as it can any write, until a replica has it.
+        Fault(0, "wait", (), 5),  # An ordinary shard can lose the order as it can any write, until a replica has it.
         Fault(0, rng.choice(("await-source", "await-target")), (), rng.choice(_USUAL[1:])),
         *[Fault(0, *fault) for fault in blow],
         Fault(2500, "mend"),
@@ -132,10 +132,10 @@ def _row(text: str, plan: Planner, settings: Settings = _SYNCED, duration_ms: in
     return Scenario(text, plan, settings, (0, 0, 200), duration_ms=duration_ms)
 
 
-_PLAIN: Final[Shapes] = [(("no", "no", "no"), 1), (("no", "no", "no"), 1), (("no", "no", "no"), 2)]
+_ORDINARY: Final[Shapes] = [(("no", "no", "no"), 1), (("no", "no", "no"), 1), (("no", "no", "no"), 2)]
 _DURABLE: Final[Shapes] = [(("yes", "yes"), 2), (("yes", "yes"), 2), (("yes", "yes", "yes"), 2)]
 _MIXED: Final[Shapes] = [(("yes", "no", "no"), 2), (("yes", "yes", "no"), 2)]
-_ALL: Final = _PLAIN + _DURABLE + _MIXED
+_ALL: Final = _ORDINARY + _DURABLE + _MIXED
 
 _ROWS: Final[dict[str, tuple[Scenario, Shapes]]] = {
     "moves-once": (_row("one fault hits a whole move, which must succeed", _one_blow, duration_ms=0), _ALL),
@@ -143,10 +143,10 @@ _ROWS: Final[dict[str, tuple[Scenario, Shapes]]] = {
         _row("a shard gives away all slots, and follows them", partial(_one_blow, drains_percent=100), _FOLLOWING, 0),
         [(("no", "no", "no", "no"), 1)],
     ),
-    "moves-plain": (_row("whole moves between plain shards, with faults in each state", _rounds), _PLAIN),
-    "moves-everysec": (_row("the same with appendfsync everysec", _rounds, _SETTINGS), _PLAIN),
+    "moves-plain": (_row("whole moves between ordinary shards, with faults in each state", _rounds), _ORDINARY),
+    "moves-everysec": (_row("the same with appendfsync everysec", _rounds, _SETTINGS), _ORDINARY),
     "moves-durable": (_row("the same between durable shards", _rounds), _DURABLE),
-    "moves-mixed": (_row("the same between plain and durable shards", _rounds), _MIXED),
+    "moves-mixed": (_row("the same between ordinary and durable shards", _rounds), _MIXED),
     "moves-drain": (_row("shards give away all slots, and get some back", partial(_rounds, drains_percent=50)), _ALL),
     "moves-flush": (_row("FLUSHALL hits whole moves", partial(_rounds, orders=("flush-master",))), _ALL),
     "moves-forget": (_row("masters forget their peers", partial(_rounds, orders=("forget-peers",)), _FORGETFUL), _ALL),

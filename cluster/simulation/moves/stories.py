@@ -15,7 +15,7 @@ from cluster.slots.imports import State as Import
 Step: TypeAlias = tuple[str, tuple[int, ...], int]
 """The kind, the nodes and the value of a fault."""
 
-PLAIN: Final = ("no", "no", "no")
+ORDINARY: Final = ("no", "no", "no")
 DURABLE: Final = ("yes", "yes", "no")
 
 
@@ -49,8 +49,8 @@ _SOURCES: Final = (0, 3, 6)
 """The nodes of the source's shard, until a step has waited for a state."""
 
 STORIES: Final = {
-    "the target's replicas lag": Story(PLAIN, [_target(Import.RECEIVING), ("lag-replicas", (0,), 800)]),
-    "the source dies while it copies": Story(PLAIN, [_source(Export.REPLICATING), _KILL, _wait(1500)]),
+    "the target's replicas lag": Story(ORDINARY, [_target(Import.RECEIVING), ("lag-replicas", (0,), 800)]),
+    "the source dies while it copies": Story(ORDINARY, [_source(Export.REPLICATING), _KILL, _wait(1500)]),
     "the source dies with a grant that no replica has": Story(
         DURABLE, [_source(Export.PAUSED), *_CUT_REPLICAS, _wait(700), _KILL, _wait(2000)]
     ),
@@ -60,8 +60,8 @@ STORIES: Final = {
     "the source dies before it hears the outcome": Story(
         DURABLE, [_target(Export.RECORDING_GRANT), _STALL_LINK, _wait(700), _source(Export.GRANTED), _KILL, _wait(2000)]
     ),
-    "a plain source is replaced before it hears the outcome": Story(
-        PLAIN,
+    "an ordinary source is replaced before it hears the outcome": Story(
+        ORDINARY,
         [
             ("skew-links", (), 300),
             _source(Export.GRANTED),
@@ -81,22 +81,24 @@ STORIES: Final = {
     ),
     "the source is flushed while it copies": Story(DURABLE, [_source(Export.SNAPSHOTTING), _FLUSH]),
     "the target restarts with a part of the keys": Story(
-        PLAIN, [_target(Import.WAITING_FOR_PAUSED), ("crash", (0,), 1), _wait(1500), ("expect-moved", (), 5000)]
+        ORDINARY, [_target(Import.WAITING_FOR_PAUSED), ("crash", (0,), 1), _wait(1500), ("expect-moved", (), 5000)]
     ),
     "the target's shard loses power after the move": Story(
-        PLAIN, [_target(Export.DELETING), ("cut-power", (0, 1, 2), 0), ("start", (0, 1, 2), 0), _wait(1500)], "everysec"
+        ORDINARY,
+        [_target(Export.DELETING), ("cut-power", (0, 1, 2), 0), ("start", (0, 1, 2), 0), _wait(1500)],
+        "everysec",
     ),
     "the target is replaced just before its claim": Story(
-        PLAIN, [_target(Export.RECORDING_GRANT), ("failover-force", (1,), 0)]
+        ORDINARY, [_target(Export.RECORDING_GRANT), ("failover-force", (1,), 0)]
     ),
     "the source loses power after its grant": Story(
-        PLAIN, [_source(Import.CONFIRMING), ("cut-power", (0,), 0), ("start", (0,), 0), _wait(1500)], "everysec"
+        ORDINARY, [_source(Import.CONFIRMING), ("cut-power", (0,), 0), ("start", (0,), 0), _wait(1500)], "everysec"
     ),
     "the target is replaced during its claim": Story(
-        PLAIN, [_target(Import.CLAIMED), ("take-over", (1,), 0), ("expect-whole", (), 3000)]
+        ORDINARY, [_target(Import.CLAIMED), ("take-over", (1,), 0), ("expect-whole", (), 3000)]
     ),
     "the target is replaced while the grant is under way": Story(
-        PLAIN, [_target(Export.GRANTED), ("take-over", (1,), 0), ("expect-whole", (), 3000)]
+        ORDINARY, [_target(Export.GRANTED), ("take-over", (1,), 0), ("expect-whole", (), 3000)]
     ),
     "a charter outlives a grant that no replica has": Story(
         DURABLE,
@@ -107,7 +109,7 @@ STORIES: Final = {
         ],
     ),
     "a replica of the source never catches up after the grant": Story(
-        PLAIN,
+        ORDINARY,
         [
             *[_source(Export.RECORDING_GRANT), _STALL_LINK, _wait(50), _target(Import.REQUESTED), _FLUSH],
             *[_source(Export.GRANTED), ("lag-replicas", (0,), 5000), _wait(3500)],
@@ -115,7 +117,7 @@ STORIES: Final = {
         ],
     ),
     "the source's shard returns from files that are older than the move": Story(
-        PLAIN,
+        ORDINARY,
         [
             *[("cancel-moves", (), 0), _wait(200), ("back-up", _SOURCES, 0)],
             *[("reshard", (1,), BUSY_SLOTS[0]), ("expect-moved", (), 3000), _wait(50)],

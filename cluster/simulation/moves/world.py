@@ -1,12 +1,12 @@
-"""The simulation of whole moves between plain and durable shards, and the judge of what each slot must keep.
+"""The simulation of whole moves between ordinary and durable shards, and the judge of what each slot must keep.
 
 Strict      The history of a slot is linearizable (durable/clients.py) until a shard that has had the slot, or was meant
-            to get it, is shaken. A plain shard is shaken by a failover or a restart, a durable one by the end of its
-            promise.
+            to get it, is shaken. An ordinary shard is shaken by a failover or a restart, a durable one by the end of
+            its promise.
 Old keys    After that, each master still shows the writes from before the faults. Only these may lose them: FLUSHALL at
             the owner, the end of a durable shard's promise, and the election of a replica that did not work when the
             source deleted its keys.
-Always      When a source deletes its keys, every working replica of a plain target has them. No key returns after
+Always      When a source deletes its keys, every working replica of an ordinary target has them. No key returns after
             FLUSHALL.
 In the end  No move is open, and only the owner's shard has keys of a slot.
 """

@@ -152,7 +152,7 @@ def test_one_job_moves_the_slots_with_the_usual_lines_and_all_nodes_agree() -> N
         ("The target refuses: ERR The target has keys in these slots already", f"{B} has keys in these slots"),
     ],
 )
-def test_plain_shards_go_key_by_key_past_an_obstacle(failure: str, note: str) -> None:
+def test_ordinary_shards_go_key_by_key_past_an_obstacle(failure: str, note: str) -> None:
     scene = Scene.make()
     scene.nodes[0].failure = failure
 
@@ -313,7 +313,7 @@ def test_the_command_for_the_rest_names_the_slots_that_the_user_has_named() -> N
 
 
 @pytest.mark.parametrize(("durable", "notes"), [({0, 1}, 1), ({0, 1, 2}, 0), ({2}, 0)])
-def test_a_plain_target_of_durable_shards_is_named_once(durable: set[int], notes: int) -> None:
+def test_an_ordinary_target_of_durable_shards_is_named_once(durable: set[int], notes: int) -> None:
     scene = Scene.make()
     for index in durable:
         scene.nodes[index].is_durable = True
