@@ -8,6 +8,7 @@ A finding states a problem, usually with advice. An ERROR makes the command fail
 from __future__ import annotations
 
 import importlib
+import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
@@ -145,11 +146,34 @@ def _replicas(facts: Sequence[Facts]) -> Iterator[Finding]:
         if failure := failing_replicas.failure_of(info_fields(fact.info)):
             yield Finding(Severity.ERROR, f"{node.address} {failure}", failing_replicas.ADVICE)
         elif fact.text("master_link_status") != "up":
-            yield Finding(
-                Severity.ERROR,
-                f"{node.address} is not connected to its master",
-                "do masterauth and requirepass match? Its log says why",
-            )
+            yield _link_down(fact, facts)
+
+
+def _link_down(replica: Facts, facts: Sequence[Facts]) -> Finding:
+    """Tell a new replica, which only needs time, from one that has lost its master or cannot reach it."""
+    address = replica.node.address
+    is_new = replica.number("master_link_down_since_seconds") == -1
+    if is_new and (replica.number("master_sync_in_progress") or _is_listed_by_its_master(replica, facts)):
+        return Finding(
+            Severity.WARNING,
+            f"{address} waits for its first copy of the data, and cannot take over yet",
+            "look again later; if it stays so, its log says why",
+        )
+    advice = "do masterauth and requirepass match? Its log says why"
+    return Finding(Severity.ERROR, f"{address} is not connected to its master", advice)
+
+
+def _is_listed_by_its_master(replica: Facts, facts: Sequence[Facts]) -> bool:
+    """Return whether the master has accepted the replica. It may see another IP address than the cluster does."""
+    port = replica.node.address.port
+    siblings = [fact.node for fact in facts if fact is not replica and fact.node.master_id == replica.node.master_id]
+    taken_hosts = {node.address.host for node in siblings if node.address.port == port}
+    return any(
+        host not in taken_hosts
+        for master in facts
+        if master.node.node_id == replica.node.master_id
+        for host in re.findall(rf"^slave\d+:ip=([^,]*),port={port},", master.info, re.MULTILINE)
+    )
 
 
 def _lag(facts: Sequence[Facts]) -> Iterator[Finding]:

@@ -154,6 +154,35 @@ def test_a_replica_without_its_master_is_an_error() -> None:
     assert texts(examine(facts)) == ["ERR: 10.0.0.1:7001 is not connected to its master"]
 
 
+@pytest.mark.parametrize(
+    ("listed", "down_s", "is_receiving", "severity"),
+    [
+        ("ip=10.0.0.1,port=7001,state=wait_bgsave", -1, 0, Severity.WARNING),
+        ("ip=192.168.0.1,port=7001,state=wait_bgsave", -1, 0, Severity.WARNING),  # Behind NAT.
+        ("", -1, 1, Severity.WARNING),
+        ("", -1, 0, Severity.ERROR),  # A wrong password.
+        ("ip=10.0.0.3,port=7001,state=online", -1, 0, Severity.ERROR),  # The other replica.
+        ("ip=10.0.0.1,port=7001,state=online", 9, 0, Severity.ERROR),  # The master has not noticed the broken link.
+    ],
+)
+def test_a_replica_that_waits_for_its_first_copy_is_no_error(
+    listed: str, down_s: int, is_receiving: int, severity: Severity
+) -> None:
+    cluster = healthy()
+    unprotected(cluster)  # 10.0.0.2:7000 now has two replicas.
+    facts = {str(fact.node.address): fact for fact in facts_of(cluster)}
+    facts["10.0.0.2:7000"] = attrs.evolve(facts["10.0.0.2:7000"], info=f"slave0:{listed},offset=0,lag=0\r\n")
+    facts["10.0.0.1:7001"] = with_info(
+        facts["10.0.0.1:7001"],
+        "master_link_status:down",
+        f"master_link_down_since_seconds:{down_s}",
+        f"master_sync_in_progress:{is_receiving}",
+    )
+
+    (finding,) = (each for each in examine(list(facts.values())) if each.text.startswith("10.0.0.1:7001"))
+    assert (finding.severity, "masterauth" in finding.advice) == (severity, severity is Severity.ERROR)
+
+
 def test_a_node_that_refuses_config_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = healthy()
     refusing = cluster.nodes[1]
