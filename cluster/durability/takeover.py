@@ -38,7 +38,7 @@ class Takeover:
         self._answers: dict[str, _Answer] = {}
 
     def on_note(self, sender: Node, note: Note) -> None:
-        """Note the state of a member. An earlier release sends no STATUS, so its position stands for its data."""
+        """Note the state of a member. An old 0.1 build sends no STATUS, so its position stands for its data."""
         if self._order is not self._shard.ctx.state.manual or note.kind in (Kind.LEFT, Kind.MEMBERS):
             return
         if note.kind is Kind.STATUS:

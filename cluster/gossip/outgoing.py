@@ -261,7 +261,7 @@ def report_suspicions(ctx: Context, group: int) -> bool:
 def broadcast_fail(ctx: Context, failing: Node) -> None:
     """Tell all reachable nodes to mark ``failing`` as FAIL.
 
-    Before the node timeout, Redis and earlier releases are not told. They would elect a replica that was not in step,
+    Before the node timeout, Redis and old 0.1 builds are not told. They would elect a replica that was not in step,
     and would stay down for two node timeouts if the master returns. The exception is replicas that their master has
     reported as in step.
     """

@@ -55,7 +55,7 @@ class Extensions(enum.Enum):
 
 
 class Condition(enum.IntFlag):
-    """The facts about its data that a node names in every message. Redis and earlier releases name none."""
+    """The facts about its data that a node names in every message. Redis and old 0.1 builds name none."""
 
     HAS_KEYS = 1  # A replica that has keys of its shard.
     WAS_IN_STEP = 2  # A replica that may replace its crashed master before the node timeout (crashes.py).
@@ -202,7 +202,7 @@ class Node:
     is_stopping: bool = False
     """True while it is shutting down, according to its last message."""
     risk: int = 0
-    """The number for what its persistence can lose (risks.py); 0 for Redis and for earlier releases."""
+    """The number for what its persistence can lose (risks.py); 0 for Redis and for old 0.1 builds."""
     condition: Condition = NO_CONDITION
     lender: int = 0
     """The short id of the node that has lent the role of its shard's master; 0: none."""

@@ -100,7 +100,7 @@ class Source:
 
 
 class SyncSource(Source):
-    """A master that gives its snapshot as to a replica: Redis, Valkey, or an earlier release of Hashslot."""
+    """A master that gives its snapshot as to a replica: Redis, Valkey, or an old Hashslot 0.1."""
 
     def __init__(self, link: Connection, info: dict[str, str], replica_link: Connection) -> None:
         super().__init__(link, info)

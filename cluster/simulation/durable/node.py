@@ -25,7 +25,7 @@ class DurableNode(SimulatedNode):
     has_truncated_file = False
     """True if the next start finds a part of a command at the end of the append-only file."""
     sends_position = True
-    """False for a master of an earlier release, whose snapshots have no bookmark."""
+    """False for a master of an old 0.1 build, whose snapshots have no bookmark."""
     stops_with_cluster = False
     """True if the next shutdown is a part of a stop of the whole cluster."""
 

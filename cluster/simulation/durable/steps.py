@@ -63,7 +63,7 @@ def _set_dir(node: DurableNode, value: int) -> None:
 
 
 def _send_old_snapshots(node: DurableNode, _value: int) -> None:
-    """Let a master send snapshots without a position, as an earlier release does."""
+    """Let a master send snapshots without a position, as an old 0.1 build does."""
     node.sends_position = False
 
 
