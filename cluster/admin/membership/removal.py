@@ -65,11 +65,23 @@ def delete_node(context: Context, contact: Address, name: str, moving: MoveOptio
     elif all(outcomes):
         console.info(">>> Sending CLUSTER RESET SOFT to the deleted node.")
         call(node.link, "CLUSTER", "RESET", "SOFT")
-    for row in listed.values():
-        if row.node_id != node_id and row.node_id not in members:
-            reason = "it does not answer, and still knows the removed node. Repeat this command when it is back"
-            console.left_out("node", str(Address(row.host, row.port)) if row.host else row.node_id, reason)
+    _report_untold(context, [row for row in listed.values() if row.node_id != node_id and row.node_id not in members])
     return all(outcomes)
+
+
+def _report_untold(context: Context, rows: list[NodeRow]) -> None:
+    """Name the silent nodes. One that the cluster has given up is no omission: it may be the next to be removed."""
+    reason = "it does not answer, and still knows the removed node. Repeat this command when it is back"
+    given_up = []
+    for row in rows:
+        name = str(Address(row.host, row.port)) if row.host else row.node_id
+        if "fail" in row.flags and not row.slot_ranges:
+            context.console.warn(f"*** WARNING: Node {name} has failed: {reason}.")
+            given_up.append(name)
+        else:
+            context.console.left_out("node", name, reason)
+    if given_up:
+        context.console.result({"silent_nodes": given_up})
 
 
 def _empty(context: Context, view: ClusterView, name: str, options: MoveOptions) -> None:

@@ -109,7 +109,7 @@ def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, mo
         view = after_open_jobs(context, view, move_options)
     slots_of = {node.node_id: set(node.slots) for node in view.masters if node.slots or options.use_empty_masters}
     weights = {node_id: weights.get(node_id, 1.0) for node_id in slots_of}
-    report_absent(context, view, masters=options.use_empty_masters, replicas=False)
+    report_absent(context, view, masters=options.use_empty_masters, replicas=False, given_up=False)
     if check_cluster(context, view, quiet=True).errors:
         raise Refused(
             "*** Please fix your cluster problems before rebalancing",

@@ -1,0 +1,52 @@
+"""A silent node is left out of ``create``, ``del-node`` and ``rebalance``, unless the cluster has given it up."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.admin.address import Address
+from cluster.admin.connection import Credentials, Link
+from cluster.admin.errors import CannotConnect
+from cluster.admin.membership.removal import delete_node
+from cluster.admin.nodes.view import load_view
+from cluster.admin.slots.rebalance import RebalanceOptions, rebalance
+from cluster.admin.slots.slot_move import MoveOptions
+from tests.admin.cluster_model import ModelNode
+from tests.admin.membership.test_create import create, given_nodes
+from tests.admin.membership.test_membership import NEW, A, with_extra_nodes
+from tests.admin.people import person_at
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+@pytest.mark.parametrize("command", ["del-node", "rebalance"])
+def test_a_silent_master_without_slots(monkeypatch: pytest.MonkeyPatch, command: str, has_failed: bool) -> None:
+    cluster, master, replica = with_extra_nodes()
+    master.is_down = True
+    listed, row = ModelNode.do_cluster_nodes, f"{NEW}@17000 master".encode()
+    flagged = row + b",fail" * has_failed
+    monkeypatch.setattr(ModelNode, "do_cluster_nodes", lambda *words: listed(*words).replace(row, flagged))
+    person = person_at(cluster)
+    context = person.context
+
+    if command == "del-node":
+        assert delete_node(context, A, replica.node_id)
+    else:
+        assert rebalance(context, load_view(context, A), RebalanceOptions(use_empty_masters=True), MoveOptions())
+
+    assert (f"Left out: node {NEW}" in person.complaints) is context.console.has_left_out is not has_failed
+    assert any("WARNING" in line and str(NEW) in line for line in person.complaints.splitlines()) is has_failed
+
+
+def test_a_node_that_the_last_check_of_create_does_not_reach_is_left_out() -> None:
+    cluster, addresses = given_nodes(6)
+    person = person_at(cluster)
+
+    def connect(address: Address, credentials: Credentials) -> Link:
+        if str(address) == addresses[-1] and cluster.nodes[-1].master_id:
+            raise CannotConnect(address, "Connection refused")
+        return cluster.open_link(address, credentials)
+
+    person.context.open_link = connect
+    create(person, addresses, accept=True)
+
+    assert f"Left out: node {addresses[-1]}" in person.complaints
