@@ -37,7 +37,7 @@ def meet(context: Context, contact: Address, newcomers: Sequence[Address]) -> bo
         link = context.connect(address)
         require_cluster_mode(link)
         nodes.append(read_myself(link))
-    require_no_rivals(view, nodes)
+    require_no_rivals(context, view, nodes)
     console.info(">>> Sending CLUSTER MEET messages to join the cluster")
     introduce(view.contact, nodes)
     # Clusters with overlapping slots resolve that by config epoch. The command does not wait for it.
@@ -97,7 +97,9 @@ def _wait_for_sync(context: Context, node: ClusterNode) -> bool:
 def _why_no_copy(node: ClusterNode, master: ClusterNode) -> str:
     """Return the end of a sentence about a replica that gets no data; nothing if its copy only takes long."""
     info = _replication(node)
-    is_listed = any(f",port={node.address.port}," in text for text in _replication(master).values())
+    # A replica that is online is another one: the nodes of several machines often have the same port.
+    waiting = [text for text in _replication(master).values() if ",state=online" not in text]
+    is_listed = any(f",port={node.address.port}," in text for text in waiting)
     is_copying = is_listed or info.get("master_sync_in_progress") == "1" or info.get("master_link_status") == "up"
     return failure_of(info) or ("" if is_copying else f"is a replica of {master.address} now, but gets no data from it")
 
@@ -123,7 +125,7 @@ def add_node(context: Context, newcomer: Address, contact: Address, as_replica: 
         _bring_functions(context, view, node)
     else:
         require_fit(master, node)
-    _bring_users(context, view, node)
+    _bring_users(context, view, node, master)
     console.info(f">>> Send CLUSTER MEET to node {newcomer} to make it join the cluster.")
     call(node.link, *meet_command(view.contact))
     wait_for_join(context, [*view.nodes, node])
@@ -193,10 +195,11 @@ def _libraries_of(context: Context, master: ClusterNode) -> dict[str, str]:
         return {}
 
 
-def _bring_users(context: Context, view: ClusterView, node: ClusterNode) -> None:
+def _bring_users(context: Context, view: ClusterView, node: ClusterNode, master: ClusterNode | None) -> None:
     """Give the new node the users that all nodes have. Users are not replicated, so a replica needs them too.
 
-    A user that only some nodes have may be a deleted one. It is named, and not copied.
+    A user that only some nodes have may be a deleted one. It is named, and not copied. If the ``master`` of a new
+    replica has it, it counts as left out, because a failover would shut its clients out.
     """
     present = _user_names(node)
     names_of = {donor: names for donor in (view.nodes if present else ()) if (names := _user_names(donor))}
@@ -214,6 +217,9 @@ def _bring_users(context: Context, view: ClusterView, node: ClusterNode) -> None
                 f"*** WARNING: {node.address} lacks the users {', '.join(rare)}, which only some nodes have. "
                 f"To copy them:\n      {context.console.suggestion(command)}"
             )
+            for name in rare:
+                if master is not None and name in names_of.get(master, ()):
+                    context.console.left_out("user", name, f"{master.address} has it, and its new replica does not")
         present |= missing
 
 

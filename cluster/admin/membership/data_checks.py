@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import call_text, info_fields
 from cluster.admin.errors import Refused
@@ -13,7 +14,7 @@ from cluster.admin.nodes.durable_shards import require_eligible
 from cluster.admin.nodes.node_config import redis_cli
 from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.plain_shards import require_can_follow
-from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
+from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_nodes
 from cluster.admin.slots.move_checks import require_known_types
 
 
@@ -61,11 +62,15 @@ def require_no_import(view: ClusterView, node_id: str) -> None:
         )
 
 
-def require_no_rivals(view: ClusterView, newcomers: Sequence[ClusterNode]) -> None:
-    """Refuse strangers that claim slots with keys. A master deletes the keys of slots that it loses."""
+def require_no_rivals(context: Context, view: ClusterView, newcomers: Sequence[ClusterNode]) -> None:
+    """Refuse strangers that claim slots with keys. A master deletes the keys of slots that it loses.
+
+    A newcomer brings all the nodes that it knows.
+    """
     known = {row.node_id for row in read_nodes(view.contact.link)}
     met = list(view.masters)
-    for newcomer in (node for node in newcomers if node.node_id not in known):
+    views = (load_view(context, node.address) for node in newcomers if node.node_id not in known)
+    for newcomer in (master for other in views for master in other.masters if master.node_id not in known):
         for loser, winner in _possible_outcomes(newcomer, met):
             if slots := count_keys(loser, sorted(loser.slots & winner.slots)).keys():
                 raise Refused(
@@ -74,6 +79,7 @@ def require_no_rivals(view: ClusterView, newcomers: Sequence[ClusterNode]) -> No
                     hint=f"To bring the keys of another cluster here, use {PROGRAM} import.",
                 )
         met.append(newcomer)
+        known.add(newcomer.node_id)
 
 
 def _possible_outcomes(node: ClusterNode, others: Iterable[ClusterNode]) -> list[tuple[ClusterNode, ClusterNode]]:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import pytest
 
+from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import ErrorReply, Reply
 from cluster.admin.errors import Refused
@@ -75,9 +76,52 @@ def test_a_meeting_that_would_delete_keys_is_refused(epoch: int, holder: int, is
     assert (stranger.node_id in cluster.nodes[0].known) is not is_refused
 
 
+def test_a_meeting_with_a_replica_of_a_rival_is_refused() -> None:
+    cluster = three_masters()
+    stranger, rival = cluster.nodes[3], cluster.add("10.0.0.10", 7000)
+    stranger.known[rival.node_id], stranger.master_id = rival, rival.node_id
+    rival.owners[key_slot(b"{06S}")], rival.data[b"{06S}"] = rival.node_id, b"value"
+
+    with pytest.raises(Refused, match=f"in which {rival.address} has keys"):
+        meet(person_at(cluster).context, A, [NEW])
+
+
+def add_to_info(monkeypatch: pytest.MonkeyPatch, lines: Mapping[Address, bytes]) -> None:
+    info = ModelNode.do_info
+    monkeypatch.setattr(ModelNode, "do_info", lambda node, words: info(node, words) + lines.get(node.address, b""))
+
+
+@pytest.mark.parametrize("refusal", ["has keys in database 1", "vectors is a vector set"])
+@pytest.mark.parametrize("command", [add_node, replicate])
+def test_a_replica_that_cannot_hold_the_keys_is_refused(
+    monkeypatch: pytest.MonkeyPatch, command: Callable[..., bool], refusal: str
+) -> None:
+    cluster = three_masters()
+    if command is replicate:
+        meet(person_at(cluster).context, A, [NEW])
+    master = next(node for node in cluster.nodes if key_slot(b"vectors") in node.slots).address
+    keyspace = b"db1:keys=1\r\n" * ("database" in refusal)
+    add_to_info(monkeypatch, {master: b"redis_version:8.0.2\r\n" + keyspace, NEW: b"redis_version:7.0.15\r\n"})
+    monkeypatch.setattr(ModelNode, "do_scan", lambda _node, _words: [b"0", [b"vectors"]], raising=False)
+    arguments = (NEW, A, True) if command is add_node else (NEW,)
+
+    with pytest.raises(Refused, match=refusal):
+        command(person_at(cluster).context, *arguments, str(master))
+    assert cluster.nodes[3].master_id is None
+
+
 @pytest.mark.usefixtures("broken_links")
-def test_a_replica_that_gets_no_data_is_no_success() -> None:
+def test_a_replica_that_waits_for_its_copy_is_a_success(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, _, replica = with_extra_nodes()
+    add_to_info(monkeypatch, {B: b"slave0:ip=10.0.0.4,port=7000,state=wait_bgsave,offset=0\r\n"})
+
+    assert replicate(person_at(cluster).context, replica.address, str(B))
+
+
+@pytest.mark.usefixtures("broken_links")
+def test_a_replica_that_gets_no_data_is_no_success(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, _, replica = with_extra_nodes()
+    add_to_info(monkeypatch, {B: b"slave0:ip=10.0.0.77,port=7000,state=online,offset=1\r\n"})
 
     with pytest.raises(Refused, match=f"is a replica of {B} now, but gets no data from it"):
         replicate(person_at(cluster).context, replica.address, str(B))
@@ -112,3 +156,17 @@ def test_a_new_node_gets_the_users_that_all_nodes_have(monkeypatch: pytest.Monke
     assert created == [b"app"]
     assert f"copy-config {B} {NEW} --acl-user=former" in person.complaints
     assert ("Left out: user app" in person.complaints) is is_refused
+
+
+@pytest.mark.parametrize("master", [A, B])
+def test_a_user_that_a_new_replica_lacks_and_its_master_has_is_left_out(
+    monkeypatch: pytest.MonkeyPatch, master: Address
+) -> None:
+    def acl(node: ModelNode, _words: Sequence[bytes]) -> Reply:
+        return [b"user default on", *[b"user app on"] * (node.address == B)]
+
+    monkeypatch.setattr(ModelNode, "do_acl", acl, raising=False)
+    person = person_at(three_masters())
+    add_node(person.context, NEW, A, as_replica=True, master_name=str(master))
+
+    assert ("Left out: user app" in person.complaints) is (master == B)
