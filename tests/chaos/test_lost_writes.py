@@ -85,6 +85,18 @@ def test_lost_writes_are_saved_and_can_be_written_back(pair: tuple[OurNode, Serv
     assert replica.call("LRANGE", "new\n", 0, -1) == [b"element"]
 
 
+@pytest.mark.parametrize("pair", ["ours"], indirect=True)
+def test_a_second_run_after_a_complete_one_leaves_nothing_out(pair: tuple[OurNode, Server]) -> None:
+    master, replica = pair
+    replica.call("REPLICAOF", "NO", "ONE")
+    master.call("INCR", "kept")
+    replace(master, replica)
+
+    assert "1 writes written back, 0 left out" in write_back(replica)
+    assert "earlier run.\n0 writes written back, 0 left out" in write_back(replica)
+    assert replica.call("GET", "kept") == b"1"
+
+
 def test_writes_go_back_into_their_own_database_and_change_no_other_key(pair: tuple[OurNode, Server]) -> None:
     master, replica = pair
     replica.call("REPLICAOF", "NO", "ONE")
@@ -120,6 +132,7 @@ def test_nothing_is_written_twice_elsewhere_or_over_a_later_change(
     assert replica.call("MGET", "session", "moved", "kept", "late") == [None, None, b"lost", None]
     assert replica.call("LPOP", "jobs") == b"pay"
     assert "0 writes written back" in write_back(replica, copy)
+    assert "0 writes written back, 7 left out" in write_back(replica)
     master.call("REPLICAOF", "NO", "ONE")
     assert "another set, or a failover" in write_back(master, copy)
     assert replica.call("EXISTS", "jobs") == 0 and replica.info("stats")["sync_full"] == "1"

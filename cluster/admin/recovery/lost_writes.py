@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import glob
 import os
+import re
 import time
 from collections import Counter
 from collections.abc import Sequence
@@ -31,6 +32,7 @@ from cluster.lost_writes_file import PREFIX, LostKey, LostWritesFile, parse, quo
 from cluster.slots.hashing import key_slot
 from cluster.touched_keys import Key
 
+_WRITTEN_BACK = re.compile(r"(\d{1,18}) writes were written back at ")
 _LISTED_KEYS = 100
 """The most keys of a file that a terminal shows. A pipe gets all."""
 
@@ -88,10 +90,10 @@ def list_lost_writes(context: Context, contact: Address, paths: Sequence[str], *
         with contextlib.ExitStack() as streams:
             review = _review(context, servers, content, streams)
             _show(console, path, review)
-            if write_back:
-                _write_back(console, path, review)
+            is_settled = write_back and _write_back(console, path, review)
+        if not is_settled:
             is_complete = is_complete and not review.has_failed
-        _show_doubts(console, path, review, write_back=write_back)
+            _show_doubts(console, path, review, write_back=write_back)
         if review.writable and not write_back:
             console.hint("\nTo write back what has not changed, add --write-back.")
     return is_complete
@@ -253,8 +255,11 @@ def _counted(writes: int) -> str:
 # --- writing back -----------------------------------------------------------------------------------------------------
 
 
-def _write_back(console: Console, path: str, review: Review) -> None:
-    """Write back the groups without a doubt. A group that is left out after all gets one."""
+def _write_back(console: Console, path: str, review: Review) -> bool:
+    """Write back the groups without a doubt, and return whether all writes are back.
+
+    A group that is left out after all gets a doubt.
+    """
     digests = {(key.database, key.name): key.digest for key in review.content.keys}
     ended: dict[Successor, str] = {}
     for group, successor in review.writable.items():
@@ -267,8 +272,18 @@ def _write_back(console: Console, path: str, review: Review) -> None:
                 ended[successor] = group.doubt
     written = sum(len(group.commands) for group in review.groups if not group.doubt)
     left_out = sum(len(group.commands) for group in review.groups) - written
+    if left_out and left_out == _written_before(review.content):  # These writes have changed their keys themselves.
+        console.line(f"{_counted(left_out)} went back in an earlier run.")
+        left_out = 0
     (console.line if left_out else console.ok)(f"{written} writes written back, {left_out} left out.")
     if written:
         # The remark is for the next reader. The master's stream prevents a repetition, so the file may be read-only.
         with contextlib.suppress(OSError), open(path, "a") as file:
             file.write(f"# {written} writes were written back at {time.strftime('%Y-%m-%d %H:%M:%S')}.\n")
+    return not left_out
+
+
+def _written_before(content: LostWritesFile) -> int:
+    """Return the number of writes that earlier runs have noted in an intact file. No write goes back twice."""
+    notes = () if doubt_about_file(content) else map(_WRITTEN_BACK.match, content.remarks)
+    return sum(int(note[1]) for note in notes if note)
