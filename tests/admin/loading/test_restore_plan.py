@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from cluster.admin.errors import Aborted, Refused
-from cluster.admin.loading import restore_room
+from cluster.admin.loading import key_router, restore_room
 from cluster.admin.loading.payloads import Shape, entry_of, shape_of
 from cluster.admin.loading.restore_cover import unlikely_gaps
 from cluster.admin.loading.restore_room import SampledShapes, costs_of, memory_of
@@ -401,3 +401,24 @@ def test_import_refuses_a_source_that_is_loading(singles: list[Server]) -> None:
             with pytest.raises(Refused, match="is loading its data"):
                 tool("import", singles[1].address, "--from", source.address, "--copy")
         source.kill9()
+
+
+@pytest.mark.parametrize("command", ["restore", "import"])
+def test_a_replica_that_does_not_confirm_is_named(
+    singles: list[Server], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    source, target, replica = singles
+    source.call("SET", "a", 1)
+    words = ("--from", source.address) if command == "import" else (saved(source, tmp_path / "a.rdb"),)
+    monkeypatch.setattr(key_router, "_WAIT_MS", 1)
+
+    def stall() -> None:
+        replica.pause()
+        monkeypatch.setattr(key_router, "PATIENCE_MS", 0)
+
+    try:
+        with pytest.raises(Refused, match=f"does not confirm the keys that were written: {replica.address}"):
+            tool(command, target.address, *words, before=Before(b"RESTORE", b"a", stall))
+    finally:
+        replica.resume()
+    assert source.call("GET", "a") == b"1"
