@@ -26,6 +26,9 @@ _FINAL: Final = (OTHER_VERSION, EMPTY)
 """The faults after which the same words cannot succeed: the version stays, or the master is another node."""
 _COMPLAINT: Final = re.compile(r"^(?!>>>|[MS]: |\[OK\]|Moving ).*", re.MULTILINE)
 """The lines that can name a cause. The others list addresses in any case."""
+_NO_CAUSE: Final = "no line names the cause"
+_FEW_SLEEPS, _MANY_SLEEPS = 10, 300
+"""The sleeps of the tool before its clock runs fast."""
 
 
 @attrs.frozen
@@ -48,6 +51,8 @@ class Outcome:
     """The victim and the moment."""
     ending: Ending
     problems: Sequence[str]
+    has_skipped: bool
+    """True if the tool's clock has run fast."""
 
     def __str__(self) -> str:
         summary = f"{self.story}: exit {self.ending.status}"
@@ -68,9 +73,21 @@ def is_possible(job: str, fault: str) -> bool:
 
 
 def run(case: Case, patience_s: float = PATIENCE) -> Outcome:
+    """Run a case.
+
+    On a busy machine, the fast clock can end a wait for a sound node, which the tool then names as the cause. If that
+    is the only problem, the case runs again with more real time.
+    """
+    outcome = _run_until_struck(case, patience_s, _FEW_SLEEPS)
+    if outcome.has_skipped and outcome.problems == [_NO_CAUSE]:
+        return _run_until_struck(case, patience_s, _MANY_SLEEPS)
+    return outcome
+
+
+def _run_until_struck(case: Case, patience_s: float, real_sleeps: int) -> Outcome:
     """Run a case. If the tool ends before the fault strikes, repeat the case with an earlier moment."""
     steps = JOBS[case.job].steps
-    while not isinstance(outcome := _attempt(case, steps, patience_s), Outcome):
+    while not isinstance(outcome := _attempt(case, steps, patience_s, real_sleeps), Outcome):
         steps = outcome
     return outcome
 
@@ -84,7 +101,7 @@ def report(case: Case, patience_s: float) -> tuple[str, str]:
     return "failed" if outcome.problems else "refused" if outcome.ending.status else "done", str(outcome)
 
 
-def _attempt(case: Case, steps: int, patience_s: float) -> Outcome | int:
+def _attempt(case: Case, steps: int, patience_s: float, real_sleeps: int) -> Outcome | int:
     """Return the outcome, or a lower number of steps if the fault did not strike."""
     job, fault, rng = JOBS[case.job], FAULTS[case.fault], random.Random(str(case))
     is_other = case.fault == OTHER_VERSION
@@ -98,8 +115,8 @@ def _attempt(case: Case, steps: int, patience_s: float) -> Outcome | int:
     OurNode.is_forked = True
     with started(job.roles, {role: kind} if is_other else {}, rng) as site:
         task = job.prepare(site)
-        site.was_sound_at_start = moment.step > 0 or moment.heals_after is not None
-        director, words = Director(fault, Trouble(site, site[role]), moment), _words(task)
+        site.was_sound_at_start = moment.step > 0
+        director, words = Director(fault, Trouble(site, site[role]), moment, real_sleeps), _words(task)
         ending = director.run(words)
         if not director.has_struck and ending.status == 0:
             return min(director.steps, moment.step - 1)
@@ -113,7 +130,8 @@ def _attempt(case: Case, steps: int, patience_s: float) -> Outcome | int:
         problems += _lasting(task.is_done if ending.status == 0 else task.is_kept, patience_s)
         if not problems and ending.status != 0 and job.is_repeatable and case.fault not in _FINAL and not task.refusal:
             problems += _repeat(site, task, words, patience_s)
-        return Outcome(f"{role} is {kind}" if is_other else f"{role}, {moment}", ending, problems)
+        story = f"{role} is {kind}" if is_other else f"{role}, {moment}"
+        return Outcome(story, ending, problems, director.has_skipped)
 
 
 def _words(task: Task) -> list[str]:
@@ -131,8 +149,9 @@ def _judge_output(ending: Ending, words: Sequence[str], cause: str) -> list[str]
     if ending.status not in (0, 1):
         return [f"the tool ends with {'an exception' if ending.status is None else ending.status}"]
     problems = []
-    if ending.status == 1 and not re.search(cause, "\n".join(_COMPLAINT.findall(ending.out + ending.err))):
-        problems.append("no line names the cause")
+    lines = ending.err if "--json" in words else ending.out + ending.err  # A document lists addresses in any case.
+    if ending.status == 1 and not re.search(cause, "\n".join(_COMPLAINT.findall(lines))):
+        problems.append(_NO_CAUSE)
     if "--json" in words:
         try:
             document = json.loads(ending.out)

@@ -25,8 +25,6 @@ _STEP: Final = re.compile(
     rb"|PSYNC|REPLICATE|RESET|RESTORE|REWRITE|SAVE|SET|SETSLOT|SETUSER|SHUTDOWN|SYNC|UNLINK|UNPAUSE|WAIT)\r\n"
 )
 """The words of the requests that change a node, or that copy its data."""
-_REAL_SLEEPS: Final = 10
-"""After so many sleeps under a fault, each further sleep counts for more time."""
 _SKIP_GROWTH: Final = 1.5
 _SKIPPED_S_MAX: Final = 200_000
 """A tool that still waits then follows a node's own timeout, which does not skip. So the fault ends."""
@@ -60,10 +58,13 @@ class Ending:
 
 
 class Director:
-    """The link between the tool and a fault: it strikes at the moment, and heals."""
+    """The link between the tool and a fault: it strikes at the moment, and heals.
 
-    def __init__(self, fault: Fault, trouble: Trouble, moment: Moment) -> None:
-        self._fault, self._trouble, self._moment = fault, trouble, moment
+    After ``real_sleeps`` sleeps under the fault, each further sleep counts for more time.
+    """
+
+    def __init__(self, fault: Fault, trouble: Trouble, moment: Moment, real_sleeps: int) -> None:
+        self._fault, self._trouble, self._moment, self._real_sleeps = fault, trouble, moment, real_sleeps
         self._heal: Heal | None = None
         self._lock = threading.RLock()  # backup has threads.
         self._acting: int | None = None
@@ -81,6 +82,10 @@ class Director:
         init = functools.partialmethod(Context.__init__, now_ms=self._now_ms, sleep_s=self._sleep_s)
         with mock.patch.object(Context, "__init__", init), mock.patch("socket.create_connection", self._connect):
             return run_tool(words)
+
+    @property
+    def has_skipped(self) -> bool:
+        return self._skipped_s > 0
 
     def heal(self) -> None:
         with self._own_connections():
@@ -115,7 +120,7 @@ class Director:
         self._sleeps += 1
         if self._sleeps == self._moment.heals_after or self._skipped_s > _SKIPPED_S_MAX:
             self.heal()
-        elif self._sleeps > _REAL_SLEEPS:
+        elif self._sleeps > self._real_sleeps:
             self._skipped_s = max(self._skipped_s * _SKIP_GROWTH, 0.1)
 
     def _connect(self, address: tuple[str, int], *arguments: Any, **options: Any) -> socket.socket:
