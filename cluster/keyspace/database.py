@@ -497,6 +497,10 @@ class Database:
         """Return all keys of a slot, hidden or not."""
         return self.table.slot_keys(slot, -1)
 
+    def stored_slot_size(self, slot: int) -> int:
+        """Return the number of keys in a slot, also if the slot is hidden."""
+        return self.table.slot_size(slot)
+
     def visible_slot_size(self, slot: int) -> int:
         """Return the number of keys in a slot, or 0 if the slot is hidden."""
         return 0 if self.keyspace.hides_slots and self.keyspace.hidden.has_slot(slot) else self.table.slot_size(slot)

@@ -26,14 +26,18 @@ class Greeting(NamedTuple):
     """None from a source of Valkey."""
 
 
-def parse_orders(words: list[bytes], check: Callable[[int], None] = lambda _slots: None) -> list[tuple[int, str]]:
-    """Return the slots and the target of each move. ``words`` follow MIGRATESLOTS, and ``check`` sees the slots."""
+def parse_orders(words: list[bytes], refusal_of: Callable[[int], bytes] = lambda _slots: b"") -> list[tuple[int, str]]:
+    """Return the slots and the target of each move. ``words`` follow MIGRATESLOTS.
+
+    As in Valkey, the error that ``refusal_of`` returns for the slots precedes errors in the later words.
+    """
     orders, at = [], 0
     while at < len(words):
         if _keyword(words[at]) != b"slotsrange":
             raise CommandError(_SYNTAX)
         slots, at = _parse_ranges(words, at + 1)
-        check(slots)
+        if refusal := refusal_of(slots):
+            raise CommandError(refusal)
         if at + 1 >= len(words) or _keyword(words[at]) != b"node":
             raise CommandError(_SYNTAX)
         if len(words[at + 1]) != NODE_ID_LENGTH:

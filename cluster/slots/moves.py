@@ -140,7 +140,7 @@ class Moves:
     def start(self, orders: list[tuple[int, str]], now_ms: int) -> None:
         """Execute CLUSTER MIGRATESLOTS: for each move its slots and the id of its target. Raises CommandError."""
         ctx, taken = self._ctx, 0
-        self._require_master(len(orders), now_ms)
+        self.require_master(len(orders), now_ms)
         peers = []
         for slots, node_id in orders:
             if slots & ~ctx.owners.mine():
@@ -161,14 +161,14 @@ class Moves:
             name = f"{ctx.rng.getrandbits(160):040x}"
             self.jobs[name] = Export(ctx, Entry(name, True, Phase.EXPORTING, slots, peer, ctx.data.unix_s(), name))
 
-    def require_one_owner(self, slots: int, now_ms: int) -> None:
-        """Check the slots of an order before its other words, as Valkey does. Raises CommandError."""
+    def refusal_of_slots(self, slots: int) -> bytes:
+        """Return the error for an order whose slots have no single owner, or nothing."""
         owners = self._ctx.owners
-        self._require_master(1, now_ms)
         if unserved := slots & ~owners.mine() & ~owners.claimed(slots):
-            raise CommandError(b"ERR Slot %d has no node served" % lowest_slot(unserved))
+            return b"ERR Slot %d has no node served" % lowest_slot(unserved)
         if slots & owners.mine() and slots & ~owners.mine():
-            raise CommandError(b"ERR Requested slots span multiple shards")
+            return b"ERR Requested slots span multiple shards"
+        return b""
 
     def cancel(self) -> None:
         """Execute CLUSTER CANCELSLOTMIGRATIONS. A move whose slots are granted goes on. Raises CommandError."""
@@ -178,7 +178,7 @@ class Moves:
         for job in jobs:
             job.failure = CANCELLED
 
-    def _require_master(self, new_moves: int, now_ms: int) -> None:
+    def require_master(self, new_moves: int, now_ms: int) -> None:
         ctx = self._ctx
         ctx.now_ms = now_ms
         if not ctx.owners.is_master():
@@ -197,7 +197,7 @@ class Moves:
     def establish(self, greeting: Greeting, now_ms: int) -> Link:
         """Execute CLUSTER SYNCSLOTS ESTABLISH. The caller's connection becomes the link. Raises CommandError."""
         ctx, slots = self._ctx, greeting.slots
-        self._require_master(1, now_ms)
+        self.require_master(1, now_ms)
         peer = self._source(greeting)
         source = ctx.owners.master_of(peer)
         is_known = source is not None and source.is_working and source.node_id == greeting.source_id
@@ -233,7 +233,7 @@ class Moves:
     def resume(self, greeting: Greeting, now_ms: int) -> Link:
         """Execute CLUSTER SYNCSLOTS RESUME. The caller's connection becomes the link. Raises CommandError."""
         ctx, name = self._ctx, greeting.name
-        self._require_master(0, now_ms)
+        self.require_master(0, now_ms)
         peer = self._source(greeting)
         job = self.jobs.get(name)
         if job is None:

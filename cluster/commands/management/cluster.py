@@ -180,7 +180,7 @@ def cluster_countkeysinslot(client: Session, argv: list[bytes]) -> bytes:
     moves = client.server.moves
     if client.db.keyspace.hides_slots and client.server.settings.dialect.counts_imported_keys and moves is not None:
         if moves.engine.ledger.slots_in(Phase.IMPORTING, Phase.COMPLETE) >> slot & 1:
-            return integer(client.db.table.slot_size(slot))
+            return integer(client.db.stored_slot_size(slot))
     return integer(client.db.visible_slot_size(slot))
 
 

@@ -39,7 +39,8 @@ def _moves(client: Session) -> MoveAdapter:
 def cluster_migrateslots(client: Session, argv: list[bytes]) -> bytes | None:
     """Handle CLUSTER MIGRATESLOTS (SLOTSRANGE (<start> <end>)... NODE <node-id>)..."""
     moves, now_ms = _moves(client), clock.monotonic_ms()
-    moves.engine.start(parse_orders(argv[2:], lambda slots: moves.engine.require_one_owner(slots, now_ms)), now_ms)
+    moves.engine.require_master(1, now_ms)
+    moves.engine.start(parse_orders(argv[2:], moves.engine.refusal_of_slots), now_ms)
     return _ordered(client, moves)
 
 
