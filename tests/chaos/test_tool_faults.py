@@ -44,6 +44,7 @@ SELECTION = [
     Case("backup", "empty", 3),
     Case("restore", "full", 3),
     Case("restore --replace", "loading", 3),
+    Case("restore --replace", "full-disk", 1),
     Case("import", "full", 3),
     Case("import --copy", OTHER_VERSION, 3),
     Case("lost-writes", "loading", 3),

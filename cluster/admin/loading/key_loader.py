@@ -126,11 +126,24 @@ class KeyLoader:
 
     def require_writable(self) -> None:
         """Raise Refused if a master takes no keys, for another reason than its memory."""
+        for owner, key in self._trial_keys():
+            _require_accepted(owner, "RESTORE", self._try_value(_EMPTY_STRING, key))
+
+    def require_disk_space(self) -> None:
+        """Write and delete a key on each master. A master learns only from a write that its disk is full."""
+        for owner, key in self._trial_keys():
+            for command in ((b"RESTORE", key, b"1000", sealed(_EMPTY_STRING)), (b"DEL", key)):
+                (reply,) = self.router.run(0, [(key, command)])
+                if str(reply).startswith("MISCONF"):
+                    raise Refused(f"[ERR] {owner} cannot store keys: {reply}", "No key was changed.")
+
+    def _trial_keys(self) -> Iterator[tuple[Address | None, bytes]]:
+        """Yield each master with slots, and an unused key in one of its slots."""
         owners = set(map(self.router.owner, range(SLOT_COUNT)))
         while owners:
             key = _unused_key()
             if (owner := self.router.owner(key_slot(key))) in owners:
-                _require_accepted(owner, "RESTORE", self._try_value(_EMPTY_STRING, key))
+                yield owner, key
                 owners = (owners - {owner}) & set(map(self.router.owner, range(SLOT_COUNT)))  # Slots may have moved.
 
     def require_deletable(self, *, everything: bool) -> None:

@@ -110,6 +110,8 @@ def _show_plan(console: Console, plan: Plan, options: RestoreOptions) -> None:
 def _load(console: Console, files: Files, plan: Plan, loader: KeyLoader, options: RestoreOptions) -> int:
     """Write all keys, and return their number. Begin again after a failover, which can lose acknowledged writes."""
     router = loader.router
+    if plan.doomed.total():
+        loader.require_disk_space()
     # The libraries come first: if a master refuses them, it still has its keys. A full master takes them later.
     for address, _, error in _load_libraries(plan, loader):
         if not (options.replace and error.startswith("OOM")):
