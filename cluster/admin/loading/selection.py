@@ -42,7 +42,9 @@ class Selection:
         return not self._matchers or any(matches(key) for matches in self._matchers)
 
     def __str__(self) -> str:
-        text = "all keys" if len(self.slots) == SLOT_COUNT else f"the keys of the slots {short_slots_text(self.slots)}"
+        text = "the keys" if self.patterns else "all keys"
+        if len(self.slots) < SLOT_COUNT:
+            text = f"the keys of the slots {short_slots_text(self.slots)}"
         if self.patterns:
             text += " that match " + " or ".join(f"'{printable_name(pattern)}'" for pattern in self.patterns)
         return text + (f", except {len(self.spared)} that are skipped" if self.spared else "")
