@@ -40,10 +40,10 @@ def test_add_decimals(compiled: ModuleType, left: bytes, right: bytes) -> None:
     assert compiled.add_decimals(left, right) in (None, long_double.add_in_python(left, right))
 
 
-def test_c_adds_usual_numbers_on_x86(compiled: ModuleType) -> None:
-    if platform.machine() != "x86_64":
-        pytest.skip("long double may have another format on this processor")
-    assert compiled.add_decimals(b"0.1", b"0.2") == b"0.3"
+def test_c_adds_usual_numbers_only_on_x86(compiled: ModuleType) -> None:
+    """On other processors, ``long double`` has another format."""
+    is_x86 = platform.machine() in ("x86_64", "i686")
+    assert compiled.add_decimals(b"0.1", b"0.2") == (b"0.3" if is_x86 else None)
 
 
 @given(st.binary(max_size=40))
