@@ -106,6 +106,7 @@ def _start(argv: list[str], log: str, directory: str | None, environment: dict[s
             os.environ.update(environment)
         # DEBUG RESTART runs this command line again. Unchanged, it would start another fork server.
         sys.orig_argv = [sys.executable, "-E", "-P", "-c", _RUN_NODE.format(path=sys.path), *argv[1:]]
+        sys.argv = ["-c", *argv[1:]]
         status = run(argv)
     except BaseException:
         traceback.print_exc()

@@ -147,7 +147,7 @@ def test_a_victim_that_raises_does_not_stop_eviction(
 
     monkeypatch.setattr(limit, "_evict_key", fail_at_first)
     limit._limit_bytes = limit._other_bytes + bench.server.keyspace.table_bytes() - 100_000
-    assert limit._evict_until(clock.monotonic_us() + 60_000_000)
+    assert limit._evict_until(clock.monotonic_us() + 60_000_000, limit._limit_bytes)
     assert bench.server.keyspace.evicted_keys >= 9
     assert len(failed) == 1
 

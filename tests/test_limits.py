@@ -436,7 +436,7 @@ def _compressed_string() -> None:
 
 @raises("version of an RDB file", RdbError)
 def _version_of_an_rdb_file() -> None:
-    read_rdb(b"REDIS0015")
+    read_rdb(b"REDIS0016")
 
 
 @raises("database in an RDB file", RdbError)

@@ -25,6 +25,7 @@ from cluster.persistence.rdb_values import EmptyValue, ValueKind, read_decoded
 from tests.persistence.compact_samples import stored, stream, stream_node, ziplist, zipmap
 from tests.persistence.rdb_samples import every_kind_loadable, mutations, parse, parse_error, rdb, shown
 from tests.persistence.test_expiring_hash_layout import SOUND as EXPIRING_HASHES
+from tests.persistence.test_hash_templates import LAYOUTS as HASHES_WITH_TEMPLATES
 from tests.support.streams import described, pair
 
 
@@ -203,6 +204,7 @@ def test_layouts(code: RdbType, data: bytes, value_kind: ValueKind, expected: An
 
 def test_every_type_that_holds_data_has_a_sample() -> None:
     codes = {code for code, *_rest in SAMPLES} | {body[0] for body, _version in EXPIRING_HASHES}
+    codes |= {body[0] for body in HASHES_WITH_TEMPLATES.values()}
     assert codes == set(RdbType) - {RdbType.MODULE, RdbType.MODULE_2}
 
 
