@@ -50,13 +50,13 @@ def _costs(expiry: int, text_percent: int, stream_word: int, column: int) -> Cos
 _KINDS: Final = {
     # kind: Redis and Valkey, the compiled build, the Python build
     "string": ((105, 0), (70, 0), (292, 0)),
-    "small list": ((210, 3), (90, 3), (520, 52)),
+    "small list": ((210, 3), (105, 3), (520, 52)),
     "list": ((210, 3), (2000, 49), (2000, 52)),
     "packed list": ((210, 3), (11000, 5), (11000, 5)),
-    "small hash": ((115, 6), (85, 5), (500, 130)),
+    "small hash": ((115, 6), (100, 5), (500, 130)),
     "hash": ((220, 62), (120, 49), (500, 135)),
     "integers": ((115, 0), (95, 0), (450, 0)),
-    "small set": ((200, 50), (75, 2), (460, 100)),
+    "small set": ((200, 50), (95, 2), (460, 100)),
     "set": ((200, 56), (120, 41), (460, 117)),
     "small zset": ((110, 10), (90, 9), (610, 115)),
     "zset": ((750, 107), (200, 75), (610, 125)),
