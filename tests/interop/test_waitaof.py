@@ -45,6 +45,9 @@ def test_a_replica_counts_only_after_its_fsync(kinds: tuple[str, str]) -> None:
         writer.call("SET", "before", "the replica")
         replica.call("REPLICAOF", "127.0.0.1", master.port)
         assert writer.call("WAITAOF", 0, 1, 0) == [0, 1]
+        # Valkey gives the first write the offset 0. Only this one waits for the replica's first rewrite, which syncs.
+        writer.call("SET", "after", "the replica")
+        assert writer.call("WAITAOF", 0, 1, 0) == [0, 1]
         replica.call("CONFIG", "SET", "appendfsync", "no")
         writer.call("SET", "k", "v")
         assert writer.call("WAIT", 1, 0) == 1
