@@ -9,7 +9,8 @@ JOBS ?= auto
 # Further words for pytest, e.g.  make test PYTEST_ARGS="-k failover -x"
 PYTEST_ARGS ?=
 PYTEST = $(BIN)/python -m pytest -n $(JOBS) --dist loadfile --no-loadscope-reorder
-RELEASE_STEPS := test-packaging test-python-build test-pythons test-sanitizer test-clients test-upgrade release-side-by-side test-platforms
+RELEASE_TESTS := test-platforms test-packaging test-pythons test-sanitizer test-clients test-upgrade test-python-build
+RELEASE_COMPUTING := mutations fuzz-wheel simulate
 # Tests start Python hundreds of times. Without cached bytecode, each start would compile all that it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -26,7 +27,7 @@ install-wheel = $(BIN)/python -m pip install --quiet --disable-pip-version-check
 	--no-index --find-links dist hashslot && touch $(1)/.done
 
 .DEFAULT_GOAL := help
-.PHONY: help docs reference setup simulate mutations chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all release release-side-by-side fuzz-wheel quick test-compiled test-python-build test-plain test-upgrade test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
+.PHONY: help docs reference setup simulate mutations chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all release release-tests release-computing fuzz-wheel quick test-compiled test-python-build test-plain test-upgrade test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -72,12 +73,15 @@ test: $(VENV)/.testing  ## the tests of all parts, in five minutes; needs no roo
 test-all: $(VENV)/.development redis $(COMPILED)/.done  ## the rest, after `make test`: real servers, chaos, compiled nodes, more random examples
 	HASHSLOT_PACKAGE=$(COMPILED) $(PYTEST) --tier test-all $(PYTEST_ARGS)
 
-release:  ## what a release needs beyond .ci/run; a skipped test is an error
-	CI=true $(MAKE) --keep-going --jobs=1 $(RELEASE_STEPS)
+release: $(VENV)/.development redis  ## what a release needs beyond .ci/run; a skipped test is an error
+	CI=true $(MAKE) --keep-going --jobs=2 release-tests release-computing
 
-# These steps only compute, so one cannot make the other miss a timeout.
-release-side-by-side: $(VENV)/.development
-	$(MAKE) --keep-going --jobs=2 --output-sync=target mutations fuzz-wheel simulate
+release-tests:
+	MAKEFLAGS= $(MAKE) --keep-going $(RELEASE_TESTS)
+
+# These steps have no timeouts, so they take the processor time that the tests leave.
+release-computing:
+	MAKEFLAGS= nice -n 5 $(MAKE) --keep-going --jobs=2 --output-sync=target MINUTES=$(MINUTES) $(RELEASE_COMPUTING)
 
 # Only the compiled build has the parsers in C.
 fuzz-wheel: wheels
