@@ -7,6 +7,7 @@ machines or later processes read (expiry, CLUSTER NODES, LASTSAVE). Tests of app
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from typing import Final
 
 
@@ -20,19 +21,43 @@ class _Shift:
 SHIFT: Final = _Shift()
 
 
+class _Source:
+    """The clocks of the machine. The simulator replaces them, as it does the parts of cluster/machine/."""
+
+    def __init__(self) -> None:
+        self.monotonic_ns: Callable[[], int] = time.monotonic_ns
+        self.unix_ns: Callable[[], int] = time.time_ns
+        self.thread_s: Callable[[], float] = time.thread_time
+        """The processor time of the calling thread."""
+        self.sleep: Callable[[float], None] = time.sleep
+
+
+SOURCE: Final = _Source()
+
+
+def monotonic_ns() -> int:
+    """Return the nanoseconds of the clock that :func:`monotonic_ms` reads."""
+    return SOURCE.monotonic_ns()
+
+
+def monotonic_s() -> float:
+    """Return the seconds of the clock that :func:`monotonic_ms` reads."""
+    return SOURCE.monotonic_ns() / 1e9
+
+
 def monotonic_ms() -> int:
     """Return the milliseconds of a clock that never jumps. Its zero has no meaning."""
-    return time.monotonic_ns() // 1_000_000
+    return SOURCE.monotonic_ns() // 1_000_000
 
 
 def monotonic_us() -> int:
     """Return the microseconds of the clock that :func:`monotonic_ms` reads."""
-    return time.monotonic_ns() // 1_000
+    return SOURCE.monotonic_ns() // 1_000
 
 
 def unix_ms() -> int:
     """Return the milliseconds since 1970, as expiry times are written in files and in commands."""
-    return time.time_ns() // 1_000_000 + SHIFT.ahead_ms
+    return SOURCE.unix_ns() // 1_000_000 + SHIFT.ahead_ms
 
 
 def system_unix_ms() -> int:
@@ -42,9 +67,9 @@ def system_unix_ms() -> int:
 
 def unix_us() -> int:
     """Return the microseconds since 1970, for TIME and the log."""
-    return time.time_ns() // 1_000 + SHIFT.ahead_ms * 1000
+    return SOURCE.unix_ns() // 1_000 + SHIFT.ahead_ms * 1000
 
 
 def stand_still(seconds: float) -> None:
     """Block the whole process, for DEBUG SLEEP and other test aids."""
-    time.sleep(seconds)
+    SOURCE.sleep(seconds)

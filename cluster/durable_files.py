@@ -21,6 +21,8 @@ import stat
 from types import TracebackType
 from typing import BinaryIO, Final, Literal
 
+from cluster.machine import MACHINE
+
 _FOLDER_NOT_OPENED: Final = frozenset({errno.EISDIR, errno.EACCES, errno.EPERM})
 _FOLDER_NOT_SYNCED: Final = frozenset({errno.EINVAL, errno.EBADF, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS})
 
@@ -32,25 +34,25 @@ Step = Literal["open", "write", "flush", "fsync", "close", "rename", "fsync fold
 def sync_folder(folder: str) -> None:
     """Make renames and removals in ``folder`` durable, if the file system supports that. Raises OSError."""
     try:
-        descriptor = os.open(folder or ".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        descriptor = MACHINE.files.open(folder or ".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except OSError as failure:
         if failure.errno in _FOLDER_NOT_OPENED:
             return
         raise
     try:
-        os.fsync(descriptor)
+        MACHINE.files.fsync(descriptor)
     except OSError as failure:
         if failure.errno not in _FOLDER_NOT_SYNCED:
             raise
     finally:
-        os.close(descriptor)
+        MACHINE.files.close(descriptor)
 
 
 def write_all(descriptor: int, data: bytes) -> None:
     """Write every byte. Raises OSError."""
     view = memoryview(data)
     while view:
-        view = view[os.write(descriptor, view) :]
+        view = view[MACHINE.files.write(descriptor, view) :]
 
 
 def write_in_place(descriptor: int, content: bytes, *, fsync: bool) -> None:
@@ -58,23 +60,23 @@ def write_in_place(descriptor: int, content: bytes, *, fsync: bool) -> None:
 
     Blank lines fill the place of old content that was longer, until the new content is on disk.
     """
-    old_bytes = os.fstat(descriptor).st_size
+    old_bytes = MACHINE.files.fstat(descriptor).st_size
     if len(content) > old_bytes:
         try:
             _write_at(descriptor, b"\n" * (len(content) - old_bytes), old_bytes)
         except OSError:
             with contextlib.suppress(OSError):
-                os.ftruncate(descriptor, old_bytes)
+                MACHINE.files.ftruncate(descriptor, old_bytes)
             raise
     _write_at(descriptor, content.ljust(old_bytes, b"\n"), 0)
     if fsync:
-        os.fsync(descriptor)
+        MACHINE.files.fsync(descriptor)
     if len(content) < old_bytes:
-        os.ftruncate(descriptor, len(content))
+        MACHINE.files.ftruncate(descriptor, len(content))
 
 
 def _write_at(descriptor: int, data: bytes, offset: int) -> None:
-    if os.pwrite(descriptor, data, offset) != len(data):
+    if MACHINE.files.pwrite(descriptor, data, offset) != len(data):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
@@ -119,7 +121,7 @@ class Replacement:
 
     def __enter__(self) -> BinaryIO:
         flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
-        self._file = os.fdopen(os.open(self._temporary, flags, self._mode), "wb")
+        self._file = MACHINE.files.open_file(MACHINE.files.open(self._temporary, flags, self._mode), "wb")
         self.step = "write"
         return self._file
 
@@ -144,30 +146,30 @@ class Replacement:
         if self._has_secrets:
             self._copy_mode(file.fileno())
         self.step = "fsync"
-        os.fsync(file.fileno())
+        MACHINE.files.fsync(file.fileno())
         self.step = "close"
         file.close()
         self.step = "rename"
-        os.rename(self._temporary, self._path)
+        MACHINE.files.rename(self._temporary, self._path)
 
     def _copy_mode(self, descriptor: int) -> None:
         mode = _PRIVATE
-        new = os.fstat(descriptor)
+        new = MACHINE.files.fstat(descriptor)
         try:
-            old = os.stat(self._path)
+            old = MACHINE.files.stat(self._path)
             if not old.st_mode & stat.S_IROTH:
                 mode = stat.S_IMODE(old.st_mode)
             # systemd's SystemCallFilter=~@privileged kills a process that calls fchown, even if it changes nothing.
             if (old.st_uid, old.st_gid) != (new.st_uid, new.st_gid) and _may_give(old.st_uid, old.st_gid):
-                os.fchown(descriptor, old.st_uid, old.st_gid)
+                MACHINE.files.fchown(descriptor, old.st_uid, old.st_gid)
         except OSError:
             pass  # There is no old file.
         if mode != stat.S_IMODE(new.st_mode):
             with contextlib.suppress(OSError):  # Some file systems have no modes.
-                os.fchmod(descriptor, mode)
+                MACHINE.files.fchmod(descriptor, mode)
 
     def _abandon(self) -> None:
         with contextlib.suppress(OSError):  # Closing first writes the rest of the buffer.
             self._file.close()
         with contextlib.suppress(OSError):
-            os.unlink(self._temporary)
+            MACHINE.files.unlink(self._temporary)

@@ -8,6 +8,7 @@ The allowed directions of imports are contracts in pyproject.toml. `make check` 
 from __future__ import annotations
 
 import ast
+import re
 import runpy
 from pathlib import Path
 
@@ -115,6 +116,50 @@ def test_what_only_linux_has_stands_in_one_module() -> None:
     in_system = found.pop("cluster/system.py", set())
     assert found == EXCEPTIONS
     assert {"prctl", "fdatasync", "TCP_KEEPIDLE", "/proc/", "/sys/"} <= in_system
+
+
+PAST_THE_EDGE = re.compile(
+    r"open|socket\.(socket|socketpair|create_connection|getaddrinfo)|select\.\w+|fcntl\.\w+|secrets\.\w+"
+    r"|trio\.(run|to_thread\.\w+|lowlevel\.(wait_(readable|writable)|notify_closing))|signal\.signal"
+    r"|time\.(time|monotonic|perf_counter|thread_time|sleep)\w*|random\.SystemRandom"
+    r"|os\.path\.(\w*exists|is(dir|file)|get\w+|abspath|realpath)"
+    r"|os\.(?!path\.|strerror|fs(en|de)code|fspath|environ|sysconf|get(euid|groups)|isatty|register_at_fork)\w+"
+)
+NOT_SIMULATED = {
+    "commands/management/debug.py": "DEBUG PANIC and its like",
+    "node/__main__.py": "the start of the interpreter",
+    "node/clients/listening.py": "Unix sockets",
+    "node/command_record.py": "DEBUG FAULT",
+    "node/execution/script_debugging.py": "the Lua debugger",
+    "node/process/background.py": "daemonize",
+    "node/process/crash_report.py": "SIGABRT",
+    "node/process/oom_score.py": "oom-score-adj",
+    "node/process/shutdown.py": "DEBUG RESTART",
+    "node/process/supervision.py": "systemd and upstart",
+    "node/process/watchdog.py": "watchdog-period",
+    "node/sentinel/scripts.py": "a Sentinel's scripts",
+    "node/tls/reasons.py": "TLS",
+    "node/tls/socket.py": "TLS",
+    "sentinel/directives.py": "a Sentinel's scripts",
+}
+"""The modules that call the system past cluster/machine, each for a feature that the simulator does not have."""
+
+
+def test_the_server_reaches_its_machine_through_one_edge() -> None:
+    outside = ("admin", "clock.py", "machine", "native", "simulation", "system.py", "__init__.py")
+    found = {
+        name: calls
+        for path in sorted(PACKAGE.rglob("*.py"))
+        if not (name := path.relative_to(PACKAGE).as_posix()).startswith(outside)
+        if (calls := [call for call in called_names(path) if PAST_THE_EDGE.fullmatch(call)])
+    }
+    assert {name: calls for name, calls in found.items() if name not in NOT_SIMULATED} == {}
+    assert found.keys() == NOT_SIMULATED.keys()
+
+
+def called_names(path: Path) -> list[str]:
+    calls = [node.func for node in ast.walk(ast.parse(path.read_text())) if isinstance(node, ast.Call)]
+    return [ast.unparse(call) for call in calls if isinstance(call, ast.Name | ast.Attribute)]
 
 
 def test_only_the_native_folder_knows_which_build_runs() -> None:

@@ -22,7 +22,7 @@ from typing import Final, Protocol, TypeVar
 
 import trio
 
-from cluster import clock, system
+from cluster import clock
 from cluster.errors import BusError, reason_of
 from cluster.gossip.actions import NodeActions, perform_local
 from cluster.gossip.checkpoint import Checkpoint, Scope
@@ -43,6 +43,7 @@ from cluster.gossip.sockets import OUT_OF_DESCRIPTORS, open_connection, prepare_
 from cluster.gossip.state import ClusterState, Link, Todo
 from cluster.gossip.wire import MAX_SHORT_PACKET_BYTES, Discarded, FrameDecoder, encode
 from cluster.housekeeping import attempt, next_beat
+from cluster.machine import MACHINE
 from cluster.settings import Settings
 
 TICK_MS: Final = 100
@@ -352,7 +353,7 @@ class ClusterBus:
         sock, connection.sock = connection.sock, None
         if sock is not None:
             with contextlib.suppress(RuntimeError):  # If trio has ended, no task waits for the socket.
-                trio.lowlevel.notify_closing(sock)
+                MACHINE.loop.notify_closing(sock)
             sock.close()
         connection.scope.cancel()
 
@@ -395,7 +396,7 @@ class ClusterBus:
         sock = connection.sock
         with contextlib.suppress(trio.ClosedResourceError):
             if sock is not None:
-                await trio.lowlevel.wait_writable(sock)
+                await MACHINE.loop.wait_writable(sock)
         connection.waits_for_room = False
         if connection.sock is not None:
             self._write(connection)
@@ -408,7 +409,7 @@ class ClusterBus:
         link, decoder, in_order = connection.link, connection.decoder, False
         with contextlib.suppress(trio.ClosedResourceError):
             while (sock := connection.sock) is not None:
-                await trio.lowlevel.wait_readable(sock)
+                await MACHINE.loop.wait_readable(sock)
                 try:
                     chunk = sock.recv(READ_BYTES)
                 except BlockingIOError:
@@ -496,7 +497,7 @@ class ClusterBus:
 
     async def _accept_links(self, listener: socket.socket) -> None:
         while True:
-            await trio.lowlevel.wait_readable(listener)
+            await MACHINE.loop.wait_readable(listener)
             if self._accept_ready(listener) in OUT_OF_DESCRIPTORS:
                 await trio.sleep(ACCEPT_RETRY_SECONDS)
 
@@ -613,7 +614,7 @@ class ClusterBus:
         """Close the links whose bytes do not arrive. A new link works as soon as a partition ends."""
         for connection in list(self._connections.values()):
             link, sock = connection.link, connection.sock
-            if sock is not None and not link.inbound and system.is_retransmitting(sock):
+            if sock is not None and not link.inbound and MACHINE.network.is_retransmitting(sock):
                 self._close(link)
                 self.perform(self._engine.link_closed(link, clock.monotonic_ms()))
 

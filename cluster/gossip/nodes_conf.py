@@ -27,7 +27,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import fcntl
 import functools
 import os
 import re
@@ -42,6 +41,7 @@ from cluster.errors import ConfigError
 from cluster.gossip.profiles import NO_PROFILE, Profile, is_word
 from cluster.gossip.state import BUS_PORT_INCREMENT, NO_FLAGS, ClusterState, Node, NodeFlags
 from cluster.keyspace.strings import atoll
+from cluster.machine import MACHINE
 from cluster.settings import Settings
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import (
@@ -461,7 +461,7 @@ class NodesConfFile:
     """
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
-        self.path = os.path.realpath(path)  # Saving must replace the file, not a symbolic link to it.
+        self.path = MACHINE.files.realpath(os.fspath(path))  # Saving must replace the file, not a symbolic link to it.
         self.name = os.fspath(path)
         self._lock_fd = -1
         """Descriptor of the file that has the name now, open for writing; -1: not locked."""
@@ -474,14 +474,14 @@ class NodesConfFile:
         """Create the file if it is missing, and lock it. Raises ConfigError with Redis's message if that fails."""
         while self._lock_fd < 0:
             try:
-                fd = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
+                fd = MACHINE.files.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
             except OSError as error:
                 reason = os.strerror(error.errno or 0)
                 raise ConfigError(f"Can't open {self.name} in order to acquire a lock: {reason}") from error
             try:
-                fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                MACHINE.files.lock(fd)
             except OSError as error:
-                os.close(fd)
+                MACHINE.files.close(fd)
                 if error.errno != errno.EWOULDBLOCK:
                     raise ConfigError(f"Impossible to lock {self.name}: {os.strerror(error.errno or 0)}") from error
                 raise ConfigError(
@@ -491,20 +491,22 @@ class NodesConfFile:
             if self._is_current(fd):
                 self._lock_fd = fd
             else:
-                os.close(fd)  # Another node replaced the file between the open and the flock. Try the new one.
+                MACHINE.files.close(
+                    fd
+                )  # Another node replaced the file between the open and the flock. Try the new one.
         # Otherwise a forked child would keep the lock after this process is killed, and the node could not restart.
         os.register_at_fork(after_in_child=functools.partial(_close_after_fork, weakref.ref(self)))
 
     def _is_current(self, fd: int) -> bool:
         try:
-            return os.path.samestat(os.fstat(fd), os.stat(self.path))
+            return os.path.samestat(MACHINE.files.fstat(fd), MACHINE.files.stat(self.path))
         except FileNotFoundError:
             return False
 
     def load(self, now_ms: int) -> LoadedConfig | None:
         """Read the file. Return None if it is missing or empty. Raises ConfigError."""
         try:
-            with open(self.path, "rb") as file:
+            with MACHINE.files.open_file(self.path, "rb") as file:
                 content = file.read()
         except FileNotFoundError:
             return None
@@ -538,7 +540,7 @@ class NodesConfFile:
         if self._lock_fd < 0:
             return
         try:
-            os.fsync(self._lock_fd)
+            MACHINE.files.fsync(self._lock_fd)
             if not self._is_name_durable:
                 sync_folder(os.path.dirname(self.path))
                 self._is_name_durable = True
@@ -558,24 +560,24 @@ class NodesConfFile:
         """Write a new file, lock it, and put it in place of the old one."""
         # Only the holder of the lock writes here, so the name of the new file may be the same each time.
         temporary = f"{self.path}.tmp"
-        fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o644)
+        fd = MACHINE.files.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o644)
         try:
             if self._lock_fd >= 0:
-                fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                MACHINE.files.lock(fd)
             write_all(fd, content)
             if fsync:
-                os.fsync(fd)
-            os.rename(temporary, self.path)
+                MACHINE.files.fsync(fd)
+            MACHINE.files.rename(temporary, self.path)
         except BaseException:
-            os.close(fd)
+            MACHINE.files.close(fd)
             with contextlib.suppress(OSError):
-                os.unlink(temporary)
+                MACHINE.files.unlink(temporary)
             raise
         if self._lock_fd >= 0:
-            os.close(self._lock_fd)
+            MACHINE.files.close(self._lock_fd)
             self._lock_fd = fd
         else:
-            os.close(fd)
+            MACHINE.files.close(fd)
         self._is_name_durable = False
         if fsync:
             sync_folder(os.path.dirname(self.path))
@@ -584,7 +586,7 @@ class NodesConfFile:
     def close(self) -> None:
         """Release the lock."""
         if self._lock_fd >= 0:
-            os.close(self._lock_fd)
+            MACHINE.files.close(self._lock_fd)
             self._lock_fd = -1
         self._length = -1
         self._is_name_durable = False

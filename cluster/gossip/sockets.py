@@ -18,6 +18,7 @@ import trio
 
 from cluster import system
 from cluster.errors import reason_of
+from cluster.machine import MACHINE
 from cluster.settings import encode_text
 
 _ABSENT_PROTOCOL: Final = frozenset(
@@ -75,7 +76,7 @@ def listen_on(host: str, port: int, backlog: int) -> socket.socket:
     """
     family, address = _listening_address(host, port)
     try:
-        listener = socket.socket(family, socket.SOCK_STREAM)
+        listener = MACHINE.network.socket(family)
     except OSError as failure:
         raise OSError(failure.errno, f"unable to bind socket, errno: {failure.errno}") from failure
     step = "setsockopt SO_REUSEADDR"
@@ -104,7 +105,7 @@ def _listening_address(host: str, port: int) -> tuple[socket.AddressFamily, Any]
     problem: OSError | None = None
     for family in families:
         try:
-            found = socket.getaddrinfo(host_bytes(host), port, family, socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+            found = MACHINE.network.getaddrinfo(host_bytes(host), port, family, flags=socket.AI_PASSIVE)
         except OSError as failure:
             problem = problem or failure
             continue
@@ -132,13 +133,13 @@ def begin_connection(family: int, address: Any, source: str = "", source_port: i
 
 
 def _begin_connection(family: int, address: Any, source: str, source_port: int = 0) -> tuple[socket.socket, bool]:
-    sock = socket.socket(family, socket.SOCK_STREAM)
+    sock = MACHINE.network.socket(family)
     try:
         prepare_connection(sock, keepalive_seconds=0)
         # The kernel may choose the port of a node that is down now. That node could not listen on it again.
         _set_option(sock, socket.SOL_SOCKET, "SO_REUSEADDR", 1)
         if source:
-            found = socket.getaddrinfo(host_bytes(source), source_port, family, socket.SOCK_STREAM)
+            found = MACHINE.network.getaddrinfo(host_bytes(source), source_port, family)
             sock.bind(found[0][4])
         elif source_port:
             sock.bind(("", source_port))
@@ -230,7 +231,7 @@ async def _connected(family: int, address: Any, source_ip: str) -> socket.socket
     sock, is_connected = begin_connection(family, address, source_ip)
     try:
         if not is_connected:
-            await trio.lowlevel.wait_writable(sock)
+            await MACHINE.loop.wait_writable(sock)
         code = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         # If no process listens on the port, the kernel can choose it as the socket's own port and connect it to itself.
         if not code and sock.getsockname() == sock.getpeername():

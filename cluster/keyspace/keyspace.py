@@ -11,7 +11,6 @@ Units       ``*_ms``: Unix milliseconds. The caller sets ``now_ms`` before each 
 
 from __future__ import annotations
 
-import random
 from collections.abc import Callable
 
 from cluster.housekeeping import ReportException, reraise
@@ -23,6 +22,7 @@ from cluster.keyspace.hidden_slots import HiddenSlots
 from cluster.keyspace.packed import pack
 from cluster.keyspace.slot_sizes import measure
 from cluster.keyspace.values import mix_value
+from cluster.machine import MACHINE
 from cluster.native.table import KEY_CLOCK, KeyClock
 from cluster.settings import Settings
 from cluster.slots.move_context import Size
@@ -48,7 +48,8 @@ class Keyspace:
     ) -> None:
         self.settings = settings or Settings()
         """The node's settings, which have the limits of the compact encodings."""
-        self.clock = clock or KEY_CLOCK(random.SystemRandom().getrandbits(63))
+        rng = MACHINE.process.new_random()
+        self.clock = clock or KEY_CLOCK(rng.getrandbits(63))
         """Another keyspace can swap contents with this one if they share the clock."""
         self.counts_uses = False
         """The same as in the clock. Each command reads it, which is faster here."""
@@ -56,7 +57,7 @@ class Keyspace:
         """False while a child process shares the memory; see :meth:`share_with_child`."""
         self.has_slots = has_slots
         """True in cluster mode: database 0 can tell the keys of a slot."""
-        self.hidden = HiddenSlots(random.Random())
+        self.hidden = HiddenSlots(rng)
         self.hides_slots = False
         """True while a slot is hidden; see :meth:`hide`."""
         self.was_flushed = False

@@ -7,7 +7,6 @@ until the data is loaded. Units: monotonic ms unless the name says otherwise.
 from __future__ import annotations
 
 import os
-import secrets
 from collections.abc import Callable
 from functools import partial
 from itertools import product
@@ -25,6 +24,7 @@ from cluster.gossip.nodes_conf import NodesConfFile
 from cluster.gossip.sockets import listen_everywhere
 from cluster.gossip.state import BUS_PORT_INCREMENT, new_state
 from cluster.keyspace.effects import Housekeeping
+from cluster.machine import MACHINE
 from cluster.node.durable.adapter import DurableMode
 from cluster.node.monitoring.event_log import EventLog
 from cluster.node.moves.adapter import MoveAdapter
@@ -183,7 +183,9 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
     engine = ClusterEngine(state, settings, host, server.rng, now_ms, clock.unix_ms(), server.report_exception)
     server.cluster = state
     server.engine = engine
-    host.durable = DurableMode(server, Durability(engine.context, server.replication.engine, secrets.token_hex(16)))
+    host.durable = DurableMode(
+        server, Durability(engine.context, server.replication.engine, MACHINE.process.random_bytes(16).hex())
+    )
     server.moves = MoveAdapter(server, engine.context, host.durable.engine)
     server.bus = ClusterBus(engine, settings, nodes_conf, host, listeners, partial(encrypt_link, server))
     if loaded is None:
@@ -191,7 +193,7 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
             server.bus.save_config(fsync=True)
         except OSError as failure:
             raise ConfigError(f"Fatal: can't update cluster config file: {failure.strerror}") from None
-    server.events = EventLog(server, host.durable.engine.shard, os.path.abspath(path), is_new_node=loaded is None)
+    server.events = EventLog(server, host.durable.engine.shard, MACHINE.files.abspath(path), is_new_node=loaded is None)
     server.bus.on_save = server.events.look_soon
     server.events.start(nursery)
     if not settings.strict_compatibility:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from cluster import clock
+from cluster.machine import MACHINE
 from cluster.resp.encode import array, bulk, integer
 
 if TYPE_CHECKING:
@@ -36,7 +37,9 @@ class CommandRecord:
     """An open record."""
 
     def __init__(self) -> None:
-        self._file = os.fdopen(os.open(FILE_NAME, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "ab")
+        self._file = MACHINE.files.open_file(
+            MACHINE.files.open(FILE_NAME, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "ab"
+        )
         self._trips: dict[int, _RoundTrip] = {}
         """The last round trip of each client, by descriptor."""
 

@@ -18,6 +18,7 @@ from cluster import clock
 from cluster.housekeeping import attempt, next_beat
 from cluster.keyspace.expiry import Left, expire_due, is_due_before
 from cluster.keyspace.reclaim import RECLAIMER
+from cluster.machine import MACHINE
 from cluster.node.memory.trimming import Trimmer
 from cluster.persistence.child import collect_orphans
 
@@ -69,8 +70,7 @@ class Cron:
             (1000, server.aof.retry_write),
             (1000, lambda: server.replication.perform(server.replication.engine.cron(clock.monotonic_ms()))),
             (1000, self._note_memory),
-            (1000, server.collector.tick),
-            (1000, self._trim),
+            *([(1000, server.collector.tick), (1000, self._trim)] if MACHINE.process.owns_interpreter else []),
             (1000, server.client_limit.note_all),
             (1000, lambda: server.migrate_connections.close_idle(clock.monotonic_ms())),
             (1000, server.conditions.refresh),

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import random
 from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
@@ -15,6 +13,7 @@ from cluster import clock
 from cluster.acl.access import AccessControl
 from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.reclaim import RECLAIMER
+from cluster.machine import MACHINE
 from cluster.node.clients.monitor import MonitorFeed
 from cluster.node.clients.pauses import ClientPauses
 from cluster.node.clients.reactor import Reactor
@@ -95,7 +94,7 @@ class Server:
         self.settings = config.settings
         self.log = log
         self.supervisor = Supervisor(log)
-        self.rng = random.Random(os.urandom(16))
+        self.rng = MACHINE.process.new_random()
         self.run_id = f"{self.rng.getrandbits(160):040x}"
         self.started_ms = clock.monotonic_ms()
         self.commands = commands or load_command_table(

@@ -24,10 +24,11 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from cluster import clock, system
+from cluster import clock
 from cluster.errors import ConfigError
 from cluster.keyspace.effects import ReplicasOnly
 from cluster.keyspace.keyspace import Keyspace
+from cluster.machine import MACHINE
 from cluster.persistence.aof_adapter import AofAdapter, AofState
 from cluster.persistence.aof_folder import AofFolder
 from cluster.persistence.aof_rewrite import AofRewriting
@@ -227,7 +228,7 @@ class AppendOnlyFile:
             for piece in pieces:
                 view, first = memoryview(piece), written
                 while written - first < len(piece):
-                    written += os.write(self.descriptor, view[written - first :])
+                    written += MACHINE.files.write(self.descriptor, view[written - first :])
         except OSError as failure:
             problem = failure.errno or errno.EIO
         elapsed_us = clock.monotonic_us() - began_us
@@ -265,7 +266,7 @@ class AppendOnlyFile:
             log("warning", f"Short write while writing to the AOF file: (nwritten={written}, expected={len(data)})")
             problem = errno.ENOSPC
             try:
-                os.ftruncate(self.descriptor, self.incr_size)
+                MACHINE.files.ftruncate(self.descriptor, self.incr_size)
                 written = 0
             except OSError as failure:
                 log(
@@ -295,7 +296,7 @@ class AppendOnlyFile:
         if policy == "always":
             began_us = clock.monotonic_us()
             try:
-                system.sync_data(self.descriptor)
+                MACHINE.files.sync_data(self.descriptor)
             except OSError as failure:
                 self._host.log(
                     "warning",
@@ -315,7 +316,7 @@ class AppendOnlyFile:
                     self._synced_size = self.incr_size
                     # Duplicate the descriptor: the original may be closed meanwhile, and its number may then belong to
                     # another file.
-                    self._sync_in_background(os.dup(self.descriptor), self._synced)
+                    self._sync_in_background(MACHINE.files.dup(self.descriptor), self._synced)
                 self._last_sync_unix_s = unix_s
 
     def _advance_synced_position(self) -> None:
@@ -395,7 +396,7 @@ class AppendOnlyFile:
             manifest = manifest.with_incr(filename)
         name = manifest.incrs[-1].name
         try:
-            self.descriptor = os.open(folder.path(name), _OPEN_FLAGS, 0o644)
+            self.descriptor = MACHINE.files.open(folder.path(name), _OPEN_FLAGS, 0o644)
         except OSError as failure:
             raise ConfigError(f"Can't open the append-only file {name}: {failure.strerror}") from None
         if not folder.save(manifest):
@@ -453,7 +454,7 @@ class AppendOnlyFile:
         assert self.state is not AofState.OFF
         self.make_durable()
         if self.descriptor >= 0:
-            os.close(self.descriptor)
+            MACHINE.files.close(self.descriptor)
         self.descriptor = -1
         self._selected_database = NO_DATABASE
         self.state = AofState.OFF
@@ -469,7 +470,7 @@ class AppendOnlyFile:
             return
         self.flush(force=True)
         try:
-            system.sync_data(self.descriptor)
+            MACHINE.files.sync_data(self.descriptor)
         except OSError as failure:
             self._note_sync(self.file_number, failure.errno or errno.EIO)
         else:

@@ -28,6 +28,7 @@ from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.streams import StreamValue
 from cluster.keyspace.strings import to_bytes
 from cluster.keyspace.vector_sets import VectorSetValue
+from cluster.machine import MACHINE
 from cluster.native import snapshots
 from cluster.native.kernel import id_text
 from cluster.native.table import PackedValue
@@ -230,7 +231,7 @@ def rewrite_file(
     progress: Callable[[int], None] | None = None,
 ) -> bool:
     """Write a base to ``path`` through a temporary file in ``folder``; on an error, log it and return False."""
-    temporary = os.path.join(folder, temporary_names(os.getpid())[0])
+    temporary = os.path.join(folder, temporary_names(MACHINE.process.pid())[0])
     replacement = Replacement(path, temporary, mode=0o666)
     try:
         with replacement as file:

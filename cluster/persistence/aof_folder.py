@@ -14,6 +14,7 @@ from collections.abc import Callable
 
 from cluster.durable_files import Replacement, sync_folder
 from cluster.errors import ConfigError
+from cluster.machine import MACHINE
 from cluster.persistence.aof_manifest import (
     Manifest,
     ManifestError,
@@ -46,8 +47,8 @@ class AofFolder:
     def create(self) -> None:
         """Create the folder if it does not exist. Raises OSError."""
         path = self.path("")
-        if not os.path.isdir(path):
-            os.mkdir(path, 0o755)
+        if not MACHINE.files.isdir(path):
+            MACHINE.files.mkdir(path, 0o755)
             sync_folder(self._settings.dir)
 
     def size(self, name: str) -> int:
@@ -60,7 +61,7 @@ class AofFolder:
     def exact_size(self, name: str) -> int:
         """Return the size of a file. On an error, log it and raise OSError."""
         try:
-            return os.stat(self.path(name)).st_size
+            return MACHINE.files.stat(self.path(name)).st_size
         except OSError as failure:
             self._log("warning", f"Unable to obtain the AOF file {name} length. stat: {failure.strerror}")
             raise
@@ -68,16 +69,16 @@ class AofFolder:
     def load(self) -> None:
         """Read the manifest; it is empty if there is no file. On an error, log it and raise ConfigError."""
         self.manifest = Manifest()
-        if not os.path.isdir(self.path("")):
+        if not MACHINE.files.isdir(self.path("")):
             self._log("debug", f"The AOF directory {self.name} doesn't exist")
             return
         name = manifest_name(self._settings.appendfilename)
         path = self.path(name)
-        if not os.path.lexists(path):
+        if not MACHINE.files.exists(path, follow_symlinks=False):
             self._log("debug", f"The AOF manifest file {name} doesn't exist")
             return
         try:
-            with open(path, "rb") as file:
+            with MACHINE.files.open_file(path, "rb") as file:
                 text = file.read()
         except OSError as failure:
             raise ConfigError(
@@ -130,7 +131,7 @@ class AofFolder:
         """
         filename = self._settings.appendfilename
         old_path = os.path.join(self._settings.dir, filename)
-        if not os.path.lexists(old_path) or not self._may_upgrade():
+        if not MACHINE.files.exists(old_path, follow_symlinks=False) or not self._may_upgrade():
             return
         try:
             self.create()
@@ -139,7 +140,7 @@ class AofFolder:
         if not self.save(self.manifest.adopting(filename)):
             raise ConfigError("The manifest of the append only file could not be written")
         try:
-            os.rename(old_path, self.path(filename))
+            MACHINE.files.rename(old_path, self.path(filename))
             sync_folder(self.path(""))
         except OSError as failure:
             raise ConfigError(
@@ -153,7 +154,9 @@ class AofFolder:
     def _may_upgrade(self) -> bool:
         manifest = self.manifest
         if manifest.incrs:
-            return not os.path.isdir(self.path(""))
+            return not MACHINE.files.isdir(self.path(""))
         base = manifest.base
         filename = self._settings.appendfilename
-        return base is None or (base.name == filename and not os.path.lexists(self.path(filename)))
+        return base is None or (
+            base.name == filename and not MACHINE.files.exists(self.path(filename), follow_symlinks=False)
+        )

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.keyspace.keyspace import Keyspace
+from cluster.machine import MACHINE
 from cluster.persistence.aof_adapter import AofAdapter, AofState
 from cluster.persistence.aof_base_writer import rewrite_file, temporary_names
 from cluster.persistence.aof_manifest import temporary_incr_name
@@ -126,7 +127,7 @@ class AofRewriting:
         self._as_rdb = as_rdb
 
         def work(reporter: ChildReporter) -> bool:
-            name = temporary_names(os.getpid())[1]
+            name = temporary_names(MACHINE.process.pid())[1]
             path = os.path.join(self._settings.dir, name)
             if not self.write_base(path, reporter.log, reporter.progress, as_rdb=as_rdb):
                 return False
@@ -147,12 +148,12 @@ class AofRewriting:
             manifest = manifest.with_incr(self._settings.appendfilename)
             name = manifest.incrs[-1].name
         try:
-            descriptor = os.open(folder.path(name), _OPEN_FLAGS, 0o644)
+            descriptor = MACHINE.files.open(folder.path(name), _OPEN_FLAGS, 0o644)
         except OSError as failure:
             self._host.log("warning", f"Can't open the append-only file {name}: {failure.strerror}")
             return False
         if not folder.save(manifest):
-            os.close(descriptor)
+            MACHINE.files.close(descriptor)
             return False
         self._host.log("notice", f"Creating AOF incr file {name} on background rewrite")
         self._aof.go_on_in(descriptor)
@@ -227,7 +228,7 @@ class AofRewriting:
     def _rename(self, source: str, target: str, shown_source: str, shown_target: str, what: str) -> bool:
         began_us = clock.monotonic_us()
         try:
-            os.rename(source, target)
+            MACHINE.files.rename(source, target)
         except OSError as failure:
             self._host.log(
                 "warning",
@@ -329,11 +330,11 @@ class AofRewriting:
 def _unlink(path: str) -> int | None:
     """Remove ``path``; return an open descriptor of the file, or None if there was none."""
     try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        descriptor = MACHINE.files.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError:
         return None
     try:
-        os.unlink(path)
+        MACHINE.files.unlink(path)
     except OSError:
         pass
     return descriptor
@@ -341,4 +342,4 @@ def _unlink(path: str) -> int | None:
 
 def _close_all(descriptors: list[int]) -> None:
     for descriptor in descriptors:
-        os.close(descriptor)
+        MACHINE.files.close(descriptor)

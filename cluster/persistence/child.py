@@ -2,9 +2,8 @@
 
 Role        :func:`fork_child` forks the server; the child runs one function and exits. :class:`ChildProcess` is the
             parent's record of the child. Such functions write snapshots to disk or to replicas, and rewrite the AOF.
-Invariants  The child never returns to the caller. It runs no signal handler, no atexit function and no destructor of
-            the parent's objects. It closes all descriptors that it was not given, so a child that outlives the server
-            keeps no port, lock or client connection open. It does not collect garbage. It logs through the parent.
+Invariants  The child closes all descriptors that it was not given, so a child that outlives the server keeps no port,
+            lock or client connection open. It logs through the parent.
             This module does not depend on an event loop. The parent waits for ``report_fd`` (readable, EOF at the end)
             or polls.
 Exit        0 success, 1 failure. An end by SIGUSR1 does not count as a failure.
@@ -15,18 +14,18 @@ Spec        redisFork in server.c, childinfo.c. Log texts are Redis's.
 
 from __future__ import annotations
 
+import contextlib
 import enum
-import gc
-import os
 import select
 import signal
 import struct
 from collections.abc import Callable, Collection
-from typing import Final, NoReturn
+from typing import Final
 
 import attrs
 
 from cluster import clock, system
+from cluster.machine import MACHINE
 
 REPORT_INTERVAL_MS: Final = 1000
 COW_DUTY_CYCLE: Final = 100
@@ -35,10 +34,6 @@ COW_DUTY_CYCLE: Final = 100
 _HEADER = struct.Struct("<BI")
 _FIGURES = struct.Struct("<QQ")
 _READ_BYTES: Final = 1 << 16
-_BLOCKED_DURING_FORK: Final = frozenset({signal.SIGINT, signal.SIGTERM, signal.SIGUSR1, signal.SIGCHLD})
-# Ctrl-C in a terminal and SIGTERM from a service manager reach parent and child. The parent decides what to do.
-_IGNORED_IN_CHILD: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-_DEFAULT_IN_CHILD: Final = (signal.SIGUSR1, signal.SIGUSR2, signal.SIGCHLD, signal.SIGALRM)
 
 
 EXPECTED: Final[set[int]] = set()
@@ -47,7 +42,8 @@ EXPECTED: Final[set[int]] = set()
 
 def collect_orphans() -> None:
     """Collect the processes that others have left to this one, such as process 1 of a container. Never waits."""
-    system.collect_children(spared=EXPECTED)
+    if MACHINE.process.owns_interpreter:
+        system.collect_children(spared=EXPECTED)
 
 
 class ChildKind(enum.Enum):
@@ -118,36 +114,32 @@ class ChildProcess:
     def poll(self) -> ChildExit | None:
         """Return how the child ended, or None while it runs. Never waits."""
         self._read_reports()
-        if self.exit is None:
-            try:
-                pid, status = os.waitpid(self.pid, os.WNOHANG)
-            except ChildProcessError:  # Other code has taken the status, so success is unknown.
-                self.exit = ChildExit(code=-1)
-            else:
-                if pid == 0:
-                    return None
-                self.exit = _exit_of(status)
-            self._read_reports()  # Read what the child reported between the last read and its end.
-            self._close()
-        return self.exit
+        return self.exit or self._collect(blocks=False)
 
     def wait(self) -> ChildExit:
         """Wait for the end of the child (for a shutdown or a test)."""
         while self.exit is None:
-            try:
-                _pid, status = os.waitpid(self.pid, 0)
-                self.exit = _exit_of(status)
-            except ChildProcessError:
-                self.exit = ChildExit(code=-1)
-            self._read_reports()
-            self._close()
+            self._collect(blocks=True)
+        return self.exit
+
+    def _collect(self, *, blocks: bool) -> ChildExit | None:
+        try:
+            code = MACHINE.process.wait(self.pid, blocks=blocks)
+        except ChildProcessError:  # Other code has taken the status, so success is unknown.
+            self.exit = ChildExit(code=-1)
+        else:
+            if code is None:
+                return None
+            self.exit = ChildExit(code=-1, signal=-code) if code < 0 else ChildExit(code)
+        self._read_reports()  # Read what the child reported between the last read and its end.
+        self._close()
         return self.exit
 
     def kill(self, number: int = signal.SIGUSR1) -> None:
         """Send a signal to end the child. :meth:`poll` returns the end."""
         if self.exit is None:
             try:
-                os.kill(self.pid, number)
+                MACHINE.process.kill(self.pid, number)
             except ProcessLookupError:
                 pass
 
@@ -160,7 +152,7 @@ class ChildProcess:
     def _read_reports(self) -> None:
         while self.report_fd != -1:
             try:
-                chunk = os.read(self.report_fd, _READ_BYTES)
+                chunk = MACHINE.files.read(self.report_fd, _READ_BYTES)
             except BlockingIOError:
                 return
             if not chunk:
@@ -193,14 +185,8 @@ class ChildProcess:
         if self.report_fd != -1:
             if self.before_close is not None:
                 self.before_close(self.report_fd)
-            os.close(self.report_fd)
+            MACHINE.files.close(self.report_fd)
             self.report_fd = -1
-
-
-def _exit_of(status: int) -> ChildExit:
-    if os.WIFSIGNALED(status):
-        return ChildExit(code=-1, signal=os.WTERMSIG(status))
-    return ChildExit(code=os.WEXITSTATUS(status))
 
 
 class ParentGone(Exception):
@@ -244,7 +230,7 @@ class ChildReporter:
         self._send(_Report.FINAL, _FIGURES.pack(0, self._cow_bytes))
 
     def _measure(self, level: str) -> None:
-        self._cow_bytes = system.private_dirty_bytes()
+        self._cow_bytes = MACHINE.process.private_dirty_bytes()
         self._peak_bytes = max(self._peak_bytes, self._cow_bytes)
         self._sum_bytes += self._cow_bytes
         self._samples += 1
@@ -258,7 +244,7 @@ class ChildReporter:
     def _send(self, code: _Report, body: bytes) -> None:
         body = body[: select.PIPE_BUF - _HEADER.size]  # The pipe writes this size completely or not at all.
         try:
-            os.write(self._descriptor, _HEADER.pack(code, len(body)) + body)
+            MACHINE.files.write(self._descriptor, _HEADER.pack(code, len(body)) + body)
         except BlockingIOError:
             pass  # The parent reads too slowly. It loses a report, not the snapshot.
         except BrokenPipeError:
@@ -278,22 +264,19 @@ def fork_child(
 
     The child keeps standard input, output and error, the pipe to the parent, and ``keep_descriptors``.
     """
-    read_end, write_end = os.pipe()
-    os.set_blocking(read_end, False)
-    os.set_blocking(write_end, False)
+    read_end, write_end = MACHINE.files.pipe()
+    MACHINE.files.set_blocking(read_end, False)
+    MACHINE.files.set_blocking(write_end, False)
     started_us = clock.monotonic_us()
-    # In the child, no signal may run the parent's handlers or wake the parent's loop through a shared descriptor.
-    previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, _BLOCKED_DURING_FORK)
     try:
-        pid = os.fork()
-        if pid == 0:
-            _live_as_child(work, write_end, {write_end, *keep_descriptors}, label, title)
+        pid = MACHINE.process.fork(
+            lambda: _work_as_child(work, write_end, label), {write_end, *keep_descriptors}, title
+        )
     except OSError:
-        os.close(read_end)
+        MACHINE.files.close(read_end)
         raise
     finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)
-        os.close(write_end)
+        MACHINE.files.close(write_end)
     EXPECTED.add(pid)
     return ChildProcess(
         pid=pid,
@@ -305,39 +288,16 @@ def fork_child(
     )
 
 
-def _live_as_child(
-    work: Callable[[ChildReporter], bool], report_fd: int, keep: set[int], label: str, title: str
-) -> NoReturn:
-    """Run the child until its end; never returns."""
-    code = 1
-    try:
-        gc.disable()
-        signal.set_wakeup_fd(-1)
-        for number in _IGNORED_IN_CHILD:
-            signal.signal(number, signal.SIG_IGN)
-        for number in _DEFAULT_IN_CHILD:
-            signal.signal(number, signal.SIG_DFL)
-        signal.pthread_sigmask(signal.SIG_SETMASK, ())
-        _close_others(keep)
-        system.set_process_name(title)
-        reporter = ChildReporter(report_fd, label)
+def _work_as_child(work: Callable[[ChildReporter], bool], report_fd: int, label: str) -> int:
+    """Do the child's work, and return its exit code."""
+    reporter = ChildReporter(report_fd, label)
+    with contextlib.suppress(ParentGone):
         try:
             if work(reporter):
                 reporter.final()
-                code = 0
+                return 0
         except ParentGone:
-            pass
-        except BaseException as problem:
+            raise
+        except Exception as problem:
             reporter.log("warning", f"Child failed: {type(problem).__name__}: {problem}")
-    finally:
-        os._exit(code)
-
-
-def _close_others(keep: set[int]) -> None:
-    """Close every descriptor from 3 on except those in ``keep``."""
-    first = 3
-    for descriptor in sorted(keep):
-        if descriptor >= first:
-            os.closerange(first, descriptor)
-            first = descriptor + 1
-    os.closerange(first, system.descriptors_end())
+    return 1

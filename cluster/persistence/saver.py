@@ -22,6 +22,7 @@ from cluster import clock
 from cluster.dialects.families import Family
 from cluster.keyspace.eviction import saved_use
 from cluster.keyspace.keyspace import Keyspace
+from cluster.machine import MACHINE
 from cluster.persistence.child import ChildExit, ChildKind, ChildProcess, ChildReporter, fork_child
 from cluster.persistence.snapshot import Log, SnapshotOptions, remove_temp_file, save_file, write_snapshot
 from cluster.replication.server_facts import SaveInfo
@@ -96,7 +97,7 @@ class SnapshotScheduler:
 
     def _file_identity(self) -> tuple[int, ...]:
         try:
-            status = os.stat(os.path.join(self.folder, self.settings.dbfilename))
+            status = MACHINE.files.stat(os.path.join(self.folder, self.settings.dbfilename))
         except OSError:
             return ()
         return status.st_ino, status.st_size, status.st_mtime_ns
@@ -171,23 +172,23 @@ class SnapshotScheduler:
             return None
         now_unix_s = clock.unix_ms() // 1000
         keyspace = self.keyspace
-        read_end, write_end = os.pipe()
+        read_end, write_end = MACHINE.files.pipe()
 
         def write(chunk: bytes) -> None:
             view = memoryview(chunk)
             while view:
-                view = view[os.write(write_end, view) :]
+                view = view[MACHINE.files.write(write_end, view) :]
 
         def work(reporter: ChildReporter) -> bool:
             write_snapshot(keyspace, write, options, now_unix_s, reporter.progress)
             return True
 
         child = self.start_child(ChildKind.RDB_SOCKET, work, "redis-rdb-to-slaves", write_end)
-        os.close(write_end)
+        MACHINE.files.close(write_end)
         if child is None:
-            os.close(read_end)
+            MACHINE.files.close(read_end)
             return None
-        os.set_blocking(read_end, False)
+        MACHINE.files.set_blocking(read_end, False)
         child.data_fd = read_end
         self.log("notice", f"Background RDB transfer started by pid {child.pid}")
         self.bgsave_started_unix_s = now_unix_s

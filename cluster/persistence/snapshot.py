@@ -13,14 +13,13 @@ Units       ``unix_s`` seconds since 1970, ``*_ms`` milliseconds since 1970, ``*
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
 import cluster
-from cluster import system
+from cluster import clock
 from cluster.dialects.families import Family
 from cluster.durable_files import Replacement, Step
 from cluster.errors import RdbError
@@ -28,6 +27,7 @@ from cluster.keyspace.database import Database
 from cluster.keyspace.field_expiry import has_expiring_fields
 from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.packed import packing_limits
+from cluster.machine import MACHINE
 from cluster.persistence.collection_types import FAMILY_ENCODERS
 from cluster.persistence.rdb_format import RDB_VERSION, VERSION_WITH_EXPIRING_FIELDS
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink, load_slices
@@ -184,9 +184,9 @@ def delay_save(delay_us: int, count: int) -> None:
     The value comes from rdb-key-save-delay.
     """
     if delay_us > 0:
-        time.sleep(delay_us / 1_000_000)
+        clock.stand_still(delay_us / 1_000_000)
     elif count % -delay_us == 0:
-        time.sleep(1 / 1_000_000)
+        clock.stand_still(1 / 1_000_000)
 
 
 # Files --------------------------------------------------------------------------------------------------------
@@ -200,7 +200,7 @@ def temp_file_name(pid: int) -> str:
 def remove_temp_file(folder: str, pid: int) -> None:
     """Remove the incomplete snapshot of a killed process."""
     try:
-        os.unlink(os.path.join(folder, temp_file_name(pid)))
+        MACHINE.files.unlink(os.path.join(folder, temp_file_name(pid)))
     except OSError:
         pass
 
@@ -218,7 +218,7 @@ class SyncingFile:
         if self.unsynced >= AUTOSYNC_BYTES:
             self.unsynced = 0
             self.file.flush()
-            system.sync_data(self.file.fileno())
+            MACHINE.files.sync_data(self.file.fileno())
 
 
 def save_file(
@@ -231,7 +231,7 @@ def save_file(
     progress: Callable[[int], None] | None = None,
 ) -> bool:
     """Write ``folder/filename``. On an error, log it, leave the old file unchanged and return False."""
-    temp_name = temp_file_name(os.getpid())
+    temp_name = temp_file_name(MACHINE.process.pid())
     temp_path = os.path.join(folder, temp_name)
     final_path = os.path.join(folder, filename)
     replacement = Replacement(final_path, temp_path, mode=0o666)
@@ -242,7 +242,7 @@ def save_file(
     except OSError as problem:
         log(
             "warning",
-            _describe_failure(replacement.step, temp_name, filename, os.path.abspath(folder), problem.strerror),
+            _describe_failure(replacement.step, temp_name, filename, MACHINE.files.abspath(folder), problem.strerror),
         )
         return False
     log("notice", "DB saved on disk")
@@ -337,8 +337,8 @@ def load_file(
 
     The generator raises OSError and RdbError. After an RdbError, the sink has a part of the data.
     """
-    with open(path, "rb", buffering=0) as file:
-        policy = attrs.evolve(policy, total_bytes=os.fstat(file.fileno()).st_size)
+    with MACHINE.files.open_file(path, "rb", buffering=0) as file:
+        policy = attrs.evolve(policy, total_bytes=MACHINE.files.fstat(file.fileno()).st_size)
         parser = RdbParser(sink, policy, unix_s)
         yield parser
         for _offset in load_slices(parser, file, slice_keys):

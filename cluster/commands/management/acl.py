@@ -5,7 +5,6 @@ This module parses arguments and builds replies. Rules, descriptions and checks 
 
 from __future__ import annotations
 
-from secrets import token_hex
 from typing import Final
 
 from cluster import clock, errors
@@ -17,6 +16,7 @@ from cluster.acl.file import user_line
 from cluster.acl.log import LogEntry
 from cluster.acl.selectors import Selector, has_blanks
 from cluster.errors import CommandError
+from cluster.machine import MACHINE
 from cluster.resp.encode import OK, array, bulk, bulk_array, integer
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.help import help_reply
@@ -159,7 +159,7 @@ def genpass(client: Session, argv: list[bytes]) -> bytes:
             b"ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to %d"
             % _GENERATED_BITS_MAX
         )
-    return bulk(token_hex(_GENERATED_BITS_MAX // 8)[: (bits + 3) // 4].encode())
+    return bulk(MACHINE.process.random_bytes(_GENERATED_BITS_MAX // 8).hex()[: (bits + 3) // 4].encode())
 
 
 # ACL LOG --------------------------------------------------------------------------------------------------------

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from cluster import system
 from cluster.errors import ConfigError, reason_of
 from cluster.gossip import sockets
+from cluster.machine import MACHINE
 from cluster.node.tls.context import contexts_for
 
 if TYPE_CHECKING:
@@ -133,7 +134,7 @@ def _listen_on_unix(settings: Settings) -> socket.socket:
     if len(path) >= room:
         raise OSError(errno.ENAMETOOLONG, f"unix socket path too long ({len(path)}), must be under {room}")
     with contextlib.suppress(OSError):
-        os.unlink(path)
+        MACHINE.files.unlink(path)
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     step = "bind"
     try:
@@ -165,7 +166,7 @@ def remove_unix_socket(settings: Settings, log: Log) -> None:
     if settings.unixsocket:
         log.notice("Removing the unix socket file.")
         try:
-            os.unlink(os.fsencode(settings.unixsocket))
+            MACHINE.files.unlink(os.fsencode(settings.unixsocket))
         except OSError as failure:
             log.warning(f"Error removing the unix socket file: {reason_of(failure)}")
 

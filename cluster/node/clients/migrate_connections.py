@@ -11,7 +11,6 @@ from __future__ import annotations
 import errno
 import os
 import random
-import select
 import socket
 import ssl
 from collections import deque
@@ -23,6 +22,7 @@ from cluster import clock
 from cluster.errors import MIGRATE_CONNECTING, MIGRATE_READING, MIGRATE_WRITING
 from cluster.gossip.sockets import begin_connection
 from cluster.housekeeping import attempt
+from cluster.machine import MACHINE
 from cluster.node.execution.threads import start_in_thread
 
 if TYPE_CHECKING:
@@ -316,11 +316,9 @@ class Exchange:
 
 def _send_rest(sock: socket.socket, data: memoryview, timeout_ms: int) -> _Outcome:
     """Send data to a socket that does not block, and wait until it takes all. Each part may take the timeout."""
-    poll = select.poll()
     try:
-        poll.register(sock, select.POLLOUT)
         while data:
-            if not poll.poll(timeout_ms):
+            if not MACHINE.network.wait_for_room(sock, timeout_ms):
                 return [], MIGRATE_WRITING
             data = data[sock.send(data[:CHUNK_BYTES]) :]
     except (OSError, ValueError):  # ValueError: the exchange has closed the socket.
@@ -362,7 +360,7 @@ def _connect(host: bytes, port: bytes, timeout_ms: int) -> socket.socket:
     """
     # An invalid port becomes 0, and connecting to port 0 fails.
     number = int(port) if port.isdigit() and len(port) <= 5 else 0
-    infos = socket.getaddrinfo(host.partition(b"\0")[0], number, type=socket.SOCK_STREAM)
+    infos = MACHINE.network.getaddrinfo(host.partition(b"\0")[0], number)
     code = errno.EADDRNOTAVAIL
     for others, (family, _kind, _protocol, _name, address) in zip(range(len(infos))[::-1], infos, strict=True):
         try:
@@ -370,9 +368,7 @@ def _connect(host: bytes, port: bytes, timeout_ms: int) -> socket.socket:
         except OSError as failure:
             code = failure.errno or code
             continue
-        poll = select.poll()
-        poll.register(sock, select.POLLOUT)
-        if not poll.poll(timeout_ms):
+        if not MACHINE.network.wait_for_room(sock, timeout_ms):
             code = errno.ETIMEDOUT
         elif not others or not (code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)):
             return sock

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Final, Protocol
 
 from cluster import system
-from cluster.native.kernel import ready_sockets
+from cluster.machine import MACHINE
 
 READ: Final = 1
 WRITE: Final = 4
@@ -45,7 +45,7 @@ class EpollPoller:
         self.register = epoll.register
         self.modify = epoll.modify
         self.unregister = epoll.unregister
-        self.poll = partial(ready_sockets, epoll)
+        self.poll = partial(MACHINE.network.ready_sockets, epoll)
         self.close = epoll.close
 
 
@@ -84,5 +84,5 @@ def _to_selector(mask: int) -> int:
 
 def new_poller() -> Poller:
     """Create the best poller of this platform."""
-    epoll = system.new_epoll()
+    epoll = MACHINE.network.new_epoll()
     return SelectorPoller() if epoll is None else EpollPoller(epoll)

@@ -19,10 +19,8 @@ Invariants  Only this module touches the sockets of sessions. A client with unse
 from __future__ import annotations
 
 import contextlib
-import os
 import socket
 import struct
-import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, cast
 
@@ -30,7 +28,7 @@ import trio
 
 from cluster import clock, system
 from cluster.housekeeping import attempt
-from cluster.native import kernel
+from cluster.machine import MACHINE
 from cluster.node.clients.accepting import Acceptor
 from cluster.node.clients.connection import READ_BYTES_MIN, Client
 from cluster.node.clients.poller import READ, WRITE, new_poller
@@ -63,9 +61,6 @@ SHORT_TURN_NS: Final = 2_000_000
 LINGER_S: Final = 0.001
 """The shortest time for which epoll can wait."""
 _NO_LINGER: Final = struct.pack("ii", 1, 0)
-# Compiled code reads constants faster than imported names.
-_receive: Final = kernel.receive
-_send_reply: Final = kernel.send_reply
 
 
 class Reactor:
@@ -73,6 +68,10 @@ class Reactor:
 
     def __init__(self, server: Server) -> None:
         self._server = server
+        network = MACHINE.network
+        self._receive: Callable[[int, int], bytes] = network.receive
+        self._send_reply: Callable[[int, list[bytes]], int] = network.send_reply
+        self._send: Callable[[int, bytes], int] = network.send
         self.poller = new_poller()
         """The poller for the clients, the listeners and the watched sockets."""
         self.acceptor = Acceptor(server, self)
@@ -155,7 +154,7 @@ class Reactor:
     async def run(self) -> None:
         """Serve until cancelled."""
         self._token = trio.lowlevel.current_trio_token()
-        poll = self.poller.poll
+        poll, clock_ns = self.poller.poll, clock.SOURCE.monotonic_ns
         poller_fd = self.poller.fileno()
         client_limit, statistics = self._server.client_limit, self._server.statistics
         turn_began_ns = self._begin_turn()
@@ -169,17 +168,17 @@ class Reactor:
                     events = self._end_rest(events, lingered=lingers)
             if not events:
                 self._served_fd = -1  # epoll's ready list is empty, and in order of arrival from now on.
-                await trio.lowlevel.wait_readable(poller_fd)
+                await MACHINE.loop.wait_readable(poller_fd)
                 turn_began_ns = self._begin_turn()
                 continue
             self._may_linger = True
             if self._relayed:
                 events = self._serve_relays(events)
-            ended_ns = began_ns = time.perf_counter_ns()
+            ended_ns = began_ns = clock_ns()
             if events:
                 commands = statistics.commands
                 events = self._run_pass(events, began_ns)
-                ended_ns = time.perf_counter_ns()
+                ended_ns = clock_ns()
                 statistics.time_pass(ended_ns - began_ns, statistics.commands - commands)
             if ended_ns - turn_began_ns > self._turn_ns:
                 await trio.lowlevel.checkpoint()
@@ -203,7 +202,7 @@ class Reactor:
     def _begin_turn(self) -> int:
         """Begin a sequence of passes, after the other trio tasks have run. Return the time."""
         self._turn_ns = SHORT_TURN_NS if self.tasks_at_work else TURN_NS
-        return time.perf_counter_ns()
+        return clock.monotonic_ns()
 
     def _run_pass(self, events: list[tuple[int, int]], began_ns: int = 0) -> list[tuple[int, int]]:
         """Serve ready clients in order; return the events for which there was no time. ``began_ns``: now, if known."""
@@ -222,7 +221,7 @@ class Reactor:
                     read_from_server()
                     began_ns = 0  # The clients get their full time.
         received = 0
-        clock_ns = time.perf_counter_ns
+        receive, clock_ns = self._receive, clock.SOURCE.monotonic_ns
         ends_ns = (began_ns or clock_ns()) + PASS_NS
         if len(events) == 2 and events[0][0] == self._served_fd and server.client_limit.limit_bytes:
             # epoll may list the client served last ahead of one that has waited longer. With maxmemory-clients, the
@@ -247,7 +246,7 @@ class Reactor:
                     not_read += 1
                     continue
             try:
-                data = _receive(fd, READ_BYTES_MIN if client.read_bytes == READ_BYTES_MIN else client.read_bytes)
+                data = receive(fd, READ_BYTES_MIN if client.read_bytes == READ_BYTES_MIN else client.read_bytes)
             except BlockingIOError:
                 continue
             except OSError:
@@ -338,11 +337,11 @@ class Reactor:
         encryption = client.encryption
         assert encryption is not None
         try:
-            received = os.read(client.fd, client.read_bytes)
+            received = self._receive(client.fd, client.read_bytes)
             data = encryption.decrypt(received) if received else b""
             if data is None:  # The record is longer than the read.
                 client.read_bytes = READ_BYTES
-                data = encryption.decrypt(os.read(client.fd, READ_BYTES))
+                data = encryption.decrypt(self._receive(client.fd, READ_BYTES))
         except BlockingIOError:
             return 0
         except OSError:
@@ -475,7 +474,7 @@ class Reactor:
                 if len(data) > unlimited_bytes and self._refuse_output(client, len(data)):
                     continue
                 try:
-                    sent = _send_reply(client.fd, out)
+                    sent = self._send_reply(client.fd, out)
                 except BlockingIOError:
                     sent = 0
                 except OSError:
@@ -511,7 +510,7 @@ class Reactor:
             data = b"".join(client.out)
         client.out.clear()
         try:
-            sent = os.write(client.fd, data)
+            sent = self._send(client.fd, data)
         except BlockingIOError:
             sent = 0
         except OSError:
@@ -564,7 +563,7 @@ class Reactor:
         encrypted = b""
         try:
             encrypted = encryption.encrypt(data)
-            sent = os.write(client.fd, encrypted)
+            sent = self._send(client.fd, encrypted)
         except BlockingIOError:
             pass
         except OSError:

@@ -18,6 +18,7 @@ from cluster.acl.selectors import c_string, has_blanks
 from cluster.acl.users import User, merge_selectors
 from cluster.durable_files import Replacement, Step
 from cluster.errors import CommandError, ConfigError
+from cluster.machine import MACHINE
 from cluster.node.config.hidden_passwords import shown_rule
 from cluster.sessions.channels import Kind
 from cluster.settings import decode_text, encode_text
@@ -194,7 +195,7 @@ class UserChanges:
     def _load_file(self) -> None:
         path = os.fsencode(self._server.settings.aclfile)
         try:
-            with open(path, "rb") as file:
+            with MACHINE.files.open_file(path, "rb") as file:
                 text = file.read()
         except OSError as failure:
             reason = os.fsencode(failure.strerror or str(failure))
@@ -207,7 +208,7 @@ class UserChanges:
         self._require_file()
         path = self._server.settings.aclfile
         text = users_text(self._acl.users())
-        temporary = f"{path}.tmp-{os.getpid()}-{clock.unix_ms()}"
+        temporary = f"{path}.tmp-{MACHINE.process.pid()}-{clock.unix_ms()}"
         replacement = Replacement(path, temporary, has_secrets=True)
         try:
             with replacement as file:

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 import attrs
 
 from cluster import REDIS_VERSION
+from cluster.machine import MACHINE
 from cluster.resp.parser import split_inline
 from cluster.resp.quoting import quote
 
@@ -138,7 +139,7 @@ def absolute_path(path: str) -> str:
     if path.startswith("/"):
         return path
     try:
-        directory = os.getcwd()
+        directory = MACHINE.files.getcwd()
     except OSError:  # The working directory was removed: the path cannot be completed.
         return path
     while path.startswith("../"):

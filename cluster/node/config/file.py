@@ -18,6 +18,7 @@ import attrs
 
 from cluster.dialects.table import DIALECTS, REDIS_7_0, Dialect
 from cluster.errors import ConfigError
+from cluster.machine import MACHINE
 from cluster.node.config.hidden_passwords import shown_line
 from cluster.resp.parser import split_inline
 from cluster.settings import decode_text
@@ -87,11 +88,11 @@ def expand(path: str) -> list[str]:
 
 def read(path: str) -> bytes:
     """Return a file's text. Raises OSError if it is too large or cannot be opened. A directory has no text."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    descriptor = MACHINE.files.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         return without_nuls(normalized_text(_read_all(descriptor)))
     finally:
-        os.close(descriptor)
+        MACHINE.files.close(descriptor)
 
 
 def read_standard_input() -> bytes:
@@ -102,7 +103,7 @@ def read_standard_input() -> bytes:
 def _read_all(descriptor: int) -> bytes:
     text = bytearray()
     try:
-        while len(text) <= FILE_BYTES_MAX and (chunk := os.read(descriptor, _READ_SIZE)):
+        while len(text) <= FILE_BYTES_MAX and (chunk := MACHINE.files.read(descriptor, _READ_SIZE)):
             text += chunk
     except OSError:
         pass  # Use what could be read, as Redis's fgets() loop does.

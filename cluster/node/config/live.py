@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from cluster.errors import LOADING, CommandError, ConfigError, reason_of
 from cluster.keyspace.glob import compile_glob, is_pattern
+from cluster.machine import MACHINE
 from cluster.node.config import file as config_file
 from cluster.node.config.checks import check_whole
 from cluster.node.config.command_line import LaunchOptions, absolute_path
@@ -239,8 +240,10 @@ class Config:
         settings = self.settings
         if settings.logfile:
             try:
-                os.close(
-                    os.open(encode_text(settings.logfile), os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o666)
+                MACHINE.files.close(
+                    MACHINE.files.open(
+                        encode_text(settings.logfile), os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o666
+                    )
                 )
             except OSError as error:
                 raise config_file.fatal(f"Can't open the log file: {reason_of(error)}") from None
@@ -493,7 +496,7 @@ _FILE_DIRECTIVES: Final[dict[bytes, tuple[range, Callable[[Config, list[bytes]],
 
 def _working_directory() -> str:
     try:
-        return os.getcwd()
+        return MACHINE.files.getcwd()
     except OSError:
         return ""
 
@@ -501,7 +504,7 @@ def _working_directory() -> str:
 def _enter_directory(path: str) -> str:
     """Make ``path`` the working directory; return its absolute path. Raises ConfigError."""
     try:
-        os.chdir(encode_text(path))
+        MACHINE.files.chdir(encode_text(path))
     except OSError as error:
         raise ConfigError(reason_of(error)) from None
     return _working_directory()

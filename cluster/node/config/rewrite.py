@@ -8,13 +8,13 @@ Source      ``rewriteConfig*`` in config.c.
 
 from __future__ import annotations
 
-import os
 from collections import deque
 from typing import Final
 
 import attrs
 
 from cluster.durable_files import Replacement, may_write_in_place, write_in_place
+from cluster.machine import MACHINE
 from cluster.node.config.directives import BY_NAME
 from cluster.resp.parser import split_inline
 
@@ -97,7 +97,7 @@ def replace_file(path: str, content: bytes) -> None:
 
     A file that can be written but not replaced is overwritten in place.
     """
-    replacement = Replacement(path, f"{path}.{os.urandom(3).hex()}", has_secrets=True)
+    replacement = Replacement(path, f"{path}.{MACHINE.process.random_bytes(3).hex()}", has_secrets=True)
     try:
         with replacement as file:
             file.write(content)
@@ -105,7 +105,7 @@ def replace_file(path: str, content: bytes) -> None:
         if replacement.step == "fsync folder" or not may_write_in_place(failure):
             raise
         try:
-            with open(path, "r+b") as file:
+            with MACHINE.files.open_file(path, "r+b") as file:
                 write_in_place(file.fileno(), content, fsync=True)
         except OSError:
             raise failure from None

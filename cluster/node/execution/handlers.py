@@ -10,7 +10,6 @@ Invariants  An exception other than CommandError is a bug in this program: the l
 from __future__ import annotations
 
 import sys
-import time
 import traceback
 from typing import TYPE_CHECKING, Final
 
@@ -44,7 +43,7 @@ class Handlers:
         self._server: Final = server
         self._conditions: Final = server.conditions
         self._keyspace: Final = server.keyspace
-        self._clock_ns = time.perf_counter_ns
+        self._clock_ns = clock.SOURCE.monotonic_ns
         self._now_ns = 0
         """The last reading of the clock. A series began at that time."""
         self.spent_ns = 0

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import trio
 
 from cluster.housekeeping import attempt
+from cluster.machine import MACHINE
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -31,7 +32,7 @@ async def in_thread(work: Callable[[], _Result], *, abandon_on_cancel: bool = Fa
         return work()
 
     try:
-        return await trio.to_thread.run_sync(begin, abandon_on_cancel=abandon_on_cancel)
+        return await MACHINE.loop.in_thread(begin, abandon_on_cancel=abandon_on_cancel)
     except RuntimeError:  # "can't start new thread", unless it comes from the work.
         if has_begun:
             raise
@@ -62,7 +63,8 @@ class Resolver(trio.abc.HostnameResolver):
     """Looks up host names in a thread, for all functions of trio."""
 
     async def getaddrinfo(self, *arguments: Any) -> Any:
-        return await in_thread(lambda: socket.getaddrinfo(*arguments), abandon_on_cancel=True)
+        host, port, family, _kind, _protocol, flags = arguments  # The server has only stream sockets.
+        return await in_thread(lambda: MACHINE.network.getaddrinfo(host, port, family, flags), abandon_on_cancel=True)
 
     async def getnameinfo(self, *arguments: Any) -> tuple[str, str]:
         return await in_thread(lambda: socket.getnameinfo(*arguments), abandon_on_cancel=True)

@@ -15,8 +15,9 @@ Limits      If a cycle becomes garbage more than a second after its creation, it
 from __future__ import annotations
 
 import gc
-import time
 from typing import Final
+
+from cluster import clock
 
 YOUNG_CONTAINERS: Final = 5000
 """The number of additional containers since the last collection at which Python starts a new one."""
@@ -59,9 +60,9 @@ class Collector:
 
     def collect_all(self) -> None:
         """Collect all garbage, including frozen objects, however long it takes (MEMORY PURGE)."""
-        began_ns = time.perf_counter_ns()
+        began_ns = clock.monotonic_ns()
         gc.unfreeze()
         gc.collect()
         gc.freeze()
-        self._full_ns = time.perf_counter_ns() - began_ns
+        self._full_ns = clock.monotonic_ns() - began_ns
         self._frozen_references = 0

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import system
 from cluster.keyspace.reclaim import RECLAIMER
+from cluster.machine import MACHINE
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
@@ -44,7 +45,7 @@ class MemoryMeter:
     def note_start(self) -> None:
         """Take note that the server is complete, and has no data yet."""
         self.startup_bytes = self.used_bytes()
-        self.program_bytes = max(system.resident_bytes()[1] - self.startup_bytes, 0)
+        self.program_bytes = max(MACHINE.process.resident_bytes()[1] - self.startup_bytes, 0)
 
     def used_bytes(self) -> int:
         """Return the used memory, and update the peak. The time for this grows with the number of connections."""

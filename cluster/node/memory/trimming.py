@@ -14,6 +14,7 @@ import gc
 from typing import Final
 
 from cluster import clock, system
+from cluster.machine import MACHINE
 
 _WORTH_BYTES: Final = 4 << 20
 _WORTH_SHARE: Final = 16
@@ -25,7 +26,7 @@ class Trimmer:
     """The decision when to trim C's allocator."""
 
     def __init__(self) -> None:
-        self._spare_bytes = system.resident_bytes()[1]
+        self._spare_bytes = MACHINE.process.resident_bytes()[1]
         """The least resident memory without data since the last trim."""
         self._data_bytes = 0
         """The size of the data at the last tick."""
@@ -36,7 +37,7 @@ class Trimmer:
     def tick(self, data_bytes: int) -> None:
         """Trim if that is worth it. Called once a second, with the memory of keys and values, deleted ones included."""
         is_shrinking, self._data_bytes = data_bytes < self._data_bytes, data_bytes
-        spare_bytes = system.resident_bytes()[1] - data_bytes
+        spare_bytes = MACHINE.process.resident_bytes()[1] - data_bytes
         self._spare_bytes = min(self._spare_bytes, spare_bytes)
         has_grown = spare_bytes - self._spare_bytes > max(_WORTH_BYTES, data_bytes // _WORTH_SHARE)
         began_us = clock.monotonic_us()
@@ -44,5 +45,5 @@ class Trimmer:
             gc.collect()  # Empties Python's free lists, which hold on to pages. Nearly all objects are frozen.
             system.release_free_memory()
             self._earliest_us = began_us + (clock.monotonic_us() - began_us) * _TIME_SHARE
-            self._spare_bytes = system.resident_bytes()[1] - data_bytes
+            self._spare_bytes = MACHINE.process.resident_bytes()[1] - data_bytes
             self._owes_last_trim = has_grown

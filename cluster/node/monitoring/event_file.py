@@ -13,6 +13,7 @@ import stat
 from typing import BinaryIO, Final
 
 from cluster.history.events import Event, decode_all
+from cluster.machine import MACHINE
 
 SUFFIX: Final = ".events"
 BYTES_MAX: Final = 4 << 20
@@ -33,8 +34,10 @@ def write_events(path: str, lines: list[bytes]) -> None:
 
 
 def _open(path: str, flags: int) -> BinaryIO:
-    descriptor = os.open(path, flags | os.O_NONBLOCK | os.O_NOFOLLOW, 0o600)  # A named pipe would block.
-    if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-        os.close(descriptor)
+    descriptor = MACHINE.files.open(path, flags | os.O_NONBLOCK | os.O_NOFOLLOW, 0o600)  # A named pipe would block.
+    if not stat.S_ISREG(MACHINE.files.fstat(descriptor).st_mode):
+        MACHINE.files.close(descriptor)
         raise OSError(errno.EINVAL, "Not a regular file")
-    return os.fdopen(descriptor, "rb") if flags == os.O_RDONLY else os.fdopen(descriptor, "wb")
+    return (
+        MACHINE.files.open_file(descriptor, "rb") if flags == os.O_RDONLY else MACHINE.files.open_file(descriptor, "wb")
+    )

@@ -7,7 +7,6 @@ for "none". Units are in the fields' names, as in Redis.
 
 from __future__ import annotations
 
-import os
 import platform
 import resource
 import sys
@@ -23,6 +22,7 @@ from cluster.dialects.table import IN_NEWER, IN_REDIS, IN_REDIS_8, IN_VALKEY, Di
 from cluster.dialects.wording import calls_itself_valkey
 from cluster.keyspace.field_expiry import expiring_hashes
 from cluster.keyspace.reclaim import RECLAIMER
+from cluster.machine import MACHINE
 from cluster.node.execution import dispatch
 from cluster.node.memory.overview import overview, total_system_bytes
 from cluster.persistence.child import ChildKind
@@ -105,7 +105,7 @@ def _server(server: Server) -> Iterator[Field]:
     yield "multiplexing_api", system.POLLING_CALL
     yield "atomicvar_api", "python-gil"
     yield "gcc_version", "0.0.0"
-    yield "process_id", os.getpid()
+    yield "process_id", MACHINE.process.pid()
     yield "process_supervised", server.supervisor.kind
     yield "run_id", server.run_id
     yield "tcp_port", settings.port or settings.tls_port
@@ -116,7 +116,7 @@ def _server(server: Server) -> Iterator[Field]:
     yield "configured_hz", settings.hz
     yield "clients_hz", settings.hz
     yield "lru_clock", (clock.unix_ms() // 1000) & 0xFFFFFF
-    yield "executable", os.path.abspath(sys.argv[0])
+    yield "executable", MACHINE.files.abspath(sys.argv[0])
     yield "config_file", server.config.path or ""
     yield "io_threads_active", 0
     yield "availability_zone", settings.availability_zone
@@ -385,8 +385,8 @@ def _replication(server: Server) -> Iterator[Field]:
 
 
 def _cpu(server: Server) -> Iterator[Field]:
-    own = resource.getrusage(resource.RUSAGE_SELF)
-    children = resource.getrusage(resource.RUSAGE_CHILDREN)
+    own = MACHINE.process.usage(resource.RUSAGE_SELF)
+    children = MACHINE.process.usage(resource.RUSAGE_CHILDREN)
     yield "used_cpu_sys", f"{own.ru_stime:.6f}"
     yield "used_cpu_user", f"{own.ru_utime:.6f}"
     yield "used_cpu_sys_children", f"{children.ru_stime:.6f}"

@@ -19,6 +19,7 @@ from collections.abc import Callable
 from typing import Final, NoReturn
 
 from cluster import REDIS_VERSION, clock
+from cluster.machine import MACHINE
 from cluster.node.monitoring.log_wording import reworded_line
 from cluster.settings import Settings, decode_text, encode_text
 
@@ -90,7 +91,7 @@ class Log:
     def from_handler(self, text: str) -> None:
         """Log a warning from a signal handler, in Redis's format for these."""
         unix_s = self._now_us() // 1_000_000
-        self._write(b"%d:signal-handler (%d) %b\n" % (os.getpid(), unix_s, encode_text(text)))
+        self._write(b"%d:signal-handler (%d) %b\n" % (MACHINE.process.pid(), unix_s, encode_text(text)))
 
     def level_enabled(self, level: str) -> bool:
         """Return whether lines of this level are written, so that a caller can avoid composing an expensive one."""
@@ -121,7 +122,7 @@ class Log:
     def _line(self, level: int, text: str) -> None:
         if _LEVELS[self._settings.loglevel] > level:
             return
-        pid = os.getpid()
+        pid = MACHINE.process.pid()
         role = "C" if self.main_pid is not None and pid != self.main_pid else self.role()
         text = reworded_line(text, self._settings)
         self._write(self._formatted(pid, role, level, text))
@@ -157,11 +158,11 @@ class Log:
                 _write_all(_STANDARD_OUTPUT, data)
                 return
             flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
-            descriptor = os.open(encode_text(self._settings.logfile), flags, 0o666)
+            descriptor = MACHINE.files.open(encode_text(self._settings.logfile), flags, 0o666)
             try:
                 _write_all(descriptor, data)
             finally:
-                os.close(descriptor)
+                MACHINE.files.close(descriptor)
         except (OSError, ValueError):  # ValueError: a NUL byte in the path.
             pass
 
@@ -183,13 +184,13 @@ def panic(log: Log, text: str) -> NoReturn:
     log.warning(f"Guru Meditation: {text}")
     log.warning("------------------------------------------------")
     if log.exits_on_panic:
-        os._exit(1)
-    os.abort()
+        MACHINE.process.exit(1)
+    MACHINE.process.abort()
 
 
 def _write_all(descriptor: int, data: bytes) -> None:
     while data:
-        data = data[os.write(descriptor, data) :]
+        data = data[MACHINE.files.write(descriptor, data) :]
 
 
 def _open_syslog(ident: str, facility: str) -> Callable[[int, str], None]:
@@ -209,7 +210,9 @@ def _open_syslog(ident: str, facility: str) -> Callable[[int, str], None]:
 def log_start(log: Log, *, program: str, has_arguments: bool) -> None:
     """Log the first lines of every start. Tools look for them."""
     log.warning("oO0OoO0OoO0Oo Redis is starting oO0OoO0OoO0Oo")
-    log.warning(f"{log.name_and_version}, bits=64, commit=00000000, modified=0, pid={os.getpid()}, just started")
+    log.warning(
+        f"{log.name_and_version}, bits=64, commit=00000000, modified=0, pid={MACHINE.process.pid()}, just started"
+    )
     if has_arguments:
         log.warning("Configuration loaded")
     else:
@@ -225,7 +228,7 @@ def log_mode(log: Log, settings: Settings, *, version: str, sentinel_mode: bool 
     port = settings.port or settings.tls_port
     on_terminal = not settings.syslog_enabled and not settings.logfile and os.isatty(_STANDARD_OUTPUT)
     if on_terminal or settings.always_show_logo:
-        log.raw(logo(mode=mode, port=port, pid=os.getpid(), version=version, redis_version=log.redis_version))
+        log.raw(logo(mode=mode, port=port, pid=MACHINE.process.pid(), version=version, redis_version=log.redis_version))
     else:
         log.notice(f"Running mode={mode}, port={port}.")
 

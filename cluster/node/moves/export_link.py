@@ -19,6 +19,7 @@ import trio
 
 from cluster import clock
 from cluster.gossip.sockets import open_connection
+from cluster.machine import MACHINE
 from cluster.node.moves.byte_queue import ByteQueue
 from cluster.node.moves.libraries import ask_for_libraries, commands_for
 from cluster.node.moves.slot_writes import SlotWrites
@@ -283,9 +284,9 @@ class _Connection:
         if self._socket is None or (has_more and not self._ready.size):
             await trio.lowlevel.checkpoint()
         elif self._ready.size:
-            await trio.lowlevel.wait_writable(self._socket)
+            await MACHINE.loop.wait_writable(self._socket)
         elif self.snapshot is not None:
-            await trio.lowlevel.wait_readable(self.snapshot.socket)
+            await MACHINE.loop.wait_readable(self.snapshot.socket)
         else:
             self._is_idle = True
             await trio.sleep_forever()

@@ -11,7 +11,6 @@ Transactions  MULTI and EXEC only enclose their commands, which run at once. No 
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
@@ -78,7 +77,7 @@ class ImportStream:
         first_offset = server.replication.state.master_repl_offset + 1
         server.conditions.obey_master(True)
         try:
-            return self._run_until(time.perf_counter_ns() + SLICE_NS)
+            return self._run_until(clock.monotonic_ns() + SLICE_NS)
         except StreamError as problem:
             self._fail(f"The source has sent bytes that are no command: {problem}")
             return False
@@ -95,7 +94,7 @@ class ImportStream:
                 if argv is None:
                     return False
                 self._take(argv, len(parser.release()))
-            if time.perf_counter_ns() > deadline_ns:
+            if clock.monotonic_ns() > deadline_ns:
                 return True
         return False
 

@@ -13,6 +13,7 @@ import struct
 from typing import Final
 
 from cluster.keyspace.keyspace import Keyspace
+from cluster.machine import MACHINE
 from cluster.persistence.child import ChildKind, ChildReporter, fork_child
 from cluster.persistence.slot_snapshot import SlotOrder, UnfitValue, write_slots
 from cluster.persistence.snapshot import delay_save
@@ -77,7 +78,7 @@ class SlotSnapshot:
 
     def __init__(self, keyspace: Keyspace, order: SlotOrder) -> None:
         """Fork the child. Raises OSError."""
-        self.socket, other_end = socket.socketpair()
+        self.socket, other_end = MACHINE.network.socketpair()
         """Readable when :meth:`read` has a result."""
         with other_end:
             try:

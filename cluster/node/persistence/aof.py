@@ -10,15 +10,14 @@ Spec        aof.c (loadAppendOnlyFiles), bio.c, replication.c (restartAOFAfterSY
 from __future__ import annotations
 
 import errno
-import os
-import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NoReturn
 
 import trio
 
-from cluster import system
+from cluster import clock
 from cluster.errors import ConfigError
+from cluster.machine import MACHINE
 from cluster.node.execution.threads import in_thread
 from cluster.node.persistence.aof_loading import LoadResult, load_slices
 from cluster.node.process.cpu_affinity import confine
@@ -58,13 +57,13 @@ class ServerAofAdapter:
         def sync() -> int:
             confine(cpus)
             try:
-                system.sync_data(descriptor)
+                MACHINE.files.sync_data(descriptor)
             except OSError as failure:
                 if failure.errno == errno.EINVAL:
                     return 0  # Not a disk failure: this kind of file cannot be synced.
                 return failure.errno or errno.EIO
             finally:
-                os.close(descriptor)
+                MACHINE.files.close(descriptor)
             return 0
 
         async def run() -> None:
@@ -108,7 +107,7 @@ class ServerAofAdapter:
             self._server.durable.file_begun()
 
     def die(self) -> NoReturn:
-        os._exit(1)
+        MACHINE.process.exit(1)
 
     # The switch -----------------------------------------------------------------------------------------------
 
@@ -157,7 +156,7 @@ class ServerAofAdapter:
             "FATAL: this replica instance finished the synchronization with its master, but the AOF can't be turned "
             "on. Exiting now."
         )
-        os._exit(1)
+        MACHINE.process.exit(1)
 
 
 # Loading ------------------------------------------------------------------------------------------------------------
@@ -165,7 +164,7 @@ class ServerAofAdapter:
 
 async def load_at_start(server: Server) -> bool:
     """Load the files of the manifest, and open the file for new commands; return False if the server must not start."""
-    began = time.perf_counter()
+    began = clock.monotonic_s()
     slices = load_slices(server)
     try:
         while True:
@@ -181,7 +180,7 @@ async def load_at_start(server: Server) -> bool:
         if result is LoadResult.FAILED:
             return False
         if result is not LoadResult.NOT_EXIST:
-            elapsed = time.perf_counter() - began
+            elapsed = clock.monotonic_s() - began
             server.log.notice(f"DB loaded from append only file: {elapsed:.3f} seconds")
         server.aof.open_at_start()
     except ConfigError as refusal:

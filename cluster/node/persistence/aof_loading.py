@@ -11,13 +11,12 @@ Spec        loadAppendOnlyFiles, loadSingleAppendOnlyFile in aof.c; log texts ar
 from __future__ import annotations
 
 import enum
-import os
-import time
 from collections.abc import Generator, Iterator
 from typing import TYPE_CHECKING, BinaryIO
 
 from cluster import clock
 from cluster.errors import RdbError
+from cluster.machine import MACHINE
 from cluster.node.persistence.aof_commands import LoggedCommands, Refused
 from cluster.persistence import rdb_reader
 from cluster.persistence.aof_manifest import AofFile, FileKind
@@ -84,16 +83,16 @@ class AofLoader:
     def slices(self, files: list[AofFile]) -> Iterator[int]:
         """Load the files; yield after each slice how many commands and keys it had. Sets :attr:`result`."""
         server = self._server
-        began = time.perf_counter()
+        began = clock.monotonic_s()
         loaded_before = 0
         for index, file in enumerate(files):
             is_last = index == len(files) - 1
-            started = time.perf_counter()
+            started = clock.monotonic_s()
             yield from self._file(file.name)
             result = self.result
             if result is LoadResult.OK or (result is LoadResult.TRUNCATED and is_last):
                 kind = "base" if file.kind is FileKind.BASE else "incr"
-                elapsed = time.perf_counter() - started
+                elapsed = clock.monotonic_s() - started
                 server.log.notice(f"DB loaded from {kind} file {file.name}: {elapsed:.3f} seconds")
             if result is LoadResult.EMPTY:
                 result = self.result = LoadResult.OK  # Another file has content: load_slices has checked that.
@@ -107,7 +106,7 @@ class AofLoader:
             self._progress.loaded_bytes = loaded_before
         if server.durable is not None:
             server.durable.is_bookmark_exact = self._logged.ends_with_bookmark
-        elapsed = max(time.perf_counter() - began, 1e-6)
+        elapsed = max(clock.monotonic_s() - began, 1e-6)
         megabytes = loaded_before / (1024 * 1024)
         server.log.notice(
             f"AOF loading speed: {self.commands} commands and keys, {megabytes:.2f} MB in {elapsed:.3f} seconds, "
@@ -116,7 +115,7 @@ class AofLoader:
 
     def _size(self, name: str) -> int:
         try:
-            return os.path.getsize(self._folder.path(name))
+            return MACHINE.files.stat(self._folder.path(name)).st_size
         except OSError:
             return 0
 
@@ -128,8 +127,8 @@ class AofLoader:
         self._logged.begin_file(name)
         self.result = LoadResult.OK
         try:
-            with open(path, "rb", buffering=0) as file:
-                size = os.fstat(file.fileno()).st_size
+            with MACHINE.files.open_file(path, "rb", buffering=0) as file:
+                size = MACHINE.files.fstat(file.fileno()).st_size
                 if not size:
                     self.result = LoadResult.EMPTY
                     return
@@ -185,19 +184,19 @@ class AofLoader:
         reader = AofReader(file, size, head, offset)
         delays = self._server.settings.key_load_delay
         at_once = 1 if delays else COMMANDS_AT_ONCE
-        slice_ends = time.perf_counter() + SLICE_S
+        slice_ends = clock.monotonic_s() + SLICE_S
         count = 0
         while batch := reader.batch():
             for first in range(0, len(batch), at_once):
                 part = batch[first : first + at_once]
                 self._logged.run(part)
                 count += len(part)
-                if delays or time.perf_counter() > slice_ends:
+                if delays or clock.monotonic_s() > slice_ends:
                     self.commands += count
                     self._progress.loaded_bytes = base + part[-1][1]
                     yield count
                     count = 0
-                    slice_ends = time.perf_counter() + SLICE_S
+                    slice_ends = clock.monotonic_s() + SLICE_S
                     self._server.keyspace.now_ms = clock.unix_ms()
             self._progress.loaded_bytes = base + reader.offset
         self.commands += count
@@ -232,7 +231,7 @@ class AofLoader:
             log.warning(f"!!! Warning: short read while loading the AOF file {name}!!!")
             log.warning(f"!!! Truncating the AOF {name} at offset {self._logged.valid_up_to} !!!")
             try:
-                os.truncate(path, self._logged.valid_up_to)
+                MACHINE.files.truncate(path, self._logged.valid_up_to)
             except OSError as failure:
                 log.warning(f"Error truncating the AOF file {name}: {failure.strerror}")
             else:

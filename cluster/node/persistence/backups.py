@@ -25,6 +25,7 @@ import trio
 from cluster import clock
 from cluster.errors import CommandError
 from cluster.housekeeping import attempt
+from cluster.machine import MACHINE
 from cluster.node.process.cpu_affinity import confine
 from cluster.persistence.child import ChildKind, ChildProcess, ChildReporter, fork_child
 from cluster.persistence.snapshot import write_snapshot
@@ -163,7 +164,7 @@ class _Backup:
         keyspace, unix_s = self._server.keyspace, clock.unix_ms() // 1000
         # The file names no position in a stream or a durable shard, because it may be loaded anywhere.
         options = self._server.saving.saver.options(None, bookmark="")
-        self._socket, other_end = socket.socketpair()
+        self._socket, other_end = MACHINE.network.socketpair()
 
         def work(reporter: ChildReporter) -> bool:
             try:
@@ -181,7 +182,7 @@ class _Backup:
     async def _collect(self, child: ChildProcess) -> None:
         """Wait for the end of the child. Only this task polls it."""
         while child.poll() is None:
-            await trio.lowlevel.wait_readable(child.report_fd)
+            await MACHINE.loop.wait_readable(child.report_fd)
             await trio.sleep(0.001)  # The descriptor is closed shortly before the process ends.
         self._children.discard(child.pid)
         for level, text in child.log_lines():
@@ -235,7 +236,7 @@ class _Backup:
                     server.sessions.unblock(client, reply)
                     return
                 with contextlib.suppress(trio.ClosedResourceError):
-                    await trio.lowlevel.wait_readable(self._socket)
+                    await MACHINE.loop.wait_readable(self._socket)
         except Exception:
             server.report_exception()
             server.sessions.close(client)
@@ -262,5 +263,5 @@ class _Backup:
         if self._child is not None:
             self._child.kill()
         if self._socket is not None:
-            trio.lowlevel.notify_closing(self._socket)
+            MACHINE.loop.notify_closing(self._socket)
             self._socket.close()

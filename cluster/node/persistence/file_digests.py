@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from cluster.failover.restore import Files
+from cluster.machine import MACHINE
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -54,8 +55,8 @@ def loaded_files(server: Server) -> Files:
 def _is_copy(path: str) -> bool:
     """Return whether a snapshot came to its place later than a save would have ended."""
     try:
-        with open(path, "rb") as file:
-            status, found = os.fstat(file.fileno()), _CREATION_TIME.search(file.read(END_BYTES))
+        with MACHINE.files.open_file(path, "rb") as file:
+            status, found = MACHINE.files.fstat(file.fileno()), _CREATION_TIME.search(file.read(END_BYTES))
     except OSError:
         return False
     if found is None:
@@ -67,7 +68,9 @@ def _is_snapshot_older_than_nodes_conf(server: Server) -> bool:
     nodes_conf = os.path.join(server.settings.dir, server.settings.cluster_config_file)
     try:
         # A copy can keep the time of modification, but not the time of the last change of status.
-        return os.stat(_snapshot_paths(server)[0]).st_ctime + COPY_S < os.stat(nodes_conf).st_mtime
+        return (
+            MACHINE.files.stat(_snapshot_paths(server)[0]).st_ctime + COPY_S < MACHINE.files.stat(nodes_conf).st_mtime
+        )
     except OSError:
         return False
 
@@ -86,8 +89,8 @@ def _digests(paths: Iterable[str]) -> tuple[str, str]:
     content, times = hashlib.blake2b(digest_size=DIGEST_BYTES), []
     for path in paths:
         try:
-            with open(path, "rb") as file:
-                status = os.fstat(file.fileno())
+            with MACHINE.files.open_file(path, "rb") as file:
+                status = MACHINE.files.fstat(file.fileno())
                 head = file.read(END_BYTES)
                 file.seek(max(status.st_size - END_BYTES, 0))
                 tail = file.read(END_BYTES)

@@ -11,7 +11,6 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import time
 from typing import TYPE_CHECKING, BinaryIO
 
 import attrs
@@ -21,6 +20,7 @@ from cluster import clock
 from cluster.dialects.families import Family
 from cluster.errors import RdbError, UnknownRdbFormat
 from cluster.keyspace.effects import Housekeeping
+from cluster.machine import MACHINE
 from cluster.node.process.cpu_affinity import confine
 from cluster.persistence.child import ChildKind, ChildProcess
 from cluster.persistence.rdb_reader import LoadCounts, LoadPolicy, RdbParser
@@ -62,11 +62,11 @@ class Loading:
     started_ms: int = attrs.field(factory=clock.monotonic_ms)
     loaded_bytes: int = 0
     is_async: bool = False
-    _silent_until_s: float = attrs.field(factory=lambda: time.thread_time() + _SILENT_CPU_S)
+    _silent_until_s: float = attrs.field(factory=lambda: clock.SOURCE.thread_s() + _SILENT_CPU_S)
 
     def serves_clients(self) -> bool:
         """Return whether the load may be interrupted for other tasks."""
-        return self.loaded_bytes >= self.silent_bytes or time.thread_time() >= self._silent_until_s
+        return self.loaded_bytes >= self.silent_bytes or clock.SOURCE.thread_s() >= self._silent_until_s
 
     def eta_seconds(self) -> int:
         """Return how many seconds the rest of the load takes at its speed so far."""
@@ -159,7 +159,7 @@ class Snapshots:
         child = self.saver.child
         if child is not None:
             self._set_up_child(child)
-            child.before_close = trio.lowlevel.notify_closing
+            child.before_close = MACHINE.loop.notify_closing
             self._server.nursery.start_soon(self._watch_child, child)
 
     def _set_up_child(self, child: ChildProcess) -> None:
@@ -175,7 +175,7 @@ class Snapshots:
         while self.saver.child is child and child.report_fd >= 0:
             # check_child, or code that kills the child, may close the descriptor during the wait.
             with contextlib.suppress(trio.ClosedResourceError, trio.BusyResourceError, OSError):
-                await trio.lowlevel.wait_readable(child.report_fd)
+                await MACHINE.loop.wait_readable(child.report_fd)
             try:
                 self.check_child()
             except Exception:
@@ -248,14 +248,14 @@ class Snapshots:
     async def _relay(self, child: ChildProcess, replicas: tuple[Replica, ...]) -> None:
         """Pass the child's snapshot on to the replicas that are still connected, then report its end."""
         server = self._server
-        mark = os.urandom(20).hex().encode()
+        mark = MACHINE.process.random_bytes(20).hex().encode()
         header_sent = all_gone = success = False
         server.reactor.tasks_at_work += 1
         try:
             while True:
-                await trio.lowlevel.wait_readable(child.data_fd)
+                await MACHINE.loop.wait_readable(child.data_fd)
                 try:
-                    chunk = os.read(child.data_fd, READ_BYTES)
+                    chunk = MACHINE.files.read(child.data_fd, READ_BYTES)
                 except BlockingIOError:
                     continue
                 if not chunk:
@@ -282,8 +282,8 @@ class Snapshots:
             server.report_exception()
             child.kill()
         finally:
-            trio.lowlevel.notify_closing(child.data_fd)
-            os.close(child.data_fd)
+            MACHINE.loop.notify_closing(child.data_fd)
+            MACHINE.files.close(child.data_fd)
             child.data_fd = -1
             child.wait()
             ended = self.saver.poll()
@@ -340,7 +340,7 @@ class Snapshots:
         """Start sending the finished snapshot file; return False if it cannot be opened (the reason is logged)."""
         path = self._path()
         try:
-            file = open(path, "rb")  # noqa: SIM115  # Closed by the task that sends it.
+            file = MACHINE.files.open_file(path, "rb")  # Closed by the task that sends it.
         except OSError as failure:
             self._server.log.warning(f"SYNC failed. Can't open/stat DB after BGSAVE: {failure.strerror}")
             return False
@@ -357,7 +357,7 @@ class Snapshots:
     async def _send_whole_file(self, replica: Replica, file: BinaryIO) -> None:
         server = self._server
         with file:
-            left = os.fstat(file.fileno()).st_size
+            left = MACHINE.files.fstat(file.fileno()).st_size
             server.replication.send(replica, b"$%d\r\n" % left)
             while left:
                 try:
@@ -443,7 +443,7 @@ class Snapshots:
         )
         loaded_keys = 0
         try:
-            progress = self.begin_loading(os.path.getsize(self._path()))
+            progress = self.begin_loading(MACHINE.files.stat(self._path()).st_size)
             for parser in load_file(self._path(), sink, policy, clock.unix_ms() // 1000, self.slice_keys()):
                 progress.loaded_bytes = parser.offset
                 self.rest_in_load(parser.counts.keys_loaded - loaded_keys, client)
@@ -476,10 +476,10 @@ class Snapshots:
         server = self._server
         settings = server.settings
         path = self._path()
-        if not os.path.exists(path):
+        if not MACHINE.files.exists(path):
             return True
-        began = time.perf_counter()
-        progress = self.begin_loading(os.path.getsize(path))
+        began = clock.monotonic_s()
+        progress = self.begin_loading(MACHINE.files.stat(path).st_size)
         # A member of a durable shard is no master before it is elected.
         keeps_expired = self._is_replica() or (server.durable is not None and server.durable.is_member)
         policy = LoadPolicy(
@@ -511,7 +511,7 @@ class Snapshots:
             server.log.warning(f"Fatal error loading the DB, check server logs. Exiting.: {failure.strerror}")
             return False
         self.end_loading()  # Not after a failure: LOADING hides the incomplete data set from clients.
-        elapsed = time.perf_counter() - began
+        elapsed = clock.monotonic_s() - began
         if parser is not None:
             keys, megabytes = parser.counts.keys_loaded, parser.offset / (1024 * 1024)
             per_second = keys / max(elapsed, 1e-6)
@@ -545,9 +545,9 @@ class Snapshots:
         if delay_s:
             # A short sleep can take twice as long as ordered. The next ones are shortened by that.
             self._owed_s += delay_s
-            began_s = time.perf_counter()
+            began_s = clock.monotonic_s()
             await trio.sleep(max(self._owed_s, 0))
-            self._owed_s = max(self._owed_s - (time.perf_counter() - began_s), -_CREDIT_S)
+            self._owed_s = max(self._owed_s - (clock.monotonic_s() - began_s), -_CREDIT_S)
         elif self._serves_clients():
             await trio.sleep(0)
 

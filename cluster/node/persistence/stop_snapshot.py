@@ -10,10 +10,10 @@ from __future__ import annotations
 
 import contextlib
 import os
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from cluster.causes import CLUSTER_STOPPER
+from cluster.machine import MACHINE
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -44,7 +44,7 @@ class StopSnapshot:
         if _has_note(path):
             self._noted = path
         else:
-            self._has_other_snapshots = os.path.exists(path)
+            self._has_other_snapshots = MACHINE.files.exists(path)
             _remove(path + _NOTE)
 
     def note_order(self, client: Session) -> None:
@@ -57,10 +57,11 @@ class StopSnapshot:
     def write_note(self) -> None:
         """Mark the present snapshot as valid until the next change, if the node has no persistence."""
         path = self._path()
-        if self.is_for_one_start and os.path.exists(path):
+        if self.is_for_one_start and MACHINE.files.exists(path):
             _remove(path + _OUTDATED)
             try:
-                Path(path + _NOTE).write_bytes(_identity(path))
+                with MACHINE.files.open_file(path + _NOTE, "wb") as file:
+                    file.write(_identity(path))
                 self._noted = path
             except OSError as failure:
                 self._server.log.warning(f"Cannot write {path}{_NOTE}: {failure.strerror}. Delete {path} after use.")
@@ -78,7 +79,7 @@ class StopSnapshot:
         self._noted = None
         if self.is_for_one_start and _has_note(path):
             try:
-                os.replace(path, path + _OUTDATED)
+                MACHINE.files.rename(path, path + _OUTDATED)
                 server.log.notice(f"Renamed {path} to {path}{_OUTDATED}: the data has changed, and saving is off.")
             except OSError as failure:
                 server.log.warning(f"Cannot rename {path}: {failure.strerror}. After a crash, it brings old data back.")
@@ -89,17 +90,18 @@ class StopSnapshot:
 
 
 def _identity(path: str) -> bytes:
-    status = os.stat(path)
+    status = MACHINE.files.stat(path)
     return b"%d %d\n" % (status.st_size, status.st_mtime_ns)
 
 
 def _has_note(path: str) -> bool:
     try:
-        return Path(path + _NOTE).read_bytes() == _identity(path)
+        with MACHINE.files.open_file(path + _NOTE, "rb") as file:
+            return file.read() == _identity(path)
     except OSError:
         return False
 
 
 def _remove(path: str) -> None:
     with contextlib.suppress(OSError):
-        os.unlink(path)
+        MACHINE.files.unlink(path)

@@ -18,8 +18,9 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from cluster import clock, errors, system
+from cluster import clock, errors
 from cluster.housekeeping import attempt
+from cluster.machine import MACHINE
 from cluster.node.clients.accepting import ACCEPTS_MAX, MAX_CLIENTS, address_of
 from cluster.node.clients.listening import RESERVED_DESCRIPTORS, PausedListener
 from cluster.node.plain.opening import Opening
@@ -58,15 +59,15 @@ class _Waiting:
     def look(self) -> None:
         """Set ``awaits_reply``."""
         with contextlib.suppress(OSError):
-            if not self.awaits_reply and socket.socket.recv(self.sock, 1, socket.MSG_PEEK):  # Also below TLS.
-                self.awaits_reply = not system.has_hung_up(self.sock)
+            if not self.awaits_reply and MACHINE.network.peek(self.sock):
+                self.awaits_reply = not MACHINE.network.has_hung_up(self.sock)
 
     def has_given_up(self) -> bool:
         """Return whether the client has stopped waiting, and may have repeated its requests elsewhere.
 
         A client that sends and closes at once has not given up. It counts on its requests being run.
         """
-        return self.awaits_reply and system.has_hung_up(self.sock)
+        return self.awaits_reply and MACHINE.network.has_hung_up(self.sock)
 
 
 class Admission:

@@ -7,11 +7,11 @@ Units       Monotonic ms.
 from __future__ import annotations
 
 import contextlib
-import os
 import socket
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock, system
+from cluster import clock
+from cluster.machine import MACHINE
 from cluster.node.plain.relay import Relay, close_client
 
 if TYPE_CHECKING:
@@ -111,10 +111,10 @@ class Closing:
 
         A further request to a closed socket would reset the connection, and so discard them.
         """
-        if system.has_unsent_bytes(sock):
+        if MACHINE.network.has_unsent_bytes(sock):
             now_ms = clock.monotonic_ms()
             with contextlib.suppress(OSError):
-                self._lingering[socket.socket(fileno=os.dup(sock.fileno()))] = now_ms + DRAIN_MS
+                self._lingering[MACHINE.network.dup(sock)] = now_ms + DRAIN_MS
             self._set_timer(now_ms)
 
     def _review_relays(self, now_ms: int) -> None:
@@ -145,7 +145,7 @@ class Closing:
             elif not client.close_after_reply:
                 self._dismiss(client, may_wait=now_ms < until_ms or self._server.stopping.in_progress)
         for sock, until_ms in list(self._lingering.items()):
-            if now_ms >= until_ms or not system.has_unsent_bytes(sock):
+            if now_ms >= until_ms or not MACHINE.network.has_unsent_bytes(sock):
                 del self._lingering[sock]
                 close_client(sock)
 

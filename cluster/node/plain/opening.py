@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.gossip.sockets import begin_connection, host_bytes, prepare_connection
+from cluster.machine import MACHINE
 from cluster.node.clients.poller import READ, WRITE
 from cluster.node.plain.passed_on import ACCEPTED, NODE_OPTION, OPTION, REFUSED, WAIT
 from cluster.node.tls.socket import TlsSocket, text_of
@@ -66,8 +67,8 @@ class Opening:
         try:
             if self.node.port in self._server.faults.refused_ports:
                 raise OSError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))
-            family, *_, target = socket.getaddrinfo(
-                host_bytes(self.node.ip), self.node.port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST
+            family, *_, target = MACHINE.network.getaddrinfo(
+                host_bytes(self.node.ip), self.node.port, flags=socket.AI_NUMERICHOST
             )[0]
             self.link, _ = begin_connection(family, target, settings.bind_source_addr, self._ports.take())
             prepare_connection(self.link, keepalive_seconds=settings.tcp_keepalive)

@@ -7,6 +7,7 @@ import os
 from typing import TYPE_CHECKING, Final
 
 from cluster.errors import ConfigError, reason_of
+from cluster.machine import MACHINE
 
 if TYPE_CHECKING:
     from cluster.node.monitoring.log import Log
@@ -45,7 +46,7 @@ def daemonize() -> None:
 def write_pid_file(settings: Settings, log: Log) -> None:
     path = settings.pidfile or "/var/run/redis.pid"
     try:
-        with open(path, "w") as file:
-            file.write(f"{os.getpid()}\n")
+        with MACHINE.files.open_file(path, "wb") as file:
+            file.write(b"%d\n" % MACHINE.process.pid())
     except OSError:
         log.verbose(f"Failed to write PID file: {path}")

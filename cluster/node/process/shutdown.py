@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import sys
-import time
+from signal import SIG_IGN, SIGHUP, SIGINT, SIGTERM, Signals
 from typing import TYPE_CHECKING, Final
 
 import attrs
@@ -18,6 +18,7 @@ import attrs
 from cluster import clock
 from cluster.causes import CLUSTER_STOPPER, Cause, Motive
 from cluster.errors import CommandError
+from cluster.machine import MACHINE
 from cluster.node.process.succession import Succession
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import remove_temp_file
@@ -183,6 +184,13 @@ class Stopping:
             self._server.log.notice("Waiting for replicas before shutting down.")
         return True
 
+    def heed_signals(self) -> None:
+        """Shut down at SIGTERM and SIGINT, and outlive the terminal."""
+        for number in (SIGTERM, SIGINT):
+            # A handler instead of a trio task: a second Ctrl-C must work while a save blocks the loop.
+            MACHINE.process.on_signal(number, lambda number, _frame: self.signal(Signals(number).name))
+        MACHINE.process.on_signal(SIGHUP, SIG_IGN)
+
     def signal(self, name: str) -> None:
         """Note SIGTERM or SIGINT, on which :meth:`check` acts. A signal handler: it may run between any two steps.
 
@@ -191,8 +199,8 @@ class Stopping:
         server = self._server
         if name == "SIGINT" and (self._signal is not None or self.in_progress):
             server.log.from_handler("You insist... exiting now.")
-            remove_temp_file(server.settings.dir, os.getpid())
-            os._exit(1)
+            remove_temp_file(server.settings.dir, MACHINE.process.pid())
+            MACHINE.process.exit(1)
         if server.saving.is_loading:
             server.log.from_handler("Received shutdown signal during loading, scheduling shutdown.")
         else:
@@ -239,7 +247,7 @@ class Stopping:
             server.events.close()
         if server.bus is not None:
             server.bus.close()
-        time.sleep(delay_ms / 1000)
+        clock.stand_still(delay_ms / 1000)
         os.execv(sys.executable, [sys.executable, *restart_arguments(server.config.path)])
 
     def _finish(self) -> bool:
@@ -355,7 +363,7 @@ class Stopping:
         if settings.daemonize or settings.pidfile:
             self._server.log.notice("Removing the pid file.")
             try:
-                os.unlink(settings.pidfile or "/var/run/redis.pid")
+                MACHINE.files.unlink(settings.pidfile or "/var/run/redis.pid")
             except OSError:
                 pass
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import functools
 import gc
-import os
 import signal
 import sys
 import traceback
@@ -19,6 +18,7 @@ import trio
 from cluster import __version__, clock
 from cluster.dialects.table import REDIS_7_0
 from cluster.errors import ConfigError, reason_of
+from cluster.machine import MACHINE
 from cluster.node.clients.listening import raise_descriptor_limit, remove_unix_socket, start_listening
 from cluster.node.clients.migrate_connections import MigrateConnections
 from cluster.node.cluster_mode import join_cluster, leave_cluster, start_cluster
@@ -47,10 +47,11 @@ from cluster.sessions.registry import recorded_names
 from cluster.settings import Settings
 
 
-def run_process(argv: list[str]) -> int:
-    """Run a node as ``argv`` says; return the exit code."""
-    hold_standard_streams()
-    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # If the parent process ignores it, the result of a save is lost.
+def run_process(argv: list[str], on_server: Callable[[Server], None] = lambda _server: None) -> int:
+    """Run a node as ``argv`` says; return the exit code. ``on_server`` gets the server when it is built."""
+    if MACHINE.process.owns_interpreter:
+        hold_standard_streams()
+    MACHINE.process.on_signal(signal.SIGCHLD, signal.SIG_DFL)  # If it stays ignored, the result of a save is lost.
     options = parse_command_line(argv)
     if options.action is Action.VERSION:
         print(version_line(__version__))
@@ -67,7 +68,7 @@ def run_process(argv: list[str]) -> int:
             print(failure, file=sys.stderr)
         return 1
     try:
-        return _run(options, config)
+        return _run(options, config, on_server)
     except ConfigError as failure:
         config.log.warning(str(failure))
     except Exception as failure:
@@ -75,15 +76,22 @@ def run_process(argv: list[str]) -> int:
     return 1
 
 
-def _run(options: LaunchOptions, config: Config) -> int:
+def _run(options: LaunchOptions, config: Config, on_server: Callable[[Server], None]) -> int:
     if options.sentinel_mode:
-        return run_sentinel(options, config)
+        return run_sentinel(options, config, on_server)
     settings, log = config.settings, config.log
     supervisor = Supervisor(log)
     in_background = not supervisor.begin(settings.supervised) and settings.daemonize
     if in_background:
         daemonize()
-    return _start(options, config, log, supervisor, in_background=in_background)
+    log_start(log, program=options.program, has_arguments=options.has_arguments)
+    if MACHINE.process.owns_interpreter:
+        raise_descriptor_limit(settings, log)
+        gc.collect()  # The garbage of the imports must not be frozen with the program.
+    server = Server(config, log)
+    server.supervisor = supervisor
+    on_server(server)
+    return _start(server, in_background=in_background)
 
 
 def _command_names(options: LaunchOptions) -> Iterator[bytes]:
@@ -93,20 +101,8 @@ def _command_names(options: LaunchOptions) -> Iterator[bytes]:
     return recorded_names()
 
 
-def _start(
-    options: LaunchOptions,
-    config: Config,
-    log: Log,
-    supervisor: Supervisor,
-    *,
-    in_background: bool,
-) -> int:
-    settings = config.settings
-    log_start(log, program=options.program, has_arguments=options.has_arguments)
-    raise_descriptor_limit(settings, log)
-    gc.collect()  # The garbage of the imports must not be frozen with the program.
-    server = Server(config, log)
-    server.supervisor = supervisor
+def _start(server: Server, *, in_background: bool) -> int:
+    settings, log = server.settings, server.log
     for old, new in settings.rename_command:
         server.commands.rename(old, new)
     server.migrate_connections = MigrateConnections(
@@ -114,23 +110,21 @@ def _start(
     )
     follows = settings.replicaof is not None and not settings.cluster_enabled
     log.role = lambda: "S" if server.replication.state.is_replica or (follows and not server.cron) else "M"
-    log.main_pid = os.getpid()
+    log.main_pid = MACHINE.process.pid()
     if not start_listening(server):
         return 1
     server.access.load_at_start()
     listeners = SettingsListeners(server)
     listeners.register()
-    listeners.show_title()
-    server.oom_score.apply()
-    server.watchdog.settings_changed()
-    server.collector.start()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        # A handler instead of a trio task: a second Ctrl-C must work while a save blocks the loop.
-        signal.signal(number, lambda number, _frame: server.stopping.signal(signal.Signals(number).name))
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # A node outlives the terminal it was started from.
+    if MACHINE.process.owns_interpreter:
+        listeners.show_title()
+        server.oom_score.apply()
+        server.watchdog.settings_changed()
+        server.collector.start()
+    server.stopping.heed_signals()
     if settings.crash_log_enabled:
-        signal.signal(signal.SIGABRT, lambda number, frame: report_and_die(log, number, frame))
-    return trio.run(_serve, server, in_background)
+        MACHINE.process.on_signal(signal.SIGABRT, lambda number, frame: report_and_die(log, number, frame))
+    return MACHINE.loop.run(lambda: _serve(server, in_background))
 
 
 async def _serve(server: Server, in_background: bool) -> int:
@@ -194,8 +188,9 @@ def _announce(server: Server, in_background: bool) -> None:
         write_pid_file(settings, log)
     # Scripts connect as soon as they see the logo.
     log_mode(log, settings, version=__version__, sentinel_mode=False)
-    warn_of_backlog(settings, log)
-    log_environment(log, without_huge_pages=settings.disable_thp)
+    if MACHINE.process.owns_interpreter:
+        warn_of_backlog(settings, log)
+        log_environment(log, without_huge_pages=settings.disable_thp)
 
 
 def _log_ready(settings: Settings, log: Log) -> None:

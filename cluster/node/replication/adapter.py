@@ -18,6 +18,7 @@ import attrs
 from cluster import clock
 from cluster.dialects.families import Family
 from cluster.gossip import open_slots
+from cluster.machine import MACHINE
 from cluster.node.replication.master_link import ReplicaLink
 from cluster.node.replication.replaced_data import save_replaced_data
 from cluster.replication import foreign_commands
@@ -194,7 +195,7 @@ class ReplicationAdapter:
         """Delete ``dbfilename``, which was written only for a synchronisation."""
         settings = self._server.settings
         try:
-            os.unlink(os.path.join(settings.dir, settings.dbfilename))
+            MACHINE.files.unlink(os.path.join(settings.dir, settings.dbfilename))
         except OSError:
             pass
 

@@ -24,6 +24,7 @@ import trio
 from cluster import clock
 from cluster.errors import reason_of
 from cluster.lost_writes_file import INCOMPLETE, PREFIX, History, LostKey, command_line, digest_of, end_line, quote
+from cluster.machine import MACHINE
 from cluster.node.execution.threads import in_thread
 from cluster.node.replication.peer_commands import PeerConnection
 from cluster.replication.link import HandshakeOptions
@@ -183,7 +184,7 @@ class LostWrites:
         seconds, milliseconds = divmod(clock.unix_ms(), 1000)
         moment = time.strftime("%Y%m%d-%H%M%S", time.gmtime(seconds))
         name = f"{PREFIX}{moment}.{milliseconds:03}-{server.settings.port or server.settings.tls_port}.txt"
-        path = os.path.join(os.path.abspath(server.settings.dir), name)
+        path = os.path.join(MACHINE.files.abspath(server.settings.dir), name)
         dropped = await in_thread(lambda: set(keys_by_count(lost.housekeeping, self._keys_of)))
         header = _header(f"{self._host}:{self._port}", lost, counts, master, dropped)
         try:
@@ -232,21 +233,23 @@ def _write(path: str, header: list[bytes], lost: LostStream) -> None:
     """Write the file, and delete this server's oldest ones. Raises OSError, and leaves no part of the file then."""
     folder, own_name = os.path.split(path)
     port = _port_in(own_name)
-    for name in sorted(name for name in os.listdir(folder) if port and _port_in(name) == port)[: 1 - FILES_MAX]:
-        os.unlink(os.path.join(folder, name))
+    for name in sorted(name for name in MACHINE.files.listdir(folder) if port and _port_in(name) == port)[
+        : 1 - FILES_MAX
+    ]:
+        MACHINE.files.unlink(os.path.join(folder, name))
     checksum = hashlib.sha256()
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    descriptor = MACHINE.files.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
-        with open(descriptor, "wb") as file:
+        with MACHINE.files.open_file(descriptor, "wb") as file:
             for line in _lines(header, lost):
                 checksum.update(line)
                 file.write(line)
             file.write(end_line(checksum.hexdigest()) + b"\n")
             file.flush()
-            os.fsync(file.fileno())
+            MACHINE.files.fsync(file.fileno())
     except OSError:
         with contextlib.suppress(OSError):
-            os.unlink(path)
+            MACHINE.files.unlink(path)
         raise
 
 

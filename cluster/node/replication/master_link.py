@@ -19,9 +19,10 @@ from typing import TYPE_CHECKING, assert_never
 
 import trio
 
-from cluster import clock, system
+from cluster import clock
 from cluster.errors import reason_of
 from cluster.gossip.sockets import open_connection
+from cluster.machine import MACHINE
 from cluster.node.replication.lost_writes import LostWrites
 from cluster.node.replication.master_stream import MasterStream
 from cluster.node.replication.snapshot_receiver import (
@@ -146,7 +147,7 @@ class ReplicaLink:
 
     def is_retransmitting(self) -> bool:
         """Return whether the bytes that this replica sends do not arrive."""
-        return self._socket is not None and system.is_retransmitting(self._socket)
+        return self._socket is not None and MACHINE.network.is_retransmitting(self._socket)
 
     def notice_end(self) -> None:
         """Close the link now if the master has closed the connection, instead of waiting for the link's task.
@@ -273,7 +274,7 @@ class ReplicaLink:
     async def _receive(self, sock: socket.socket) -> bytes:
         """Return the next bytes; empty at the end of the connection, also after an error."""
         while True:
-            await trio.lowlevel.wait_readable(sock)
+            await MACHINE.loop.wait_readable(sock)
             try:
                 return self._counted(sock.recv(RECEIVE_BYTES))
             except BlockingIOError:

@@ -7,7 +7,6 @@ Source      networking.c (commandProcessed for CLIENT_MASTER).
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING
 
 from cluster import clock
@@ -68,7 +67,7 @@ class MasterStream:
         server.passes.now_ms = clock.monotonic_ms()
         parser = self._parser
         paused = server.pauses.holds_writes()
-        deadline_ns = time.perf_counter_ns() + SLICE_NS
+        deadline_ns = clock.monotonic_ns() + SLICE_NS
         count = 0
         more = True
         # The flags depend on settings and on the state of the server, which simple writes do not change.
@@ -94,7 +93,7 @@ class MasterStream:
                 if self._session.closed:
                     return False  # The command ended the link, or made this node a master.
                 count += 1
-                if count % _LOOK_AT_CLOCK_EVERY == 0 and time.perf_counter_ns() > deadline_ns:
+                if count % _LOOK_AT_CLOCK_EVERY == 0 and clock.monotonic_ns() > deadline_ns:
                     break
         except StreamError:
             raise
@@ -123,7 +122,7 @@ class MasterStream:
                 if reply[:1] == b"-":
                     self._report(argv, reply)
             session.out.clear()
-            if session.closed or time.perf_counter_ns() > deadline_ns:
+            if session.closed or clock.monotonic_ns() > deadline_ns:
                 return True
         return False
 

@@ -7,9 +7,8 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
 
-import trio
-
 from cluster.gossip.sockets import open_connection
+from cluster.machine import MACHINE
 from cluster.node.tls.context import encrypt_link
 from cluster.replication.unit_encoding import encode_command
 from cluster.resp.replies import INCOMPLETE, LINE_BYTES_MAX, REPLY_BYTES_MAX, InvalidReply, ReplyReader
@@ -95,7 +94,7 @@ class PeerConnection:
     async def receive(self) -> bytes:
         """Return the next bytes."""
         while True:
-            await trio.lowlevel.wait_readable(self._socket)
+            await MACHINE.loop.wait_readable(self._socket)
             try:
                 data = self._socket.recv(RECEIVE_BYTES)
             except BlockingIOError:

@@ -7,6 +7,7 @@ import os
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
+from cluster.machine import MACHINE
 from cluster.persistence.snapshot import save_file
 
 if TYPE_CHECKING:
@@ -26,7 +27,7 @@ def save_replaced_data(server: Server) -> bool:
         log.warning("No copy of the replaced data is saved, because rdb-del-sync-files is on.")
         return False
     with contextlib.suppress(OSError):
-        if unix_s - os.path.getmtime(os.path.join(saver.folder, name)) < KEPT_S:
+        if unix_s - MACHINE.files.stat(os.path.join(saver.folder, name)).st_mtime < KEPT_S:
             log.warning(f"No copy of the replaced data is saved, because {name} has one of the last hour.")
             return False
     if save_file(server.keyspace, saver.folder, name, saver.options(None), unix_s, saver.log):

@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import errno
 import os
-import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
@@ -26,6 +25,7 @@ from cluster import clock
 from cluster.durable_files import sync_folder
 from cluster.errors import RdbError
 from cluster.keyspace.keyspace import Keyspace
+from cluster.machine import MACHINE
 from cluster.node.execution.threads import in_thread
 from cluster.persistence.rdb_reader import SHORT_READ, LoadPolicy, Progress, RdbParser
 from cluster.persistence.snapshot import BOOKMARK_FIELD, KeyspaceSink, load_file
@@ -151,9 +151,9 @@ class FileReceiver:
 
     async def _load(self, path: str) -> RdbParser | None:
         server = self._server
-        progress = server.saving.begin_loading(os.path.getsize(path))
+        progress = server.saving.begin_loading(MACHINE.files.stat(path).st_size)
         parser: RdbParser | None = None
-        slice_ends = time.perf_counter() + SLICE_S
+        slice_ends = clock.monotonic_s() + SLICE_S
         keys, _delay_s = _slice(server)
         sink = _sink(server, server.keyspace)
         loaded_keys = 0
@@ -164,10 +164,10 @@ class FileReceiver:
             if parser.counts.keys_loaded == loaded_keys:
                 delay_s = 0.0  # Without new keys there is no delay, so clients do not notice the load of an empty file.
             loaded_keys = parser.counts.keys_loaded
-            if delay_s or (progress.serves_clients() and time.perf_counter() > slice_ends):
+            if delay_s or (progress.serves_clients() and clock.monotonic_s() > slice_ends):
                 self._keep_alive()
                 await trio.sleep(delay_s)
-                slice_ends = time.perf_counter() + SLICE_S
+                slice_ends = clock.monotonic_s() + SLICE_S
         return parser
 
     def _remove_if_unwanted(self) -> None:
@@ -233,14 +233,14 @@ class DirectReceiver:
     async def _parse(self) -> None:
         parser = self._parser
         assert parser is not None
-        slice_ends = time.perf_counter() + SLICE_S
+        slice_ends = clock.monotonic_s() + SLICE_S
         keys, delay_s = _slice(self._server)
         try:
             while parser.parse(keys) is Progress.PAUSED:
-                if delay_s or time.perf_counter() > slice_ends:
+                if delay_s or clock.monotonic_s() > slice_ends:
                     self._note_progress(parser)
                     await trio.sleep(delay_s)
-                    slice_ends = time.perf_counter() + SLICE_S
+                    slice_ends = clock.monotonic_s() + SLICE_S
                     keys, delay_s = _slice(self._server)
         except RdbError as problem:
             raise ReceiveError(f"Failed trying to load the MASTER synchronization DB from socket: {problem}") from None
@@ -381,10 +381,12 @@ class _TemporaryFile:
         self._path = ""
         self.size_bytes = 0
         for attempt in range(5):
-            name = f"temp-{clock.unix_ms() // 1000 + attempt}.{os.getpid()}.rdb"
+            name = f"temp-{clock.unix_ms() // 1000 + attempt}.{MACHINE.process.pid()}.rdb"
             self._path = os.path.join(folder, name)
             try:
-                self._descriptor = os.open(self._path, os.O_CREAT | os.O_WRONLY | os.O_EXCL | os.O_CLOEXEC, 0o644)
+                self._descriptor = MACHINE.files.open(
+                    self._path, os.O_CREAT | os.O_WRONLY | os.O_EXCL | os.O_CLOEXEC, 0o644
+                )
                 return
             except FileExistsError:
                 continue
@@ -394,7 +396,7 @@ class _TemporaryFile:
         self.size_bytes += len(data)
         view = memoryview(data)
         while view:
-            view = view[os.write(self._descriptor, view) :]
+            view = view[MACHINE.files.write(self._descriptor, view) :]
 
     async def sync(self) -> None:
         """Write the content to disk (fsync), in a thread because it may take long.
@@ -402,27 +404,27 @@ class _TemporaryFile:
         The link may end meanwhile, and the file be discarded. So the thread has a descriptor of its own, and a
         cancelled caller does not continue after this call.
         """
-        descriptor = os.dup(self._descriptor)
+        descriptor = MACHINE.files.dup(self._descriptor)
         try:
-            await in_thread(lambda: os.fsync(descriptor))
+            await in_thread(lambda: MACHINE.files.fsync(descriptor))
         finally:
-            os.close(descriptor)
+            MACHINE.files.close(descriptor)
         await trio.lowlevel.checkpoint_if_cancelled()
 
     def rename_to(self, name: str) -> str:
         """Give the complete file its final name, durably; return the path."""
         final_path = os.path.join(self._folder, name)
-        os.rename(self._path, final_path)
-        os.close(self._descriptor)
+        MACHINE.files.rename(self._path, final_path)
+        MACHINE.files.close(self._descriptor)
         self._descriptor = -1
         sync_folder(os.path.dirname(final_path))
         return final_path
 
     def discard(self) -> None:
         if self._descriptor >= 0:
-            os.close(self._descriptor)
+            MACHINE.files.close(self._descriptor)
             self._descriptor = -1
             try:
-                os.unlink(self._path)
+                MACHINE.files.unlink(self._path)
             except OSError:
                 pass

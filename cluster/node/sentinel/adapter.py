@@ -6,7 +6,6 @@ Invariants  Effects are performed at the end of the pass, in order, after one sa
 
 from __future__ import annotations
 
-import os
 import socket
 import time
 from collections.abc import Callable
@@ -17,6 +16,7 @@ import trio
 from cluster import clock
 from cluster.errors import CommandError
 from cluster.gossip.sockets import open_connection
+from cluster.machine import MACHINE
 from cluster.node.sentinel.connections import InstanceConnections
 from cluster.node.sentinel.scripts import ScriptProcesses
 from cluster.node.tls.context import encrypt_link
@@ -126,7 +126,7 @@ class SentinelAdapter:
                 self.server.log.warning(f"Next failover delay: I will not start a failover before {when}")
             case Crash():
                 self.server.log.warning("Sentinel CRASH because of SENTINEL simulate-failure")
-                os._exit(CRASH_STATUS)
+                MACHINE.process.exit(CRASH_STATUS)
 
     def refuse_peers(self, ports: frozenset[int]) -> None:
         """Refuse connections to instances at these ports, as a firewall would. Other ports are allowed again."""

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import socket
 from typing import TYPE_CHECKING, Final
 
 from cluster.errors import ConfigError
+from cluster.machine import MACHINE
 from cluster.node.config import file as config_file
 from cluster.node.config.file import ConfigLine, fatal
 from cluster.sentinel import directives
@@ -61,7 +61,7 @@ def _look_up(state: SentinelState, argv: list[str]) -> None:
     """Resolve the host name in a line. The call may block, because the Sentinel has not started yet."""
     if state.resolves_hostnames and len(argv) > 3 and argv[0].lower() in _NAME_HOSTS and argv[2] not in state.names:
         try:
-            found = socket.getaddrinfo(argv[2], None, type=socket.SOCK_STREAM)
+            found = MACHINE.network.getaddrinfo(argv[2], None)
         except (OSError, ValueError):
             return
         state.names[argv[2]] = str(found[0][4][0])

@@ -17,6 +17,7 @@ import hiredis
 import trio
 
 from cluster import clock
+from cluster.machine import MACHINE
 from cluster.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
 from cluster.sentinel.effects import Close, Effect, Open, Request, Send
 from cluster.sentinel.engine import SentinelEngine
@@ -126,7 +127,7 @@ class InstanceConnections:
                         sent = 0
                     del channel.unsent[:sent]
                     if not sent:
-                        await trio.lowlevel.wait_writable(sock)
+                        await MACHINE.loop.wait_writable(sock)
         except OSError:
             scope.cancel()
 
@@ -138,7 +139,7 @@ class InstanceConnections:
         reader = ReplyReader(reply_bytes_max=REPLY_BYTES_MAX)
         try:
             while True:
-                await trio.lowlevel.wait_readable(sock)
+                await MACHINE.loop.wait_readable(sock)
                 try:
                     data = sock.recv(_READ_BYTES)
                 except BlockingIOError:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import gc
 import os
-import random
-import signal
 import sys
+from collections.abc import Callable
 
 import trio
 
 from cluster import __version__, clock
 from cluster.errors import ConfigError
+from cluster.machine import MACHINE
 from cluster.node.clients.listening import raise_descriptor_limit, remove_unix_socket, start_listening
 from cluster.node.clients.migrate_connections import MigrateConnections
 from cluster.node.config.apply_changes import SettingsListeners
@@ -32,10 +32,10 @@ from cluster.sentinel.engine import SentinelEngine
 from cluster.sentinel.state import SentinelState
 
 
-def run_sentinel(options: LaunchOptions, config: Config) -> int:
-    """Run a Sentinel with this configuration. Return the exit code."""
+def run_sentinel(options: LaunchOptions, config: Config, on_server: Callable[[Server], None]) -> int:
+    """Run a Sentinel with this configuration. Return the exit code. ``on_server`` gets the server."""
     settings, log = config.settings, config.log
-    engine = SentinelEngine(SentinelState(), random.Random(os.urandom(16)), clock.monotonic_ms())
+    engine = SentinelEngine(SentinelState(), MACHINE.process.new_random(), clock.monotonic_ms())
     try:
         configuration.load(engine, config)
     except ConfigError as failure:
@@ -49,23 +49,27 @@ def run_sentinel(options: LaunchOptions, config: Config) -> int:
     if in_background:
         daemonize()
     log_start(log, program=options.program, has_arguments=options.has_arguments)
-    raise_descriptor_limit(settings, log)
-    log.main_pid = os.getpid()
+    if MACHINE.process.owns_interpreter:
+        raise_descriptor_limit(settings, log)
+    log.main_pid = MACHINE.process.pid()
     try:
         server = _make_server(config, engine)
         server.supervisor = supervisor
+        on_server(server)
         if not start_listening(server):
             return 1
         if in_background or settings.pidfile:
             write_pid_file(settings, log)
         log_mode(log, settings, version=__version__, sentinel_mode=True)
-        warn_of_backlog(settings, log)
+        if MACHINE.process.owns_interpreter:
+            warn_of_backlog(settings, log)
+            SettingsListeners(server).show_title()
+            gc.enable()  # The program's start has disabled it.
         server.access.load_at_start()
     except ConfigError as failure:
         log.warning(str(failure))
         return 1
-    gc.enable()  # The program's start has disabled it.
-    return trio.run(_serve, server)
+    return MACHINE.loop.run(lambda: _serve(server))
 
 
 def _can_save(config: Config) -> bool:
@@ -74,7 +78,7 @@ def _can_save(config: Config) -> bool:
         config.log.warning("Sentinel needs config file on disk to save state. Exiting...")
         return False
     try:
-        os.close(os.open(config.path, os.O_WRONLY | os.O_CLOEXEC))
+        MACHINE.files.close(MACHINE.files.open(config.path, os.O_WRONLY | os.O_CLOEXEC))
     except OSError as failure:
         config.log.warning(f"Sentinel config file {config.path} is not writable: {failure.strerror}. Exiting...")
         return False
@@ -97,10 +101,7 @@ def _make_server(config: Config, engine: SentinelEngine) -> Server:
     server.migrate_connections = MigrateConnections(server.rng)  # The cron expects it.
     adapter.server = server
     config.rewriters.append(lambda conf: configuration.write(engine.state, conf))
-    SettingsListeners(server).show_title()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda number, _frame: server.stopping.signal(signal.Signals(number).name))
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    server.stopping.heed_signals()
     return server
 
 

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from cluster.errors import ConfigError
+from cluster.machine import MACHINE
 from cluster.node.tls.ciphersuites import choose_ciphersuites
 from cluster.node.tls.reasons import CERTIFICATE, LOST_REASONS, PRIVATE_KEY, reason_for
 from cluster.node.tls.socket import HANDSHAKE_SECONDS, TlsSocket, text_of
@@ -205,9 +206,9 @@ async def secure(sock: socket.socket, context: ssl.SSLContext, *, is_server: boo
         with trio.fail_after(HANDSHAKE_SECONDS):
             while not secured.shake_hands():
                 if secured.wants_write:
-                    await trio.lowlevel.wait_writable(secured)
+                    await MACHINE.loop.wait_writable(secured)
                 else:
-                    await trio.lowlevel.wait_readable(secured)
+                    await MACHINE.loop.wait_readable(secured)
     except trio.TooSlowError:
         secured.close()
         raise TimeoutError(errno.ETIMEDOUT, os.strerror(errno.ETIMEDOUT)) from None

@@ -1,0 +1,112 @@
+"""Files, folders and pipes. The methods act like the functions of ``os`` with the same names, and raise OSError."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import stat
+from typing import BinaryIO, Literal, TypeAlias
+
+from cluster import system
+
+Path: TypeAlias = str | bytes | os.PathLike[str]
+Mode: TypeAlias = Literal["rb", "wb", "ab", "r+b"]
+
+
+class Files:
+    """The file system and the descriptors of this process."""
+
+    def open(self, path: Path, flags: int, mode: int = 0o777) -> int:
+        return os.open(path, flags, mode)
+
+    def open_file(self, file: Path | int, mode: Mode, buffering: int = -1) -> BinaryIO:
+        """Return a file object, as the built-in ``open`` does."""
+        return open(file, mode, buffering)
+
+    def close(self, descriptor: int) -> None:
+        os.close(descriptor)
+
+    def dup(self, descriptor: int) -> int:
+        return os.dup(descriptor)
+
+    def pipe(self) -> tuple[int, int]:
+        return os.pipe()
+
+    def set_blocking(self, descriptor: int, is_blocking: bool) -> None:
+        os.set_blocking(descriptor, is_blocking)
+
+    def read(self, descriptor: int, size: int) -> bytes:
+        return os.read(descriptor, size)
+
+    def write(self, descriptor: int, data: bytes | bytearray | memoryview) -> int:
+        return os.write(descriptor, data)
+
+    def pwrite(self, descriptor: int, data: bytes, offset: int) -> int:
+        return os.pwrite(descriptor, data, offset)
+
+    def ftruncate(self, descriptor: int, size: int) -> None:
+        os.ftruncate(descriptor, size)
+
+    def truncate(self, path: Path, size: int) -> None:
+        os.truncate(path, size)
+
+    def fsync(self, descriptor: int) -> None:
+        os.fsync(descriptor)
+
+    def sync_data(self, descriptor: int) -> None:
+        """Write a file's data to the disk, as ``fdatasync`` does."""
+        system.sync_data(descriptor)
+
+    def lock(self, descriptor: int) -> None:
+        """Lock a file against other processes. Raises BlockingIOError if one has it."""
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+    def fchmod(self, descriptor: int, mode: int) -> None:
+        os.fchmod(descriptor, mode)
+
+    def fchown(self, descriptor: int, user: int, group: int) -> None:
+        os.fchown(descriptor, user, group)
+
+    def fstat(self, descriptor: int) -> os.stat_result:
+        return os.fstat(descriptor)
+
+    def stat(self, path: Path, *, follow_symlinks: bool = True) -> os.stat_result:
+        return os.stat(path, follow_symlinks=follow_symlinks)
+
+    def rename(self, source: Path, target: Path) -> None:
+        os.rename(source, target)
+
+    def unlink(self, path: Path) -> None:
+        os.unlink(path)
+
+    def mkdir(self, path: Path, mode: int = 0o777) -> None:
+        os.mkdir(path, mode)
+
+    def listdir(self, path: str) -> list[str]:
+        return os.listdir(path)
+
+    def chdir(self, path: Path) -> None:
+        os.chdir(path)
+
+    def getcwd(self) -> str:
+        return os.getcwd()
+
+    def realpath(self, path: str) -> str:
+        return os.path.realpath(path)
+
+    # Made of the calls above, for every machine -------------------------------------------------------------
+
+    def abspath(self, path: str) -> str:
+        return os.path.normpath(path if os.path.isabs(path) else os.path.join(self.getcwd(), path))
+
+    def exists(self, path: Path, *, follow_symlinks: bool = True) -> bool:
+        return self._mode(path, follow_symlinks=follow_symlinks) != 0
+
+    def isdir(self, path: Path) -> bool:
+        return stat.S_ISDIR(self._mode(path, follow_symlinks=True))
+
+    def _mode(self, path: Path, *, follow_symlinks: bool) -> int:
+        try:
+            return self.stat(path, follow_symlinks=follow_symlinks).st_mode
+        except (OSError, ValueError):
+            return 0

@@ -1,0 +1,59 @@
+"""Sockets, names and pollers. Calls that fail raise OSError."""
+
+from __future__ import annotations
+
+import os
+import select
+import socket
+from socket import socket as Socket
+from typing import Any
+
+from cluster import system
+from cluster.native import kernel
+
+
+class Network:
+    """The network of this process."""
+
+    # The reactor calls these for every request, so no Python stands between it and the kernel.
+    receive = staticmethod(kernel.receive)
+    send_reply = staticmethod(kernel.send_reply)
+    send = staticmethod(os.write)
+    ready_sockets = staticmethod(kernel.ready_sockets)
+
+    def socket(self, family: int) -> Socket:
+        """Create a stream socket."""
+        return socket.socket(family, socket.SOCK_STREAM)
+
+    def socketpair(self) -> tuple[Socket, Socket]:
+        return socket.socketpair()
+
+    def dup(self, sock: Socket) -> Socket:
+        """Return a second socket for the same connection, below its TLS."""
+        return socket.socket(fileno=os.dup(sock.fileno()))
+
+    def getaddrinfo(self, host: bytes | str, port: int | None, family: int = 0, flags: int = 0) -> list[Any]:
+        """Look up the addresses for a stream socket. This blocks, unless ``host`` is a number."""
+        return list(socket.getaddrinfo(host, port, family, socket.SOCK_STREAM, flags=flags))
+
+    def new_epoll(self) -> system.Epoll | None:
+        return system.new_epoll()
+
+    def wait_for_room(self, sock: Socket, timeout_ms: int) -> bool:
+        """Block until a socket is writable or broken. Return False after the timeout."""
+        poll = select.poll()
+        poll.register(sock, select.POLLOUT)
+        return bool(poll.poll(timeout_ms))
+
+    def peek(self, sock: Socket) -> bytes:
+        """Return the next byte that has arrived, below TLS, and leave it there."""
+        return socket.socket.recv(sock, 1, socket.MSG_PEEK)
+
+    def has_hung_up(self, sock: Socket) -> bool:
+        return system.has_hung_up(sock)
+
+    def has_unsent_bytes(self, sock: Socket) -> bool:
+        return system.has_unsent_bytes(sock)
+
+    def is_retransmitting(self, sock: Socket) -> bool:
+        return system.is_retransmitting(sock)

@@ -1,0 +1,108 @@
+"""The process: its id, randomness, signals, children, memory and end."""
+
+from __future__ import annotations
+
+import gc
+import os
+import random
+import resource
+import signal
+from collections.abc import Callable, Collection
+from types import FrameType
+from typing import Final, NoReturn, TypeAlias
+
+from cluster import system
+
+Handler: TypeAlias = Callable[[int, FrameType | None], object] | signal.Handlers
+
+_BLOCKED_DURING_FORK: Final = frozenset({signal.SIGINT, signal.SIGTERM, signal.SIGUSR1, signal.SIGCHLD})
+# Ctrl-C in a terminal and SIGTERM from a service manager reach parent and child. The parent decides what to do.
+_IGNORED_IN_CHILD: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_DEFAULT_IN_CHILD: Final = (signal.SIGUSR1, signal.SIGUSR2, signal.SIGCHLD, signal.SIGALRM)
+
+
+class Process:
+    """This process."""
+
+    owns_interpreter = True
+    """False if other nodes share it. A node then leaves alone the garbage collector, the title and the limits."""
+
+    def pid(self) -> int:
+        return os.getpid()
+
+    def random_bytes(self, count: int) -> bytes:
+        return os.urandom(count)
+
+    def new_random(self) -> random.Random:
+        """Return a random source that starts from :meth:`random_bytes`."""
+        return random.Random(self.random_bytes(16))
+
+    def on_signal(self, number: int, handler: Handler) -> None:
+        signal.signal(number, handler)
+
+    def exit(self, code: int) -> NoReturn:
+        """End the process at once, without any cleaning up."""
+        os._exit(code)
+
+    def abort(self) -> NoReturn:
+        os.abort()
+
+    def fork(self, run: Callable[[], int], keep: Collection[int], title: str) -> int:
+        """Start a child that exits with the result of ``run``, and return its id. Raises OSError.
+
+        The child never returns to the caller. It runs no signal handler, no atexit function and no destructor of the
+        parent's objects, and collects no garbage. It closes all descriptors but the standard streams and ``keep``.
+        """
+        # In the child, no signal may run the parent's handlers or wake the parent's loop through a shared descriptor.
+        previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, _BLOCKED_DURING_FORK)
+        try:
+            pid = os.fork()
+            if pid == 0:
+                _live_as_child(run, keep, title)
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)
+        return pid
+
+    def wait(self, pid: int, *, blocks: bool) -> int | None:
+        """Collect a child. Return its exit code, the negated signal, or None while it runs. Raises OSError."""
+        ended, status = os.waitpid(pid, 0 if blocks else os.WNOHANG)
+        return os.waitstatus_to_exitcode(status) if ended else None
+
+    def kill(self, pid: int, number: int) -> None:
+        os.kill(pid, number)
+
+    def usage(self, who: int) -> resource.struct_rusage:
+        return resource.getrusage(who)
+
+    def resident_bytes(self) -> tuple[int, int]:
+        return system.resident_bytes()
+
+    def private_dirty_bytes(self) -> int:
+        return system.private_dirty_bytes()
+
+
+def _live_as_child(run: Callable[[], int], keep: Collection[int], title: str) -> NoReturn:
+    code = 1
+    try:
+        gc.disable()
+        signal.set_wakeup_fd(-1)
+        for number in _IGNORED_IN_CHILD:
+            signal.signal(number, signal.SIG_IGN)
+        for number in _DEFAULT_IN_CHILD:
+            signal.signal(number, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_SETMASK, ())
+        _close_others(keep)
+        system.set_process_name(title)
+        code = run()
+    finally:
+        os._exit(code)
+
+
+def _close_others(keep: Collection[int]) -> None:
+    """Close every descriptor from 3 on except those in ``keep``."""
+    first = 3
+    for descriptor in sorted(keep):
+        if descriptor >= first:
+            os.closerange(first, descriptor)
+            first = descriptor + 1
+    os.closerange(first, system.descriptors_end())
