@@ -21,7 +21,7 @@ ENGINES = ("durability", "failover", "gossip", "replication", "sentinel", "slots
 SHELLS = (
     "gossip/actions.py",  # Performs effects.
     "gossip/bus.py",
-    "gossip/nodes_conf.py",  # Syncs its file.
+    "gossip/nodes_conf_file.py",  # Syncs its file.
     "gossip/sockets.py",
 )
 

@@ -11,7 +11,7 @@ import pytest
 
 from cluster.acl.access import AccessControl
 from cluster.acl.file import parse_users
-from cluster.gossip import nodes_conf
+from cluster.gossip import nodes_conf_parser
 from cluster.gossip.wire import FrameDecoder
 from cluster.keyspace.glob import matches
 from cluster.native.rdb_strings import encode_length
@@ -74,7 +74,7 @@ def _unowned_entries(size: int) -> Callable[[], object]:
 def _slots_claimed_again(size: int) -> Callable[[], object]:
     """The ranges grow, too. But each slot can be assigned only once."""
     text = f"{ME} :0@0 myself,master - 0 0 0 connected" + f" 0-{16 * size - 1}" * size
-    return lambda: nodes_conf.parse(text, 0)
+    return lambda: nodes_conf_parser.parse(text, 0)
 
 
 def _lines(*pattern: str) -> Callable[[int], Callable[[], object]]:

@@ -19,7 +19,7 @@ import attrs
 import pytest
 
 from cluster.errors import BusError, CommandError, ConfigError, HashslotError, RdbError
-from cluster.gossip import nodes_conf
+from cluster.gossip import nodes_conf_parser
 from cluster.gossip.effects import CloseLink
 from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
 from cluster.gossip.wire import MAX_PACKET_BYTES, MAX_SHORT_PACKET_BYTES, Discarded, FrameDecoder, encode
@@ -473,7 +473,7 @@ ME = "a" * 40
 
 @raises("slot in `nodes.conf`", ConfigError)
 def _slot_in_nodes_conf() -> None:
-    nodes_conf.parse(f"{ME} :0@0 myself,master - 0 0 0 connected 16384\n", 0)
+    nodes_conf_parser.parse(f"{ME} :0@0 myself,master - 0 0 0 connected 16384\n", 0)
 
 
 @row("configuration file, standard input")

@@ -13,7 +13,7 @@ from cluster.durability.election import TAKEOVER_TERMS
 from cluster.durability.members import Members
 from cluster.durability.records import Charter, Kind
 from cluster.durability.shard import Shard
-from cluster.gossip.state import Node
+from cluster.gossip.nodes import Node
 
 
 class Charters:

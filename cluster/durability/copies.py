@@ -21,7 +21,7 @@ from cluster.durability import slots
 from cluster.durability.commits import DROP, SEND
 from cluster.durability.engine import Durability
 from cluster.gossip.engine_context import Context
-from cluster.gossip.state import Node
+from cluster.gossip.nodes import Node
 from cluster.replication.manager import Replication
 from cluster.replication.replica import Replica, ReplicaState
 

@@ -26,7 +26,7 @@ from cluster.failover.election import drop_foreign_keys
 from cluster.gossip import health, outgoing, promotions, slot_config
 from cluster.gossip.effects import StartReplication, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC
-from cluster.gossip.state import Node
+from cluster.gossip.nodes import Node
 
 BALLOT_MS: Final = 400
 """The least time for the votes of one term. It grows with each attempt, for slow networks and disks."""

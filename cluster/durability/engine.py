@@ -35,8 +35,9 @@ from cluster.gossip import health
 from cluster.gossip.effects import FinishPass
 from cluster.gossip.engine_context import Context
 from cluster.gossip.messages import Header, Message, MessageType, Module
-from cluster.gossip.nodes_conf import CORRUPTED
-from cluster.gossip.state import ClusterHealth, Condition, Link, Node, Todo, new_node_id
+from cluster.gossip.nodes import ClusterHealth, Condition, Link, Node, new_node_id
+from cluster.gossip.nodes_conf_parser import CORRUPTED
+from cluster.gossip.state import Todo
 from cluster.replication.effects import SendToMaster
 from cluster.replication.manager import Replication
 

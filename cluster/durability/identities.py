@@ -15,7 +15,7 @@ from cluster.durability.commits import Commits, format_ack
 from cluster.durability.shard import MODULE_ID, Shard
 from cluster.gossip import outgoing
 from cluster.gossip.messages import MessageType, Module
-from cluster.gossip.state import Link, Node
+from cluster.gossip.nodes import Link, Node
 from cluster.replication.replica import Replica, peer_ip
 
 KEY_MESSAGE: Final = 1

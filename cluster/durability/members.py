@@ -15,7 +15,7 @@ from typing import Final
 from cluster.durability.commits import Commits
 from cluster.durability.shard import Shard
 from cluster.gossip.failure_detector import is_answering
-from cluster.gossip.state import Node
+from cluster.gossip.nodes import Node
 
 ANSWER_MS_MAX: Final = 1500
 """A replica answers if its last acknowledgement is younger than this, and than a node timeout."""

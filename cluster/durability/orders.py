@@ -12,7 +12,7 @@ from __future__ import annotations
 from cluster.durability.commits import Commits
 from cluster.durability.records import MODES
 from cluster.durability.shard import Shard
-from cluster.gossip.state import ClusterHealth
+from cluster.gossip.nodes import ClusterHealth
 from cluster.replication.replica import ReplicaState
 
 

@@ -29,7 +29,8 @@ from cluster.gossip import outgoing
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.messages import MessageType, Module
-from cluster.gossip.state import Node, Todo
+from cluster.gossip.nodes import Node
+from cluster.gossip.state import Todo
 from cluster.replication.manager import Replication
 
 MODULE_ID: Final = int.from_bytes(b"Hashslot")

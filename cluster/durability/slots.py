@@ -15,7 +15,8 @@ from cluster.durability.shard import Shard
 from cluster.gossip import health, slot_config
 from cluster.gossip.engine_context import SAVE_UPDATE
 from cluster.gossip.messages import Header
-from cluster.gossip.state import ClusterState, Node
+from cluster.gossip.nodes import Node
+from cluster.gossip.state import ClusterState
 from cluster.slots.ranges import (
     bitmap_to_slots,
     bits_to_ranges,

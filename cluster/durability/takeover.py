@@ -12,7 +12,8 @@ from typing import Final, NamedTuple
 from cluster.durability.records import Kind, Memory, Note, Position
 from cluster.durability.shard import Shard
 from cluster.failover import manual
-from cluster.gossip.state import ManualFailoverState, Node
+from cluster.gossip.nodes import Node
+from cluster.gossip.state import ManualFailoverState
 
 HEARING_MS: Final = 2000
 """The time for the members to answer, at most half of ``cluster-manual-failover-timeout``."""

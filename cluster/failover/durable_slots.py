@@ -13,7 +13,8 @@ from typing import Final
 
 from cluster.errors import CommandError
 from cluster.gossip.engine_context import Context
-from cluster.gossip.state import Condition, Node, Todo
+from cluster.gossip.nodes import Condition, Node
+from cluster.gossip.state import Todo
 
 _WHOLE_MOVES: Final = "Use redis-cluster-cli reshard or CLUSTER MIGRATESLOTS"
 KEY_BY_KEY: Final = (

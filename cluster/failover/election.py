@@ -33,7 +33,8 @@ from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detector import ANSWER_MS, is_answering, is_down
 from cluster.gossip.messages import EMPTY, NO_MESSAGE_FLAGS, Message, MessageFlags, MessageType
-from cluster.gossip.state import Backup, CantFailover, Condition, ElectionState, Link, Node, Todo
+from cluster.gossip.nodes import Condition, Link, Node
+from cluster.gossip.state import Backup, CantFailover, ElectionState, Todo
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bitmap_to_slots
 

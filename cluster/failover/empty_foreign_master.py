@@ -15,7 +15,8 @@ from cluster.failover import election, manual
 from cluster.gossip import health, risks
 from cluster.gossip.effects import LogLevel, OrderByCommand
 from cluster.gossip.engine_context import Context
-from cluster.gossip.state import Backup, ClusterHealth, Node
+from cluster.gossip.nodes import ClusterHealth, Node
+from cluster.gossip.state import Backup
 
 RETRY_MS: Final = 500
 """The least time between two questions or elections. A random time up to as much is added."""

@@ -21,7 +21,7 @@ from cluster.gossip import health, outgoing, risks
 from cluster.gossip.effects import LogLevel, OrderByCommand, RefuseReplicas
 from cluster.gossip.engine_context import Context
 from cluster.gossip.messages import EMPTY, MessageType
-from cluster.gossip.state import Condition, Node
+from cluster.gossip.nodes import Condition, Node
 
 HEARING_MS: Final = 500
 """The time for all replicas to report their offsets, before the best one that has done so gets the order."""

@@ -30,7 +30,8 @@ from cluster.gossip.engine import GossipEngine
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.facts import NodeFacts
 from cluster.gossip.messages import Message, Publish
-from cluster.gossip.state import ClusterHealth, ClusterState, Link, Node, Todo
+from cluster.gossip.nodes import ClusterHealth, Link, Node
+from cluster.gossip.state import ClusterState, Todo
 from cluster.housekeeping import ReportException, reraise
 from cluster.settings import Settings
 

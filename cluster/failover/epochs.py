@@ -12,7 +12,7 @@ from __future__ import annotations
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.messages import Header
-from cluster.gossip.state import Condition, Node
+from cluster.gossip.nodes import Condition, Node
 
 
 def bump_without_consensus(ctx: Context) -> bool:

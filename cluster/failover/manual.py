@@ -17,7 +17,8 @@ from cluster.gossip import outgoing
 from cluster.gossip.effects import LogLevel, PauseClients, UnpauseClients
 from cluster.gossip.engine_context import Context
 from cluster.gossip.messages import EMPTY, Header, Message, MessageFlags, MessageType
-from cluster.gossip.state import Condition, Link, ManualFailoverState, Node, Todo
+from cluster.gossip.nodes import Condition, Link, Node
+from cluster.gossip.state import ManualFailoverState, Todo
 
 PAUSE_FACTOR: Final = 2
 """The master pauses for this many timeouts, so that it does not resume before the replica has given up."""

@@ -20,7 +20,8 @@ from cluster.gossip import membership, open_slots, outgoing, slot_config
 from cluster.gossip.effects import EmptyDatabase, LocalEffect, LogLevel, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detector import count_failure_reports, is_down
-from cluster.gossip.state import BUS_PORT_INCREMENT, Condition, Node, Todo, new_node_id
+from cluster.gossip.nodes import BUS_PORT_INCREMENT, Condition, Node, new_node_id
+from cluster.gossip.state import Todo
 from cluster.slots.hashing import SLOT_COUNT
 
 PORT_MAX: Final = 65535

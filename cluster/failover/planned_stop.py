@@ -21,7 +21,7 @@ from cluster.gossip import outgoing, risks
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.messages import EMPTY, Gossip, Message, MessageType
-from cluster.gossip.state import Condition, Link, Node
+from cluster.gossip.nodes import Condition, Link, Node
 
 TURN_MS: Final = 2000
 """The longest wait for each master whose turn is before."""

@@ -12,8 +12,8 @@ from typing import Final
 
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
+from cluster.gossip.nodes import ClusterHealth, Condition, Node, NodeFlags
 from cluster.gossip.slot_config import set_my_master
-from cluster.gossip.state import ClusterHealth, Condition, Node, NodeFlags
 
 MIGRATION_DELAY_MS: Final = 5000
 """A master must have been without replicas for this long. After a failover its replicas need a moment to report."""

@@ -26,8 +26,9 @@ from cluster.gossip import health, risks
 from cluster.gossip.effects import LogLevel, SaveDroppedBackup, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.messages import Header
+from cluster.gossip.nodes import ClusterHealth, Condition, Node
 from cluster.gossip.outgoing import short_id
-from cluster.gossip.state import Backup, ClusterHealth, Condition, Node, Todo
+from cluster.gossip.state import Backup, Todo
 
 RETRY_MS: Final = 500
 """The least time between two elections. A random time up to twice as much is added, because masters can be restored

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from cluster.gossip import slot_config
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
-from cluster.gossip.state import Condition, Node, Todo
+from cluster.gossip.nodes import Condition, Node
+from cluster.gossip.state import Todo
 from cluster.slots.ledger import Peer
 from cluster.slots.move_context import Master
 from cluster.slots.ranges import lowest_slot

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.failover.planned_stop import PlannedStop
-from cluster.gossip.state import Node
+from cluster.gossip.nodes import Node
 from cluster.replication.replica import Replica, ReplicaState
 
 GRACE_MS: Final = 100

@@ -16,8 +16,8 @@ from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.failure_detector import is_down
 from cluster.gossip.messages import EMPTY, Header, Message, MessageFlags, MessageType
+from cluster.gossip.nodes import Condition, Link, Node
 from cluster.gossip.slot_config import newer_owner
-from cluster.gossip.state import Condition, Link, Node
 
 VOTE_INTERVAL_FACTOR: Final = 2
 """The node timeouts between two votes for replicas of one failed master. Earlier votes for another replica could split

@@ -38,9 +38,11 @@ from cluster.gossip.effects import (
     is_routine,
 )
 from cluster.gossip.messages import Message
-from cluster.gossip.nodes_conf import NodesConfFile, format_nodes_conf, persistent_fields
+from cluster.gossip.nodes import Link
+from cluster.gossip.nodes_conf import format_nodes_conf, persistent_fields
+from cluster.gossip.nodes_conf_file import NodesConfFile
 from cluster.gossip.sockets import OUT_OF_DESCRIPTORS, open_connection, prepare_connection
-from cluster.gossip.state import ClusterState, Link, Todo
+from cluster.gossip.state import ClusterState, Todo
 from cluster.gossip.wire import MAX_SHORT_PACKET_BYTES, Discarded, FrameDecoder, encode
 from cluster.housekeeping import attempt, next_beat
 from cluster.machine import MACHINE

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from cluster.gossip.engine_context import Context
-from cluster.gossip.state import Link, Node
+from cluster.gossip.nodes import Link, Node
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bitmap_to_slots
 

@@ -31,7 +31,8 @@ from cluster.gossip import risks
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
 from cluster.gossip.failure_detector import mark_failing_if_quorum
-from cluster.gossip.state import Condition, Node, NodeFlags, Todo
+from cluster.gossip.nodes import Condition, Node, NodeFlags
+from cluster.gossip.state import Todo
 
 IN_STEP_MS: Final = 250
 """A replica may be behind by this time and count as in step. Its link to the master and the links of the bus end at

@@ -48,18 +48,9 @@ from cluster.gossip.messages import (
     Publish,
     Update,
 )
+from cluster.gossip.nodes import ClusterHealth, Condition, Link, Node, NodeFlags
 from cluster.gossip.pong_table import FUTURE_TOLERANCE_MS
-from cluster.gossip.state import (
-    FOREVER_MS,
-    NOTHING_TO_DO,
-    Backup,
-    ClusterHealth,
-    Condition,
-    Link,
-    Node,
-    NodeFlags,
-    Todo,
-)
+from cluster.gossip.state import FOREVER_MS, NOTHING_TO_DO, Backup, Todo
 from cluster.housekeeping import attempt
 from cluster.slots.ranges import is_node_id
 

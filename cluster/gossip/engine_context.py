@@ -18,8 +18,9 @@ import attrs
 from cluster.gossip.effects import BusEffect, DropShardChannels, LocalEffect, Log, LogLevel, StartReplication
 from cluster.gossip.facts import NodeFacts
 from cluster.gossip.messages import Header, Message, MessageType
+from cluster.gossip.nodes import Link, Node
 from cluster.gossip.profiles import is_word
-from cluster.gossip.state import FOREVER_MS, ClusterState, Link, Node, Todo
+from cluster.gossip.state import FOREVER_MS, ClusterState, Todo
 from cluster.housekeeping import ReportException, reraise
 from cluster.settings import Settings
 from cluster.slots.ranges import bitmap_to_slots, bits_to_slots

@@ -15,8 +15,9 @@ from typing import Final
 
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
+from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
 from cluster.gossip.outgoing import broadcast_fail
-from cluster.gossip.state import ClusterHealth, Node, NodeFlags, Todo
+from cluster.gossip.state import Todo
 
 REPORT_VALIDITY_FACTOR: Final = 2
 """A failure report counts for this many node timeouts, because gossip takes several rounds to reach all nodes."""

@@ -29,8 +29,9 @@ from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detector import forgive_own_lateness, is_down
 from cluster.gossip.links import close_link
+from cluster.gossip.nodes import ClusterHealth, Node
 from cluster.gossip.outgoing import broadcast_pong
-from cluster.gossip.state import FOREVER_MS, Backup, ClusterHealth, Node, Todo
+from cluster.gossip.state import FOREVER_MS, Backup, Todo
 from cluster.slots.hashing import SLOT_COUNT
 
 REJOIN_DELAY_MS_MAX: Final = 5000

@@ -25,8 +25,9 @@ from cluster.gossip.failure_detector import (
 )
 from cluster.gossip.links import close_link
 from cluster.gossip.messages import Gossip, GossipEntry, Header
+from cluster.gossip.nodes import Link, Node, NodeFlags, new_node_id
 from cluster.gossip.pong_table import FUTURE_TOLERANCE_MS
-from cluster.gossip.state import Backup, Link, Node, NodeFlags, new_node_id
+from cluster.gossip.state import Backup
 from cluster.slots.ranges import bitmap_to_slots, is_node_id
 
 HOST_LENGTH_MAX: Final = 45

@@ -13,9 +13,10 @@ from typing import Final, NamedTuple, TypeAlias
 
 import attrs
 
+from cluster.gossip.nodes import NO_CONDITION, Condition, NodeFlags
 from cluster.gossip.pong_table import PongTimes
 from cluster.gossip.profiles import NO_PROFILE, Profile
-from cluster.gossip.state import MESSAGE_TYPE_COUNT, NO_CONDITION, Condition, NodeFlags
+from cluster.gossip.state import MESSAGE_TYPE_COUNT
 
 PROTOCOL_VERSION: Final = 1
 

@@ -14,8 +14,9 @@ from typing import Final
 
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, Context
+from cluster.gossip.nodes import Node
 from cluster.gossip.outgoing import broadcast_pong, ping_unless_pending
-from cluster.gossip.state import ClusterState, Node
+from cluster.gossip.state import ClusterState
 from cluster.slots.hashing import SLOT_COUNT
 
 _ENTRY: Final = re.compile(r"(\d{1,5})([<>])(\w{40}),", re.ASCII)

@@ -28,18 +28,9 @@ from cluster.gossip.messages import (
     Publish,
     Update,
 )
+from cluster.gossip.nodes import BUS_PORT_INCREMENT, NO_CONDITION, Condition, Extensions, Link, Node, NodeFlags
 from cluster.gossip.profiles import Profile
-from cluster.gossip.state import (
-    BUS_PORT_INCREMENT,
-    NO_CONDITION,
-    Backup,
-    ClusterState,
-    Condition,
-    Extensions,
-    Link,
-    Node,
-    NodeFlags,
-)
+from cluster.gossip.state import Backup, ClusterState
 from cluster.settings import Settings
 from cluster.slots.ranges import BITMAP_BYTES
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from cluster.causes import Cause, Loss, Motive, Promotion
 from cluster.gossip.engine_context import Context
-from cluster.gossip.state import Node
+from cluster.gossip.nodes import Node
 
 KEPT: Final = 8
 """The records that the state keeps. The node reads them after each save (cluster/history/observer.py)."""

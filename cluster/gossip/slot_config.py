@@ -27,8 +27,9 @@ from cluster.gossip import open_slots
 from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.messages import Header
+from cluster.gossip.nodes import Extensions, Node
 from cluster.gossip.outgoing import broadcast_pong, send_update
-from cluster.gossip.state import Backup, Extensions, Node, Todo
+from cluster.gossip.state import Backup, Todo
 from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_slots
 
 

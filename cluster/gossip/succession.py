@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from cluster.gossip import open_slots, slot_config
 from cluster.gossip.engine_context import Context
-from cluster.gossip.state import Extensions, Node
+from cluster.gossip.nodes import Extensions, Node
 
 
 def follow(ctx: Context, sender: Node, shard_id: str) -> None:

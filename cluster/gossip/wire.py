@@ -44,9 +44,10 @@ from cluster.gossip.messages import (
     Publish,
     Update,
 )
+from cluster.gossip.nodes import Condition, NodeFlags
 from cluster.gossip.pong_table import PongTimes
 from cluster.gossip.profiles import NO_PROFILE, TEXT_LENGTH_MAX, Profile
-from cluster.gossip.state import MESSAGE_TYPE_COUNT, Condition, NodeFlags
+from cluster.gossip.state import MESSAGE_TYPE_COUNT
 from cluster.slots.ranges import NODE_ID_LENGTH
 
 SIGNATURE: Final = b"RCmb"

@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import attrs
 
 from cluster.causes import NO_MOTIVE, Cause, Motive, Promotion
+from cluster.gossip.nodes import Condition, Node
 from cluster.gossip.promotions import cause_of_absence
-from cluster.gossip.state import ClusterState, Condition, Node
+from cluster.gossip.state import ClusterState
 from cluster.history.events import VOTERS_MAX, Event, Kind, Party, shorten
 from cluster.history.journal import Journal
 from cluster.slots.ranges import bits_to_ranges

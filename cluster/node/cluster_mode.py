@@ -20,9 +20,10 @@ from cluster.errors import ConfigError
 from cluster.failover.engine import ClusterEngine
 from cluster.gossip.bus import ClusterBus
 from cluster.gossip.effects import LogLevel
-from cluster.gossip.nodes_conf import NodesConfFile
+from cluster.gossip.nodes import BUS_PORT_INCREMENT
+from cluster.gossip.nodes_conf_file import NodesConfFile
 from cluster.gossip.sockets import listen_everywhere
-from cluster.gossip.state import BUS_PORT_INCREMENT, new_state
+from cluster.gossip.state import new_state
 from cluster.keyspace.effects import Housekeeping
 from cluster.machine import MACHINE
 from cluster.node.durable.adapter import DurableMode

@@ -31,7 +31,8 @@ from cluster.slots.hashing import key_slot
 from cluster.slots.routing import Ask, Moved, Refusal, Request, RoutingPolicy, Serve, route, route_blocked
 
 if TYPE_CHECKING:
-    from cluster.gossip.state import ClusterState, Node
+    from cluster.gossip.nodes import Node
+    from cluster.gossip.state import ClusterState
     from cluster.node.clients.timers import Timer
     from cluster.node.server import Server
 

@@ -11,7 +11,7 @@ from cluster.slots.hashing import key_slot
 from cluster.slots.routing import Ask, EndpointType, Moved, Refusal, refusal_text
 
 if TYPE_CHECKING:
-    from cluster.gossip.state import Node
+    from cluster.gossip.nodes import Node
     from cluster.node.server import Server
     from cluster.sessions.session import Session
 

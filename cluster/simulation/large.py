@@ -6,9 +6,10 @@ follows. So this module builds the states of the nodes and their connections dir
 
 from __future__ import annotations
 
+from cluster.gossip.nodes import BUS_PORT_INCREMENT, Link, Node, NodeFlags, new_node_id
 from cluster.gossip.nodes_conf import format_nodes_conf
 from cluster.gossip.pong_table import PongTable, PongTimes, members_of
-from cluster.gossip.state import BUS_PORT_INCREMENT, ClusterState, Link, Node, NodeFlags, new_node_id
+from cluster.gossip.state import ClusterState
 from cluster.simulation.machines.node import SimulatedNode
 from cluster.simulation.machines.server import address_of
 from cluster.simulation.world import World

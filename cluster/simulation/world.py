@@ -9,8 +9,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from cluster.gossip.nodes import BUS_PORT_INCREMENT, ClusterHealth, Node, NodeFlags, new_node_id
 from cluster.gossip.nodes_conf import format_nodes_conf
-from cluster.gossip.state import BUS_PORT_INCREMENT, ClusterHealth, Node, NodeFlags, new_node_id, new_state
+from cluster.gossip.state import new_state
 from cluster.simulation.base import Simulation
 from cluster.simulation.machines.node import SimulatedNode
 from cluster.simulation.machines.server import SimulatedServer, address_of

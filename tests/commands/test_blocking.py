@@ -8,7 +8,8 @@ import pytest
 
 from cluster import clock
 from cluster.errors import CommandError
-from cluster.gossip.state import ClusterHealth, ClusterState, Node, NodeFlags, new_state
+from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
+from cluster.gossip.state import ClusterState, new_state
 from cluster.sessions import blocking
 from cluster.slots.hashing import key_slot
 from tests.support.sessions import BenchClient, ServerHarness

@@ -11,7 +11,8 @@ import pytest
 from cluster.commands.management.cluster_reports import Reporter, info_lines
 from cluster.dialects.table import DIALECTS, REDIS_7_0
 from cluster.gossip.messages import MessageType
-from cluster.gossip.state import ClusterHealth, ClusterState, Link, Node, NodeFlags, new_state
+from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags
+from cluster.gossip.state import ClusterState, new_state
 from cluster.resp.encode import RESP2, RESP3
 from cluster.slots.routing import EndpointType
 

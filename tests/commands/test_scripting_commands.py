@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from cluster.errors import NOREPLICAS, READONLY
-from cluster.gossip.state import ClusterHealth, Node, NodeFlags, new_state
+from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
+from cluster.gossip.state import new_state
 from cluster.slots.hashing import key_slot
 from tests.support.servers import parse_info
 from tests.support.sessions import BenchClient, ServerHarness

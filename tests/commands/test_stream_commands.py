@@ -10,7 +10,8 @@ from collections.abc import Sequence
 import pytest
 
 from cluster import clock
-from cluster.gossip.state import ClusterHealth, ClusterState, Node, NodeFlags, new_state
+from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
+from cluster.gossip.state import ClusterState, new_state
 from cluster.slots.hashing import key_slot
 from tests.support.sessions import BenchClient, ServerHarness
 from tests.support.wire import encode

@@ -24,7 +24,7 @@ from cluster.durability.records import Kind, Note, decode_note, encode_note
 from cluster.durability.shard import MODULE_ID
 from cluster.gossip import outgoing
 from cluster.gossip.messages import Message, MessageType, Module
-from cluster.gossip.state import Link
+from cluster.gossip.nodes import Link
 from cluster.simulation.durable.node import DurableNode
 from cluster.simulation.durable.world import DurableChecker, DurableWorld
 from cluster.simulation.machines.network import Data, Host

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.health import REJOIN_DELAY_MS_MAX, REJOIN_DELAY_MS_MIN
-from cluster.gossip.state import ClusterHealth
+from cluster.gossip.nodes import ClusterHealth
 from cluster.simulation.durable.node import DurableNode
 from tests.durability.harness import TIMEOUT_MS, ShardHarness
 

@@ -8,7 +8,7 @@ from cluster.durability.records import Kind
 from cluster.failover.epochs import resolve_collision
 from cluster.gossip import outgoing
 from cluster.gossip.messages import MessageType
-from cluster.gossip.state import ClusterHealth
+from cluster.gossip.nodes import ClusterHealth
 from tests.durability.harness import ShardHarness
 
 

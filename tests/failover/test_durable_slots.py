@@ -6,7 +6,7 @@ import pytest
 
 from cluster.errors import CommandError
 from cluster.gossip.messages import MessageType
-from cluster.gossip.state import Condition, NodeFlags
+from cluster.gossip.nodes import Condition, NodeFlags
 from tests.support.engines import EngineHarness
 
 

@@ -8,7 +8,7 @@ from cluster.failover.restore import Files
 from cluster.gossip import risks
 from cluster.gossip.effects import Effect, OrderByCommand, RefuseReplicas
 from cluster.gossip.messages import Fail, MessageFlags, MessageType
-from cluster.gossip.state import ClusterHealth, Condition, Node, NodeFlags
+from cluster.gossip.nodes import ClusterHealth, Condition, Node, NodeFlags
 from cluster.slots.hashing import SLOT_COUNT
 from tests.support.engines import MY_ID, EngineHarness, logged, node_id, of_kind, receivers, sent
 

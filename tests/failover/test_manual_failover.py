@@ -15,7 +15,7 @@ from cluster.gossip.effects import (
     UnpauseClients,
 )
 from cluster.gossip.messages import EMPTY, MessageFlags, MessageType
-from cluster.gossip.state import NodeFlags
+from cluster.gossip.nodes import NodeFlags
 from tests.support.engines import TIMEOUT_MS, EngineHarness, logged, of_kind, receivers, sent, third
 
 NORMAL, FORCE, TAKEOVER = FailoverMode

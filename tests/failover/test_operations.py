@@ -16,8 +16,10 @@ from cluster.gossip.effects import (
     StopReplication,
 )
 from cluster.gossip.messages import MessageType
-from cluster.gossip.nodes_conf import format_nodes_conf, parse
-from cluster.gossip.state import ClusterState, NodeFlags
+from cluster.gossip.nodes import NodeFlags
+from cluster.gossip.nodes_conf import format_nodes_conf
+from cluster.gossip.nodes_conf_parser import parse
+from cluster.gossip.state import ClusterState
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bitmap_to_slots
 from tests.support.engines import MY_ID, EngineHarness, logged, node_id, of_kind, receivers, sent

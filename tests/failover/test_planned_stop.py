@@ -11,7 +11,7 @@ from cluster.failover.successor_search import ATTEMPT_MS, GRACE_MS, SuccessorSea
 from cluster.gossip import risks
 from cluster.gossip.effects import PauseClients
 from cluster.gossip.messages import EMPTY, MessageFlags, MessageType
-from cluster.gossip.state import Link, Node, NodeFlags
+from cluster.gossip.nodes import Link, Node, NodeFlags
 from cluster.replication.replica import Announcement, Replica, ReplicaState
 from tests.support.costs import counted_calls
 from tests.support.engines import EngineHarness, of_kind, receivers, sent, third

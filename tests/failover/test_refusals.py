@@ -10,7 +10,7 @@ import pytest
 from cluster.failover.refusals import PATIENCE_MS
 from cluster.gossip.effects import Effect
 from cluster.gossip.messages import Message, MessageType, Update
-from cluster.gossip.state import NodeFlags
+from cluster.gossip.nodes import NodeFlags
 from cluster.slots.ranges import slots_to_bitmap
 from tests.failover.test_election import Replica
 from tests.failover.test_voting import Voter

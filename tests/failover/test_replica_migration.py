@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.gossip.effects import StartReplication
-from cluster.gossip.state import Node, NodeFlags
+from cluster.gossip.nodes import Node, NodeFlags
 from tests.support.engines import MY_ID, EngineHarness, logged, of_kind, third
 
 DELAY_MS = 5000

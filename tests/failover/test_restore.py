@@ -9,8 +9,8 @@ from cluster.failover.restore import Files
 from cluster.gossip import risks
 from cluster.gossip.effects import SaveDroppedBackup, StartReplication, StopReplication
 from cluster.gossip.messages import Fail, MessageFlags, MessageType
+from cluster.gossip.nodes import ClusterHealth, Condition
 from cluster.gossip.outgoing import short_id
-from cluster.gossip.state import ClusterHealth, Condition
 from cluster.slots.hashing import SLOT_COUNT
 from tests.support.engines import MY_ID, TIMEOUT_MS, EngineHarness, logged, of_kind, sent
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cluster.gossip import crashes
 from cluster.gossip.messages import Fail, MessageType
-from cluster.gossip.state import Condition, Node
+from cluster.gossip.nodes import Condition, Node
 from tests.support.engines import EngineHarness, sent, third
 
 

@@ -6,8 +6,8 @@ import pytest
 
 from cluster.gossip.effects import Effect, SaveConfig, Send
 from cluster.gossip.messages import EMPTY, Fail, MessageFlags, MessageType
+from cluster.gossip.nodes import ClusterHealth, NodeFlags
 from cluster.gossip.nodes_conf import format_nodes_conf
-from cluster.gossip.state import ClusterHealth, NodeFlags
 from cluster.slots.ranges import slots_to_bitmap
 from tests.support.engines import TIMEOUT_MS, EngineHarness, logged, receivers, stranger, third
 

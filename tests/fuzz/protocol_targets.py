@@ -12,7 +12,7 @@ import hiredis
 from cluster.errors import BusError
 from cluster.gossip import messages as bus
 from cluster.gossip import wire
-from cluster.gossip.state import NodeFlags
+from cluster.gossip.nodes import NodeFlags
 from cluster.resp.parser import BIG_BULK_BYTES, FastParser, ParserLimits, RequestParser
 from cluster.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
 from tests.fuzz.target import MANY, Target, halves

@@ -18,8 +18,8 @@ from cluster.gossip.effects import (
     Send,
 )
 from cluster.gossip.messages import Fail, Gossip, Message, MessageType, Publish
-from cluster.gossip.nodes_conf import parse
-from cluster.gossip.state import Link, Node, NodeFlags
+from cluster.gossip.nodes import Link, Node, NodeFlags
+from cluster.gossip.nodes_conf_parser import parse
 from cluster.gossip.wire import encode
 from cluster.settings import Settings
 from tests.support.cluster_bus import (

@@ -22,7 +22,7 @@ from cluster.gossip.effects import (
     Send,
 )
 from cluster.gossip.messages import EMPTY, Message, MessageType, Publish
-from cluster.gossip.nodes_conf import parse
+from cluster.gossip.nodes_conf_parser import parse
 from cluster.gossip.wire import encode
 from tests.support.cluster_bus import (
     HELLO,

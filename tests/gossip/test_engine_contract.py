@@ -6,7 +6,7 @@ import pytest
 
 from cluster.gossip.effects import OpenLink, PublishLocal, SaveConfig, Send, StartReplication
 from cluster.gossip.messages import EMPTY, Fail, MessageFlags, MessageType, Module, Publish
-from cluster.gossip.state import ClusterHealth, NodeFlags
+from cluster.gossip.nodes import ClusterHealth, NodeFlags
 from tests.support.engines import MY_ID, EngineHarness, logged, node_id, of_kind, receivers, sent, stranger, third
 
 

@@ -9,7 +9,7 @@ import pytest
 from cluster.gossip import risks
 from cluster.gossip.effects import Effect, OpenLink
 from cluster.gossip.messages import Fail, Gossip, MessageFlags, MessageType
-from cluster.gossip.state import ClusterHealth, Condition, Node, NodeFlags
+from cluster.gossip.nodes import ClusterHealth, Condition, Node, NodeFlags
 from tests.support.engines import EngineHarness, logged, of_kind, receivers, sent, third
 
 NODE_TIMEOUT_MS = 15_000

@@ -7,7 +7,7 @@ import pytest
 from cluster.gossip.effects import CloseLink, OpenLink, SaveConfig
 from cluster.gossip.engine import YOUNG_VIEW_MS
 from cluster.gossip.messages import Fail, Gossip, MessageType
-from cluster.gossip.state import Node, NodeFlags
+from cluster.gossip.nodes import Node, NodeFlags
 from tests.support.engines import TIMEOUT_MS, EngineHarness, logged, node_id, of_kind, receivers, sent, stranger, third
 
 TYPICAL_TIMEOUT_MS = 15_000

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.gossip.effects import CloseLink, OpenLink, Send
 from cluster.gossip.messages import MessageType, Update
-from cluster.gossip.state import ClusterHealth, Node, NodeFlags
+from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import slots_to_bitmap
 from tests.support.engines import (

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.messages import Gossip, MessageType
+from cluster.gossip.nodes import Node, NodeFlags
 from cluster.gossip.outgoing import PONG_TABLE_NODES_MIN, REPORT_TARGETS
 from cluster.gossip.pong_table import PongTimes
-from cluster.gossip.state import Node, NodeFlags
 from tests.support.engines import TIMEOUT_MS, EngineHarness, of_kind, receivers, sent
 
 NODES = 60

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.gossip.effects import OpenLink, StartReplication
 from cluster.gossip.messages import Gossip, MessageType
-from cluster.gossip.state import NodeFlags
+from cluster.gossip.nodes import NodeFlags
 from tests.gossip.test_engine_large_clusters import digest_of, given_crowd, gossip_to
 from tests.support.engines import TIMEOUT_MS, EngineHarness, node_id, of_kind, sent
 

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.gossip.effects import CloseLink, OpenLink, SaveConfig, Send, StartReplication
 from cluster.gossip.messages import Gossip, GossipEntry, MessageType
-from cluster.gossip.state import NodeFlags
+from cluster.gossip.nodes import NodeFlags
 from tests.support.engines import (
     MY_ID,
     TIMEOUT_MS,

@@ -29,9 +29,11 @@ from cluster.gossip.messages import (
     Publish,
     Update,
 )
-from cluster.gossip.nodes_conf import format_nodes_conf, parse
+from cluster.gossip.nodes import Link, Node, NodeFlags
+from cluster.gossip.nodes_conf import format_nodes_conf
+from cluster.gossip.nodes_conf_parser import parse
 from cluster.gossip.pong_table import PongTimes
-from cluster.gossip.state import ClusterState, Link, Node, NodeFlags, new_state
+from cluster.gossip.state import ClusterState, new_state
 from cluster.gossip.wire import decode, encode
 from cluster.settings import Settings
 from cluster.simulation.judges.checker import inconsistency

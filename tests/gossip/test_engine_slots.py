@@ -6,7 +6,7 @@ import pytest
 
 from cluster.gossip.effects import DeleteKeysInSlots, DropShardChannels, SaveConfig, StartReplication
 from cluster.gossip.messages import Gossip, MessageType, Publish, Update
-from cluster.gossip.state import Node, NodeFlags
+from cluster.gossip.nodes import Node, NodeFlags
 from cluster.slots.ranges import bitmap_to_slots, slots_to_bitmap
 from tests.support.engines import TIMEOUT_MS, EngineHarness, logged, node_id, of_kind, receivers, sent, stranger, third
 

@@ -9,7 +9,7 @@ from cluster.dialects.table import DIALECTS
 from cluster.failover.election import my_rank
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.messages import MessageType
-from cluster.gossip.state import NodeFlags
+from cluster.gossip.nodes import NodeFlags
 from tests.support.engines import EngineHarness, node_id, of_kind, receivers, sent
 
 BOTH = pytest.mark.parametrize(("dialect", "is_valkey"), [("redis-7.0", False), ("valkey-9.1", True)])

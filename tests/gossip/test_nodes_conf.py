@@ -9,16 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.errors import ConfigError
-from cluster.gossip.nodes_conf import (
-    CORRUPTED,
-    describe_nodes,
-    format_flags,
-    format_nodes_conf,
-    node_line,
-    parse,
-    persistent_fields,
-)
-from cluster.gossip.state import NO_FLAGS, ClusterState, Link, Node, NodeFlags, new_state
+from cluster.gossip.nodes import NO_FLAGS, Link, Node, NodeFlags
+from cluster.gossip.nodes_conf import describe_nodes, format_flags, format_nodes_conf, node_line, persistent_fields
+from cluster.gossip.nodes_conf_parser import CORRUPTED, parse
+from cluster.gossip.state import ClusterState, new_state
 from cluster.slots.hashing import SLOT_COUNT
 
 A = "a" * 40

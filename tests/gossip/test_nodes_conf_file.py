@@ -11,11 +11,9 @@ from pathlib import Path
 import pytest
 
 from cluster.errors import ConfigError
-from cluster.gossip.nodes_conf import (
-    NodesConfFile,
-    format_nodes_conf,
-    parse,
-)
+from cluster.gossip.nodes_conf import format_nodes_conf
+from cluster.gossip.nodes_conf_file import NodesConfFile
+from cluster.gossip.nodes_conf_parser import parse
 from tests.gossip.test_nodes_conf import NOW_MS, WRITTEN_BY_REDIS, A
 from tests.support.disk_faults import fail
 

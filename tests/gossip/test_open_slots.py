@@ -6,8 +6,8 @@ import pytest
 
 from cluster.gossip import open_slots
 from cluster.gossip.messages import MessageType
+from cluster.gossip.nodes import Extensions, NodeFlags
 from cluster.gossip.profiles import Profile
-from cluster.gossip.state import Extensions, NodeFlags
 from tests.support.engines import EngineHarness, logged, node_id, receivers
 
 AS_MASTER = {"master_id": None, "flags": NodeFlags.MASTER, "config_epoch": 9, "current_epoch": 9}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.gossip.messages import Fail, Gossip, MessageType
-from cluster.gossip.state import Node, NodeFlags
+from cluster.gossip.nodes import Node, NodeFlags
 from tests.support.engines import EngineHarness, sent
 
 

@@ -25,8 +25,8 @@ from cluster.gossip.messages import (
     Publish,
     Update,
 )
+from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.pong_table import PongTimes
-from cluster.gossip.state import NodeFlags
 from cluster.gossip.wire import HEADER_BYTES, MAX_PACKET_BYTES, Discarded, FrameDecoder, decode, encode
 from cluster.slots.ranges import slots_to_bitmap
 

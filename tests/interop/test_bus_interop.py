@@ -26,7 +26,7 @@ from cluster.gossip.messages import (
     Publish,
     Update,
 )
-from cluster.gossip.state import NodeFlags
+from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.wire import Discarded, FrameDecoder, decode, encode
 from cluster.slots.hashing import key_slot
 from cluster.slots.ranges import slots_to_bitmap

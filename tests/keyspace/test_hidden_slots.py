@@ -9,7 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.gossip.state import ClusterHealth, new_state
+from cluster.gossip.nodes import ClusterHealth
+from cluster.gossip.state import new_state
 from cluster.keyspace import hidden_slots
 from cluster.keyspace.eviction import Evictor, Policy
 from cluster.keyspace.expiry import Left, expire_due, is_due_before

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.failover.operations import FailoverMode
-from cluster.gossip.state import ClusterHealth
+from cluster.gossip.nodes import ClusterHealth
 from cluster.simulation.machines.node import SimulatedNode
 from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT

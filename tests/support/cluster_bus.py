@@ -19,8 +19,9 @@ from cluster.gossip.effects import (
     LocalEffect,
 )
 from cluster.gossip.messages import EMPTY, Header, Message, MessageType
-from cluster.gossip.nodes_conf import NodesConfFile
-from cluster.gossip.state import ClusterState, Link, NodeFlags, new_state
+from cluster.gossip.nodes import Link, NodeFlags
+from cluster.gossip.nodes_conf_file import NodesConfFile
+from cluster.gossip.state import ClusterState, new_state
 from cluster.gossip.wire import encode
 from cluster.settings import Settings
 from tests.support.waiting import PATIENCE

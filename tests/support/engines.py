@@ -11,8 +11,10 @@ import attrs
 from cluster.failover.engine import ClusterEngine
 from cluster.gossip.effects import CloseLink, Effect, Log, OpenLink, SaveConfig, Send
 from cluster.gossip.messages import EMPTY, Body, Gossip, GossipEntry, Header, Message, MessageType
-from cluster.gossip.nodes_conf import format_nodes_conf, parse
-from cluster.gossip.state import FOREVER_MS, ClusterHealth, ClusterState, Link, Node, NodeFlags, new_state
+from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags
+from cluster.gossip.nodes_conf import format_nodes_conf
+from cluster.gossip.nodes_conf_parser import parse
+from cluster.gossip.state import FOREVER_MS, ClusterState, new_state
 from cluster.settings import Settings
 from cluster.simulation.judges.checker import inconsistency
 from cluster.slots.hashing import SLOT_COUNT

@@ -30,8 +30,8 @@ from cluster.commands.management.cluster_shared import (
 from cluster.commands.management.debug import subcommand
 from cluster.errors import CommandError
 from cluster.failover.operations import PORT_MAX, FailoverMode
+from cluster.gossip.nodes import BUS_PORT_INCREMENT
 from cluster.gossip.nodes_conf import describe_nodes, node_line
-from cluster.gossip.state import BUS_PORT_INCREMENT
 from cluster.keyspace.strings import atoll
 from cluster.resp.encode import OK, array, bulk, bulk_array, integer, simple
 from cluster.sessions.arguments import parse_integer
@@ -45,7 +45,8 @@ from cluster.slots.ledger import Phase
 
 if TYPE_CHECKING:
     from cluster.gossip.effects import LocalEffect
-    from cluster.gossip.state import ClusterState, Node
+    from cluster.gossip.nodes import Node
+    from cluster.gossip.state import ClusterState
 
 
 # --- session state ---------------------------------------------------------------------------------------------------

@@ -16,7 +16,7 @@ import attrs
 
 from cluster.dialects.table import Dialect
 from cluster.gossip.messages import MESSAGE_NAMES, MessageType
-from cluster.gossip.state import ClusterHealth
+from cluster.gossip.nodes import ClusterHealth
 from cluster.resp.encode import Encoder, array, bulk, integer
 from cluster.sessions.redirections import as_told_to, has_foreign_data
 from cluster.sessions.session import Session
@@ -24,7 +24,8 @@ from cluster.slots.ranges import SlotRange, bitmap_to_ranges
 from cluster.slots.routing import EndpointType, client_port, preferred_endpoint
 
 if TYPE_CHECKING:
-    from cluster.gossip.state import ClusterState, Link, Node
+    from cluster.gossip.nodes import Link, Node
+    from cluster.gossip.state import ClusterState
 
 _BYTE_COUNTS: Final = {
     "bytes": tuple(MessageType),

@@ -33,7 +33,8 @@ from cluster.sessions.session import BlockedState, Session
 
 if TYPE_CHECKING:
     from cluster.gossip.effects import LocalEffect
-    from cluster.gossip.state import ClusterState, Node
+    from cluster.gossip.nodes import Node
+    from cluster.gossip.state import ClusterState
 
 _TIMEOUT_MS: Final = 2000
 NOTE: Final = b"hashslot-setslot "

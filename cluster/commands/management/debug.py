@@ -33,7 +33,7 @@ from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import REPLY_BUFFER_KEPT_MS, Session
 
 if TYPE_CHECKING:
-    from cluster.gossip.state import Node
+    from cluster.gossip.nodes import Node
 
 Subcommand = Callable[[Session, list[bytes]], bytes | None]
 

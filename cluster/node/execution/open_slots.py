@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import pairwise
 
-from cluster.gossip.state import ClusterState, Node
+from cluster.gossip.nodes import Node
+from cluster.gossip.state import ClusterState
 from cluster.keyspace.database import Database
 from cluster.keyspace.strings import parse_int64
 from cluster.sessions.key_positions import keys_of

@@ -15,7 +15,7 @@ from cluster.machine import MACHINE
 from cluster.node.plain.relay import Relay, close_client
 
 if TYPE_CHECKING:
-    from cluster.gossip.state import Node
+    from cluster.gossip.nodes import Node
     from cluster.node.clients.connection import Client
     from cluster.node.clients.timers import Timer
     from cluster.node.plain.port import PlainPort

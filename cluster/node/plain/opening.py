@@ -24,7 +24,7 @@ from cluster.replication.unit_encoding import encode_command
 from cluster.settings import encode_text
 
 if TYPE_CHECKING:
-    from cluster.gossip.state import Node
+    from cluster.gossip.nodes import Node
     from cluster.node.plain.link_ports import LinkPorts
     from cluster.node.server import Server
 

@@ -21,7 +21,7 @@ from cluster.node.clients.poller import READ, WRITE
 from cluster.node.plain.sentinel_tap import Tap
 
 if TYPE_CHECKING:
-    from cluster.gossip.state import Node
+    from cluster.gossip.nodes import Node
     from cluster.node.clients.reactor import Reactor
 
 READ_BYTES: Final = 64 * 1024

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster import errors
-from cluster.gossip.state import Node
+from cluster.gossip.nodes import Node
 from cluster.node.plain.sentinel_addresses import Addresses
 from cluster.node.plain.sentinel_commands import SentinelAnswers
 from cluster.node.plain.sentinel_events import NAME_BYTES_MAX, names_event, switch_messages

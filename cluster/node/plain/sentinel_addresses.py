@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from cluster import clock
-from cluster.gossip.state import Node
+from cluster.gossip.nodes import Node
 from cluster.node.replication.peer_commands import PeerConnection, Reply
 from cluster.replication.replica import peer_ip
 

@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any, Final
 from cluster import clock
 from cluster.dialects.table import DIALECTS
 from cluster.errors import CommandError
-from cluster.gossip.state import ClusterState, Node
+from cluster.gossip.nodes import Node
+from cluster.gossip.state import ClusterState
 from cluster.node.plain.sentinel_addresses import Addresses
 from cluster.node.sentinel.command_table import sentinel_records
 from cluster.replication.replica import peer_ip

@@ -15,7 +15,7 @@ from cluster.gossip import risks
 from cluster.node.replication.replica_orders import order_at_stop
 
 if TYPE_CHECKING:
-    from cluster.gossip.state import Node
+    from cluster.gossip.nodes import Node
     from cluster.node.server import Server
 
 QUIET_MS: Final = 200

@@ -12,7 +12,7 @@ from cluster.gossip import risks
 from cluster.node.replication.peer_commands import PeerConnection, Reply
 
 if TYPE_CHECKING:
-    from cluster.gossip.state import Node
+    from cluster.gossip.nodes import Node
     from cluster.node.server import Server
 
 ANSWER_S: Final = 2.0

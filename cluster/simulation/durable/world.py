@@ -16,7 +16,7 @@ from cluster.durability.identities import KEY_MESSAGE
 from cluster.durability.records import Kind, decode_note
 from cluster.errors import CommandError
 from cluster.gossip.messages import Message, Module
-from cluster.gossip.state import Link
+from cluster.gossip.nodes import Link
 from cluster.simulation.base import AnySimulation
 from cluster.simulation.durable.clients import DurableHistory
 from cluster.simulation.durable.node import DurableNode

@@ -22,7 +22,8 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final, NoReturn
 
 from cluster.gossip.messages import Header, Message, MessageFlags, MessageType
-from cluster.gossip.state import ClusterState, Link, Node
+from cluster.gossip.nodes import Link, Node
+from cluster.gossip.state import ClusterState
 from cluster.simulation.machines.data_set import SLOTS_WITH_KEYS
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots

@@ -21,7 +21,7 @@ from typing import Final, Protocol, TypeAlias
 import attrs
 
 from cluster.gossip.messages import Message, MessageType
-from cluster.gossip.state import Link
+from cluster.gossip.nodes import Link
 from cluster.gossip.wire import decode, encode
 
 Action: TypeAlias = Callable[[], None]

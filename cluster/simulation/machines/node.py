@@ -39,8 +39,10 @@ from cluster.gossip.effects import (
     is_routine,
 )
 from cluster.gossip.messages import Message
-from cluster.gossip.nodes_conf import format_nodes_conf, parse, persistent_fields
-from cluster.gossip.state import BUS_PORT_INCREMENT, ClusterHealth, ClusterState, Link, Todo, new_node_id, new_state
+from cluster.gossip.nodes import BUS_PORT_INCREMENT, ClusterHealth, Link, new_node_id
+from cluster.gossip.nodes_conf import format_nodes_conf, persistent_fields
+from cluster.gossip.nodes_conf_parser import parse
+from cluster.gossip.state import ClusterState, Todo, new_state
 from cluster.replication.facts import ReplicationFacts
 from cluster.settings import Settings
 from cluster.simulation.machines.data_set import Command

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.failover.successor_search import SuccessorSearch
-from cluster.gossip.state import Node
+from cluster.gossip.nodes import Node
 from cluster.simulation.machines.node import SimulatedNode
 from cluster.simulation.machines.server import SimulatedServer
 

@@ -86,7 +86,7 @@ MUTATIONS = [
     ),
     Mutation(
         "old-mark-counts",
-        "cluster/gossip/nodes_conf.py",
+        "cluster/gossip/nodes_conf_parser.py",
         "        if flag is NodeFlags.MYSELF:\n",
         "        if flag is NodeFlags.FAIL:\n            node.fail_since_ms = self.now_ms\n"
         "        elif flag is NodeFlags.MYSELF:\n",

@@ -1,0 +1,271 @@
+"""The records of a node and of a link of the bus (Redis 7.0.15: clusterNode, clusterLink). state.py has the units."""
+
+from __future__ import annotations
+
+import enum
+import random
+from typing import Final
+
+import attrs
+
+from cluster.gossip.profiles import NO_PROFILE, Profile
+from cluster.slots.ranges import BITMAP_BYTES
+
+BUS_PORT_INCREMENT: Final = 10000
+
+
+class NodeFlags(enum.IntFlag):
+    """The role and condition of a node. The values are those of the bus. CLUSTER NODES omits MEET and MIGRATE_TO."""
+
+    MASTER = 1
+    SLAVE = 2
+    PFAIL = 4  # This node cannot reach it.
+    FAIL = 8  # A majority of masters could not reach it.
+    MYSELF = 16
+    HANDSHAKE = 32  # Its node id is still a random placeholder.
+    NOADDR = 64
+    MEET = 128  # The first message to it shall be MEET.
+    MIGRATE_TO = 256  # A master that replicas may migrate to.
+    NOFAILOVER = 512  # A replica that will not ask for votes.
+    EXTENSIONS_SUPPORTED = 1024  # Only in headers, of Valkey and of this server.
+
+
+class Extensions(enum.Enum):
+    """The extensions of gossip messages that a node reads."""
+
+    REDIS_7 = enum.auto()
+    REDIS_8 = enum.auto()
+    VALKEY = enum.auto()
+
+
+class Condition(enum.IntFlag):
+    """The facts about its data that a node names in every message. Redis and old 0.1 builds name none."""
+
+    HAS_KEYS = 1  # A replica that has keys of its shard.
+    WAS_IN_STEP = 2  # A replica that may replace its crashed master before the node timeout (crashes.py).
+    LACKS_DATA = 4  # A master that has started without its data (failover/empty_master.py).
+    HOLDS_BACKUP = 8  # A node that may have started with a backup (failover/restore.py).
+    FEEDS_ALL = 16  # A master whose replicas are in step, although some cannot report that (crashes.py).
+    IS_DURABLE = 32  # A node whose shard elects its master by itself (cluster/durability).
+
+
+NO_FLAGS: Final = NodeFlags(0)
+NO_CONDITION: Final = Condition(0)
+
+# Every message asks for flags hundreds of times in a large cluster. An operation of NodeFlags calls Python code.
+_MASTER: Final = int(NodeFlags.MASTER)
+_SLAVE: Final = int(NodeFlags.SLAVE)
+_PFAIL: Final = int(NodeFlags.PFAIL)
+_FAIL: Final = int(NodeFlags.FAIL)
+_SUSPECTED: Final = _PFAIL | _FAIL
+_HANDSHAKE: Final = int(NodeFlags.HANDSHAKE)
+_MYSELF: Final = int(NodeFlags.MYSELF)
+_NOADDR: Final = int(NodeFlags.NOADDR)
+_NOFAILOVER: Final = int(NodeFlags.NOFAILOVER)
+_NOT_SETTLED: Final = int(NodeFlags.NOADDR | NodeFlags.HANDSHAKE | NodeFlags.PFAIL | NodeFlags.FAIL)
+
+NO_SLOTS: Final = bytearray(BITMAP_BYTES)
+"""The bitmap of all nodes without slots. In a large cluster, bitmaps of their own would take most of the memory."""
+
+
+class ClusterHealth(enum.IntEnum):
+    """``cluster_state`` of CLUSTER INFO; the values are those of the bus header."""
+
+    OK = 0
+    FAIL = 1
+
+
+@attrs.define(eq=False)
+class Link:
+    """One TCP connection of the bus. The engine creates it; the adapter opens its socket and updates the fields below.
+
+    An outbound link (``inbound`` false) always has a node, and carries this node's PINGs and the peer's PONGs. An
+    inbound link gets its node with the first message of a known sender.
+    """
+
+    link_id: int
+    inbound: bool
+    node: Node | None
+    created_ms: int
+    config_epoch: int = 0
+    """A config epoch that the peer surely knew when it sent the next message on this link."""
+    is_open: bool = True
+    """False after the engine or the adapter closed it. Messages for a closed link are dropped."""
+    peer_ip: str = ""
+    """The peer's address on the socket, used for a node that does not announce one. Empty while unknown."""
+    local_ip: str = ""
+    """This node's address on the socket. A node learns its own IP from the link that brings a MEET."""
+    send_buffer_bytes: int = 0
+    """The queued bytes that the kernel has not taken yet (``send-buffer-used``). Written by the adapter."""
+    send_buffer_allocated_bytes: int = 0
+    """The memory for these bytes, compared with cluster-link-sendbuf-limit. The adapter sets it after each write."""
+    has_write_handler: bool = False
+    """True while the adapter waits for the socket to become writable (``events`` of CLUSTER LINKS). Written by it."""
+
+
+@attrs.define(eq=False)
+class Node:
+    """A member of the cluster or a peer in handshake, as this node sees it."""
+
+    node_id: str
+    flags: NodeFlags
+    created_ms: int = 0
+    config_epoch: int = 0
+    ip: str = ""
+    port: int = 0  # Clients' port: TLS in a TLS cluster, unencrypted otherwise.
+    plain_port: int = 0  # The second port: unencrypted in a TLS cluster; otherwise 0, or after Redis 7.0 the TLS port.
+    bus_port: int = 0
+    hostname: str = ""
+    profile: Profile = NO_PROFILE
+    reads: Extensions = Extensions.REDIS_7
+    own_shard_id: str = ""
+    """The id of its shard while it has no master. Empty: the id follows from its node id."""
+    master: Node | None = None
+    """The master that it replicates. None for a master, and for a replica whose master is not known here."""
+    former_master: Node | None = attrs.field(default=None, repr=False)
+    """The master that it replicated before it became a master, until succession.py has judged that change."""
+    replicas: list[Node] = attrs.field(factory=list)
+    members: int = 0
+    """The digest of all nodes that it knows (Header.members); 0 for a node of Redis."""
+    slots: bytearray = attrs.field(default=NO_SLOTS, repr=False)
+    """Bit ``slot & 7`` of byte ``slot >> 3``, as on the bus. Written only by ClusterState."""
+    slot_count: int = 0
+    durable_claims: bytes = attrs.field(default=b"", repr=False)
+    """The slots in its latest message if its shard is durable. No order of an operator changes them."""
+    slot_edges: set[int] = attrs.field(factory=set, repr=False)
+    """The first slot of each of its ranges, and the slot after the last one."""
+    slots_text: str | None = attrs.field(default=None, repr=False)
+    """The ranges of its slots as text. None: not formatted since the slots last changed."""
+    ping_sent_ms: int = 0
+    """The time when the ping that is still unanswered was sent; 0: none is pending."""
+    pong_received_ms: int = 0
+    """The time of its last PONG, either to this node or, if later, to a peer that reports it in a gossip entry.
+    ClusterState.last_pong_ms adds what the table of PONG times says."""
+    data_received_ms: int = 0
+    """The time of its last message of any type."""
+    answered_link_created_ms: int = 0
+    """The creation time of the link that carried its last PONG. No message on that link is older."""
+    fail_since_ms: int = 0
+    """The time at which it was marked as FAIL; 0: before this process started, according to nodes.conf."""
+    has_no_data: bool = False
+    """True for a replica that says so. Replicas of Redis never do."""
+    is_stopping: bool = False
+    """True while it is shutting down, according to its last message."""
+    risk: int = 0
+    """The number for what its persistence can lose (risks.py); 0 for Redis and for old 0.1 builds."""
+    condition: Condition = NO_CONDITION
+    lender: int = 0
+    """The short id of the node that has lent the role of its shard's master; 0: none."""
+    health: int = ClusterHealth.FAIL
+    """Its own ``cluster_state``, according to its last message."""
+    voted_ms: int = 0
+    """The time when this node last voted for a replica of this master."""
+    voted_for: str = ""
+    """The id of that replica."""
+    repl_offset: int = 0
+    repl_offset_ms: int = 0
+    former_offset: int = 0
+    """For this node's master: an offset that it reported well before ``repl_offset`` (crashes.py)."""
+    orphaned_since_ms: int = 0
+    fail_reports: dict[Node, int] = attrs.field(factory=dict, repr=False)
+    """The masters that report this node as PFAIL or FAIL, with the time of each one's last report."""
+    link: Link | None = attrs.field(default=None, repr=False)
+    """The connection from this node to it. Set as soon as connecting starts."""
+    inbound_link: Link | None = attrs.field(default=None, repr=False)
+    """The connection from it to this node."""
+    connecting_ms: int = 0
+    """The time of the last attempt to connect."""
+    refused_since_ms: int = 0
+    """The time since which its port has refused connections, without a sign of life; 0: it has not."""
+    crashed_ms: int = 0
+    """The time at which it fell silent before its latest refusals. A sign of life leaves this unchanged."""
+    has_dropped_link: bool = False
+    """True if the last connection to it was ended by its side, and not by this node."""
+    has_hung_up: bool = False
+    """True if it closed its connection to this node, and has made no new one."""
+    was_suspected_early: bool = False
+    """True if the latest PFAIL is due to refused connections, not to silence. See :attr:`is_early_suspect`."""
+
+    def __repr__(self) -> str:
+        return f"<Node {self.node_id[:8]} {self.flags!r} epoch={self.config_epoch} slots={self.slot_count}>"
+
+    @property
+    def is_master(self) -> bool:
+        return int.__and__(self.flags, _MASTER) != 0
+
+    @property
+    def is_replica(self) -> bool:
+        return int.__and__(self.flags, _SLAVE) != 0
+
+    @property
+    def is_pfail(self) -> bool:
+        return int.__and__(self.flags, _PFAIL) != 0
+
+    @property
+    def is_fail(self) -> bool:
+        return int.__and__(self.flags, _FAIL) != 0
+
+    @property
+    def is_suspected(self) -> bool:
+        """True for PFAIL and for FAIL."""
+        return int.__and__(self.flags, _SUSPECTED) != 0
+
+    @property
+    def is_early_suspect(self) -> bool:
+        """True if it is PFAIL although it has not been silent for a node timeout (crashes.py)."""
+        return self.was_suspected_early and self.is_pfail
+
+    @property
+    def in_handshake(self) -> bool:
+        return int.__and__(self.flags, _HANDSHAKE) != 0
+
+    @property
+    def is_myself(self) -> bool:
+        return int.__and__(self.flags, _MYSELF) != 0
+
+    @property
+    def has_address(self) -> bool:
+        return not int.__and__(self.flags, _NOADDR)
+
+    @property
+    def is_settled(self) -> bool:
+        """True if ticks have nothing to do for it: it is connected, no ping is pending, and no node suspects it."""
+        return (
+            self.link is not None
+            and not self.ping_sent_ms
+            and not self.fail_reports
+            and not int.__and__(self.flags, _NOT_SETTLED)
+        )
+
+    @property
+    def is_nofailover(self) -> bool:
+        return int.__and__(self.flags, _NOFAILOVER) != 0
+
+    @property
+    def shard_master(self) -> Node | None:
+        """The master of its shard: the node itself, or its master. None if that is unknown."""
+        return self if self.is_master else self.master
+
+    @property
+    def shard_id(self) -> str:
+        """The id that a master and its replicas share. A failover does not change it."""
+        head = self.master or self
+        return head.own_shard_id or head.node_id[::-1]
+
+    @property
+    def slot_bits(self) -> int:
+        """Its slots as a number."""
+        return int.from_bytes(self.slots, "little")
+
+    def owns(self, slot: int) -> bool:
+        """Return whether this node owns ``slot``."""
+        return bool(self.slots[slot >> 3] & (1 << (slot & 7)))
+
+    def set_flag(self, flag: NodeFlags, on: bool) -> None:
+        """Set or clear ``flag``, and leave the others unchanged."""
+        self.flags = self.flags | flag if on else self.flags & ~flag
+
+
+def new_node_id(rng: random.Random) -> str:
+    """Return a random node id: 40 lower-case hex digits."""
+    return f"{rng.getrandbits(160):040x}"
