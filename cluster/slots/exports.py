@@ -22,6 +22,7 @@ from cluster.slots import move_effects as wire
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.move_context import Job, MoveContext
 from cluster.slots.move_effects import Connect, Link, SendSnapshot
+from cluster.slots.move_errors import MoveError
 from cluster.slots.ranges import bits_to_ranges
 
 RETRY_MS: Final = 100
@@ -35,20 +36,6 @@ UNSENT_BYTES_MAX: Final = 65536
 """Writes are paused only when no more than this waits for the socket, unless a setting allows more."""
 CANCELLED: Final = "Cancelled by the operator"
 NOT_OWNED: Final = "Slots are no longer owned by this node"
-_PASSING_ERRORS: Final = (
-    b"-LOADING",
-    b"-BUSY",
-    b"-TRYAGAIN",
-    b"-CLUSTERDOWN",
-    b"-MASTERDOWN",
-    b"-ERR max number of clients",
-    b"-ERR Slot migration can only be used on primary nodes",
-    b"-ERR Target node does not ",
-    b"-ERR Slot is already being imported",
-    b"-ERR Requested slots span multiple shards",
-)
-"""The replies of a target that starts, fails over, or has not yet heard of the source's failover."""
-_LOGIN_ERRORS: Final = (b"-NOAUTH", b"-ERR Protocol error: unauthenticated")
 
 
 class State(enum.Enum):
@@ -188,7 +175,7 @@ class Export(Job):
             ctx.effects.append(SendSnapshot(self.link))
             self.copies, self.began_ms, self.problem = self.copies + 1, ctx.now_ms, ""
             self._enter(State.SNAPSHOTTING)
-        elif reply and not reply.startswith(_PASSING_ERRORS):
+        elif reply and not MoveError.TARGET_NOT_READY.matches(reply):
             self._fail(self.problem)
         elif ctx.owners.master_of(self.entry.peer) is None:
             self._fail("The target has left the cluster")
@@ -210,7 +197,7 @@ class Export(Job):
         problem = link.failure or self._loss_of_link() or ("The target does not answer" if is_late else "")
         if link.reply:
             problem = f"The target refuses: {link.reply[1:300].decode('utf-8', 'replace')}"
-            if link.reply.startswith(_LOGIN_ERRORS):
+            if MoveError.TARGET_WANTS_LOGIN.matches(link.reply):
                 problem = f"{problem.rstrip('.')}. Set masterauth at the source"
         if problem:
             self.problem, self._connect_ms = problem, ctx.now_ms + RETRY_MS
@@ -297,7 +284,7 @@ class Export(Job):
             return
         is_foreign = master.is_working and not master.is_hashslot
         reply = b"" if is_foreign else self._greet(wire.RESUME)
-        if is_foreign or reply == b"+OK" or reply.startswith(b"-ERR unknown subcommand"):
+        if is_foreign or reply == b"+OK" or MoveError.TARGET_LACKS_RESUME.matches(reply):
             self._goes_by_claims = reply != b"+OK"
             self._enter(State.GRANTED)
 
@@ -344,7 +331,7 @@ class Export(Job):
 
     def _deleting(self) -> None:
         ctx, entry = self._ctx, self.entry
-        if ctx.copies.is_durable() and not self._is_safe():
+        if self._awaits_majority():
             return  # Without an open entry, a successor would claim the slots of an older charter.
         if not entry.slots & ~ctx.deleted:
             self._record(entry._replace(phase=Phase.FAILED if entry.message else Phase.SUCCESS))

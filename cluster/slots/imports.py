@@ -9,9 +9,7 @@ Waits       Before its request for the grant, a slow replica ends the attempt. L
             replica: after a node timeout if requests for the slots wait, and after repl-timeout if it serves them.
             Only the wait for its own disk has no limit, because the source's keys may be the only lasting copy.
 Doubt       A master that finds the entry COMPLETE does not know whether the source has granted the slots. It waits for
-            RESUME. A source of Valkey never sends that, and an ordinary shard can lose its ledger. For these, slots
-            that no master claims count as granted. So do slots that the former master of an ordinary shard claims: a
-            forced failover has met the grant. That master follows its successor only after it has lost these slots.
+            RESUME, or for a sign on the bus (grant_guesses.py).
 Units       Monotonic milliseconds.
 """
 
@@ -22,14 +20,13 @@ from collections.abc import Callable
 from typing import Final
 
 from cluster.slots import move_effects as wire
+from cluster.slots.grant_guesses import GrantGuesses
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.move_context import Job, MoveContext
 from cluster.slots.move_effects import Link
 
 FRESH_MS: Final = 250
 """A grant within this time after the request finds a master that no automatic failover has replaced."""
-UNCLAIMED_MS: Final = 500
-"""The time for which no master may claim the slots of a source of Valkey, before they count as granted."""
 _NEW_MASTER: Final = "The target's master has changed or restarted"
 
 
@@ -60,7 +57,7 @@ class Import(Job):
         super().__init__(ctx, entry)
         self.state = State.RECEIVING
         self._is_granted = self._has_probed = False
-        self._was_claimed = True
+        self._guesses = GrantGuesses(ctx, entry)
         self._is_saved: Callable[[], bool] | None = None
         if link is not None:
             self.link, link.takes_data = link, True
@@ -196,25 +193,19 @@ class Import(Job):
             self._enter(State.IN_DOUBT)
 
     def _in_doubt(self) -> None:
-        ctx, entry = self._ctx, self.entry
-        is_claimed = bool(ctx.owners.claimed(entry.slots))
-        if is_claimed != self._was_claimed:
-            self._was_claimed = is_claimed
+        if self._guesses.look():
             self._entered()
-        source = ctx.owners.master_of(entry.peer)
-        is_foreign = source is None or not source.is_hashslot
-        if not entry.slots & ~ctx.owners.mine():
+        if not self.entry.slots & ~self._ctx.owners.mine():
             self._enter(State.CLAIMED)
         elif self.failure:
             self._discard(self.failure)
-        elif self._is_granted or (not ctx.copies.is_durable() and ctx.owners.is_claimed_by_former_master(entry.slots)):
+        elif self._is_granted or self._guesses.has_former_master_taken():
             self._claim_late()
-        elif source is not None and not source.is_working:
+        elif self._guesses.is_source_down():
             self._entered()
-        elif is_claimed:
-            if self._age_ms() > ctx.doubt_ms:
-                self._discard("The source has kept the slots")
-        elif not (source and source.is_durable) and self._age_ms() > (UNCLAIMED_MS if is_foreign else ctx.doubt_ms):
+        elif self._guesses.has_source_kept(self._age_ms()):
+            self._discard("The source has kept the slots")
+        elif self._guesses.has_source_given(self._age_ms()):
             self._claim()
 
     def _claim_late(self) -> None:

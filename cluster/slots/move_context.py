@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 import attrs
 
 from cluster.settings import Settings
-from cluster.slots.ledger import Entry, Ledger
+from cluster.slots.ledger import Entry, Ledger, Phase
 from cluster.slots.move_effects import ABORT, ACK, Close, Effect, Link, Log, Record, Send
 from cluster.slots.ranges import bits_to_ranges
 
@@ -119,6 +119,11 @@ class MoveContext:
     def silence_ms(self) -> int:
         return self.settings.repl_timeout * 1000
 
+    def slots_with_moved_keys(self, *, is_move_known: bool) -> int:
+        """Return the shard's slots that an import has brought. A durable shard gets slots only with their keys."""
+        imported = self.ledger.imported() | self.ledger.slots_in(Phase.COMPLETE)
+        return self.owners.mine() & (-1 if not is_move_known and self.copies.is_durable() else imported)
+
 
 class Job:
     """A master's work on one move."""
@@ -156,6 +161,10 @@ class Job:
                 return False  # An entry is not in the stream yet. The adapter calls again at once.
             self._is_copied = ctx.copies.ask(ctx.now_ms, self._patience_ms())
         return self._is_copied(ctx.now_ms)
+
+    def _awaits_majority(self) -> bool:
+        """Return whether a durable shard has yet to commit the stream as it was when the present state began."""
+        return self._ctx.copies.is_durable() and not self._is_safe()
 
     def _patience_ms(self) -> int | None:
         """Return how long the present state waits for a slow replica. None: a time limit ends the attempt instead."""

@@ -239,9 +239,7 @@ class Moves:
         if job is None:
             entry = ctx.ledger.find(name)
             # Another attempt may have brought the slots, and some may have moved on since.
-            # A durable shard gets slots only with their keys.
-            imported = ctx.ledger.imported() | ctx.ledger.slots_in(Phase.COMPLETE)
-            kept = ctx.owners.mine() & (-1 if entry is None and ctx.copies.is_durable() else imported)
+            kept = ctx.slots_with_moved_keys(is_move_known=entry is not None)
             if entry is None or entry.phase is Phase.FAILED:
                 phase = Phase.SUCCESS if greeting.slots & kept else Phase.FAILED
                 entry = Entry(name, False, phase, greeting.slots, peer, 0)

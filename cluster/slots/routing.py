@@ -146,11 +146,7 @@ def route(
     if owner is None:
         return Refusal.SLOT_NOT_SERVED
     myself = table.myself
-    # A replica has open slots if its master replicates CLUSTER SETSLOT. They matter only for the reads that it serves.
-    master = myself.master
-    sees_open = master is None or (request.is_readonly_session and not (request.is_write or request.queues_write))
-    migrating_to = table.migrating.get(slot) if sees_open and owner is (master or myself) else None
-    is_importing = sees_open and migrating_to is None and slot in table.importing
+    migrating_to, is_importing = _marks(table, request, slot) if table.migrating or table.importing else (None, False)
 
     if request.is_migrate and migrating_to is not None and _leave_together(table, keys, migrating_to):
         refusal = _refusal_when_down(request, policy) if table.health else None
@@ -169,24 +165,29 @@ def route(
     if migrating_to is not None or is_importing:
         if request.is_migrate:
             return Serve.HERE  # MIGRATE works on the keys that are here, whichever node owns the slot.
-        missing = existing = 0
-        if not request.is_shard_pubsub:  # The owner serves the channels until the slot changes hands.
-            existing = sum(has_key(key) for key in keys)
-            missing = len(keys) - existing
+        # The owner serves the channels until the slot changes hands.
+        missing = 0 if request.is_shard_pubsub else len(keys) - sum(map(has_key, keys))
         if migrating_to is not None and missing:
-            return Refusal.TRY_AGAIN if existing else Ask(slot, migrating_to)
+            return Refusal.TRY_AGAIN if missing < len(keys) else Ask(slot, migrating_to)
         if is_importing and request.is_asking:
             return Refusal.TRY_AGAIN if several_keys and missing else Serve.HERE
 
-    if owner is myself:
-        return Serve.HERE
-    if (
-        owner is table.myself.master
-        and (request.is_readonly_session or request.is_shard_pubsub)
-        and not (request.is_write or request.queues_write)
-    ):
-        return Serve.HERE
-    return Moved(slot, owner)
+    is_here = owner is myself or (owner is myself.master and _replica_serves(request))
+    return Serve.HERE if is_here else Moved(slot, owner)
+
+
+def _marks(table: SlotTable[NodeT], request: Request, slot: int) -> tuple[NodeT | None, bool]:
+    """Return the node to which the slot migrates, and whether the slot is imported."""
+    # A replica has open slots if its master replicates CLUSTER SETSLOT. They matter only for the reads that it serves.
+    master = table.myself.master
+    if master is not None and (not request.is_readonly_session or request.is_write or request.queues_write):
+        return None, False
+    migrating_to = table.migrating.get(slot) if table.owners[slot] is (master or table.myself) else None
+    return migrating_to, migrating_to is None and slot in table.importing
+
+
+def _replica_serves(request: Request) -> bool:
+    return (request.is_readonly_session or request.is_shard_pubsub) and not (request.is_write or request.queues_write)
 
 
 def _leave_together(table: SlotTable[NodeT], keys: Sequence[bytes], target: NodeT) -> bool:

@@ -6,7 +6,8 @@ import pytest
 
 from cluster.errors import CommandError
 from cluster.slots import move_effects as wire
-from cluster.slots.imports import FRESH_MS, UNCLAIMED_MS
+from cluster.slots.grant_guesses import UNCLAIMED_MS
+from cluster.slots.imports import FRESH_MS
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.move_context import Master, Size
 from cluster.slots.move_effects import Restrict

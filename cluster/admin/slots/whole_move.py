@@ -8,7 +8,6 @@ Valkey      A failover of either side ends Valkey's job. The tool then starts an
 from __future__ import annotations
 
 import contextlib
-import re
 from collections.abc import Callable, Set
 
 import attrs
@@ -20,6 +19,7 @@ from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.nodes.node_table import slot_ranges
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself, read_nodes
 from cluster.admin.slots.move_jobs import Job, read_jobs
+from cluster.slots.move_errors import MoveError
 
 PATIENCE_MS = 90_000
 """The time for which a shard may have no master. With the default node timeout, a failover takes a quarter of it."""
@@ -30,10 +30,6 @@ _SEARCH_EVERY_MS = 1000
 _STARTS_MAX = 3
 _SAVE_MS = 2000
 """The time after the grant from which the tool asks whether the target can save."""
-_LOGIN_FAILURE = re.compile(r"NOAUTH|\bAUTH\b|WRONGPASS|unauthenticated")
-_LOST_PEER = re.compile(r"connect|no longer|primary|demoted|does not (know|agree)|already being imported", re.I)
-"""The messages of Valkey's jobs that a failover or a restart has ended."""
-_PASSING_REFUSAL = re.compile(r"TRYAGAIN|CLUSTERDOWN|LOADING|BUSY|UNBLOCKED|.*(primary|already migrating)")
 
 
 class Obstacle(Refused):
@@ -184,27 +180,27 @@ class WholeMove:
         pair = f"from {source} to {target}"
         if job.state == "cancelled":
             raise Refused(f"[ERR] The move {pair} was cancelled.")
-        if "NOPERM" in job.message:
+        if MoveError.NO_PERMISSION.matches(job.message):
             raise Obstacle(
                 f"the masteruser of {source} lacks permissions at {target} ({job.message})",
                 "Allow that user CLUSTER SYNCSLOTS, SELECT, FUNCTION LIST, FUNCTION LOAD and writes to all keys, "
                 "with ACL SETUSER.",
             )
-        if _LOGIN_FAILURE.search(job.message):
+        if MoveError.LOGIN_FAILED.matches(job.message):
             raise Obstacle(
                 f"{source} cannot log in at {target} ({job.message})",
                 "Set masterauth, and masteruser if needed, on all nodes.",
             )
-        if "has keys in these slots" in job.message:
+        if MoveError.STRAY_KEYS.matches(job.message):
             raise stray_keys(self.target.master)
-        if re.search(r"\bOOM\b", job.message):
+        if MoveError.NO_ROOM.matches(job.message):
             raise Refused(
                 f"[ERR] The move {pair} has failed: {job.message}",
                 hint=f"Raise maxmemory of {target}, or move fewer slots at a time. "
                 "If it is a cache, --key-by-key lets it evict the keys that it gets too.",
             )
         # A source of Hashslot, which counts keys, has tried again by itself.
-        if job.keys_total >= 0 or not _LOST_PEER.search(job.message) or self._starts >= _STARTS_MAX:
+        if job.keys_total >= 0 or not MoveError.LOST_PEER.matches(job.message) or self._starts >= _STARTS_MAX:
             raise Refused(f"[ERR] The move {pair} has failed: {job.message}")
         self._name = ""
         raise NodeError(self.source.master.address, f"The move {pair} was interrupted: {job.message}")
@@ -219,9 +215,9 @@ class WholeMove:
             call(source.link, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *bounds, "NODE", target.node_id)
         except ReplyError as error:
             self._starts -= 1
-            if error.text.startswith("NOPERM"):
+            if MoveError.SOURCE_FORBIDS.matches(error.text):
                 raise Obstacle(f"{source.address} refuses them ({error.text})", "Log in as another user.") from None
-            if _PASSING_REFUSAL.match(error.text):
+            if MoveError.SOURCE_NOT_READY.matches(error.text):
                 raise
             raise Refused(str(error)) from None
         known = {job.name for job in earlier}
