@@ -83,6 +83,34 @@ def returns_nothing(annotation: ast.expr | None) -> bool:
     return isinstance(annotation, ast.Constant) and annotation.value is None
 
 
+OWNERSHIP = ("durability", "failover", "gossip", "node/moves", "slots")
+BRANCHES_MAX = 30
+
+
+def branches_of(node: ast.AST) -> int:
+    match node:
+        case ast.If() | ast.IfExp() | ast.For() | ast.AsyncFor() | ast.While() | ast.ExceptHandler() | ast.match_case():
+            return 1
+        case ast.comprehension(ifs=conditions):
+            return 1 + len(conditions)
+        case ast.BoolOp(values=operands):
+            return len(operands) - 1
+    return 0
+
+
+@pytest.mark.parametrize("folder", OWNERSHIP)
+def test_no_function_about_the_owners_of_slots_has_too_many_branches(folder: str) -> None:
+    """The straight way through a function counts as one branch."""
+    counts = {
+        f"{path.name}:{node.lineno} {node.name}": 1 + sum(map(branches_of, ast.walk(node)))
+        for path in (PACKAGE / folder).rglob("*.py")
+        for node in ast.walk(ast.parse(path.read_text()))
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+    }
+    assert counts
+    assert {name: count for name, count in counts.items() if count > BRANCHES_MAX} == {}
+
+
 EXCEPTIONS = {
     "examples/sentinel/sentinel.py": {"/proc/"},  # An example uses nothing from inside the server.
     "hashslot/connection.py": {"O_PATH", "/proc/"},  # The process of a test must not import cluster/system.py.

@@ -41,7 +41,7 @@ def is_described(shard: Shard) -> bool:
 
 def _held(shard: Shard) -> int:
     """Return the slots that this master claims, and those of the charter that it has granted but not released."""
-    granted = shard.ctx.state.granted
+    granted = shard.ctx.state.moves.granted
     kept = granted & ranges_to_bits(shard.charter.slots.owned) if granted and shard.is_active else 0
     return shard.ctx.state.myself.slot_bits | kept
 
@@ -69,7 +69,7 @@ def inherit(shard: Shard) -> None:
     ctx, state, slots = shard.ctx, shard.ctx.state, shard.charter.slots
     state.close_slots()
     surplus = set(bitmap_to_slots(state.myself.slots)).difference(expand(slots.owned))
-    assign(shard, state.myself, ~state.leaving)
+    assign(shard, state.myself, ~state.moves.leaving)
     for node_id, ranges in slots.importing:
         for slot in expand(ranges):
             owner = state.owners[slot]

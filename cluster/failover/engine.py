@@ -260,7 +260,7 @@ class ClusterEngine:
             return ctx.take_local()
         for slot in ctx.facts.populated_slots():
             owner = state.owners[slot]
-            if owner is state.myself or slot in state.importing or state.moving >> slot & 1:
+            if owner is state.myself or slot in state.importing or state.moves.moving >> slot & 1:
                 continue
             if owner is None:
                 text = f"I have keys for unassigned slot {slot}. Taking responsibility for it."

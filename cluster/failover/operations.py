@@ -162,16 +162,14 @@ class ClusterOperations:
         ctx.assign_slot(slot, target)
         ctx.todo(Todo.UPDATE_STATE)
         if was_mine and target is not myself and not myself.slot_count:
-            if ctx.settings.cluster_allow_replica_migration and not state.durable_members:
-                slot_config.reconfigure_as_replica_of(ctx, target, is_successor=False)
-            else:
-                slot_config.log_last_slot_gone(ctx, target)
+            slot_config.part_from_last_slot(ctx, target)
         elif target is myself and slot in state.importing:
             # The slot was moved without a vote. Without a newer epoch the other nodes would keep its former owner. If
             # another master takes the same epoch at this moment, epochs.resolve_collision makes them differ.
             if epochs.bump_without_consensus(ctx):
                 ctx.log(LogLevel.WARNING, f"configEpoch updated after importing slot {slot}")
-            slot_config.finish_import(ctx, slot)
+            state.moves.note_imported([slot], state.importing[slot], ctx.now_ms, ctx.node_timeout_ms)
+            state.set_importing(slot, None)
             ctx.todo(Todo.ANNOUNCE)
         return self._done_with_open_slot()
 

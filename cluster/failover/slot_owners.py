@@ -12,7 +12,7 @@ from cluster.gossip.nodes import Condition, Node
 from cluster.gossip.state import Todo
 from cluster.slots.ledger import Peer
 from cluster.slots.move_context import Master
-from cluster.slots.ranges import lowest_slot
+from cluster.slots.ranges import bits_to_slots, lowest_slot
 
 
 class SlotOwners:
@@ -117,11 +117,8 @@ class SlotOwners:
             return
         ctx.assign_slots(slots, target if target is not None and target.is_master else None)
         if target is not None and target.is_master:
-            state = ctx.state
-            earlier = state.given & state.not_claimed if ctx.now_ms < state.given_until_ms else 0
-            state.given, state.given_epoch = earlier | slots, max(state.given_epoch if earlier else 0, epoch)
-            state.given_until_ms = ctx.now_ms + 2 * ctx.node_timeout_ms
-            state.not_claimed |= slots
+            ctx.state.moves.note_given(slots, epoch, ctx.state.not_claimed, ctx.now_ms, ctx.node_timeout_ms)
+            ctx.state.not_claimed |= slots
         # The target's claim follows at once, and the entry in the ledger keeps the grant. So no sync delays it.
         ctx.todo(SAVE_UPDATE)
 
@@ -137,13 +134,12 @@ class SlotOwners:
             ctx.take_next_epoch()
             ctx.todo(Todo.ANNOUNCE)
             if former is not None and (source := self._master(former)) is not None:
-                slot_config.note_whole_import(ctx, slots, source)
+                ctx.state.moves.note_imported(bits_to_slots(slots), source, ctx.now_ms, ctx.node_timeout_ms)
 
     def note_moves(self, granted: int, released: int, moving: int) -> None:
         """Note the slots that the shard has granted or released, and those of all its open moves."""
-        state = self._ctx.state
-        state.granted, state.leaving = granted, granted | released
-        state.moving, state.has_open_move = moving, bool(moving)
+        moves = self._ctx.state.moves
+        moves.granted, moves.leaving, moves.moving = granted, granted | released, moving
 
     def departed(self) -> int:
         return self._ctx.state.departed
@@ -156,10 +152,6 @@ class SlotOwners:
 
     def last_slot_may_be_gone(self, peer: Peer) -> None:
         """Let a master without slots follow the peer, if the settings say so."""
-        ctx, state, heir = self._ctx, self._ctx.state, self._master(peer)
-        if state.myself.slot_count or state.importing or heir is None or not heir.is_master:
-            return
-        if ctx.settings.cluster_allow_replica_migration and not state.durable_members:
-            slot_config.reconfigure_as_replica_of(ctx, heir, is_successor=False)
-        else:
-            slot_config.log_last_slot_gone(ctx, heir)
+        state, heir = self._ctx.state, self._master(peer)
+        if not state.myself.slot_count and not state.importing and heir is not None and heir.is_master:
+            slot_config.part_from_last_slot(self._ctx, heir)

@@ -40,9 +40,10 @@ class Checkpoint:
         if scope is None:
             links = [link for node in nodes for link in (node.link, node.inbound_link) if link is not None]
         # A resharding leaves thousands of entries there.
-        self._imported = {slot: state.imported.get(slot) for slot in (state.imported if scope is None else scope.slots)}
+        imported = state.moves.imported
+        self._imported = {slot: imported.get(slot) for slot in (imported if scope is None else scope.slots)}
         self._owners = None if scope is None else {slot: state.owners[slot] for slot in scope.slots}
-        records = (ctx, state, state.election, state.manual, state.health_clock, *nodes, *links)
+        records = (ctx, state, state.moves, state.election, state.manual, state.health_clock, *nodes, *links)
         self._state = state
         self._undo_steps = [_undo_step(record) for record in records]
 
@@ -54,7 +55,7 @@ class Checkpoint:
         self._restore_owners()
 
     def _restore_imported(self) -> None:
-        imported = self._state.imported
+        imported = self._state.moves.imported
         if self._owners is None:
             imported.clear()
         for slot in self._imported:

@@ -40,6 +40,17 @@ def replace_with(ctx: Context, text: str) -> None:
     ctx.todo(SAVE)
 
 
+def follow_owner(state: ClusterState, slot: int, owner: Node) -> None:
+    """Update the marks of a slot that ``owner`` has just won. An import goes on from the new owner.
+
+    Redis 7.0.15 ignores claims to an importing slot. So if its owner fails, the importing node answers CLUSTERDOWN.
+    """
+    if slot in state.importing:
+        state.set_importing(slot, None if owner is state.myself.shard_master else owner)
+    if state.myself.is_replica and state.migrating.get(slot) is owner:
+        state.set_migrating(slot, None)
+
+
 def follow_claims(ctx: Context, claimant: Node) -> None:
     """Update the migrating slots after ``claimant`` got slots: it may own one now, or have replaced a target."""
     state = ctx.state

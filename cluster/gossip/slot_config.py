@@ -4,24 +4,13 @@ Role        Applies the slots and roles that peers claim. A master that loses it
             of the new owner, and so do its replicas.
 Invariants  A slot changes its owner here only for a claim with a greater config epoch than the owner's, or if the owner
             no longer claims it.
-Imports     If this node imports the slot, it goes on to do so from the new owner. Redis 7.0.15 ignores claims to such a
-            slot. So if its owner fails, the importing node has no working owner for it, and answers CLUSTERDOWN.
-Old claims  After a slot was moved to this node, a message from before the move can still claim it for an earlier owner.
-            If that owner had a new epoch that this node did not know, the old claim has the greater epoch. Redis 7.0.15
-            gives the slot back then and deletes its keys, though no node claims the slot any more. This node keeps the
-            slot and takes a greater epoch. All nodes accept that, also those of Redis.
-            It does so once for each move, so two nodes cannot go on taking a slot from each other. It does so for a
-            node timeout after the move. By then every node has had a ping of the former owner, and sends no UPDATE with
-            the old claim any more. It does not do so if the slot is being moved on, or if a replica has replaced this
-            node or the former owner: these claims are new.
+Exceptions  A durable shard decides about its own slots and roles. A claim from before a move does not undo that move
+            (move_memory.py). ARCHITECTURE.md says which record of an owner wins.
 Spec        Redis Cluster specification, "Hash slots configuration propagation" (rules 1 and 2) and "How nodes change
             their master"; Redis 7.0.15, clusterUpdateSlotsConfigWith(), clusterSetMaster().
 """
 
 from __future__ import annotations
-
-from itertools import takewhile
-from operator import itemgetter
 
 from cluster.gossip import open_slots
 from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication
@@ -30,101 +19,115 @@ from cluster.gossip.messages import Header
 from cluster.gossip.nodes import Extensions, Node
 from cluster.gossip.outgoing import broadcast_pong, send_update
 from cluster.gossip.state import Backup, Todo
-from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_slots
+from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_slots, lowest_slot
 
 
 def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots: bytes) -> None:
-    """Process the claim of a master to exactly these slots under this epoch.
-
-    If the shard of this node loses its last slot, this node becomes a replica of ``claimant``.
-    """
-    state = ctx.state
-    myself = state.myself
-    assert claimant is not myself
-    my_master = myself if myself.is_master else myself.master
-    claimed = int.from_bytes(claimed_slots, "little")
-    held = int.from_bytes(claimant.slots, "little")
+    """Process the claim of a master to exactly these slots under this epoch: the owners, then this node's role."""
+    state, my_master = ctx.state, ctx.state.myself.shard_master
+    assert claimant is not state.myself
+    claimed, held = int.from_bytes(claimed_slots, "little"), claimant.slot_bits
+    of_my_shard = 0 if my_master is None else my_master.slot_bits
     note_claims(ctx, claimant, config_epoch, claimed_slots)
-
-    has_changes = False
-    taken_from_my_master = 0
-    slots_with_my_keys = []
-    kept_slots = []
     news = claimed & ~held
-    if claimant is my_master and config_epoch <= state.given_epoch and ctx.now_ms < state.given_until_ms:
-        news &= ~state.given  # The message is older than the grant. A successor would serve the slots without keys.
-    former = state.owners[(news & -news).bit_length() - 1] if news else None
-    is_durable = bool(state.durable_members)  # Then the shard decides about its roles and slots.
-    if is_durable and former is myself:
-        former = None
-    if former is not None and former.config_epoch < config_epoch and int.from_bytes(former.slots, "little") == news:
-        count = former.slot_count
-        if ctx.hand_over_slots(former, claimant):  # The usual failover.
-            has_changes, news = True, 0
-            taken_from_my_master = count if former is my_master else 0
-    if news and _is_whole_move(ctx, former, news, config_epoch):
-        assert former is not None
-        taken_from_my_master = news.bit_count() if former is my_master else 0
-        ctx.assign_slots(news, claimant)
-        has_changes, news = True, 0
-    for slot in bits_to_slots(news):
-        owner = state.owners[slot]
-        if owner is not None and not state.not_claimed >> slot & 1 and owner.config_epoch >= config_epoch:
-            continue
-        if owner is myself and is_durable and ctx.hooks.keeps_slot(slot, claimant):
-            continue
-        if owner is myself and _was_moved_here_lately(ctx, slot) and claimant.shard_id != myself.shard_id:
-            kept_slots.append(slot)
-            continue
-        if owner is myself and ctx.facts.keys_in_slot(slot):
-            slots_with_my_keys.append(slot)
-        if owner is not None and owner is my_master:
-            taken_from_my_master += 1
-        ctx.assign_slot(slot, claimant)
-        if slot in state.importing:
-            state.set_importing(slot, None if claimant is my_master else claimant)
-        if myself.is_replica and state.migrating.get(slot) is claimant:
-            state.set_migrating(slot, None)
-        has_changes = True
+    if claimant is my_master:  # After a message from before a grant, a successor would serve the slots without keys.
+        news &= ~state.moves.given_since(config_epoch, ctx.now_ms)
+    is_done = not news or _assign_at_once(ctx, claimant, config_epoch, news)
+    slots_with_my_keys, imported_slots = ([], []) if is_done else _assign_one_by_one(ctx, claimant, config_epoch, news)
+    won = claimant.slot_bits & ~held
     # A replica whose nodes.conf has a master without slots would never replace it after a restart.
-    if taken_from_my_master or slots_with_my_keys or (has_changes and claimant is my_master and not held):
+    if won & of_my_shard or slots_with_my_keys or (won and claimant is my_master and not held):
         ctx.todo(SAVE_UPDATE)
-    elif has_changes:
+    elif won:
         # A new epoch causes a save with fsync by itself. Slots that move under a known epoch, as in a resharding, need
         # none: every ping of their owner names them again. Redis syncs each of them on every node.
         ctx.todo(Todo.UPDATE_STATE)
         state.has_unsaved_news = True
-    if has_changes and state.migrating:
+    if won and state.migrating:
         open_slots.follow_claims(ctx, claimant)
-    if kept_slots:
-        _keep_imported_slots(ctx, claimant, kept_slots)
-    if is_durable:
-        return
+    if imported_slots:
+        _keep_imported_slots(ctx, claimant, imported_slots)
+    if not state.durable_members:
+        # A shard that gives its last slots away in a whole move stays together until the move has ended.
+        is_leaving = bool(claimed & ~held & state.moves.leaving)
+        _adapt_role(ctx, claimant, claimed, won & of_my_shard, slots_with_my_keys, is_leaving=is_leaving)
 
-    if taken_from_my_master and my_master is not None and (heir := _heir_of(ctx, my_master)) is not None:
+
+def _assign_at_once(ctx: Context, claimant: Node, config_epoch: int, slots: int) -> bool:
+    """Give the slots to ``claimant`` in one step if they have one owner with a smaller epoch. Return whether it did."""
+    state = ctx.state
+    former = state.owners[lowest_slot(slots)]
+    if former is None or former.config_epoch >= config_epoch or slots & ~former.slot_bits:
+        return False
+    if former is state.myself and state.durable_members:
+        return False
+    if former.slot_bits == slots and ctx.hand_over_slots(former, claimant):
+        return True  # The usual failover.
+    if former is state.myself or state.importing or state.migrating:
+        return False  # Each slot can have keys or a mark.
+    ctx.assign_slots(slots, claimant)  # The usual whole move.
+    return True
+
+
+def _assign_one_by_one(ctx: Context, claimant: Node, config_epoch: int, slots: int) -> tuple[list[int], list[int]]:
+    """Give ``claimant`` the slots that it wins. Return those with keys here, and those that an import keeps here."""
+    state, myself = ctx.state, ctx.state.myself
+    with_my_keys, imported = [], []
+    for slot in bits_to_slots(slots):
+        owner = state.owners[slot]
+        if owner is not None and not state.not_claimed >> slot & 1 and owner.config_epoch >= config_epoch:
+            continue
+        if owner is myself:
+            if state.durable_members and ctx.hooks.keeps_slot(slot, claimant):
+                continue  # The charter wins over epochs.
+            is_new_here = state.moves.is_newly_imported(slot, ctx.now_ms, ctx.node_timeout_ms)
+            if is_new_here and claimant.shard_id != myself.shard_id:
+                imported.append(slot)
+                continue
+            if ctx.facts.keys_in_slot(slot):
+                with_my_keys.append(slot)
+        ctx.assign_slot(slot, claimant)
+        open_slots.follow_owner(state, slot, claimant)
+    return with_my_keys, imported
+
+
+def _keep_imported_slots(ctx: Context, claimant: Node, slots: list[int]) -> None:
+    """Answer a claim from before the move of these slots with a greater epoch. All nodes accept that, also Redis's.
+
+    Redis 7.0.15 gives the slots back and deletes their keys, though their former owner no longer claims them.
+    """
+    for slot in slots:
+        del ctx.state.moves.imported[slot]  # Once for each move, so two nodes cannot go on taking it from each other.
+    ctx.take_next_epoch()
+    ctx.log(
+        LogLevel.WARNING,
+        f"Node {claimant.node_id} claims slot {slots[0]}, which was moved to this node. "
+        f"New configEpoch set to {ctx.state.myself.config_epoch}",
+    )
+    ctx.todo(Todo.ANNOUNCE)
+
+
+def _adapt_role(ctx: Context, claimant: Node, claimed: int, lost: int, stale: list[int], *, is_leaving: bool) -> None:
+    """Follow a new master after this ordinary shard has ``lost`` slots, or delete the keys of the ``stale`` slots."""
+    myself = ctx.state.myself
+    loser = myself.shard_master if lost else None
+    if loser is not None and (heir := _heir_of(ctx, loser)) is not None:
         reconfigure_as_replica_of(ctx, heir, is_successor=True)
         return
-    # A shard that gives its last slots away in a whole move stays together until the move has ended.
-    lost_all = (
-        taken_from_my_master
-        and my_master is not None
-        and not my_master.slot_count
-        and not claimed & ~held & state.leaving
-    )
+    lost_all = loser is not None and not loser.slot_count and not is_leaving
     # A successor has only slots of this shard, but so has an empty master that was given all of them at once.
     # cluster-allow-replica-migration decides whether to follow a master of another shard.
-    may_be_successor = claimed.bit_count() == taken_from_my_master
-    is_successor = may_be_successor and claimant.shard_id == myself.shard_id
-    if lost_all and may_be_successor:
-        state.possible_successor = claimant
+    is_successor = claimed == lost and claimant.shard_id == myself.shard_id
+    if lost_all and claimed == lost:
+        ctx.state.possible_successor = claimant
     if lost_all and (is_successor or ctx.settings.cluster_allow_replica_migration):
         reconfigure_as_replica_of(ctx, claimant, is_successor=is_successor)
     elif myself.master is not None and myself.master.master not in {None, myself}:
         _leave_sub_replica_position(ctx, myself.master)
-    elif slots_with_my_keys:
-        ctx.emit(DeleteKeysInSlots(tuple(slots_with_my_keys)))
+    elif stale:
+        ctx.emit(DeleteKeysInSlots(tuple(stale)))
     if lost_all and myself.is_master:
-        log_last_slot_gone(ctx, claimant)
+        _log_last_slot_gone(ctx, claimant)
 
 
 def _heir_of(ctx: Context, master: Node) -> Node | None:
@@ -133,7 +136,7 @@ def _heir_of(ctx: Context, master: Node) -> Node | None:
     After a move, a successor has other slots than its predecessor. So the shard's id identifies the successor.
     """
     state = ctx.state
-    if master.slot_bits & ~state.moving:
+    if master.slot_bits & ~state.moves.moving:
         return None
     heirs = [
         node
@@ -143,16 +146,21 @@ def _heir_of(ctx: Context, master: Node) -> Node | None:
     return max(heirs, key=lambda node: node.config_epoch, default=None) if state.myself not in heirs else None
 
 
-def _is_whole_move(ctx: Context, former: Node | None, slots: int, config_epoch: int) -> bool:
-    """Return whether a claim wins all these slots of one other node, so that no slot needs a look of its own."""
-    state = ctx.state
-    if former is None or former is state.myself or state.importing or state.migrating:
-        return False
-    return former.config_epoch < config_epoch and not slots & ~former.slot_bits
+def follow_successor(ctx: Context, master: Node, *, is_successor: bool) -> None:
+    """Become a replica of a master that seems to have replaced this shard's. A durable shard goes by its elections."""
+    if not ctx.state.durable_members:
+        reconfigure_as_replica_of(ctx, master, is_successor=is_successor)
 
 
-def log_last_slot_gone(ctx: Context, heir: Node) -> None:
-    """Log that this node stays a master although ``heir`` has got its last slot."""
+def part_from_last_slot(ctx: Context, heir: Node) -> None:
+    """Follow the master to which this one has moved its last slot, or stay an empty master."""
+    if ctx.settings.cluster_allow_replica_migration and not ctx.state.durable_members:
+        reconfigure_as_replica_of(ctx, heir, is_successor=False)
+    else:
+        _log_last_slot_gone(ctx, heir)
+
+
+def _log_last_slot_gone(ctx: Context, heir: Node) -> None:
     if ctx.settings.dialect.logs_empty_master:
         text = f"My last slot was migrated to node {ctx.named(heir)} in shard {heir.shard_id}."
         ctx.log(LogLevel.NOTICE, f"{text} I am now an empty primary.")
@@ -167,48 +175,6 @@ def apply_reported_claims(ctx: Context, owner: Node, config_epoch: int, claimed_
     apply_claims(ctx, owner, config_epoch, claimed_slots)
 
 
-def finish_import(ctx: Context, slot: int) -> None:
-    """End the import of ``slot``, which this node owns now, and remember the move for a node timeout."""
-    state = ctx.state
-    _forget_old_imports(ctx)
-    state.imported[slot] = (state.importing[slot], ctx.now_ms)
-    state.set_importing(slot, None)
-
-
-def note_whole_import(ctx: Context, slots: int, source: Node) -> None:
-    """Remember for a node timeout that these slots have come from ``source``."""
-    imported = ctx.state.imported
-    if imported and ctx.age_ms(max(map(itemgetter(1), imported.values()))) >= ctx.node_timeout_ms:
-        imported.clear()  # Writes wait meanwhile, and an earlier move has left thousands of entries.
-    _forget_old_imports(ctx)
-    imported.update(dict.fromkeys(bits_to_slots(slots), (source, ctx.now_ms)))
-
-
-def _forget_old_imports(ctx: Context) -> None:
-    imported = ctx.state.imported
-    for slot in list(takewhile(lambda one: not _was_moved_here_lately(ctx, one), imported)):
-        del imported[slot]
-
-
-def _was_moved_here_lately(ctx: Context, slot: int) -> bool:
-    """Return whether another master's claim to ``slot`` counts as one from before the slot was moved to this node."""
-    _, moved_ms = ctx.state.imported.get(slot, (None, 0))
-    return ctx.age_ms(moved_ms) < ctx.node_timeout_ms
-
-
-def _keep_imported_slots(ctx: Context, claimant: Node, slots: list[int]) -> None:
-    """Claim slots that were moved to this node under a greater epoch than the claimant's."""
-    for slot in slots:
-        del ctx.state.imported[slot]
-    ctx.take_next_epoch()
-    ctx.log(
-        LogLevel.WARNING,
-        f"Node {claimant.node_id} claims slot {slots[0]}, which was moved to this node. "
-        f"New configEpoch set to {ctx.state.myself.config_epoch}",
-    )
-    ctx.todo(Todo.ANNOUNCE)
-
-
 def note_claims(ctx: Context, owner: Node, config_epoch: int, claimed_slots: bytes) -> None:
     """Note which of its slots ``owner`` still claims, and which it does not.
 
@@ -217,9 +183,8 @@ def note_claims(ctx: Context, owner: Node, config_epoch: int, claimed_slots: byt
     table. So after an outdated message that came late, any master can take the slot there.
     """
     state = ctx.state
-    claimed = int.from_bytes(claimed_slots, "little")
-    held = int.from_bytes(owner.slots, "little")
-    state.given &= state.not_claimed
+    claimed, held = int.from_bytes(claimed_slots, "little"), owner.slot_bits
+    state.moves.given &= state.not_claimed
     if config_epoch >= owner.config_epoch:  # Otherwise it is an old message.
         state.not_claimed |= held & ~claimed
     state.not_claimed &= ~(claimed & held)
@@ -256,7 +221,7 @@ def recall_epoch(ctx: Context, config_epoch: int, known_slots: bytes) -> None:
     master waits until UPDATE messages about their owners have taken those. Redis would also make a replica a master.
     """
     myself = ctx.state.myself
-    moved_away = int.from_bytes(myself.slots, "little") & ~int.from_bytes(known_slots, "little")
+    moved_away = myself.slot_bits & ~int.from_bytes(known_slots, "little")
     if not myself.is_master or moved_away or ctx.state.durable_members:
         ctx.log(LogLevel.WARNING, "Discarding UPDATE message about myself.")
         return
@@ -277,7 +242,7 @@ def newer_owner(
     for node in ctx.state.nodes.values():
         if node.config_epoch <= config_epoch or node is besides or not node.slot_count:
             continue
-        contested = int.from_bytes(node.slots, "little") & disputable
+        contested = node.slot_bits & disputable
         if contested:
             slot = (contested & -contested).bit_length() - 1
             if best is None or slot < best[0]:
@@ -311,11 +276,10 @@ def set_my_master(ctx: Context, master: Node, *, is_successor: bool = False) -> 
     # Redis lets a replica that has just changed its shard be elected with the keys of the old shard.
     state.has_foreign_data = ctx.has_foreign_data() or (not is_successor and myself.master is not master)
     # This node has slots here only if CLUSTER ADDSLOTS was sent to a replica. Redis fails an assertion then.
-    for slot in bitmap_to_slots(myself.slots):
-        ctx.unassign_slot(slot)
+    release_slots(ctx, myself)
     if not myself.is_replica:
         state.turn_into_replica(myself)
-        state.imported.clear()
+        state.moves.imported.clear()
         # A successor of Redis would never say that the slots are closed.
         if not is_successor or master.reads is not Extensions.VALKEY:
             state.close_slots()
@@ -372,8 +336,8 @@ def _hand_over_slots(ctx: Context, node: Node, successor: Node, header: Header) 
     state = ctx.state
     if header.config_epoch < successor.config_epoch:
         return
-    given = int.from_bytes(node.slots, "little") & int.from_bytes(header.slots, "little")
-    held = int.from_bytes(successor.slots, "little") & ~state.not_claimed
+    given = node.slot_bits & int.from_bytes(header.slots, "little")
+    held = successor.slot_bits & ~state.not_claimed
     state.not_claimed |= given  # The former owner is a replica now.
     apply_reported_claims(ctx, successor, header.config_epoch, (given | held).to_bytes(BITMAP_BYTES, "little"))
 
@@ -390,7 +354,7 @@ def _leave_sub_replica_position(ctx: Context, my_master: Node) -> None:
         LogLevel.WARNING,
         f"I'm a sub-replica! Reconfiguring myself as a replica of grandmaster {ctx.named(grandmaster)}",
     )
-    is_moving = bool(ctx.state.importing) or ctx.state.has_open_move  # See succession.py.
+    is_moving = bool(ctx.state.importing or ctx.state.moves.moving)  # See succession.py.
     has_replaced = my_master in (grandmaster.master, grandmaster.former_master)
     set_my_master(ctx, grandmaster, is_successor=is_moving and has_replaced)
     ctx.todo(SAVE_UPDATE_FSYNC)

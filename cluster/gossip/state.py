@@ -18,6 +18,7 @@ from typing import Final
 import attrs
 
 from cluster.causes import NO_MOTIVE, Motive, Promotion
+from cluster.gossip.move_memory import MoveMemory
 from cluster.gossip.nodes import NO_SLOTS, ClusterHealth, Node, NodeFlags
 from cluster.gossip.pong_table import PongTable, members_of
 from cluster.slots.hashing import SLOT_COUNT
@@ -149,29 +150,13 @@ class ClusterState:
     """The slots that this node migrates, with the node they go to. Written only by set_migrating/close_slots."""
     import_began_ms: int = 0
     """The time of the last CLUSTER SETSLOT IMPORTING."""
-    imported: dict[int, tuple[Node, int]] = attrs.field(factory=dict, repr=False)
-    """The slots that were moved to this node lately, each with its former owner and the time, in order of time. Only
-    slot_config.py uses them."""
+    moves: MoveMemory = attrs.field(factory=MoveMemory, repr=False)
     not_claimed: int = attrs.field(default=0, repr=False)
     """Bit set of slots that their owner no longer claims. UPDATE messages leave them out."""
-    given: int = attrs.field(default=0, repr=False)
-    """Bit set of the slots that this node's shard has given away in a whole move, until another master claims them."""
-    given_epoch: int = 0
-    """The config epoch of this shard's master when it gave them."""
-    given_until_ms: int = 0
-    """Until this time, the slots return only under a greater epoch. CLUSTER ADDSLOTS takes no new one."""
     awaited: int = attrs.field(default=0, repr=False)
     """Bit set of the importing slots that this node takes as soon as their durable source gives them up."""
-    leaving: int = attrs.field(default=0, repr=False)
-    """Bit set of the slots that this node's shard has granted in a whole move that is still open."""
-    granted: int = attrs.field(default=0, repr=False)
-    """Bit set of the leaving slots that are not yet released. The charter of a durable shard keeps them."""
-    moving: int = attrs.field(default=0, repr=False)
-    """Bit set of the slots of all open whole moves of this node's shard, in either direction."""
     departed: int = attrs.field(default=0, repr=False)
     """Bit set of the slots that whole moves have taken from this node's shard (slots/old_files.py). It is saved."""
-    has_open_move: bool = False
-    """True while this node's shard has an open whole move, in either direction."""
     possible_successor: Node | None = attrs.field(default=None, repr=False)
     """A master that has taken all slots of this node's shard, until succession.py has judged whether to follow it."""
     current_epoch: int = 0
@@ -313,7 +298,7 @@ class ClusterState:
     def needs_master(self) -> bool:
         """True if this node's shard has slots or takes part in a move. Only then is its master replaced."""
         master = self.myself.shard_master
-        return master is not None and (master.slot_count > 0 or bool(self.importing) or self.has_open_move)
+        return master is not None and (master.slot_count > 0 or bool(self.importing or self.moves.moving))
 
     def set_replica_of(self, replica: Node, master: Node) -> None:
         """Move ``replica`` into the shard of ``master``. Its flags do not change."""
@@ -344,19 +329,13 @@ class ClusterState:
             return False
         node.former_master = node.master
         if node.master is not None:
-            self._expect_successor_of(node.master)
+            self.moves.note_failover(node.master)
             self.remove_replica(node)
             if node is not self.myself:
                 node.flags |= NodeFlags.MIGRATE_TO  # It replaces a master that had replicas.
         node.flags = (node.flags & ~NodeFlags.SLAVE) | NodeFlags.MASTER
         self.routing_version += 1
         return True
-
-    def _expect_successor_of(self, master: Node) -> None:
-        """Note that a replica of ``master`` replaces it. Its claims to slots moved from or to ``master`` are new."""
-        for slot, (source, _) in list(self.imported.items()):
-            if master is source or master is self.myself:
-                del self.imported[slot]
 
     def turn_into_replica(self, node: Node) -> None:
         """Make a master a replica. The caller releases its slots, and calls ``set_replica_of`` for its master."""
@@ -410,9 +389,9 @@ class ClusterState:
             if not node.slot_count and self._masters_have_replicas():
                 node.flags |= NodeFlags.MIGRATE_TO
             self._set_slots(node, node.slot_bits | bits)
-        if self.imported:
+        if self.moves.imported:
             for slot in bits_to_slots(bits):
-                self.imported.pop(slot, None)
+                self.moves.imported.pop(slot, None)
         self.not_claimed &= ~bits
         self.routing_version += 1
 
@@ -424,7 +403,7 @@ class ClusterState:
 
     def hand_over_slots(self, owner: Node, heir: Node) -> bool:
         """Give all slots of ``owner`` to ``heir``, which has none. Return False if one of them is being moved."""
-        if heir.slot_count or self.importing or self.migrating or self.imported or self.not_claimed:
+        if heir.slot_count or self.importing or self.migrating or self.moves.imported or self.not_claimed:
             return False
         self.owners[:] = [heir if node is owner else node for node in self.owners]
         heir.slots, owner.slots = owner.slots, NO_SLOTS
@@ -447,7 +426,7 @@ class ClusterState:
         owner.slot_edges ^= {slot, slot + 1}
         owner.slots_text = None
         self.routing_version += 1
-        self.imported.pop(slot, None)
+        self.moves.imported.pop(slot, None)
         if self.not_claimed:
             self.not_claimed &= ~(1 << slot)  # It applies to this owner, not to the next. Redis 7.0.15 leaves it set.
         return True
@@ -468,14 +447,14 @@ class ClusterState:
             self.migrating.pop(slot, None)
         else:
             self.migrating[slot] = target
-            self.imported.pop(slot, None)
+            self.moves.imported.pop(slot, None)
         self.routing_version += 1
 
     def close_slots(self) -> None:
         """End every import and migration."""
         self.importing.clear()
         self.awaited = 0
-        self.imported.clear()
+        self.moves.imported.clear()
         self.migrating.clear()
         self.routing_version += 1
 

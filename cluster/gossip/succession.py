@@ -25,8 +25,8 @@ def follow(ctx: Context, sender: Node, shard_id: str) -> None:
         return
     if former is not state.myself.shard_master:
         open_slots.follow_target(ctx, former, sender)
-    elif not state.durable_members:
-        slot_config.reconfigure_as_replica_of(ctx, sender, is_successor=True)
+    else:
+        slot_config.follow_successor(ctx, sender, is_successor=True)
 
 
 def follow_unless_foreign(ctx: Context, sender: Node, shard_id: str) -> None:
@@ -35,7 +35,7 @@ def follow_unless_foreign(ctx: Context, sender: Node, shard_id: str) -> None:
     if not shard_id and sender.reads is not Extensions.REDIS_7:
         return  # It names the id when it has heard from this node.
     state.possible_successor = None
-    if master is None or master.slot_count or not sender.slot_count or state.durable_members:
+    if master is None or master.slot_count or not sender.slot_count:
         return
     if shard_id in ("", master.shard_id):
-        slot_config.reconfigure_as_replica_of(ctx, sender, is_successor=False)
+        slot_config.follow_successor(ctx, sender, is_successor=False)

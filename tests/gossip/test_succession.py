@@ -21,7 +21,7 @@ def test_a_master_without_slots_is_replaced_only_during_a_move(move: str) -> Non
     source, master = node.peer("a", slots=range(16384), epoch=1), node.peer("b", epoch=2)
     node.replicate(master)
     node.state.set_importing(0, source if move == "key by key" else None)
-    node.state.has_open_move = move == "whole"
+    node.state.moves.moving = int(move == "whole")
     node.hear(source, MessageType.FAIL, Fail(master.node_id))
 
     requests = sent(node.ticks(1500, answering=[source]), MessageType.FAILOVER_AUTH_REQUEST)

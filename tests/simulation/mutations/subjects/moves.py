@@ -81,8 +81,8 @@ MUTATIONS = [
     Mutation(
         "move-ignores-resume",
         _IMPORTS,
-        "elif self._is_granted or (",
-        "elif (",
+        "elif self._is_granted or ",
+        "elif ",
         "a target in doubt does not take the slots when the source asks",
         "moves-stories",
     ),
@@ -129,7 +129,7 @@ MUTATIONS = [
     Mutation(
         "move-opens-slots-at-start",
         "cluster/failover/engine.py",
-        " or state.moving >> slot & 1",
+        " or state.moves.moving >> slot & 1",
         "",
         "a restarted target takes hidden keys for a move key by key",
         "moves-stories",
@@ -137,7 +137,7 @@ MUTATIONS = [
     Mutation(
         "move-splits-shard",
         "cluster/gossip/slot_config.py",
-        "if master.slot_bits & ~state.moving:",
+        "if master.slot_bits & ~state.moves.moving:",
         "if True:",
         "a former master does not follow a successor that has other slots",
         "moves-stories",
@@ -145,7 +145,7 @@ MUTATIONS = [
     Mutation(
         "move-leaves-slots-with-former-master",
         _IMPORTS,
-        "ctx.owners.is_claimed_by_former_master(entry.slots)",
+        "self._guesses.has_former_master_taken()",
         "False",
         "a target that was replaced during its claim stays a second master of its shard",
         "moves-stories",

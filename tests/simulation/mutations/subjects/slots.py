@@ -71,8 +71,8 @@ MUTATIONS = [
     Mutation(
         "old-claim-takes-moved-slot",
         "cluster/gossip/slot_config.py",
-        "        if owner is myself and _was_moved_here_lately(ctx, slot) and",
-        "        if False and",
+        "if is_new_here and",
+        "if False and",
         "a slot goes back to its former owner because of a message from before the move",
         "reshard-during-failover",
     ),
