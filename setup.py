@@ -61,6 +61,7 @@ COMPILED = {
         "cluster/replication/stream.py",
         "cluster/replication/stream_notes.py",
         "cluster/replication/unit_encoding.py",
+        "cluster/replication/waits.py",
         "cluster/node/replication/master_stream.py",
         "cluster/node/moves/import_stream.py",
         "cluster/persistence/aof.py",

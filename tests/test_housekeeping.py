@@ -155,9 +155,9 @@ def test_a_victim_that_raises_does_not_stop_eviction(
 def test_a_replica_that_raises_does_not_stop_the_cron_of_replication(monkeypatch: pytest.MonkeyPatch) -> None:
     reports = Reports()
     world = World(report_exception=reports)
-    feed = world.replication.feed
     silent = [world.online_replica(port) for port in (7001, 7002, 7003)]
-    monkeypatch.setattr(feed, "_keep_alive_or_drop", _failing_for(silent[0], feed._keep_alive_or_drop))
+    cron = world.replication.feed_cron
+    monkeypatch.setattr(cron, "_keep_alive_or_drop", _failing_for(silent[0], cron._keep_alive_or_drop))
     world.seconds(world.settings.repl_timeout + 2)
     assert [session_of(replica).closed for replica in silent] == [False, True, True]
     assert {type(exception) for exception in reports.exceptions} == {ZeroDivisionError}

@@ -198,5 +198,5 @@ def _trusts_payloads(client: Session) -> bool:
     """
     wanted = client.server.settings.sanitize_dump_payload
     if wanted == "clients":
-        return client.server.saving.is_loading or client.is_master_link or client.user.sanitizes_payload is False
+        return client.server.loader.is_loading or client.is_master_link or client.user.sanitizes_payload is False
     return wanted == "no"

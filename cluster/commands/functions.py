@@ -68,7 +68,7 @@ def function_load(client: Session, argv: list[bytes]) -> bytes:
         replace = True
     server = client.server
     # Libraries from our master or our own AOF must be loaded, so there is no time limit.
-    obeys = client.is_master_link or server.saving.is_loading
+    obeys = client.is_master_link or server.loader.is_loading
     until_ms = None if obeys else clock.monotonic_ms() + LOAD_TIMEOUT_MS
     try:
         name: bytes = server.scripting.functions.load(argv[-1], replace=replace, until_ms=until_ms)

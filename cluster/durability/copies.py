@@ -59,7 +59,7 @@ class StreamCopies:
     def ask(self, now_ms: int, patience_ms: int | None = None) -> Callable[[int], bool]:
         if self._durability is not None and self._durability.shard.is_active:
             return _Commit(self._durability, now_ms).is_done
-        self._replication.feed.request_acks()
+        self._replication.feed.waits.request_acks()
         return partial(self._are_acknowledged, self._replication.state.master_repl_offset, patience_ms)
 
     def _are_acknowledged(self, offset: int, patience_ms: int | None, now_ms: int) -> bool:

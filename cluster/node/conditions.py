@@ -63,8 +63,8 @@ class Conditions:
         self.is_ordinary = (
             not (pauses.holds_writes() or pauses.holds_slots or pauses.paused_slots or pauses.closed_slots)
             and disk_error(server) is None
-            and not server.saving.is_loading
-            and server.saving.progress is None
+            and not server.loader.is_loading
+            and server.loader.progress is None
             and not server.scripting.is_busy
             and not self.has_faults
             and not self.counts_slot_usage
@@ -89,12 +89,12 @@ class Conditions:
         keyspace.expiry_policy = self._expiry_policy()
         keyspace.collects_effects = (
             replication.feed.active or server.aof.wants_effects or server.passes.export_writes is not None
-        ) and not server.saving.is_loading
+        ) and not server.loader.is_loading
 
     def _expiry_policy(self) -> ExpiryPolicy:
         server = self._server
         is_replica = server.replication.state.is_replica
-        if server.saving.is_loading or self._obeys_master:
+        if server.loader.is_loading or self._obeys_master:
             return ExpiryPolicy.SHOW
         if (is_replica and server.settings.replica_read_only) or server.pauses.holds_writes():
             return ExpiryPolicy.HIDE

@@ -122,7 +122,7 @@ class Cron:
         self._noted_commands = commands
         return (
             is_idle
-            and not server.saving.is_loading
+            and not server.loader.is_loading
             and not server.stopping.is_requested
             and server.saving.saver.child is None
             and server.aof.is_settled
@@ -149,7 +149,7 @@ class Cron:
         if server.keyspace.effects:
             attempt(server.report_exception, lambda: server.dispatcher.end_unit(is_atomic=False))
         server.passes.has_changes = True
-        server.reactor.flush()
+        server.reactor.output.flush()
         elapsed_ns = (clock.monotonic_us() - began_us) * 1000
         statistics.cron_ns += elapsed_ns
         statistics.time_pass(elapsed_ns, 0)
@@ -165,7 +165,7 @@ class Cron:
         self._expire_slice()
 
     def _tend_aof(self) -> None:
-        if not self._server.saving.is_loading:  # A scheduled rewrite would save a part of the data.
+        if not self._server.loader.is_loading:  # A scheduled rewrite would save a part of the data.
             self._server.aof.cron()
 
     def _expire_slice(self) -> None:
@@ -173,7 +173,7 @@ class Cron:
         if server.settings.import_mode and not server.replication.state.is_replica:
             server.keyspace.own_expiries.clear()  # Only a replica deletes such keys by itself.
             return
-        if not server.debug.active_expire or server.pauses.holds_writes() or server.saving.is_loading:
+        if not server.debug.active_expire or server.pauses.holds_writes() or server.loader.is_loading:
             return
         if server.replication.state.awaits_election:
             return  # A deletion would make the data differ from that of the next master.
@@ -235,7 +235,7 @@ class Cron:
             server.log.verbose("Closing idle client")
             server.reactor.disconnect(client)
         elif client.unsent_bytes and server.sessions.exceeds_output_limit(client, now_ms):
-            server.reactor.drop_for_its_output(client)
+            server.reactor.output.drop_for_its_output(client)
 
     def _reclaim(self) -> None:
         """Free the memory of deleted large values, a little in each pass of the loop."""

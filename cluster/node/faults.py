@@ -88,7 +88,7 @@ class Faults:
                 self._refuses_writes = True
             case b"load":
                 self._pretends_to_load = True
-                self._server.saving.begin_loading(1)
+                self._server.loader.begin_loading(1)
             case _:
                 self._await_commands(Effect(name), *(argument.encode("latin-1") for argument in arguments))
 
@@ -254,7 +254,7 @@ class Faults:
         if server.bus is not None:
             server.bus.refused_ports = frozenset()
         if self._pretends_to_load:
-            server.saving.end_loading()
+            server.loader.end_loading()
         self._shorten_waits((LATE_REPLY,), _CENTURY_MS)
         server.faults = Faults(server, self._record)
         server.conditions.refresh()

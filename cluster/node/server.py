@@ -41,6 +41,8 @@ from cluster.node.passes import Passes
 from cluster.node.persistence.aof import ServerAofAdapter
 from cluster.node.persistence.aof_waits import AofWaits
 from cluster.node.persistence.backups import Backups
+from cluster.node.persistence.snapshot_loader import SnapshotLoader
+from cluster.node.persistence.snapshot_sender import SnapshotSender
 from cluster.node.persistence.snapshots import Snapshots
 from cluster.node.persistence.stop_snapshot import StopSnapshot
 from cluster.node.plain.port import PlainPort
@@ -177,6 +179,8 @@ class Server:
         # Files
         self.ledger_records: LedgerRecords = LedgerRecords(self)
         self.saving: Snapshots = Snapshots(self)
+        self.sender: SnapshotSender = SnapshotSender(self)
+        self.loader: SnapshotLoader = SnapshotLoader(self)
         self.stop_snapshot: StopSnapshot = StopSnapshot(self)
         self.backups: Backups = Backups(self)
         self.aof_adapter = ServerAofAdapter(self)

@@ -15,7 +15,7 @@ from cluster.replication.replica import RdbRequirement, Replica
 from cluster.replication.server_facts import SaveInfo
 
 if TYPE_CHECKING:
-    from cluster.replication.feed import AckWaiter
+    from cluster.replication.waits import AckWaiter
 
 LogLevel = Literal["debug", "verbose", "notice", "warning"]
 

@@ -1,7 +1,8 @@
 """The replication stream of a master: what is replicated, and how it reaches the replicas.
 
 Role        Converts the effects of commands to the replication stream and stores it in the backlog. Sends it to the
-            replicas that are ready for it, and records their acknowledgements (WAIT, lag, timeouts).
+            replicas that are ready for it, and records their acknowledgements. WAIT is in waits.py, and
+            pings and timeouts are in feed_cron.py.
 Invariants  ``state.master_repl_offset`` counts every byte at once, also bytes that :meth:`settle` has not moved to the
             backlog yet.
             A server with replicas has a backlog, unless all of them are being disconnected.
@@ -20,17 +21,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from cluster.housekeeping import ReportException, attempt
 from cluster.replication.backlog import MIN_SIZE_BYTES, Backlog, object_bytes
 from cluster.replication.effects import (
-    AnswerWait,
     CloseReplica,
     CollectEffects,
     Effect,
     Log,
     SendStream,
     SendStreamSoon,
-    SendToReplica,
 )
 from cluster.replication.places import WITHOUT_WRITES
 from cluster.replication.replica import Announcement, Replica, ReplicaState
@@ -44,6 +42,7 @@ from cluster.replication.unit_encoding import (
     encode_unit,
     joined_unless_large,
 )
+from cluster.replication.waits import Waits
 from cluster.settings import Settings
 
 PUSH_BYTES_MAX = 1 << 20
@@ -55,50 +54,27 @@ The rest stays in the shared backlog. If the kernel accepts the whole part at on
 
 KEPT_BYTES_MAX = 64 << 20
 """The most that the backlog keeps beyond its size for the account of lost writes (lost_writes.py)."""
-SILENCE_MS = 2000
-"""After this time without an acknowledgement, the replicas may be out of reach. They acknowledge once a second."""
 SUCCESSION_MS = 600_000
 """The time for which a new master keeps its history from the beginning, for the return of its predecessor."""
 
 _VIEW_BYTES = 320
 """The size of a memoryview, which holds the rest of a partly sent piece."""
 
-_OVERCOMING = "overcoming of output buffer limits."
-_PING = b"*1\r\n$4\r\nPING\r\n"
+OVERCOMING = "overcoming of output buffer limits."
 _GETACK = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n"
-
-
-class AckWaiter:
-    """A client that is blocked in WAIT. It gets its answer when enough replicas have acknowledged."""
-
-    def __init__(self, session: object, offset: int, replicas: int) -> None:
-        self.session = session
-        """The client's session, which only the adapter uses."""
-        self.offset = offset
-        self.replicas = replicas
-        self.request: list[bytes] | None = None
-        """A request that the client runs in place of getting the answer."""
 
 
 class ReplicationFeed:
     """The replication stream of a server, and the replicas that read it."""
 
-    def __init__(
-        self,
-        state: ReplicationState,
-        settings: Settings,
-        facts: ServerFacts,
-        effects: list[Effect],
-        report_exception: ReportException,
-    ) -> None:
+    def __init__(self, state: ReplicationState, settings: Settings, facts: ServerFacts, effects: list[Effect]) -> None:
         self.state = state
         self.settings = settings
         self._facts = facts
         self._effects = effects
-        self._report_exception = report_exception
         self.backlog: Backlog | None = None
         self.replicas: list[Replica] = []
-        self.waiters: list[AckWaiter] = []
+        self.waits = Waits(self.replicas, effects)
         self.active = False
         self.good_replicas = 0
         self.no_replicas_since_ms = 0
@@ -117,9 +93,6 @@ class ReplicationFeed:
         """The replicas that had all of the stream before this pass, and have not got all that it has added."""
         self._limits_checked_at = 0
         """The end of the stream at the last check of the replicas' output limits before a sleep."""
-        self._ack_requested = False
-        # Start at 1, so that the first ping is not sent at once.
-        self._cron_loops = 1
 
     # --- producing the stream ----------------------------------------------------------------------------------------
 
@@ -236,10 +209,11 @@ class ReplicationFeed:
 
     def before_sleep(self, now_ms: int) -> None:
         """Answer clients in WAIT, request acknowledgements, and send the stream to all replicas that are ready."""
-        if self.waiters:
-            self._answer_waiters()
-        if self._ack_requested and not self._facts.writes_paused():
-            self._ack_requested = False
+        waits = self.waits
+        if waits.waiters:
+            waits.answer()
+        if waits.requests_acks and not self._facts.writes_paused():
+            waits.requests_acks = False
             if self.replicas:
                 self.feed_without_database(_GETACK)
         if not self.replicas or self.backlog is None:
@@ -260,10 +234,10 @@ class ReplicationFeed:
             cursor = replica.cursor
             if cursor is None or cursor == end or replica.leaving:
                 continue
-            if has_grown and self._exceeds_limits(replica, now_ms):
+            if has_grown and self.exceeds_limits(replica, now_ms):
                 replica.is_too_slow = True
                 client = self._facts.describe_session(replica.session)
-                self._drop(replica, f"Client {client} scheduled to be closed ASAP for {_OVERCOMING}")
+                self.drop(replica, f"Client {client} scheduled to be closed ASAP for {OVERCOMING}")
                 continue
             if replica.state is ReplicaState.ONLINE and not replica.start_stream_on_ack and not replica.session.unsent:
                 # Send everything that this pass has added, because the replies to the writing clients follow. A replica
@@ -319,7 +293,7 @@ class ReplicationFeed:
             return 0
         return max(0, self.backlog.next_offset - replica.cursor)
 
-    def _exceeds_limits(self, replica: Replica, now_ms: int) -> bool:
+    def exceeds_limits(self, replica: Replica, now_ms: int) -> bool:
         """Return True if a replica exceeds client-output-buffer-limit, or its soft limit for too long."""
         limits = self.settings.client_output_buffer_limit["replica"]
         held = self.stream_bytes_for(replica) + replica.session.output_bytes()
@@ -334,6 +308,12 @@ class ReplicationFeed:
             replica.soft_limit_since_ms = now_ms
             return False
         return (now_ms - replica.soft_limit_since_ms) // 1000 > limits.soft_seconds
+
+    def drop(self, replica: Replica, reason: str) -> None:
+        """Log the reason, and disconnect a replica."""
+        self._effects.append(Log("warning", reason))
+        replica.leaving = True
+        self._effects.append(CloseReplica(replica))
 
     # --- replicas come and go ----------------------------------------------------------------------------------------
 
@@ -352,7 +332,7 @@ class ReplicationFeed:
         self.replicas.remove(replica)
         replica.cursor = None
         if not replica.is_too_slow and not any(other.state is ReplicaState.ONLINE for other in self.replicas):
-            self._keep_unconfirmed()
+            self.keep_unconfirmed()
         if self.backlog is not None:
             # Trim now and not at the next write. Otherwise the replica could return and get all the data again for
             # which it was disconnected.
@@ -362,7 +342,7 @@ class ReplicationFeed:
         self.refresh_good_replicas(now_ms)
         self._refresh_active()
 
-    def _keep_unconfirmed(self) -> None:
+    def keep_unconfirmed(self) -> None:
         """Keep the writes that no replica has confirmed: they are lost if a replica has taken over."""
         if self.confirmed_offset and not self.state.is_replica:
             self.keep_from(self.confirmed_offset + 1)
@@ -485,31 +465,6 @@ class ReplicationFeed:
         """Record that the replica has the stream up to ``offset`` on its disk (FACK)."""
         replica.synced_offset = max(replica.synced_offset, offset)
 
-    def replicas_acked(self, offset: int) -> int:
-        """Return the number of online replicas that have acknowledged the stream up to ``offset``."""
-        return sum(
-            replica.state is ReplicaState.ONLINE and replica.acknowledged_offset >= offset for replica in self.replicas
-        )
-
-    def request_acks(self) -> None:
-        """Request an acknowledgement from all replicas before the next sleep; one request serves all callers."""
-        self._ack_requested = True
-
-    def wait_for_acks(self, waiter: AckWaiter) -> None:
-        self.waiters.append(waiter)
-        self.request_acks()
-
-    def stop_waiting(self, waiter: AckWaiter) -> None:
-        if waiter in self.waiters:
-            self.waiters.remove(waiter)
-
-    def _answer_waiters(self) -> None:
-        for waiter in tuple(self.waiters):
-            acked = self.replicas_acked(waiter.offset)
-            if acked >= waiter.replicas:
-                self.stop_waiting(waiter)
-                self._effects.append(AnswerWait(waiter, acked))
-
     # --- min-replicas-to-write ---------------------------------------------------------------------------------------
 
     def refresh_good_replicas(self, now_ms: int) -> None:
@@ -531,75 +486,3 @@ class ReplicationFeed:
             or not settings.min_replicas_max_lag
             or self.good_replicas >= settings.min_replicas_to_write
         )
-
-    # --- once a second -----------------------------------------------------------------------------------------------
-
-    def cron(self, now_ms: int, *, stood_still: bool = False) -> None:
-        """Ping replicas, disconnect dead ones, and free a backlog that has not been used for a long time.
-
-        ``stood_still``: this process was blocked for a long time, so the replicas' last signs of life are unknown.
-        """
-        if self.replicas and self._cron_loops % self.settings.repl_ping_replica_period == 0:
-            self._ping()
-        self._cron_loops += 1
-        if not stood_still:
-            is_streaming = self._facts.stream_snapshot_is_running()
-            for replica in self.replicas:
-                attempt(self._report_exception, self._keep_alive_or_drop, replica, now_ms, is_streaming)
-            self.refresh_good_replicas(now_ms)
-            if self.replicas and all(now_ms - replica.ack_ms > SILENCE_MS for replica in self.replicas):
-                self._keep_unconfirmed()
-        self._expire_backlog(now_ms)
-
-    def _ping(self) -> None:
-        # During the last phase of a failover, master and replica compare their offsets, which must not change.
-        holding_still = self._facts.manual_failover_in_progress() or self.state.failover_deadline_ms is not None
-        if not (holding_still and self._facts.writes_paused()):
-            self.feed_without_database(_PING)
-
-    def _keep_alive_or_drop(self, replica: Replica, now_ms: int, streaming: bool) -> None:
-        if replica.leaving:
-            return
-        if self._exceeds_limits(replica, now_ms):
-            client = self._facts.describe_session(replica.session)
-            replica.leaving = replica.is_too_slow = True
-            self._effects.append(CloseReplica(replica))
-            self._effects.append(Log("warning", f"Client {client} closed for {_OVERCOMING}"))
-            return
-        timeout_ms = self.settings.repl_timeout * 1000
-        if replica.state is ReplicaState.WAIT_BGSAVE_START or (
-            replica.state is ReplicaState.WAIT_BGSAVE_END and not streaming
-        ):
-            # An empty line is not part of the stream. It only keeps the connection alive.
-            self._effects.append(SendToReplica(replica, b"\n"))
-        elif replica.state is ReplicaState.ONLINE:
-            # A replica that loads a snapshot sends line ends, which are no commands.
-            replica.ack_ms = max(replica.ack_ms, replica.session.last_active_ms)
-            if not replica.pre_psync and now_ms - replica.ack_ms > timeout_ms:
-                self._drop(replica, f"Disconnecting timedout replica (streaming sync): {replica.name}")
-        elif (
-            replica.state is ReplicaState.WAIT_BGSAVE_END
-            and replica.partial_write_since_ms is not None
-            and now_ms - replica.partial_write_since_ms > timeout_ms
-        ):
-            # This replica delays all others, because they share a stream. A replica that reads a file may be slow.
-            self._drop(replica, f"Disconnecting timedout replica (full sync): {replica.name}")
-
-    def _drop(self, replica: Replica, reason: str) -> None:
-        self._effects.append(Log("warning", reason))
-        replica.leaving = True
-        self._effects.append(CloseReplica(replica))
-
-    def _expire_backlog(self, now_ms: int) -> None:
-        ttl_s = self.settings.repl_backlog_ttl
-        if self.replicas or not ttl_s or self.backlog is None or self.state.is_replica:
-            return
-        if now_ms - self.no_replicas_since_ms <= ttl_s * 1000:
-            return
-        # Without a backlog, the offset does not count further writes. A replica with this history could then not notice
-        # that it lacks them. The replication id is therefore replaced together with the backlog.
-        self.state.change_replication_id()
-        self.state.clear_replication_id2()
-        self.free_backlog()
-        text = f"Replication backlog freed after {ttl_s} seconds without connected replicas."
-        self._effects.append(Log("notice", text))

@@ -20,6 +20,7 @@ from cluster.replication.coordinated_failover import CoordinatedFailover
 from cluster.replication.effects import Effect, Log, StartSnapshot
 from cluster.replication.empty_master import EmptyMasterGuard
 from cluster.replication.feed import ReplicationFeed
+from cluster.replication.feed_cron import FeedCron
 from cluster.replication.full_sync import FullSync
 from cluster.replication.lost_writes import OwnStream
 from cluster.replication.replica import Replica
@@ -43,7 +44,8 @@ class Replication:
         self.state = ReplicationState(random=random)
         self.effects: list[Effect] = []
         """The effects that the rules have collected during this input; :meth:`take` returns them."""
-        self.feed = ReplicationFeed(self.state, settings, facts, self.effects, report_exception)
+        self.feed = ReplicationFeed(self.state, settings, facts, self.effects)
+        self.feed_cron = FeedCron(self.feed, facts, self.effects, report_exception)
         self.full_sync = FullSync(self.state, self.feed, settings, facts, self.effects)
         self.role = Role(self.state, self.feed, settings, facts, self.effects)
         self.failover = CoordinatedFailover(self.state, self.feed, self.role, self.effects)
@@ -209,7 +211,7 @@ class Replication:
             lambda: self.failover.update(now_ms),
             lambda: self.guard.cron(now_ms),
             lambda: self.role.tend_link(now_ms, stood_still=stood_still),
-            lambda: self.feed.cron(now_ms, stood_still=stood_still),
+            lambda: self.feed_cron.run(now_ms, stood_still=stood_still),
             lambda: self.full_sync.start_if_due(now_ms),
             self.full_sync.remove_file_if_unneeded,
             lambda: self.feed.before_sleep(now_ms),

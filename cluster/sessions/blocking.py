@@ -154,7 +154,7 @@ class BlockingTable:
         return not (
             server.pauses.holds_writes()
             or server.pauses.closed_slots >> slot & 1
-            or server.saving.is_loading
+            or server.loader.is_loading
             or server.replication.state.awaits_election
         ) and (cluster is None or route_blocked(cluster, key, is_readonly_session=False, is_write=True) is None)
 

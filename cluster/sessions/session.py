@@ -285,13 +285,13 @@ class Session:
         """Add encoded bytes to the output, unless CLIENT REPLY turned replies off."""
         if self.reply_mode == ReplyMode.ON:
             self.out.append(data)
-            self.server.reactor.schedule_write(self)  # type: ignore[arg-type]
+            self.server.reactor.output.schedule_write(self)  # type: ignore[arg-type]
 
     def push(self, data: bytes) -> None:
         """Add an out-of-band message to the output, even if CLIENT REPLY turned replies off."""
         if not self.defers_messages:
             self.out.append(data)
-            self.server.reactor.schedule_write(self)  # type: ignore[arg-type]
+            self.server.reactor.output.schedule_write(self)  # type: ignore[arg-type]
         elif self.deferred_messages is None:
             self.deferred_messages = [data]
         else:
@@ -376,7 +376,7 @@ class Session:
         return (
             at_ms <= server.keyspace.now_ms
             and not self.is_master_link
-            and not server.saving.is_loading
+            and not server.loader.is_loading
             and not server.replication.state.is_replica
             and not server.settings.import_mode
         )

@@ -64,7 +64,7 @@ def test_a_load_holds_back_a_scheduled_rewrite(
     monkeypatch.setattr(rewrites, "start", start)
     rewrites.scheduled = True
     if is_loading:
-        bench.server.saving.begin_loading(0)
+        bench.server.loader.begin_loading(0)
 
     Cron(bench.server).run_due(clock.monotonic_ms())
 

@@ -8,9 +8,10 @@ from hypothesis import strategies as st
 
 from cluster.replication.backlog import object_bytes
 from cluster.replication.effects import AnswerWait, CloseReplica, Log, SendStream
-from cluster.replication.feed import PUSH_BYTES_MAX, AckWaiter
+from cluster.replication.feed import PUSH_BYTES_MAX
 from cluster.replication.replica import Replica, ReplicaState
 from cluster.replication.stream import StreamParser
+from cluster.replication.waits import AckWaiter
 from cluster.settings import OutputBufferLimit
 from tests.replication.fakes import World, command, sent, session_of
 
@@ -344,7 +345,7 @@ def test_wait_resumes_when_enough_replicas_have_it() -> None:
     world.write(*SET)
     offset = world.replication.state.master_repl_offset
     waiter = AckWaiter("the client", offset, 2)
-    feed.wait_for_acks(waiter)
+    feed.waits.wait_for_acks(waiter)
     world.sleep()
     assert sent(replicas[0]).endswith(command(b"REPLCONF", b"GETACK", b"*"))
 
@@ -360,7 +361,7 @@ def test_one_getack_serves_everybody_who_waits() -> None:
     world = World()
     replica = world.online_replica()
     for _ in range(5):
-        world.replication.feed.wait_for_acks(AckWaiter(None, 10, 1))
+        world.replication.feed.waits.wait_for_acks(AckWaiter(None, 10, 1))
     world.sleep()
     world.sleep()
     assert sent(replica) == command(b"REPLCONF", b"GETACK", b"*")
@@ -371,7 +372,7 @@ def test_no_getack_while_clients_are_paused() -> None:
     world = World()
     replica = world.online_replica()
     world.facts.paused = True
-    world.replication.feed.request_acks()
+    world.replication.feed.waits.request_acks()
     world.sleep()
     assert sent(replica) == b""
     world.facts.paused = False
@@ -391,9 +392,9 @@ def test_a_waiter_that_left_is_not_resumed() -> None:
     world = World()
     feed = world.replication.feed
     waiter = AckWaiter(None, 0, 1)
-    feed.wait_for_acks(waiter)
-    feed.stop_waiting(waiter)
-    feed.stop_waiting(waiter)
+    feed.waits.wait_for_acks(waiter)
+    feed.waits.stop_waiting(waiter)
+    feed.waits.stop_waiting(waiter)
     world.online_replica()
     assert AnswerWait(waiter, 1) not in world.sleep()
 

@@ -24,8 +24,8 @@ from cluster.errors import CommandError
 from cluster.failover.operations import ClusterOperations
 from cluster.gossip.checkpoint import Scope
 from cluster.keyspace.strings import INT64_MAX
-from cluster.replication.feed import AckWaiter
 from cluster.replication.replica import Replica, ReplicaState
+from cluster.replication.waits import AckWaiter
 from cluster.resp.encode import bulk_array, error
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import command
@@ -156,7 +156,7 @@ def _run_again_when_acknowledged(client: Session, argv: list[bytes], replicas: i
     waiter = AckWaiter(client, replication.state.master_repl_offset, replicas)
     waiter.request = _Replicated(argv)
     blocked = BlockedState(
-        "wait", deadline_ms, lambda: error(errors.NOREPLICAS), lambda: replication.feed.stop_waiting(waiter)
+        "wait", deadline_ms, lambda: error(errors.NOREPLICAS), lambda: replication.feed.waits.stop_waiting(waiter)
     )
     client.server.sessions.block(client, blocked)
-    replication.feed.wait_for_acks(waiter)
+    replication.feed.waits.wait_for_acks(waiter)

@@ -281,10 +281,9 @@ def _reload(client: Session, arguments: list[bytes]) -> bytes:
     options = {argument.upper() for argument in arguments}
     if not options <= {b"NOSAVE", b"NOFLUSH", b"MERGE"}:
         raise CommandError(b"ERR DEBUG RELOAD only supports the MERGE, NOFLUSH and NOSAVE options.")
-    saving = client.server.saving
-    if b"NOSAVE" not in options and not saving.save(is_in_transaction=client.in_exec):
+    if b"NOSAVE" not in options and not client.server.saving.save(is_in_transaction=client.in_exec):
         raise CommandError(b"ERR")
-    if not saving.reload(
+    if not client.server.loader.reload(
         client.server.sessions.by_id[client.id], flush=b"NOFLUSH" not in options, merge=b"MERGE" in options
     ):
         raise CommandError(b"ERR Error trying to load the RDB dump")

@@ -15,7 +15,6 @@ from cluster.errors import CommandError
 from cluster.keyspace.strings import INT64_MAX, parse_int64
 from cluster.replication import requests
 from cluster.replication.coordinated_failover import FailoverRefused
-from cluster.replication.feed import AckWaiter
 from cluster.replication.replica import (
     Announcement,
     Capability,
@@ -24,6 +23,7 @@ from cluster.replication.replica import (
     ReplicaState,
 )
 from cluster.replication.state import FailoverState
+from cluster.replication.waits import AckWaiter
 from cluster.resp.encode import OK, array, bulk, integer
 from cluster.resp.parser import split_inline
 from cluster.sessions.arguments import parse_bounded, parse_integer
@@ -191,7 +191,7 @@ def wait(client: Session, argv: list[bytes]) -> bytes | None:
     timeout_ms = parse_timeout_ms(client, argv[2])
     now_ms = clock.monotonic_ms()
     offset = client.write_offset
-    acked = feed.replicas_acked(offset)
+    acked = feed.waits.replicas_acked(offset)
     if acked >= wanted or client.in_exec:
         return integer(acked)
     server = client.server
@@ -201,11 +201,11 @@ def wait(client: Session, argv: list[bytes]) -> bytes | None:
         BlockedState(
             kind="wait",
             deadline_ms=now_ms + timeout_ms if timeout_ms else None,
-            on_timeout=lambda: integer(feed.replicas_acked(offset)),
-            on_cancel=lambda: feed.stop_waiting(waiter),
+            on_timeout=lambda: integer(feed.waits.replicas_acked(offset)),
+            on_cancel=lambda: feed.waits.stop_waiting(waiter),
         ),
     )
-    feed.wait_for_acks(waiter)
+    feed.waits.wait_for_acks(waiter)
     return None
 
 

@@ -51,7 +51,7 @@ def config_set(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(errors.SYNTAX)
     client.redact(argv, *(index + 1 for index in range(2, len(argv), 2) if server.config.is_sensitive(argv[index])))
     pairs = list(zip(argv[2::2], argv[3::2], strict=True))
-    loading = server.saving.progress is not None  # True also while the old data set is served.
+    loading = server.loader.progress is not None  # True also while the old data set is served.
     server.config.set(pairs, is_local_client=client.is_local(), loading=loading)
     server.conditions.refresh()
     if server.durable is not None:

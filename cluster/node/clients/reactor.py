@@ -11,9 +11,8 @@ Lingering   After a pass, the reactor first waits for the next requests by itsel
             nor with maxmemory-clients, for which it must know when nothing was ready.
 Resting     A replica reads a busy stream from its master once in LINGER_S, and before any client's request. Without
             that, it would wake up for every few commands, and need more time for that than to run them.
-Invariants  Only this module touches the sockets of sessions. A client with unsent output is registered for writing.
+Invariants  Only this module and output.py touch the sockets of sessions.
             Clients that use TLS are in a table of their own, so that the others need no check for it.
-            Output written outside a pass (cron, bus) is sent soon, without waiting for a client's request.
 """
 
 from __future__ import annotations
@@ -22,29 +21,27 @@ import contextlib
 import socket
 import struct
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
 import trio
 
-from cluster import clock, system
+from cluster import clock
 from cluster.housekeeping import attempt
 from cluster.machine import MACHINE
 from cluster.node.clients.accepting import Acceptor
 from cluster.node.clients.connection import READ_BYTES_MIN, Client
+from cluster.node.clients.output import Output
 from cluster.node.clients.poller import READ, WRITE, new_poller
 from cluster.node.tls.socket import TlsSocket
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
-    from cluster.replication.replica import Replica
     from cluster.sessions.session import Session
 
 READ_BYTES: Final = 16 * 1024  # PROTO_IOBUF_LEN
 READ_BYTES_MAX: Final = 1024 * 1024
 """The size of a read inside one big value. Reads of requests are smaller, so that other clients need not wait."""
 DIVERTED_READ_BYTES: Final = 128 * 1024
-SEND_BYTES_MAX: Final = 1024 * 1024
-"""The most that is sent to one client before other clients are served."""
 EVENTS_MAX: Final = 256
 SHORT_READ_BYTES: Final = 256
 """A read of up to this size is taken for one small request, and the next read is expected to be another."""
@@ -68,13 +65,11 @@ class Reactor:
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        network = MACHINE.network
-        self._receive: Callable[[int, int], bytes] = network.receive
-        self._send_reply: Callable[[int, list[bytes]], int] = network.send_reply
-        self._send: Callable[[int, bytes], int] = network.send
+        self._receive: Callable[[int, int], bytes] = MACHINE.network.receive
         self.poller = new_poller()
         """The poller for the clients, the listeners and the watched sockets."""
         self.acceptor = Acceptor(server, self)
+        self.output = Output(server, self)
         self._clients: dict[int, Client] = {}
         """The clients without TLS, by fd."""
         self._tls_clients: dict[int, Client] = {}
@@ -85,9 +80,7 @@ class Reactor:
         self._relayed: dict[int, tuple[Callable[[], None], Callable[[], None]]] = {}
         """The functions that serve and that close the connections which the plain port passes on, by fd."""
         self._resting_fd = -1
-        self._to_write: list[Client] = []
         self._in_pass = False
-        self._in_flush = False
         self._served_fd = -1
         self._flush_requested = False
         self._token: trio.lowlevel.TrioToken | None = None
@@ -99,7 +92,7 @@ class Reactor:
 
     def close(self) -> None:
         """Send as much output as the kernel accepts, then close all clients and listeners."""
-        self.flush()
+        self.output.flush()
         self.acceptor.close()
         if self._server.plain is not None:
             self._server.plain.close()
@@ -210,7 +203,7 @@ class Reactor:
         self._in_pass = True
         server.passes.begin()
         clients = self._clients
-        to_write = self._to_write
+        to_write = self.output.scheduled
         dispatcher = server.dispatcher
         if server.passes.rests and not all(self._is_replica(fd) for fd, _mask in events):
             server.cron.end_rest()
@@ -241,7 +234,7 @@ class Reactor:
                 continue
             if mask != READ:
                 if mask & WRITE:
-                    self._send_unsent(client)
+                    self.output.send_unsent(client)
                 if client.closed or not mask & ~WRITE:
                     not_read += 1
                     continue
@@ -275,7 +268,7 @@ class Reactor:
         server.statistics.net_input_bytes += received
         server.statistics.reads_processed += len(events) - len(left) - not_read
         self._in_pass = False
-        self.flush()
+        self.output.flush()
         return left
 
     def _is_replica(self, fd: int) -> bool:
@@ -293,8 +286,8 @@ class Reactor:
                 events.append((fd, WRITE))
         if events:
             self._run_pass(events)
-        elif self._to_write:
-            self.flush()
+        elif self.output.scheduled:
+            self.output.flush()
         self._in_pass = was_in_pass
 
     def _serve_other(self, fd: int, mask: int) -> int:
@@ -312,7 +305,7 @@ class Reactor:
     def _serve_diverted(self, fd: int, mask: int) -> int:
         client, take = self._diverted[fd]
         if mask & WRITE:
-            self._send_unsent(client)
+            self.output.send_unsent(client)
         if client.closed or client.is_set_aside or not mask & ~WRITE:
             return 0
         try:
@@ -331,7 +324,7 @@ class Reactor:
     def _serve_tls_client(self, client: Client, mask: int) -> int:
         """Do for a client that uses TLS what :meth:`_run_pass` does for the others; return the size of its input."""
         if mask & WRITE:
-            self._send_unsent(client)
+            self.output.send_unsent(client)
         if client.closed or not mask & ~WRITE:
             return 0
         encryption = client.encryption
@@ -356,7 +349,7 @@ class Reactor:
         self._server.dispatcher.receive(client, data)
         if client.out and not client.write_scheduled:
             client.write_scheduled = True
-            self._to_write.append(client)
+            self.output.scheduled.append(client)
         size = len(data)
         if size > SHORT_READ_BYTES:
             client.read_bytes = min(max(client.parser.missing_bulk_bytes, READ_BYTES), READ_BYTES_MAX)
@@ -387,33 +380,10 @@ class Reactor:
             self._server.dispatcher.receive(client, data)
         if client.out and not client.write_scheduled:
             client.write_scheduled = True
-            self._to_write.append(client)
+            self.output.scheduled.append(client)
         return received
 
-    # Writing ------------------------------------------------------------------------------------------------
-
-    def schedule_write(self, client: Client) -> None:
-        """Schedule the client's output to be sent before the loop sleeps."""
-        if client.write_scheduled or client.closed:
-            return
-        client.write_scheduled = True
-        self._to_write.append(client)
-        if not self._in_flush:
-            self.request_flush()
-
-    def end_after_output(self, client: Client) -> None:
-        """Close a client's connection once its output is sent.
-
-        The last bytes and the end of the stream arrive together. Otherwise a connection pool that looks between them
-        would take the connection for a usable one.
-        """
-        client.close_after_reply = True
-        system.cork(client.sock)
-        self.schedule_write(client)
-
-    def clients_with_output(self) -> list[Client]:
-        """Return the clients whose replies or messages wait for the end of the pass."""
-        return self._to_write
+    # Between passes -----------------------------------------------------------------------------------------
 
     def let_tasks_run(self) -> None:
         """Let the other trio tasks run soon, because one of them has something to do: at once if no client waits."""
@@ -427,7 +397,7 @@ class Reactor:
             self._token.run_sync_soon(callback)
 
     def request_flush(self) -> None:
-        """Let :meth:`flush` run soon, even if no client sends anything."""
+        """Let :meth:`Output.flush` run soon, even if no client sends anything."""
         self._server.passes.has_changes = True
         if not self._in_pass and not self._flush_requested and self._token is not None:
             self._flush_requested = True
@@ -437,215 +407,7 @@ class Reactor:
     def _run_requested_flush(self) -> None:
         # Reset only here: a pass that flushes does not cancel the call that trio has queued.
         self._flush_requested = False
-        self.flush()
-
-    def flush(self) -> None:
-        """Save and replicate the changes, then send every client's replies. The last step before sleeping."""
-        self._in_flush = True
-        self._server.passes.before_sleep()
-        sent_total = writes = 0
-        statistics = self._server.statistics
-        has_replicas = bool(self._server.replication.feed.replicas)
-        unlimited_bytes = self._server.conditions.unlimited_output_bytes
-        # Repeat until nothing is left: closing a client may add output for other clients.
-        durable = self._server.durable
-        may_release = durable is not None
-        while self._to_write or may_release:
-            batch = self._to_write.copy()
-            self._to_write.clear()
-            may_release = False
-            if durable is not None:
-                batch = durable.output.exchange(batch)
-            writes += len(batch)
-            for client in batch:
-                client.write_scheduled = False
-                if client.closed:
-                    continue
-                out = client.out
-                if client.unsent or client.must_queue_output or (has_replicas and client.replica is not None):
-                    writes -= 1
-                    self._queue_output(client)
-                    continue
-                if len(out) != 1:
-                    data = b"".join(out)
-                    out.clear()
-                    out.append(data)
-                data = out[0]
-                if len(data) > unlimited_bytes and self._refuse_output(client, len(data)):
-                    continue
-                try:
-                    sent = self._send_reply(client.fd, out)
-                except BlockingIOError:
-                    sent = 0
-                except OSError:
-                    self.disconnect(client)
-                    continue
-                sent_total += sent
-                client.sent_bytes += sent
-                if sent < len(data):
-                    self._keep_unsent(client, data, sent)
-                elif client.close_after_reply and not client.held_bytes:
-                    self.disconnect(client)
-        self._in_flush = False
-        if writes:
-            statistics.writes_processed += writes
-            statistics.net_output_bytes += sent_total
-
-    def send_stream(self, parts: list[tuple[Replica, bytes]]) -> None:
-        """Send parts of the replication stream to replicas, then all further parts that they can get now."""
-        while parts:
-            for replica, data in parts:
-                self.send_at_once(cast(Client, replica.session), data)
-            parts = self._server.replication.feed.next_parts()
-
-    def send_at_once(self, client: Client, data: bytes) -> None:
-        """Send ``data`` now, after earlier output. The rest waits if the kernel does not accept all of it."""
-        if client.closed:
-            return
-        client.out.append(data)
-        if client.unsent or client.must_queue_output:
-            self._queue_output(client)
-            return
-        if len(client.out) > 1:
-            data = b"".join(client.out)
-        client.out.clear()
-        try:
-            sent = self._send(client.fd, data)
-        except BlockingIOError:
-            sent = 0
-        except OSError:
-            self.disconnect(client)
-            return
-        self._count_sent(client, sent)
-        if sent < len(data):
-            self._keep_unsent(client, data, sent)
-
-    def _keep_unsent(self, client: Client, data: bytes, sent: int) -> None:
-        client.unsent.append(memoryview(data)[sent:])
-        client.unsent_bytes = len(data) - sent
-        client.wants_write = True
-        self._update_events(client)
-        self._check_output_limit(client)
-
-    def _queue_output(self, client: Client) -> None:
-        """Queue replies behind unsent output. Big values are queued without a copy."""
-        out = client.out
-        was_idle = not client.unsent
-        size = len(out[0]) if len(out) == 1 else sum(map(len, out))
-        has_big_value = client.must_queue_output
-        if client.uses_tls:
-            has_big_value = size > SEND_BYTES_MAX
-            if was_idle and not has_big_value and client.replica is None:
-                self._encrypt_output(client, size)
-                return
-        client.unsent_bytes += size
-        if has_big_value:
-            client.must_queue_output = client.uses_tls
-            client.unsent.extend(out)
-        else:
-            client.unsent.append(b"".join(out))
-        out.clear()
-        if was_idle and not self._refuse_output(client, client.unsent_bytes):
-            self._send_unsent(client)
-        if client.unsent and not client.closed:
-            self._check_output_limit(client)
-
-    def _encrypt_output(self, client: Client, size: int) -> None:
-        """Send all replies to a client that uses TLS, in as few records as possible. Call it without unsent output."""
-        out = client.out
-        data = out[0] if len(out) == 1 else b"".join(out)
-        out.clear()
-        if size > self._server.conditions.unlimited_output_bytes and self._refuse_output(client, size):
-            return
-        encryption = client.encryption
-        assert encryption is not None
-        sent = 0
-        encrypted = b""
-        try:
-            encrypted = encryption.encrypt(data)
-            sent = self._send(client.fd, encrypted)
-        except BlockingIOError:
-            pass
-        except OSError:
-            self.disconnect(client)
-            return
-        if sent < len(encrypted):
-            # The data counts as unsent until the kernel has taken all of its encrypted bytes.
-            encryption.keep_unsent(encrypted, sent, size)
-            self._keep_unsent(client, data, 0)
-            return
-        self._count_sent(client, size)
-        if client.close_after_reply and not client.held_bytes:
-            self.disconnect(client)
-
-    def _send_unsent(self, client: Client) -> None:
-        """Send queued output, until the kernel accepts no more or SEND_BYTES_MAX is reached."""
-        unsent = client.unsent
-        allowed = SEND_BYTES_MAX
-        try:
-            while unsent and allowed > 0:
-                chunk = unsent[0]
-                sent = client.sock.send(chunk if len(chunk) <= allowed else memoryview(chunk)[:allowed])
-                allowed -= sent
-                if sent < len(chunk):
-                    unsent[0] = memoryview(chunk)[sent:]
-                else:
-                    unsent.popleft()
-        except BlockingIOError:
-            pass
-        except OSError:
-            self.disconnect(client)
-            return
-        sent_bytes = SEND_BYTES_MAX - allowed
-        self._count_sent(client, sent_bytes)
-        client.unsent_bytes -= sent_bytes
-        if sent_bytes and client.replica is None:  # A replica shows that it is alive only by what it sends.
-            client.last_active_ms = self._server.passes.now_ms  # A client that reads a long reply is not idle.
-        if bool(unsent) != client.wants_write:
-            client.wants_write = bool(unsent)
-            self._update_events(client)
-        if not unsent:
-            client.soft_limit_since_ms = None
-            if client.replica is not None:
-                self._server.passes.has_changes = True  # The feed now hands out more of the stream.
-            if client.close_after_reply and not client.out and not client.held_bytes:
-                self.disconnect(client)
-
-    def _update_events(self, client: Client) -> None:
-        if not client.is_set_aside:
-            self.poller.modify(client.fd, READ | WRITE if client.wants_write else READ)
-
-    def _count_sent(self, client: Client, size: int) -> None:
-        """Count a write for INFO, which has a counter of its own for bytes sent to replicas."""
-        statistics = self._server.statistics
-        statistics.writes_processed += 1
-        client.sent_bytes += size
-        if client.replica is None:
-            statistics.net_output_bytes += size
-        else:
-            statistics.net_repl_output_bytes += size
-
-    def _refuse_output(self, client: Client, size: int) -> bool:
-        """Disconnect a client whose replies exceed its hard limit, before any is sent; return whether it is closed."""
-        if self._server.sessions.exceeds_hard_limit(client, size):
-            self.drop_for_its_output(client)
-        return client.closed
-
-    def _check_output_limit(self, client: Client) -> None:
-        """Disconnect a client whose unsent output exceeds client-output-buffer-limit."""
-        if self._server.sessions.exceeds_output_limit(client, clock.monotonic_ms()):
-            self.drop_for_its_output(client)
-        else:
-            self._server.client_limit.note(client)
-
-    def drop_for_its_output(self, client: Client) -> None:
-        """Log and disconnect a client whose output exceeds its limit."""
-        self._server.statistics.output_limit_disconnections += 1
-        self._server.log.warning(
-            f"Client {self._server.sessions.describe(client)} scheduled to be closed ASAP for overcoming of "
-            "output buffer limits."
-        )
-        self.disconnect(client)
+        self.output.flush()
 
     # Connecting and disconnecting ---------------------------------------------------------------------------
 
@@ -674,7 +436,7 @@ class Reactor:
         """
         if client.is_passed_on and not client.held_bytes and (client.out or client.unsent):
             self._server.sessions.cancel_wait(client)
-            self.end_after_output(client)
+            self.output.end_after_output(client)
             if client.unsent:
                 self.poller.modify(client.fd, WRITE)
         elif not client.held_bytes:

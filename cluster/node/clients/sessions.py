@@ -81,7 +81,7 @@ class Sessions:
         if session.is_master_link:
             self._server.replication.link_lost()
         elif after_reply:
-            self._server.reactor.end_after_output(session)  # type: ignore[arg-type]
+            self._server.reactor.output.end_after_output(session)  # type: ignore[arg-type]
         else:
             self._server.reactor.disconnect(session)  # type: ignore[arg-type]
 

@@ -97,7 +97,7 @@ class DurableMode:
     def watch_stream(self) -> None:
         """Connect to the master anew if a partition has left the link waiting for TCP."""
         replication = self._server.replication
-        is_occupied = self._server.saving.is_loading or self.engine.shard.ctx.state.is_in_command
+        is_occupied = self._server.loader.is_loading or self.engine.shard.ctx.state.is_in_command
         if replication.state.is_replica and not is_occupied:
             self.engine.stream_watch.tend(clock.monotonic_ms(), is_retransmitting=replication.is_link_retransmitting())
             replication.perform(replication.engine.take())
@@ -169,7 +169,7 @@ class DurableMode:
         """Take a mark of the master's stream, or a bookmark of the append-only file at the start."""
         if not self._is_loaded:
             self._bookmark = text.decode("latin-1")
-        elif not self._server.saving.is_loading and not self.drops_data_with_gap():
+        elif not self._server.loader.is_loading and not self.drops_data_with_gap():
             try:
                 self.engine.commits.on_mark(text, clock.monotonic_ms())
             except ValueError:
@@ -227,7 +227,7 @@ class DurableMode:
         if not self._is_loaded:
             return
         server, messages, now_ms = self._server, self._messages, clock.monotonic_ms()
-        if messages.new or self.output.is_needed_for(server.reactor.clients_with_output()):
+        if messages.new or self.output.is_needed_for(server.reactor.output.scheduled):
             self.engine.commits.hurry(now_ms)
         self.engine.before_saving(now_ms)
         if not messages.is_empty():
@@ -295,13 +295,13 @@ class DurableMode:
     def _end(self, now_ms: int) -> None:
         """Disconnect the clients that count on the promise, which has ended."""
         reactor = self._server.reactor
-        self.output.end(reactor.clients_with_output())
+        self.output.end(reactor.output.scheduled)
         self._server.durable = None
         self._publish(self._messages.end(now_ms), now_ms)
         reactor.request_flush()
         for client in list(self._server.sessions.by_id.values()):
             if client.is_durable:
-                reactor.end_after_output(client)
+                reactor.output.end_after_output(client)
 
     # Files and snapshots -----------------------------------------------------------------------------------
 

@@ -85,7 +85,7 @@ class HeldOutput:
         client.held_bytes += len(data) or 1
         if client.held_bytes > self._server.conditions.unlimited_output_bytes:
             if self._server.sessions.exceeds_hard_limit(client, client.held_bytes):
-                self._server.reactor.drop_for_its_output(client)
+                self._server.reactor.output.drop_for_its_output(client)
         return client, data
 
     def end(self, clients: list[Client]) -> None:

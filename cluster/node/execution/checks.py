@@ -184,10 +184,10 @@ class CommandChecks:
         if not server.replication.state.serves_fresh_data and not server.settings.replica_serve_stale_data:
             if not self._all_have(client, row, flags, Flag.STALE):
                 raise self._rejected(row, errors.MASTERDOWN)
-        if server.saving.is_loading:
+        if server.loader.is_loading:
             if not self._all_have(client, row, flags, Flag.LOADING):
                 raise self._rejected(row, errors.LOADING)
-        elif server.saving.progress is not None:  # A full sync loads a second data set while the first is served.
+        elif server.loader.progress is not None:  # A full sync loads a second data set while the first is served.
             if flags & Flag.NO_ASYNC_LOADING:
                 raise self._rejected(row, errors.LOADING)
         if server.scripting.is_busy and not flags & Flag.ALLOW_BUSY:

@@ -129,7 +129,7 @@ class Dispatcher:
         if client.blocked is None and not client.closed and not client.close_after_reply:
             self.receive(client, b"")
         if client.out:
-            self._server.reactor.schedule_write(client)
+            self._server.reactor.output.schedule_write(client)
 
     # One request --------------------------------------------------------------------------------------------
 
@@ -257,7 +257,7 @@ class Dispatcher:
         if imports:
             self._conditions.obey_master(True)
         if row.concerns_node and client.out:
-            server.reactor.schedule_write(client)  # type: ignore[arg-type]  # The command may send or drop all output.
+            server.reactor.output.schedule_write(client)  # type: ignore[arg-type]  # The command may send or drop all output.
         self._depth += 1
         try:
             return self._handlers.call(client, row, argv)

@@ -138,7 +138,7 @@ class ClientLimit:
         last = self._served_last
         if last is not None and last is not client:
             if self._server.sessions.exceeds_hard_limit(last, last.output_bytes()):
-                self._server.reactor.drop_for_its_output(last)
+                self._server.reactor.output.drop_for_its_output(last)
             else:
                 self.note(last)
         self._served_last = client

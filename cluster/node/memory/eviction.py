@@ -236,7 +236,7 @@ class MemoryLimit:
 
     def _may_evict(self) -> bool:
         server = self._server
-        if server.saving.is_loading or server.pauses.holds_writes():
+        if server.loader.is_loading or server.pauses.holds_writes():
             return False
         return not (server.replication.state.is_replica and server.settings.replica_ignore_maxmemory)
 
@@ -329,7 +329,7 @@ class MemoryLimit:
         self._timer_runs = False
         self._keyspace.now_ms = clock.unix_ms()
         self._evict(_TIMER_SLICE_US)  # Restarts the timer if there is more to do.
-        self._server.reactor.flush()  # Sends the messages about evicted keys.
+        self._server.reactor.output.flush()  # Sends the messages about evicted keys.
 
     def reset_statistics(self) -> None:
         """Reset the times above the limit (CONFIG RESETSTAT)."""

@@ -234,13 +234,13 @@ def _memory(server: Server) -> Iterator[Field]:
 
 
 def _persistence(server: Server) -> Iterator[Field]:
-    saving = server.saving
+    saving, loader = server.saving, server.loader
     saver = saving.saver
     child = saver.child
     disk_child = child if child is not None and child.kind is not ChildKind.AOF else None
     now_s = clock.unix_ms() // 1000
-    yield "loading", int(server.saving.is_loading)
-    yield "async_loading", int(saving.progress is not None and saving.progress.is_async)
+    yield "loading", int(server.loader.is_loading)
+    yield "async_loading", int(loader.progress is not None and loader.progress.is_async)
     yield "current_cow_peak", child.cow_peak_bytes if child else 0
     yield "current_cow_size", child.cow_bytes if child else 0
     measured_ms = child.cow_updated_ms if child else 0
@@ -257,8 +257,8 @@ def _persistence(server: Server) -> Iterator[Field]:
     yield "rdb_current_bgsave_time_sec", now_s - saver.bgsave_started_unix_s if disk_child is not None else -1
     yield "rdb_saves", saver.saves
     yield "rdb_last_cow_size", saver.last_cow_bytes
-    yield "rdb_last_load_keys_expired", saving.last_load.keys_expired
-    yield "rdb_last_load_keys_loaded", saving.last_load.keys_loaded
+    yield "rdb_last_load_keys_expired", loader.last_load.keys_expired
+    yield "rdb_last_load_keys_loaded", loader.last_load.keys_loaded
     aof = server.aof
     rewrites = aof.rewrites
     yield "aof_enabled", int(aof.wants_effects)
@@ -281,8 +281,8 @@ def _persistence(server: Server) -> Iterator[Field]:
         yield "aof_buffer_length", aof.buffer_bytes
         yield "aof_pending_bio_fsync", int(aof.sync_in_progress)
         yield "aof_delayed_fsync", aof.delayed_syncs
-    if saving.progress is not None:
-        progress = saving.progress
+    if loader.progress is not None:
+        progress = loader.progress
         percent = 100 * progress.loaded_bytes / progress.total_bytes if progress.total_bytes else 0.0
         yield "loading_start_time", progress.started_unix_s
         yield "loading_total_bytes", progress.total_bytes

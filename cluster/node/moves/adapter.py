@@ -43,7 +43,7 @@ class ServerData:
 
     def is_loading(self) -> bool:
         bus = self._server.bus
-        return self._server.saving.is_loading or bus is None or not bus.has_started
+        return self._server.loader.is_loading or bus is None or not bus.has_started
 
     def may_write(self) -> bool:
         return not self._server.pauses.holds_writes() and not self._server.scripting.is_busy

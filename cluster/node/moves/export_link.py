@@ -114,7 +114,7 @@ class ExportLinks:
         connection = next((one for one in connections if one.wants_snapshot), None)
         if connection is None or sum(one.snapshot is not None for one in connections) >= SNAPSHOTS_MAX:
             return
-        if server.scripting.is_busy or server.saving.is_loading or server.keyspace.effects:
+        if server.scripting.is_busy or server.loader.is_loading or server.keyspace.effects:
             return  # The data set has a part of a unit, whose effects would follow.
         self._writes.add(connection.link, connection.queue_write)  # After the fork, this would copy pages.
         self._ask_for_effects()  # Before the fork, so that no error can leave a snapshot without its writes.

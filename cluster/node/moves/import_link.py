@@ -16,7 +16,7 @@ from cluster import clock
 from cluster.node.clients.connection import Client
 from cluster.node.execution.checks import disk_error
 from cluster.node.moves.import_stream import ImportStream
-from cluster.replication.feed import SILENCE_MS
+from cluster.replication.feed_cron import SILENCE_MS
 from cluster.replication.replica import ReplicaState
 from cluster.replication.unit_encoding import encode_command
 from cluster.sessions.session import BlockedState
@@ -103,7 +103,7 @@ class _Connection:
             if messages and messages[-1][0] == ABORT:
                 server.timers.call_at(clock.monotonic_ms() + LINGER_MS, lambda: server.reactor.disconnect(client))
             else:
-                server.reactor.end_after_output(client)
+                server.reactor.output.end_after_output(client)
         elif not self._has_begun:
             self._has_begun = True
             if client.queued or client.parser.pending:
@@ -170,7 +170,7 @@ class _Connection:
 
     def _must_wait(self) -> bool:
         server = self._server
-        if server.pauses.holds_writes() or server.scripting.is_busy or server.saving.is_loading:
+        if server.pauses.holds_writes() or server.scripting.is_busy or server.loader.is_loading:
             return True
         feed, now_ms = server.replication.feed, clock.monotonic_ms()
         limit_bytes = server.settings.client_output_buffer_limit["replica"].hard_bytes // 4 or REPLICA_LAG_BYTES_MAX

@@ -65,7 +65,7 @@ class LedgerRecords:
         server = self._server
         assert server.moves is not None
         entry = server.moves.engine.ledger.find(name)
-        if entry is not None and not server.saving.is_loading:
+        if entry is not None and not server.loader.is_loading:
             server.keyspace.dirty += 1
             server.keyspace.propagate(0, entry_command(entry))
         self._apply()

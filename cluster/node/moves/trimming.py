@@ -54,7 +54,7 @@ class Trimming:
     def _must_rest(self) -> bool:
         server = self._server
         state = server.replication.state
-        if state.is_replica or state.awaits_election or server.saving.is_loading:
+        if state.is_replica or state.awaits_election or server.loader.is_loading:
             return True
         return server.pauses.holds_writes() or server.scripting.is_busy
 

@@ -143,7 +143,7 @@ class ServerAofAdapter:
         for _attempt in range(RESTART_ATTEMPTS):
             while server.durable is not None and server.durable.keeps_old_file:
                 await trio.sleep(POSITION_LOOK_S)
-            is_loading = server.saving.progress is not None  # Also beside the old data, which the file would keep.
+            is_loading = server.loader.progress is not None  # Also beside the old data, which the file would keep.
             if not server.settings.appendonly or aof.state is not AofState.OFF or is_loading:
                 return
             if aof.start():
@@ -173,7 +173,7 @@ async def load_at_start(server: Server) -> bool:
             except StopIteration as end:
                 result: LoadResult = end.value
                 break
-            await server.saving.delay_load(commands)
+            await server.loader.delay_load(commands)
             if server.exit_requested.is_set():
                 slices.close()
                 return True  # SHUTDOWN during the load: the data is not needed.
@@ -204,7 +204,7 @@ def _load_now(server: Server, client: Client) -> bool:
         aof.folder.load()
         aof.rewrites.remove_history()
         while True:
-            server.saving.rest_in_load(next(slices), client)
+            server.loader.rest_in_load(next(slices), client)
     except StopIteration as end:
         succeeded = end.value in (LoadResult.OK, LoadResult.TRUNCATED, LoadResult.EMPTY)
     except ConfigError as refusal:

@@ -26,7 +26,7 @@ from cluster.persistence.rdb_reader import LoadPolicy, RdbParser
 from cluster.persistence.snapshot import BOOKMARK_FIELD
 
 if TYPE_CHECKING:
-    from cluster.node.persistence.snapshots import Loading
+    from cluster.node.persistence.snapshot_loader import Loading
     from cluster.node.server import Server
 
 SLICE_S = 0.004
@@ -57,12 +57,12 @@ def load_slices(server: Server) -> Generator[int, None, LoadResult]:
         return LoadResult.FAILED  # The files of the manifest must exist.
     if not sum(sizes):
         return LoadResult.EMPTY
-    loader = AofLoader(server, server.saving.begin_loading(sum(sizes)))
+    loader = AofLoader(server, server.loader.begin_loading(sum(sizes)))
     yield from loader.slices(files)
     server.keyspace.effects.clear()
     if loader.result is not LoadResult.FAILED:
         # After a failure the process ends. Until then, LOADING hides the incomplete data set from clients.
-        server.saving.end_loading()
+        server.loader.end_loading()
         server.aof.loaded(sum(sizes), sizes[0] if files[0].kind is FileKind.BASE else 0)
     return loader.result
 
@@ -167,7 +167,7 @@ class AofLoader:
             file.seek(0)
             parser = self._parser(size, name)
             keys = 0
-            for offset in rdb_reader.load_slices(parser, file, self._server.saving.slice_keys()):
+            for offset in rdb_reader.load_slices(parser, file, self._server.loader.slice_keys()):
                 self._progress.loaded_bytes = base + offset
                 self.commands += parser.counts.keys_loaded - keys
                 yield parser.counts.keys_loaded - keys
@@ -218,8 +218,8 @@ class AofLoader:
             total_bytes=size,
             accepts_damage=server.settings.sanitize_dump_payload != "yes",
         )
-        parser = RdbParser(server.saving.sink(server.keyspace), policy, clock.unix_ms() // 1000)
-        server.saving.last_load = parser.counts
+        parser = RdbParser(server.loader.sink(server.keyspace), policy, clock.unix_ms() // 1000)
+        server.loader.last_load = parser.counts
         return parser
 
     def _end_early(self, name: str, path: str) -> None:

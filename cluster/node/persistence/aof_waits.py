@@ -54,7 +54,7 @@ class AofWaits:
         self.waiters[waiter] = None
         blocked = BlockedState("wait", deadline_ms, lambda: self._reply(client), lambda: self.waiters.pop(waiter, None))
         server.sessions.block(client, blocked)
-        server.replication.feed.request_acks()
+        server.replication.feed.waits.request_acks()
         return None
 
     def answer(self) -> None:
@@ -71,7 +71,7 @@ class AofWaits:
             del self.waiters[waiter]
             server.sessions.unblock(waiter.client, reply)
         if not server.replication.state.master_repl_offset:
-            server.replication.feed.request_acks()  # The request gives the first replica an offset above 0.
+            server.replication.feed.waits.request_acks()  # The request gives the first replica an offset above 0.
 
     def _count_files(self, client: Session) -> tuple[int, int]:
         """Return the numbers of local files and of replicas' files that have the client's writes on disk."""

@@ -58,7 +58,7 @@ class Backups:
         self.forget(client)
         if server.replication.state.is_replica:
             raise CommandError(_REPLICA)
-        if server.saving.is_loading or server.scripting.is_busy:
+        if server.loader.is_loading or server.scripting.is_busy:
             raise CommandError(b"TRYAGAIN this node loads its data, or runs a script")
         if server.cluster is not None and server.cluster.lacks_data:
             raise CommandError(b"TRYAGAIN this master has started without its data, and waits for a replica")
@@ -144,7 +144,7 @@ class _Backup:
         if not self._is_due:
             return
         self._is_due = False
-        if server.keyspace.dirty != self._changes or server.saving.is_loading or server.scripting.is_busy:
+        if server.keyspace.dirty != self._changes or server.loader.is_loading or server.scripting.is_busy:
             self._failure = b"TRYAGAIN keys have changed before the snapshot"
             return
         try:

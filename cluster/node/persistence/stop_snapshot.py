@@ -69,7 +69,7 @@ class StopSnapshot:
     def check(self) -> None:
         """Rename the snapshot if the data has changed. The cron calls this ten times a second."""
         server = self._server
-        if server.saving.child_is_active() or server.saving.is_loading:
+        if server.saving.child_is_active() or server.loader.is_loading:
             return
         if self._is_ordered:
             self._is_ordered = False

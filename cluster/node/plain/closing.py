@@ -98,7 +98,7 @@ class Closing:
         self._server.sessions.cancel_wait(client)
         if not client.close_after_reply and (self._port.sentinel.tell_successor(client) or not may_wait):
             self._leaving[client] = now_ms + DRAIN_MS
-            self._server.reactor.end_after_output(client)
+            self._server.reactor.output.end_after_output(client)
 
     def _on_relay_closed(self, relay: Relay) -> None:
         self.relays.remove(relay)

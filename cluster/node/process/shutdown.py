@@ -90,7 +90,7 @@ class Stopping:
         if client is not None and self.in_progress:
             self._waiting.append(client)
             return False
-        if server.saving.is_loading:
+        if server.loader.is_loading:
             options = attrs.evolve(options, save=False)
         self._options = options
         server.log.warning("User requested shutdown...")
@@ -179,7 +179,7 @@ class Stopping:
             return False
         if not self._waits_for_replicas:
             self._waits_for_replicas = True
-            self._server.replication.feed.request_acks()
+            self._server.replication.feed.waits.request_acks()
             self._server.pauses.pause_for_shutdown(paused=True)
             self._server.log.notice("Waiting for replicas before shutting down.")
         return True
@@ -201,7 +201,7 @@ class Stopping:
             server.log.from_handler("You insist... exiting now.")
             remove_temp_file(server.settings.dir, MACHINE.process.pid())
             MACHINE.process.exit(1)
-        if server.saving.is_loading:
+        if server.loader.is_loading:
             server.log.from_handler("Received shutdown signal during loading, scheduling shutdown.")
         else:
             server.log.from_handler(f"Received {name} scheduling shutdown...")
@@ -213,7 +213,7 @@ class Stopping:
         cron = self._server.cron
         if cron is not None:
             cron.end_rest()
-            if not cron.paused and not self._server.saving.is_loading:
+            if not cron.paused and not self._server.loader.is_loading:
                 self.check()
 
     def _obey_signal(self, name: str) -> None:
@@ -272,7 +272,7 @@ class Stopping:
         server.saving.kill_child()
         if not self._finish_aof(self._options):
             return False
-        save = False if server.saving.is_loading else self._options.save  # A load can begin during the wait.
+        save = False if server.loader.is_loading else self._options.save  # A load can begin during the wait.
         if save or (save is None and server.settings.save):
             server.log.notice("Saving the final RDB snapshot before exiting.")
             server.supervisor.tell("STATUS=Saving the final RDB snapshot\n")

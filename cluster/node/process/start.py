@@ -170,10 +170,10 @@ async def _serve(server: Server, in_background: bool) -> int:
             server.supervisor.ready(as_replica=server.settings.replicaof is not None)
             confine(server.settings.server_cpulist)
         await server.exit_requested.wait()
-        server.reactor.flush()
+        server.reactor.output.flush()
         nursery.cancel_scope.cancel()
     leave_cluster(server)
-    server.reactor.flush()
+    server.reactor.output.flush()
     server.replication.feed.replicas.clear()  # No replica is lost, so none is logged as lost.
     server.reactor.close()
     remove_unix_socket(server.settings, server.log)
@@ -218,7 +218,7 @@ async def _load(server: Server, serve: Callable[[], None]) -> bool:
         nursery.start_soon(heed_signals)
         loaded = await _load_data(server)
         if not loaded:
-            server.saving.begin_loading(0)  # Until the exit, LOADING hides an incomplete data set.
+            server.loader.begin_loading(0)  # Until the exit, LOADING hides an incomplete data set.
         nursery.cancel_scope.cancel()
     return loaded
 
@@ -233,7 +233,7 @@ async def _load_data(server: Server) -> bool:
         return False
     server.stop_snapshot.note_start()
     has_log = server.settings.appendonly and bool(server.aof.folder.manifest.files)
-    loaded = await (load_at_start(server) if server.settings.appendonly else server.saving.load_at_start())
+    loaded = await (load_at_start(server) if server.settings.appendonly else server.loader.load_at_start())
     if loaded:
         server.aof.rewrites.remove_history()
         server.replication.engine.data_loaded(clock.monotonic_ms(), has_log=has_log)

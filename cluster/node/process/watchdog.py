@@ -46,7 +46,7 @@ class Watchdog:
     def tick(self) -> None:
         """Postpone the alarm. The cron calls this in each run."""
         period_ms = self._server.settings.watchdog_period
-        if period_ms and not self._server.saving.is_loading:
+        if period_ms and not self._server.loader.is_loading:
             self._set_alarm(period_ms)
 
     @staticmethod

@@ -1,7 +1,7 @@
 """The adapter of the replication engine: answers what it asks about the server, and performs its effects.
 
 Role        :class:`ReplicationAdapter` implements ServerFacts (cluster.replication.server_facts). It gives each effect
-            to the part of the server that does the work: the reactor, persistence/snapshots.py or master_link.py.
+            to the part of the server that does the work: the reactor, node/persistence/ or master_link.py.
             It decides nothing: decisions are in cluster.replication.
 Usage       Call :meth:`ReplicationAdapter.perform` with the result of every input, directly after the call.
 """
@@ -82,7 +82,7 @@ class ReplicationAdapter:
         for effect in effects:
             try:
                 if type(effect) is SendStream:  # The only effect of most passes.
-                    self._server.reactor.send_stream(effect.parts)
+                    self._server.reactor.output.send_stream(effect.parts)
                 else:
                     self._perform_one(effect)
             except Exception:
@@ -115,11 +115,11 @@ class ReplicationAdapter:
             case CollectEffects(is_wanted):
                 server.keyspace.collects_effects = (
                     is_wanted or server.aof.wants_effects or server.passes.export_writes is not None
-                ) and not server.saving.is_loading
+                ) and not server.loader.is_loading
             case StartSnapshot():
                 self._start_snapshot(effect)
             case SendSnapshotFile(replica):
-                if not server.saving.send_snapshot_file(replica):
+                if not server.sender.send_snapshot_file(replica):
                     self.close_replica(replica)
             case RemoveSnapshotFile():
                 self.remove_snapshot_file()
@@ -186,7 +186,7 @@ class ReplicationAdapter:
             field = OPEN_SLOTS_FIELD if server.settings.dialect.replicates_setslot else NOTED_SLOTS_FIELD
             info = attrs.evolve(info, open_slots=open_slots.encode(cluster), open_slots_field=field)
         if order.is_streamed:
-            started = server.saving.start_stream_snapshot(info, order.replicas, order.requirement)
+            started = server.sender.start_stream_snapshot(info, order.replicas, order.requirement)
         else:
             started = server.saving.start_disk_snapshot(info, order.replicas[0].announced.family)
         self.perform(self.engine.snapshot_started(order, started))

@@ -419,7 +419,7 @@ class ReplicaLink:
         server = self._server
         if self._closed or self._socket is None or self._stream is None:
             return
-        if server.scripting.is_busy or server.saving.is_loading:
+        if server.scripting.is_busy or server.loader.is_loading:
             return  # No command may run in the middle of a script or a load.
         size = min(max(self._stream.missing_bytes(), STREAM_BYTES), VALUE_BYTES)
         try:

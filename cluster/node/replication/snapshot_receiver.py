@@ -134,7 +134,7 @@ class FileReceiver:
             server.replication.perform(server.replication.engine.attach_to_new_history())
             server.log.notice("MASTER <-> REPLICA sync: Flushing old data")
             self._loading = True
-            server.saving.begin_loading(file.size_bytes)
+            server.loader.begin_loading(file.size_bytes)
             _clear(server)
             server.log.notice("MASTER <-> REPLICA sync: Loading DB in memory")
             step = "Failed trying to load the MASTER synchronization DB from disk"
@@ -144,21 +144,21 @@ class FileReceiver:
         except RdbError as problem:
             raise ReceiveError(f"{step}: {problem}") from None
         self._loading = False
-        server.saving.end_loading()
+        server.loader.end_loading()
         self._remove_if_unwanted()
         _follow_open_slots(server, parser)
         return _facts(server, parser)
 
     async def _load(self, path: str) -> RdbParser | None:
         server = self._server
-        progress = server.saving.begin_loading(MACHINE.files.stat(path).st_size)
+        progress = server.loader.begin_loading(MACHINE.files.stat(path).st_size)
         parser: RdbParser | None = None
         slice_ends = clock.monotonic_s() + SLICE_S
         keys, _delay_s = _slice(server)
         sink = _sink(server, server.keyspace)
         loaded_keys = 0
         for parser in load_file(path, sink, _policy(server), clock.unix_ms() // 1000, keys):
-            server.saving.last_load = parser.counts
+            server.loader.last_load = parser.counts
             progress.loaded_bytes = parser.offset
             _keys, delay_s = _slice(server)  # The setting may change during the load.
             if parser.counts.keys_loaded == loaded_keys:
@@ -186,7 +186,7 @@ class FileReceiver:
         if self._loading:
             self._loading = False
             _clear(self._server)
-            self._server.saving.end_loading()
+            self._server.loader.end_loading()
         if self._file is not None:
             self._file.discard()
             self._file = None
@@ -219,11 +219,11 @@ class DirectReceiver:
             server.log.notice("MASTER <-> REPLICA sync: Flushing old data")
             _clear(server)
         server.log.notice("MASTER <-> REPLICA sync: Loading DB in memory")
-        server.saving.begin_loading(size_bytes or 0, is_async=self._swap and self._same_history)
+        server.loader.begin_loading(size_bytes or 0, is_async=self._swap and self._same_history)
         self._parser = RdbParser(
             _sink(server, self._keyspace, self._libraries), _policy(server), clock.unix_ms() // 1000
         )
-        server.saving.last_load = self._parser.counts
+        server.loader.last_load = self._parser.counts
 
     async def write(self, data: bytes) -> None:
         assert self._parser is not None
@@ -248,8 +248,8 @@ class DirectReceiver:
 
     def _note_progress(self, parser: RdbParser) -> None:
         self._keep_alive()
-        if self._server.saving.progress is not None:
-            self._server.saving.progress.loaded_bytes = parser.offset
+        if self._server.loader.progress is not None:
+            self._server.loader.progress.loaded_bytes = parser.offset
 
     async def finish(self) -> Loaded:
         server = self._server
@@ -272,7 +272,7 @@ class DirectReceiver:
         server.keyspace.dirty += 1  # Counts as a change for the save points: no file holds the new data.
         self._parser = None
         self._keyspace = server.keyspace
-        server.saving.end_loading()
+        server.loader.end_loading()
         _follow_open_slots(server, parser)
         return _facts(server, parser)
 
@@ -293,7 +293,7 @@ class DirectReceiver:
             self._server.log.notice("MASTER <-> REPLICA sync: Discarding temporary DB in background")
         else:
             _clear(self._server)
-        self._server.saving.end_loading()
+        self._server.loader.end_loading()
 
 
 # --- functions of both receivers -------------------------------------------------------------------------------------
@@ -333,7 +333,7 @@ def _policy(server: Server) -> LoadPolicy:
 
 
 def _sink(server: Server, keyspace: Keyspace, libraries: Collection | None = None) -> KeyspaceSink:
-    return server.saving.sink(keyspace, libraries=libraries)
+    return server.loader.sink(keyspace, libraries=libraries)
 
 
 def _slice(server: Server) -> tuple[int, float]:

@@ -118,7 +118,7 @@ async def _serve(server: Server) -> int:
         server.sentinel.start(nursery)
         server.supervisor.ready(as_replica=False)
         await server.exit_requested.wait()
-        server.reactor.flush()
+        server.reactor.output.flush()
         nursery.cancel_scope.cancel()
     server.reactor.close()
     remove_unix_socket(server.settings, server.log)

@@ -62,7 +62,7 @@ class Shutdown:
             return False
         if not self._waits_for_replicas:
             self._waits_for_replicas = server.replication_adapter.is_paused = True
-            replication.feed.request_acks()
+            replication.feed.waits.request_acks()
             server.sleep()
         return True
 

@@ -140,7 +140,7 @@ def test_a_replica_that_is_only_sent_data_counts_as_silent(bench: ServerHarness,
     (session,) = bench.server.reactor._tls_clients.values()
     session.replica = Replica(session, Announcement(), ReplicaState.ONLINE, since_ms=0, ack_ms=0)
     session.last_active_ms = 5
-    bench.server.reactor.send_at_once(session, b"stream")
+    bench.server.reactor.output.send_at_once(session, b"stream")
     assert client.read() == b"stream"
     assert session.last_active_ms == 5
 

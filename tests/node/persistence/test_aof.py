@@ -339,7 +339,7 @@ def test_no_file_begins_during_a_load_beside_the_old_data(
             monkeypatch.setattr(server, "nursery", nursery, raising=False)
             server.aof_adapter.data_set_is_settled()
             if is_loading:
-                server.saving.begin_loading(0, is_async=True)
+                server.loader.begin_loading(0, is_async=True)
 
     trio.run(settle)
 

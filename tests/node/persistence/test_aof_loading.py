@@ -97,7 +97,7 @@ def load(loader: ServerHarness, data: bytes, *, truncated: bool) -> tuple[LoadRe
     except ConfigError as problem:
         pytest.fail(str(problem))
     finally:
-        server.saving.end_loading()
+        server.loader.end_loading()
     return result, path.read_bytes()
 
 

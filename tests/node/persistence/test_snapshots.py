@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from cluster.node.persistence import snapshots
+from cluster.node.persistence import snapshot_loader
 from tests.support.servers import OurNode
 from tests.support.sessions import ServerHarness
 from tests.support.waiting import eventually
@@ -57,7 +57,7 @@ def test_no_client_notices_a_short_load(
     silent_bytes: int, silent_cpu_s: float, is_interrupted: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """redis-server serves no client before it has loaded loading-process-events-interval-bytes."""
-    monkeypatch.setattr(snapshots, "_SILENT_CPU_S", silent_cpu_s)
+    monkeypatch.setattr(snapshot_loader, "_SILENT_CPU_S", silent_cpu_s)
     with ServerHarness(dir=str(tmp_path), loading_process_events_interval_bytes=silent_bytes) as bench:
         server = bench.server
         client = bench.connect()
@@ -70,13 +70,13 @@ def test_no_client_notices_a_short_load(
         async def watch() -> None:
             nonlocal turns_while_loading
             while True:
-                turns_while_loading += server.saving.is_loading
+                turns_while_loading += server.loader.is_loading
                 await trio.lowlevel.checkpoint()
 
         async def load() -> None:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(watch)
-                assert await server.saving.load_at_start()
+                assert await server.loader.load_at_start()
                 nursery.cancel_scope.cancel()
 
         trio.run(load)

@@ -73,7 +73,7 @@ def test_a_request_after_the_close_discards_no_reply(is_relay: bool) -> None:
             session = reactor.adopt(ours)
             session.is_plain = True
             session.write(reply)
-            reactor.end_after_output(session)
+            reactor.output.end_after_output(session)
             bench.run()
         assert ours.fileno() == -1
         slow.sendall(encode("PING"))

@@ -20,7 +20,7 @@ def test_no_final_snapshot_is_saved_if_a_load_has_begun_during_the_wait(
     monkeypatch.setattr(server.stopping, "_must_wait", Mock(side_effect=[True, False]))
     assert not server.stopping.begin(ShutdownOptions(save=True))
     if is_loading:
-        server.saving.begin_loading(0)
+        server.loader.begin_loading(0)
 
     server.stopping.check()
 

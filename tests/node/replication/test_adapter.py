@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from cluster.replication.effects import AnswerWait, AttachReplica, PauseWrites, SendSnapshotFile
-from cluster.replication.feed import AckWaiter
 from cluster.replication.replica import Announcement, Replica, ReplicaState
+from cluster.replication.waits import AckWaiter
 from tests.support.sessions import ServerHarness
 
 

@@ -1,0 +1,263 @@
+"""The writing side of the reactor: sends replies and the replication stream, and applies the limits of output buffers.
+
+Invariants  A client with unsent output is registered for writing.
+            Output written outside a pass (cron, bus) is sent soon, without waiting for a client's request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, cast
+
+from cluster import clock, system
+from cluster.machine import MACHINE
+from cluster.node.clients.connection import Client
+from cluster.node.clients.poller import READ, WRITE
+
+if TYPE_CHECKING:
+    from cluster.node.clients.reactor import Reactor
+    from cluster.node.server import Server
+    from cluster.replication.replica import Replica
+
+SEND_BYTES_MAX: Final = 1024 * 1024
+"""The most that is sent to one client before other clients are served."""
+
+
+class Output:
+    """The output of one reactor's clients."""
+
+    def __init__(self, server: Server, reactor: Reactor) -> None:
+        self._server = server
+        self._reactor = reactor
+        self._send_reply: Callable[[int, list[bytes]], int] = MACHINE.network.send_reply
+        self._send: Callable[[int, bytes], int] = MACHINE.network.send
+        self.scheduled: list[Client] = []
+        """The clients whose replies or messages wait for the end of the pass."""
+        self._in_flush = False
+
+    def schedule_write(self, client: Client) -> None:
+        """Schedule the client's output to be sent before the loop sleeps."""
+        if client.write_scheduled or client.closed:
+            return
+        client.write_scheduled = True
+        self.scheduled.append(client)
+        if not self._in_flush:
+            self._reactor.request_flush()
+
+    def end_after_output(self, client: Client) -> None:
+        """Close a client's connection once its output is sent.
+
+        The last bytes and the end of the stream arrive together. Otherwise a connection pool that looks between them
+        would take the connection for a usable one.
+        """
+        client.close_after_reply = True
+        system.cork(client.sock)
+        self.schedule_write(client)
+
+    def flush(self) -> None:
+        """Save and replicate the changes, then send every client's replies. The last step before sleeping."""
+        self._in_flush = True
+        self._server.passes.before_sleep()
+        sent_total = writes = 0
+        statistics = self._server.statistics
+        has_replicas = bool(self._server.replication.feed.replicas)
+        unlimited_bytes = self._server.conditions.unlimited_output_bytes
+        # Repeat until nothing is left: closing a client may add output for other clients.
+        durable = self._server.durable
+        may_release = durable is not None
+        while self.scheduled or may_release:
+            batch = self.scheduled.copy()
+            self.scheduled.clear()
+            may_release = False
+            if durable is not None:
+                batch = durable.output.exchange(batch)
+            writes += len(batch)
+            for client in batch:
+                client.write_scheduled = False
+                if client.closed:
+                    continue
+                out = client.out
+                if client.unsent or client.must_queue_output or (has_replicas and client.replica is not None):
+                    writes -= 1
+                    self._queue_output(client)
+                    continue
+                if len(out) != 1:
+                    data = b"".join(out)
+                    out.clear()
+                    out.append(data)
+                data = out[0]
+                if len(data) > unlimited_bytes and self._refuse_output(client, len(data)):
+                    continue
+                try:
+                    sent = self._send_reply(client.fd, out)
+                except BlockingIOError:
+                    sent = 0
+                except OSError:
+                    self._reactor.disconnect(client)
+                    continue
+                sent_total += sent
+                client.sent_bytes += sent
+                if sent < len(data):
+                    self._keep_unsent(client, data, sent)
+                elif client.close_after_reply and not client.held_bytes:
+                    self._reactor.disconnect(client)
+        self._in_flush = False
+        if writes:
+            statistics.writes_processed += writes
+            statistics.net_output_bytes += sent_total
+
+    def send_stream(self, parts: list[tuple[Replica, bytes]]) -> None:
+        """Send parts of the replication stream to replicas, then all further parts that they can get now."""
+        while parts:
+            for replica, data in parts:
+                self.send_at_once(cast(Client, replica.session), data)
+            parts = self._server.replication.feed.next_parts()
+
+    def send_at_once(self, client: Client, data: bytes) -> None:
+        """Send ``data`` now, after earlier output. The rest waits if the kernel does not accept all of it."""
+        if client.closed:
+            return
+        client.out.append(data)
+        if client.unsent or client.must_queue_output:
+            self._queue_output(client)
+            return
+        if len(client.out) > 1:
+            data = b"".join(client.out)
+        client.out.clear()
+        try:
+            sent = self._send(client.fd, data)
+        except BlockingIOError:
+            sent = 0
+        except OSError:
+            self._reactor.disconnect(client)
+            return
+        self._count_sent(client, sent)
+        if sent < len(data):
+            self._keep_unsent(client, data, sent)
+
+    def _keep_unsent(self, client: Client, data: bytes, sent: int) -> None:
+        client.unsent.append(memoryview(data)[sent:])
+        client.unsent_bytes = len(data) - sent
+        client.wants_write = True
+        self._update_events(client)
+        self._check_output_limit(client)
+
+    def _queue_output(self, client: Client) -> None:
+        """Queue replies behind unsent output. Big values are queued without a copy."""
+        out = client.out
+        was_idle = not client.unsent
+        size = len(out[0]) if len(out) == 1 else sum(map(len, out))
+        has_big_value = client.must_queue_output
+        if client.uses_tls:
+            has_big_value = size > SEND_BYTES_MAX
+            if was_idle and not has_big_value and client.replica is None:
+                self._encrypt_output(client, size)
+                return
+        client.unsent_bytes += size
+        if has_big_value:
+            client.must_queue_output = client.uses_tls
+            client.unsent.extend(out)
+        else:
+            client.unsent.append(b"".join(out))
+        out.clear()
+        if was_idle and not self._refuse_output(client, client.unsent_bytes):
+            self.send_unsent(client)
+        if client.unsent and not client.closed:
+            self._check_output_limit(client)
+
+    def _encrypt_output(self, client: Client, size: int) -> None:
+        """Send all replies to a client that uses TLS, in as few records as possible. Call it without unsent output."""
+        out = client.out
+        data = out[0] if len(out) == 1 else b"".join(out)
+        out.clear()
+        if size > self._server.conditions.unlimited_output_bytes and self._refuse_output(client, size):
+            return
+        encryption = client.encryption
+        assert encryption is not None
+        sent = 0
+        encrypted = b""
+        try:
+            encrypted = encryption.encrypt(data)
+            sent = self._send(client.fd, encrypted)
+        except BlockingIOError:
+            pass
+        except OSError:
+            self._reactor.disconnect(client)
+            return
+        if sent < len(encrypted):
+            # The data counts as unsent until the kernel has taken all of its encrypted bytes.
+            encryption.keep_unsent(encrypted, sent, size)
+            self._keep_unsent(client, data, 0)
+            return
+        self._count_sent(client, size)
+        if client.close_after_reply and not client.held_bytes:
+            self._reactor.disconnect(client)
+
+    def send_unsent(self, client: Client) -> None:
+        """Send queued output, until the kernel accepts no more or SEND_BYTES_MAX is reached."""
+        unsent = client.unsent
+        allowed = SEND_BYTES_MAX
+        try:
+            while unsent and allowed > 0:
+                chunk = unsent[0]
+                sent = client.sock.send(chunk if len(chunk) <= allowed else memoryview(chunk)[:allowed])
+                allowed -= sent
+                if sent < len(chunk):
+                    unsent[0] = memoryview(chunk)[sent:]
+                else:
+                    unsent.popleft()
+        except BlockingIOError:
+            pass
+        except OSError:
+            self._reactor.disconnect(client)
+            return
+        sent_bytes = SEND_BYTES_MAX - allowed
+        self._count_sent(client, sent_bytes)
+        client.unsent_bytes -= sent_bytes
+        if sent_bytes and client.replica is None:  # A replica shows that it is alive only by what it sends.
+            client.last_active_ms = self._server.passes.now_ms  # A client that reads a long reply is not idle.
+        if bool(unsent) != client.wants_write:
+            client.wants_write = bool(unsent)
+            self._update_events(client)
+        if not unsent:
+            client.soft_limit_since_ms = None
+            if client.replica is not None:
+                self._server.passes.has_changes = True  # The feed now hands out more of the stream.
+            if client.close_after_reply and not client.out and not client.held_bytes:
+                self._reactor.disconnect(client)
+
+    def _update_events(self, client: Client) -> None:
+        if not client.is_set_aside:
+            self._reactor.poller.modify(client.fd, READ | WRITE if client.wants_write else READ)
+
+    def _count_sent(self, client: Client, size: int) -> None:
+        """Count a write for INFO, which has a counter of its own for bytes sent to replicas."""
+        statistics = self._server.statistics
+        statistics.writes_processed += 1
+        client.sent_bytes += size
+        if client.replica is None:
+            statistics.net_output_bytes += size
+        else:
+            statistics.net_repl_output_bytes += size
+
+    def _refuse_output(self, client: Client, size: int) -> bool:
+        """Disconnect a client whose replies exceed its hard limit, before any is sent; return whether it is closed."""
+        if self._server.sessions.exceeds_hard_limit(client, size):
+            self.drop_for_its_output(client)
+        return client.closed
+
+    def _check_output_limit(self, client: Client) -> None:
+        """Disconnect a client whose unsent output exceeds client-output-buffer-limit."""
+        if self._server.sessions.exceeds_output_limit(client, clock.monotonic_ms()):
+            self.drop_for_its_output(client)
+        else:
+            self._server.client_limit.note(client)
+
+    def drop_for_its_output(self, client: Client) -> None:
+        """Log and disconnect a client whose output exceeds its limit."""
+        self._server.statistics.output_limit_disconnections += 1
+        self._server.log.warning(
+            f"Client {self._server.sessions.describe(client)} scheduled to be closed ASAP for overcoming of "
+            "output buffer limits."
+        )
+        self._reactor.disconnect(client)

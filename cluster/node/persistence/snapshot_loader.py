@@ -1,0 +1,276 @@
+"""Loads the snapshot file, and holds the progress of every load: also of append-only files and from a master."""
+
+from __future__ import annotations
+
+import errno
+import os
+from typing import TYPE_CHECKING
+
+import attrs
+import trio
+
+from cluster import clock
+from cluster.errors import RdbError, UnknownRdbFormat
+from cluster.keyspace.effects import Housekeeping
+from cluster.machine import MACHINE
+from cluster.persistence.rdb_reader import LoadCounts, LoadPolicy, RdbParser
+from cluster.persistence.snapshot import BOOKMARK_FIELD, LOAD_SLICE_KEYS, KeyspaceSink, load_file
+from cluster.scripting.functions import Collection, LibraryError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from cluster.keyspace.keyspace import Keyspace
+    from cluster.node.clients.connection import Client
+    from cluster.node.server import Server
+
+_SILENT_CPU_S = 0.1
+"""The processor time after which a load serves clients in any case, because other nodes miss a silent node."""
+_CREDIT_S = 0.01
+"""The most time by which later sleeps of key-load-delay are shortened after a long one."""
+_DAMAGE = "Internal error in RDB reading offset "
+
+
+@attrs.define
+class Loading:
+    """The progress of a load, for INFO's loading_* fields, and the moment from which clients are served again.
+
+    Like redis-server, a node serves no client before it has loaded ``silent_bytes``. So clients never get LOADING
+    because of a small data set.
+    """
+
+    total_bytes: int
+    silent_bytes: int
+    started_unix_s: int = attrs.field(factory=lambda: clock.unix_ms() // 1000)
+    started_ms: int = attrs.field(factory=clock.monotonic_ms)
+    loaded_bytes: int = 0
+    is_async: bool = False
+    _silent_until_s: float = attrs.field(factory=lambda: clock.SOURCE.thread_s() + _SILENT_CPU_S)
+
+    def serves_clients(self) -> bool:
+        """Return whether the load may be interrupted for other tasks."""
+        return self.loaded_bytes >= self.silent_bytes or clock.SOURCE.thread_s() >= self._silent_until_s
+
+    def eta_seconds(self) -> int:
+        """Return how many seconds the rest of the load takes at its speed so far."""
+        elapsed_ms = clock.monotonic_ms() - self.started_ms
+        if not self.loaded_bytes:
+            return 1
+        left = max(self.total_bytes - self.loaded_bytes, 0)
+        return elapsed_ms * left // self.loaded_bytes // 1000
+
+
+class SnapshotLoader:
+    """The loads of one server."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self.progress: Loading | None = None
+        self.is_loading = False
+        """True while clients get LOADING, because a data set is being loaded."""
+        self.last_load = LoadCounts()
+        """The counts of the latest load of a snapshot, from a file or from the master; they grow during the load."""
+        self._owed_s = 0.0
+        """The time that a load with key-load-delay must still wait; negative if it has waited too long."""
+
+    def begin_loading(self, total_bytes: int, *, is_async: bool = False) -> Loading:
+        """Start a load: clients get LOADING from now on, unless ``is_async`` says that the old data is served."""
+        silent_bytes = self._server.settings.loading_process_events_interval_bytes
+        self.progress = Loading(total_bytes, silent_bytes, is_async=is_async)
+        self.is_loading = not is_async
+        self._server.conditions.refresh()
+        return self.progress
+
+    def end_loading(self) -> None:
+        """End a load that is complete or was given up."""
+        self.progress = None
+        self.is_loading = False
+        self._server.conditions.refresh()
+
+    def sink(
+        self,
+        keyspace: Keyspace,
+        *,
+        allow_duplicates: bool = False,
+        libraries: Collection | None = None,
+        on_expired: Callable[[int, bytes], None] | None = None,
+    ) -> KeyspaceSink:
+        """Create the receiver of a snapshot's content, which adds keys and function libraries to the existing ones."""
+        functions = self._server.scripting.functions
+
+        def load_library(source: bytes) -> None:
+            try:
+                functions.load(source, replace=allow_duplicates, into=libraries)
+            except LibraryError as problem:
+                text = problem.message.decode("utf-8", "backslashreplace")
+                self._server.log.warning(f"Failed loading library, {text}")
+                raise RdbError(f"Failed loading library, {text}") from None
+
+        return KeyspaceSink(
+            keyspace,
+            self._server.saving.log,
+            allow_duplicates=allow_duplicates,
+            on_function=load_library,
+            on_expired=on_expired,
+            settings=self._server.settings,
+        )
+
+    def reload(self, client: Client, *, flush: bool, merge: bool) -> bool:
+        """Load the snapshot file within this call, into the present keyspace or the emptied one (DEBUG RELOAD).
+
+        Other clients get LOADING meanwhile. Further requests of ``client``, which sent the command, wait.
+        """
+        server = self._server
+        if flush:
+            server.tracking.all_keys_gone()
+            server.keyspace.flush_all()
+            server.scripting.functions.replace_all(Collection())
+        sink = self.sink(server.keyspace, allow_duplicates=merge)
+        policy = LoadPolicy(
+            verify_checksum=server.settings.rdbchecksum and not server.debug.skip_checksum_validation,
+            drop_expired_before_ms=None if self._is_replica() else clock.unix_ms(),
+            database_count=len(server.keyspace.databases),
+            accepts_damage=server.settings.sanitize_dump_payload != "yes",
+        )
+        loaded_keys = 0
+        try:
+            progress = self.begin_loading(MACHINE.files.stat(server.saving.path()).st_size)
+            for parser in load_file(server.saving.path(), sink, policy, clock.unix_ms() // 1000, self.slice_keys()):
+                progress.loaded_bytes = parser.offset
+                self.rest_in_load(parser.counts.keys_loaded - loaded_keys, client)
+                loaded_keys = parser.counts.keys_loaded
+                self.last_load = parser.counts
+            server.ledger_records.snapshot_reloaded(parser)
+        except (OSError, RdbError) as failure:
+            server.log.warning(str(failure))
+            return False
+        finally:
+            self.end_loading()
+        return True
+
+    def rest_in_load(self, count: int, client: Client) -> None:
+        """Serve the other clients during a load within a command of ``client``, after ``count`` keys or commands.
+
+        Before that, wait as long as key-load-delay demands.
+        """
+        delay_s = self._delay_s(count)
+        if delay_s:
+            clock.stand_still(delay_s)
+        if delay_s or self._serves_clients():
+            self._server.reactor.pump(client)
+
+    async def load_at_start(self) -> bool:
+        """Load the snapshot file if it exists; return False if it is damaged and the server must not start."""
+        server = self._server
+        settings = server.settings
+        path = server.saving.path()
+        if not MACHINE.files.exists(path):
+            return True
+        began = clock.monotonic_s()
+        progress = self.begin_loading(MACHINE.files.stat(path).st_size)
+        # A member of a durable shard is no master before it is elected.
+        keeps_expired = self._is_replica() or (server.durable is not None and server.durable.is_member)
+        policy = LoadPolicy(
+            verify_checksum=settings.rdbchecksum,
+            drop_expired_before_ms=None if keeps_expired else clock.unix_ms(),
+            database_count=len(server.keyspace.databases),
+            accepts_damage=server.settings.sanitize_dump_payload != "yes",
+        )
+        parser: RdbParser | None = None
+        loaded_keys = 0
+        expired: list[tuple[int, bytes]] = []
+        sink = self.sink(server.keyspace, on_expired=lambda database, key: expired.append((database, key)))
+        try:
+            for parser in load_file(path, sink, policy, clock.unix_ms() // 1000, self.slice_keys()):
+                progress.loaded_bytes = parser.offset
+                self.last_load = parser.counts
+                await self.delay_load(parser.counts.keys_loaded - loaded_keys)
+                loaded_keys = parser.counts.keys_loaded
+                if server.exit_requested.is_set():
+                    return True  # SHUTDOWN during the load: the data is not needed.
+        except UnknownRdbFormat as failure:
+            server.log.warning(str(failure))
+            server.log.warning(f"Fatal error loading the DB: {os.strerror(errno.EINVAL)}. Exiting.")
+            return False
+        except RdbError as failure:
+            self._report_damage(str(failure), parser.offset if parser is not None else 0)
+            return False
+        except OSError as failure:
+            server.log.warning(f"Fatal error loading the DB, check server logs. Exiting.: {failure.strerror}")
+            return False
+        self.end_loading()  # Not after a failure: LOADING hides the incomplete data set from clients.
+        elapsed = clock.monotonic_s() - began
+        if parser is not None:
+            keys, megabytes = parser.counts.keys_loaded, parser.offset / (1024 * 1024)
+            per_second = keys / max(elapsed, 1e-6)
+            server.log.notice(f"RDB loading speed: {keys} keys, {megabytes:.2f} MB, {per_second:.0f} keys per second")
+        server.log.notice(f"DB loaded from disk: {elapsed:.3f} seconds")
+        if parser is not None:
+            server.ledger_records.snapshot_loaded(parser)
+            self._restore_history(parser)
+            # Replicas that continue from this offset still have these keys, and need the deletions.
+            for database, key in expired:
+                server.replication.feed.feed([(database, Housekeeping((server.keyspace.deletion_word, key)))])
+        return True
+
+    def _report_damage(self, text: str, offset: int) -> None:
+        """Log the damage as Redis does, and as redis-check-rdb does, which Redis runs on a file that it cannot read."""
+        log = self._server.log
+        if not text.startswith(_DAMAGE):
+            text = f"{_DAMAGE}{offset} -> {text}"
+        log.warning(text)
+        place, _, reason = text.removeprefix(_DAMAGE).partition(" -> ")
+        log.warning("--- RDB ERROR DETECTED ---")
+        log.warning(f"[offset {place}] {reason}")
+        log.warning("Terminating server after rdb file reading failure.")
+
+    async def delay_load(self, keys: int) -> None:
+        """Let other tasks run, and wait as long as key-load-delay demands after ``keys`` keys.
+
+        key-load-delay is a test aid: microseconds for each key, or if it is negative, keys for each microsecond.
+        """
+        delay_s = self._delay_s(keys)
+        if delay_s:
+            # A short sleep can take twice as long as ordered. The next ones are shortened by that.
+            self._owed_s += delay_s
+            began_s = clock.monotonic_s()
+            await trio.sleep(max(self._owed_s, 0))
+            self._owed_s = max(self._owed_s - (clock.monotonic_s() - began_s), -_CREDIT_S)
+        elif self._serves_clients():
+            await trio.sleep(0)
+
+    def _serves_clients(self) -> bool:
+        return self.progress is None or self.progress.serves_clients()
+
+    def slice_keys(self) -> int:
+        """Return how many keys to load at once: fewer if key-load-delay demands a wait after each."""
+        delay = self._server.settings.key_load_delay
+        return LOAD_SLICE_KEYS if delay == 0 else 1 if delay > 0 else min(-delay, LOAD_SLICE_KEYS)
+
+    def _delay_s(self, keys: int) -> float:
+        delay = self._server.settings.key_load_delay
+        return max(keys * delay, keys / -delay) / 1e6 if delay else 0.0
+
+    def _restore_history(self, parser: RdbParser) -> None:
+        """Restore the replication history that the snapshot names."""
+        aux = parser.aux
+        replid = aux.get(b"repl-id", b"").decode("ascii", "replace")
+        try:
+            offset, database = int(aux.get(b"repl-offset", b"")), int(aux.get(b"repl-stream-db", b"0"))
+        except ValueError:
+            return
+        if len(replid) == 40 and offset >= 0:
+            if self._server.durable is not None:
+                self._server.durable.snapshot_loaded(replid, offset, aux.get(BOOKMARK_FIELD, b""))
+            effects = self._server.replication.engine.restore_history(
+                replid, offset, database, clock.monotonic_ms(), as_replica=self._is_replica()
+            )
+            self._server.replication.perform(effects)
+
+    def _is_replica(self) -> bool:
+        """Return whether this node is a replica.
+
+        In a cluster, nodes.conf says so: the node connects to its master only after the data is loaded.
+        """
+        cluster = self._server.cluster
+        return self._server.replication.state.is_replica if cluster is None else cluster.myself.is_replica
