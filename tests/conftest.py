@@ -217,3 +217,11 @@ def uninterrupted() -> Iterator[None]:
     time.sleep(0)  # Wakes a thread that already waits with the old interval.
     yield
     sys.setswitchinterval(interval_s)
+
+
+@pytest.fixture(autouse=True)
+def _no_simulation_stays() -> Iterator[None]:
+    """End the threads of a test's simulated processes."""
+    yield
+    if (base := sys.modules.get("cluster.simulation.base")) is not None:
+        base.close_simulation()

@@ -35,6 +35,9 @@ class Files:
     def set_blocking(self, descriptor: int, is_blocking: bool) -> None:
         os.set_blocking(descriptor, is_blocking)
 
+    def isatty(self, descriptor: int) -> bool:
+        return os.isatty(descriptor)
+
     def read(self, descriptor: int, size: int) -> bytes:
         return os.read(descriptor, size)
 

@@ -7,12 +7,14 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final, Generic, TypeVar
 
 from cluster.gossip.messages import MessageType
-from cluster.settings import Settings
+from cluster.simulation.clients.requests import Clients
 from cluster.simulation.judges.checker import Checker
 from cluster.simulation.judges.history import History
-from cluster.simulation.machines.machine import Machine
-from cluster.simulation.machines.network import EPOCH_MS, Network, Scheduler
-from cluster.simulation.machines.server import SimulatedServer
+from cluster.simulation.machines.bus import Bus
+from cluster.simulation.machines.server import Configuration, SimulatedServer
+from cluster.simulation.system.loop import seed_trio
+from cluster.simulation.system.network import LOSS_DELAY_MS, Network
+from cluster.simulation.system.scheduler import EPOCH_MS, Scheduler
 
 OBSERVE_MS: Final = 50
 SNAPSHOT_MS_MIN: Final = 20
@@ -26,44 +28,47 @@ class Simulation(Generic[ServerT]):
     masters_ask_first = False
     """True if a master that has started serves only after a majority of masters has answered it."""
 
-    def __init__(self, seed: int, settings: dict[str, int | bool | str]) -> None:
+    def __init__(self, seed: int, settings: Configuration) -> None:
         self.seed = seed
-        self.load_ms = 0
-        """The time that a server takes to load its data, or a snapshot of its master."""
+        close_simulation()
+        _RUNNING.append(self)
+        seed_trio(seed)
+        self._load_ms = 0
         self.rng = random.Random(seed)
         self.scheduler = Scheduler()
         self.network = Network(self.scheduler, self.rng)
+        self.bus = Bus(self)
+        self.clients = Clients()
         self.checker = Checker(self)
         self.history = History(self)
         self.on_trace: Callable[[str], None] | None = None
         """Called with each line of the trace."""
-        self.settings: dict[str, int | bool | str] = {"appendonly": True, "repl_diskless_sync_delay": 0} | settings
-        self.own_settings: dict[int, dict[str, int | bool | str]] = {}
+        self.settings: Configuration = {"appendonly": True, "repl_diskless_sync_delay": 0} | settings
+        self.own_settings: dict[int, Configuration] = {}
         """The settings that single servers read at each start, by their index."""
-        self.keeps_received_snapshots = False
-        """True if the snapshot of a full synchronisation stays on a replica's disk, where the next start finds it."""
         self.nodes: list[ServerT] = []
-        self._sessions = 0
         self._isolated_since_ms: dict[int, int] = {}
         """The time since which each server has been cut off from the majority, by its index."""
         self._slow_until_ms = 0
         self._slow_delay_ms = 0
 
     @property
-    def snapshot_ms(self) -> int:
-        """The time that a child process needs to write a snapshot or to send it."""
-        return max(SNAPSHOT_MS_MIN, self.load_ms // 4)
+    def load_ms(self) -> int:
+        """The time that a server takes to read a data file. A child takes a quarter of it to write one."""
+        return self._load_ms
 
-    def new_settings(self) -> Settings:
-        """Return the settings of another server."""
-        settings = Settings()
-        for name, value in self.settings.items():
-            setattr(settings, name, value)
-        return settings
+    @load_ms.setter
+    def load_ms(self, load_ms: int) -> None:
+        self._load_ms = load_ms
+        for node in self.nodes:
+            node.disk.load_ms, node.child_ms = load_ms, max(SNAPSHOT_MS_MIN, load_ms // 4)
 
-    def next_session_id(self) -> int:
-        self._sessions += 1
-        return self._sessions
+    def add(self, server: ServerT) -> ServerT:
+        """Add a server, and start it."""
+        self.nodes.append(server)
+        self.load_ms = self._load_ms
+        server.start()
+        return server
 
     def server_at(self, ip: str | None) -> ServerT | None:
         """Return the server with this address."""
@@ -106,14 +111,24 @@ class Simulation(Generic[ServerT]):
         return self.scheduler.now_ms
 
     @property
+    def typical_delay_ms(self) -> int:
+        """The time within which nearly all data arrives."""
+        return self.usual_delay_ms + max(self.bus.late_ms.values(), default=0)
+
+    @property
+    def usual_delay_ms(self) -> int:
+        """The same for types of messages that are not delayed in particular."""
+        return self.network.delay_ms[1] + LOSS_DELAY_MS * self.network.lost_percent // 10 + self.bus.uneven_ms
+
+    @property
     def slack_ms(self) -> int:
         """The time that ticks and the network add to a limit."""
-        return 500 + 6 * max(self.network.typical_delay_ms, self._slow_delay_ms)
+        return 500 + 6 * max(self.typical_delay_ms, self._slow_delay_ms)
 
     @property
     def news_ms(self) -> int:
         """The time in which a node hears of a change that is announced."""
-        return 500 + 6 * max(self.network.usual_delay_ms, self._slow_delay_ms)
+        return 500 + 6 * max(self.usual_delay_ms, self._slow_delay_ms)
 
     def run(self, duration_ms: int) -> None:
         """Advance the time."""
@@ -137,11 +152,11 @@ class Simulation(Generic[ServerT]):
 
     # -- the network ----------------------------------------------------------------------------------
 
-    def hosts(self) -> list[Machine]:
+    def hosts(self) -> list[SimulatedServer]:
         """Return the machines of all processes."""
         return list(self.nodes)
 
-    def partition(self, side: Iterable[Machine], *, one_way: bool = False) -> None:
+    def partition(self, side: Iterable[SimulatedServer], *, one_way: bool = False) -> None:
         """Cut ``side`` off from all other hosts. With ``one_way`` it can still receive."""
         inside = list(side)
         for one in inside:
@@ -151,7 +166,7 @@ class Simulation(Generic[ServerT]):
                     if not one_way:
                         self.network.cut.add((other.ip, one.ip))
 
-    def reject(self, side: Iterable[Machine], *, to_side_only: bool, resets: bool) -> None:
+    def reject(self, side: Iterable[SimulatedServer], *, to_side_only: bool, resets: bool) -> None:
         """Let a firewall reject the packets between ``side`` and all other hosts.
 
         ``to_side_only``: what ``side`` sends passes. ``resets``: connections are reset too.
@@ -173,31 +188,30 @@ class Simulation(Generic[ServerT]):
     def delay_messages(self, kind: MessageType, late_ms: int) -> None:
         """Delay all bus messages of one type by ``late_ms`` in addition."""
         self._note_slowness()
-        self.network.late_ms[kind] = late_ms
+        self.bus.late_ms[kind] = late_ms
 
     def skew_links(self, late_ms_max: int) -> None:
         """Give each direction of each bus link a delay of its own, up to ``late_ms_max``."""
         self._note_slowness()
-        self.network.skew(late_ms_max)
+        self.bus.skew(late_ms_max)
 
     def mend_network(self) -> None:
         """End all partitions, delays and losses."""
         self._note_slowness()
         self.network.cut.clear()
         self.network.rejected.clear()
+        self.network.closed_ports.clear()
         for host in self.hosts():
             host.has_lost_proxy = False
-        for node in self.nodes:
-            node.has_wrong_password = False
         self.network.delay_ms = (0, 3)
-        self.network.lost_percent = self.network.duplicated_percent = 0
-        self.network.late_ms = {}
-        if self.network.uneven_ms:
-            self.network.skew(0)
+        self.network.lost_percent = self.bus.duplicated_percent = 0
+        self.bus.late_ms = {}
+        if self.bus.uneven_ms:
+            self.bus.skew(0)
 
     def _note_slowness(self) -> None:
         """Remember the delays that end now, because their effects last longer."""
-        delay_ms = self.network.typical_delay_ms
+        delay_ms = self.typical_delay_ms
         if delay_ms >= self._slow_delay_ms or self.now_ms > self._slow_until_ms:
             self._slow_delay_ms, self._slow_until_ms = delay_ms, self.now_ms + 10_000
 
@@ -225,3 +239,13 @@ class Simulation(Generic[ServerT]):
 
 
 AnySimulation = Simulation[Any]
+
+_RUNNING: Final[list[AnySimulation]] = []
+
+
+def close_simulation() -> None:
+    """End the processes of the last simulation, and so their threads. A new simulation does that too."""
+    while _RUNNING:
+        for host in _RUNNING.pop().network.hosts.values():
+            host.process.on_end = lambda: None
+            host.kill()

@@ -17,28 +17,15 @@ import attrs
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
-from cluster.simulation.durable import copies as durable_copies
-from cluster.simulation.durable import elections as durable_elections
-from cluster.simulation.durable import member_faults as durable_member_faults
-from cluster.simulation.durable import storage_faults as durable_storage_faults
-from cluster.simulation.durable import world as durable_world
-from cluster.simulation.durable.dense_orders import DENSE_ORDERS
-from cluster.simulation.durable.impostors import forge_acks
-from cluster.simulation.durable.steps import DURABLE_STEPS
-from cluster.simulation.machines.machine import Machine
-from cluster.simulation.machines.network import Socket
 from cluster.simulation.machines.node import SimulatedNode
-from cluster.simulation.machines.server import SimulatedServer
-from cluster.simulation.moves.faults import MOVE_FAULTS
-from cluster.simulation.operators.steps import OPERATOR_STEPS
-from cluster.simulation.sentinel.world import SimulatedSentinel
+from cluster.simulation.machines.server import PORT, SimulatedServer
 from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
 
 if TYPE_CHECKING:
     from cluster.simulation.base import AnySimulation
 
-Perform: TypeAlias = "Callable[[AnySimulation, list[Machine], int], None]"
+Perform: TypeAlias = "Callable[[AnySimulation, list[SimulatedServer], int], None]"
 
 FIREWALLS: Final = ((False, True), (True, True), (True, False))
 """Kinds of firewalls: does it reject only what comes to the nodes, and does it reset their connections?"""
@@ -73,60 +60,60 @@ def inject(world: AnySimulation, faults: Iterable[Fault], duration_ms: int) -> N
 # -- machines -----------------------------------------------------------------------------------------
 
 
-def _may_impair(world: AnySimulation, machine: Machine) -> bool:
+def _may_impair(world: AnySimulation, machine: SimulatedServer) -> bool:
     hosts = world.hosts()
-    impaired = sum(not other.is_awake or other.effects_until_crash is not None for other in hosts)
+    impaired = sum(not other.is_awake or other.process.calls_until_crash is not None for other in hosts)
     return machine.is_awake and impaired < max(1, len(hosts) // 3)
 
 
-def _kill(world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _kill(world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     for machine in machines:
         if _may_impair(world, machine):
             machine.kill()
 
 
-def _kill_all(_world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _kill_all(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     for machine in machines:
         machine.kill()
 
 
-def _crash_later(world: AnySimulation, machines: list[Machine], value: int) -> None:
+def _crash_later(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
     """Kill a process after ``value`` further effects, for example between a save and the message that follows."""
     for machine in machines:
         if _may_impair(world, machine):
-            machine.effects_until_crash = value
+            machine.crash_later(value)
 
 
-def _cut_power(_world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _cut_power(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     for machine in machines:
         if machine.is_running:
             machine.cut_power()
 
 
-def _shut_down(_world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _shut_down(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     for machine in machines:
         machine.shut_down()
 
 
-def _start(_world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _start(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     for machine in machines:
         if not machine.is_running:
             machine.start()
 
 
-def _restore(_world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _restore(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     """Replace the disk of a process that is down by the copy of the last ``back-up``."""
     for machine in machines:
         if not machine.is_running:
             machine.restore()
 
 
-def _back_up(_world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _back_up(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     for machine in machines:
         machine.back_up()
 
 
-def _stop(world: AnySimulation, machines: list[Machine], value: int) -> None:
+def _stop(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
     """Stop a process for ``value`` milliseconds, as SIGSTOP does."""
     for machine in machines:
         if _may_impair(world, machine):
@@ -134,24 +121,23 @@ def _stop(world: AnySimulation, machines: list[Machine], value: int) -> None:
             world.scheduler.after(value, machine.resume)
 
 
-def _break_disk(_world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _break_disk(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     for machine in machines:
         machine.set_disk_failing(True)
 
 
-def _repair_disk(_world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _repair_disk(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     for machine in machines:
         machine.set_disk_failing(False)
 
 
-def _slow_disk(_world: AnySimulation, machines: list[Machine], value: int) -> None:
-    """Let a Sentinel need ``value`` milliseconds to save its state."""
+def _slow_disk(_world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
+    """Let every sync take ``value`` milliseconds."""
     for machine in machines:
-        if isinstance(machine, SimulatedSentinel):
-            machine.disk_ms = value
+        machine.disk.sync_ms = value
 
 
-def _set_clock(_world: AnySimulation, machines: list[Machine], value: int) -> None:
+def _set_clock(_world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
     """Move the wall clock by ``value`` milliseconds. The monotonic clock does not jump."""
     for machine in machines:
         machine.unix_offset_ms += value
@@ -160,89 +146,89 @@ def _set_clock(_world: AnySimulation, machines: list[Machine], value: int) -> No
 # -- network --------------------------------------------------------------------------------------------
 
 
-def _partition(world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _partition(world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     world.partition(machines)
 
 
-def _partition_one_way(world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _partition_one_way(world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     """Cut what the nodes send. They still receive."""
     world.partition(machines, one_way=True)
 
 
-def _cut_link(world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _cut_link(world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     """Cut the connection between two nodes."""
     one, other = machines
     world.network.cut |= {(one.ip, other.ip), (other.ip, one.ip)}
 
 
-def _reject(world: AnySimulation, machines: list[Machine], value: int) -> None:
+def _reject(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
     """Put nodes behind a firewall that refuses connections. ``value`` is a FIREWALLS row."""
     to_side_only, resets = FIREWALLS[value]
     world.reject(machines, to_side_only=to_side_only, resets=resets)
 
 
-def _end_proxy(world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _end_proxy(world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     """End the proxy that all connections of a node pass. They close in order, and new ones are refused."""
     for machine in machines:
         machine.has_lost_proxy = True
-        for end in world.network.links_of(machine):
+        for end in list(machine.endpoints):
             world.network.end_proxy(end)
     world.reject(machines, to_side_only=False, resets=True)
 
 
-def _mend(world: AnySimulation, _machines: list[Machine], _value: int) -> None:
+def _mend(world: AnySimulation, _machines: list[SimulatedServer], _value: int) -> None:
     world.mend_network()
 
 
-def _slow_down(world: AnySimulation, _machines: list[Machine], value: int) -> None:
+def _slow_down(world: AnySimulation, _machines: list[SimulatedServer], value: int) -> None:
     world.slow_down(value)
 
 
-def _skew_links(world: AnySimulation, _machines: list[Machine], value: int) -> None:
+def _skew_links(world: AnySimulation, _machines: list[SimulatedServer], value: int) -> None:
     """Delay each direction of each bus link by up to ``value`` milliseconds, so that links overtake each other."""
     world.skew_links(value)
 
 
-def _lose(world: AnySimulation, _machines: list[Machine], value: int) -> None:
+def _lose(world: AnySimulation, _machines: list[SimulatedServer], value: int) -> None:
     """Lose ``value`` percent of all packets."""
     world.slow_down(20, value)
 
 
-def _duplicate(world: AnySimulation, _machines: list[Machine], value: int) -> None:
+def _duplicate(world: AnySimulation, _machines: list[SimulatedServer], value: int) -> None:
     """Deliver ``value`` percent of the bus messages twice."""
-    world.network.duplicated_percent = value
+    world.bus.duplicated_percent = value
 
 
 def _delay(kind: MessageType) -> Perform:
-    def delay(world: AnySimulation, _machines: list[Machine], value: int) -> None:
+    def delay(world: AnySimulation, _machines: list[SimulatedServer], value: int) -> None:
         """Delay all bus messages of one type by ``value`` milliseconds."""
         world.delay_messages(kind, value)
 
     return delay
 
 
-def _reset_links(world: AnySimulation, machines: list[Machine], value: int) -> None:
+def _reset_links(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
     """Break every second connection of a node, beginning with the first or the second."""
     for machine in machines:
-        for link in world.network.links_of(machine)[value % 2 :: 2]:
-            world.network.reset_link(link)
+        for link in list(machine.endpoints)[value % 2 :: 2]:
+            world.network.reset(link)
 
 
-def _reset_replication(world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _reset_replication(world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     """Break the connections that carry the replication streams of a node."""
     for machine in machines:
-        for end in world.network.links_of(machine):
-            if isinstance(end, Socket):
-                world.network.reset_link(end)
+        for end in list(machine.endpoints):
+            if end.port == PORT:
+                world.network.reset(end)
 
 
 # -- crashes --------------------------------------------------------------------------------------------
 
 
-def _crash(_world: AnySimulation, machines: list[Machine], value: int) -> None:
+def _crash(_world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
     """Kill the servers among these nodes that are masters, and start them again after ``value`` milliseconds."""
 
-    def start_again(machine: Machine) -> None:
+    def start_again(machine: SimulatedServer) -> None:
         if not machine.is_running and machine.is_powered:
             machine.start()
 
@@ -256,7 +242,7 @@ def _crash(_world: AnySimulation, machines: list[Machine], value: int) -> None:
 
 
 def _fail_over(mode: FailoverMode) -> Perform:
-    def order(world: AnySimulation, machines: list[Machine], _value: int) -> None:
+    def order(world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
         for machine in machines:
             if machine.is_awake and not machine.is_starting:
                 try:
@@ -267,7 +253,7 @@ def _fail_over(mode: FailoverMode) -> Perform:
     return order
 
 
-def _move_slot(world: AnySimulation, machines: list[Machine], value: int) -> None:
+def _move_slot(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
     """Move a slot with its keys to another master, in a healthy cluster, and wait until all nodes know that.
 
     If the target were replaced before its replica knows the slot, the slot would be lost, as in Redis.
@@ -278,7 +264,7 @@ def _move_slot(world: AnySimulation, machines: list[Machine], value: int) -> Non
         world.run(SPREAD_MS)
 
 
-def _move_slot_now(world: AnySimulation, machines: list[Machine], value: int) -> None:
+def _move_slot_now(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
     """Move a slot with its keys in the same steps as redis-cli, whatever happens to other nodes."""
     slot = value % SLOT_COUNT
     source, (target,) = world.owner_of(slot), machines
@@ -300,7 +286,7 @@ def _move_slot_now(world: AnySimulation, machines: list[Machine], value: int) ->
         world.trace("world", f"refused: {refusal.message.decode()}")
 
 
-def _open_slot(world: AnySimulation, machines: list[Machine], value: int) -> None:
+def _open_slot(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
     """Begin to move a slot to another master, and do not go on."""
     slot = value % SLOT_COUNT
     source, (target,) = world.owner_of(slot), machines
@@ -314,19 +300,19 @@ def _open_slot(world: AnySimulation, machines: list[Machine], value: int) -> Non
         world.trace("world", f"refused: {refusal.message.decode()}")
 
 
-def _expect_service(world: AnySimulation, _machines: list[Machine], value: int) -> None:
+def _expect_service(world: AnySimulation, _machines: list[SimulatedServer], value: int) -> None:
     """Fail if no node serves a slot."""
     if world.owner_of(value) is None:
         world.checker.fail(f"slot {value} has no master")
 
 
-def _expect_owner(world: AnySimulation, machines: list[Machine], value: int) -> None:
+def _expect_owner(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
     """Fail unless this node serves a slot."""
     if world.owner_of(value) is not machines[0]:
         world.checker.fail(f"{machines[0]} does not serve slot {value}")
 
 
-def _expect_writes(world: AnySimulation, _machines: list[Machine], value: int) -> None:
+def _expect_writes(world: AnySimulation, _machines: list[SimulatedServer], value: int) -> None:
     """Fail if a master lacks a write that was acknowledged at least ``value`` milliseconds ago."""
     for slot, writes in world.history.writes.items():
         owner, _ = world.history.owners[slot]
@@ -336,7 +322,7 @@ def _expect_writes(world: AnySimulation, _machines: list[Machine], value: int) -
                 world.checker.fail(f"write {write.number} to {write.server} is lost in a restart")
 
 
-def _bump_epoch(world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _bump_epoch(world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     for node in machines:
         if isinstance(node, SimulatedNode) and node.is_awake and not node.is_starting and node.state.myself.is_master:
             try:
@@ -345,7 +331,7 @@ def _bump_epoch(world: AnySimulation, machines: list[Machine], _value: int) -> N
                 world.trace(node.name, f"refused: {refusal.message.decode()}")
 
 
-def _replicate(world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _replicate(world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     """Make the first node a replica of the second (CLUSTER REPLICATE). Outside a cluster, that one can be a replica."""
     node, master = machines
     if node.is_awake and not node.is_starting:
@@ -355,7 +341,7 @@ def _replicate(world: AnySimulation, machines: list[Machine], _value: int) -> No
             world.trace(node.name, f"refused: {refusal.message.decode()}")
 
 
-def _new_history(_world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _new_history(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     """Give the stream of a master a new id (DEBUG CHANGE-REPL-ID) and disconnect its replicas, which load all again."""
     for server in machines:
         if not isinstance(server, SimulatedServer) or server.replication.state.is_replica:
@@ -366,7 +352,7 @@ def _new_history(_world: AnySimulation, machines: list[Machine], _value: int) ->
             server.disconnect_replicas()
 
 
-def _damage_snapshot(_world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _damage_snapshot(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     """Let the next load of a snapshot fail at its end. A replica that has dropped its old data is empty then."""
     for server in machines:
         if isinstance(server, SimulatedServer):
@@ -416,31 +402,9 @@ KINDS: Final[dict[str, Perform]] = {
     "replicate": _replicate,
     "new-history": _new_history,
     "damage-snapshot": _damage_snapshot,
-    "lose-memory": durable_world.lose_memory,
-    "appendonly-no": durable_storage_faults.appendonly_no,
-    "appendonly-yes": durable_storage_faults.appendonly_yes,
-    "appendfsync": durable_storage_faults.appendfsync,
-    "fail-command": durable_storage_faults.fail_command,
-    "expect-election": durable_copies.expect_election,
-    "tear-write": durable_copies.tear_write,
-    "forget": durable_world.forget,
-    "leave-shard": durable_member_faults.leave_shard,
-    "join-shard": durable_member_faults.join_shard,
-    "expect-majority": durable_member_faults.expect_majority,
-    "master-first": durable_world.put_master_first,
-    "only-read": durable_world.only_read,
-    "forge-acks": forge_acks,
-    "close-client-port": durable_elections.close_client_port,
-    "expect-master": durable_elections.expect_master,
-    "expect-no-master": durable_elections.expect_no_master,
-    "expect-durable": durable_elections.expect_durable,
-    "begin-durable-writes": durable_elections.begin_durable_writes,
-    "end-durable-writes": durable_elections.end_durable_writes,
-    "end-durable-writes-now": durable_elections.end_durable_writes_now,
-    "cut-off-heir": durable_world.cut_off_heir,
-    **OPERATOR_STEPS,
-    **DURABLE_STEPS,
-    **DENSE_ORDERS,
-    **MOVE_FAULTS,
+    # durable
+    # moves
+    # operators
+    # sentinel
 }
 """The function for each kind of fault. It gets the simulation, the machines and the value of the fault."""

@@ -9,12 +9,12 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from cluster.gossip.nodes import BUS_PORT_INCREMENT, ClusterHealth, Node, NodeFlags, new_node_id
+from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags, new_node_id
 from cluster.gossip.nodes_conf import format_nodes_conf
 from cluster.gossip.state import new_state
 from cluster.simulation.base import Simulation
-from cluster.simulation.machines.node import SimulatedNode
-from cluster.simulation.machines.server import SimulatedServer, address_of
+from cluster.simulation.machines.node import BUS_PORT, NODES_CONF, SimulatedNode
+from cluster.simulation.machines.server import PORT, SimulatedServer, address_of
 from cluster.slots.hashing import SLOT_COUNT
 
 _NODE_ID: Final = re.compile(r"\b[0-9a-f]{40}\b")
@@ -76,49 +76,45 @@ class World(Simulation[SimulatedNode]):
 
     def with_names(self, text: str) -> str:
         """Return ``text`` with ``node3`` in place of the id of that node."""
-        names = {node.state.myself.node_id: f"node{node.index}" for node in self.nodes}
+        names = {node.node_id: node.name for node in self.nodes if node.server.engine is not None}
         return _NODE_ID.sub(lambda match: names.get(match[0], match[0]), text)
 
     # -- building -----------------------------------------------------------------------------------
 
     def add_node(self, nodes_conf: str = "") -> SimulatedNode:
         """Add a running node that knows no other node, or those of its ``nodes_conf``."""
-        node = self.node_class(self, len(self.nodes), self.new_settings())
-        node.disk.nodes_conf = node.disk.synced_nodes_conf = nodes_conf
-        self.nodes.append(node)
-        self.network.hosts[node.ip, node.bus_port] = self.network.hosts[node.ip, node.settings.port] = node
-        node.start()
-        return node
+        node = self.node_class(self, len(self.nodes))
+        if nodes_conf:
+            node.disk.write(NODES_CONF, nodes_conf.encode())
+        return self.add(node)
 
     def create_cluster(self, masters: int, replicas_each: int) -> None:
         """Make a cluster of all nodes: the first ``masters`` share the slots, the others replicate them in turn."""
         assert masters * (1 + replicas_each) == len(self.nodes)
         for index, node in enumerate(self.nodes):
-            operations = node.engine.operations
-            epoch = index + 1
-            node.input(lambda now_ms, op=operations, e=epoch: op.set_config_epoch(e, now_ms))  # type: ignore[misc]
+            node.command("CLUSTER", "SET-CONFIG-EPOCH", index + 1)
             if index < masters:
                 first, last = index * SLOT_COUNT // masters, (index + 1) * SLOT_COUNT // masters - 1
-                node.input(lambda now_ms, op=operations, r=(first, last): op.add_slots([r], now_ms))  # type: ignore[misc]
+                node.command("CLUSTER", "ADDSLOTSRANGE", first, last)
         for node in self.nodes[1:]:
             self.meet(node, self.nodes[0])
         self.run_until(self._all_know_each_other, 20_000)
         for index, node in enumerate(self.nodes[masters:]):
-            self.replicate(node, self.nodes[index % masters])
+            node.replicate(self.nodes[index % masters])
         self.run_until(self.is_healed, 30_000)
         self.run_until(self.history.copies_are_equal, 30_000)
         self.history.run_clients()
 
     def start_cluster(self, masters: int, replicas_each: int) -> None:
         """Start nodes whose nodes.conf names them all. This is quicker to simulate than :meth:`create_cluster`."""
-        port, nodes = self.new_settings().port, masters * (1 + replicas_each)
+        nodes = masters * (1 + replicas_each)
         state = new_state(new_node_id(self.rng), self.now_ms)
         everything = [state.myself]
         for _ in range(nodes - 1):
             everything.append(Node(new_node_id(self.rng), NodeFlags.MASTER, created_ms=self.now_ms))
             state.add_node(everything[-1])
         for index, node in enumerate(everything):
-            node.ip, node.port, node.bus_port = address_of(index), port, port + BUS_PORT_INCREMENT
+            node.ip, node.port, node.bus_port = address_of(index), PORT, BUS_PORT
             if index < masters:
                 node.config_epoch = index + 1
                 first, end = index * SLOT_COUNT // masters, (index + 1) * SLOT_COUNT // masters
@@ -138,12 +134,7 @@ class World(Simulation[SimulatedNode]):
 
     def meet(self, node: SimulatedNode, other: SimulatedNode) -> None:
         """Send CLUSTER MEET to ``node``."""
-        port = other.settings.port
-        node.input(lambda now_ms: node.engine.operations.meet(other.ip, port, None, now_ms))
-
-    def replicate(self, node: SimulatedNode, master: SimulatedNode) -> None:
-        """Send CLUSTER REPLICATE to ``node``."""
-        node.input(lambda now_ms: node.engine.operations.replicate(master.state.myself.node_id, now_ms))
+        node.order("CLUSTER", "MEET", other.ip, PORT)
 
     # -- faults ---------------------------------------------------------------------------------------
 
@@ -151,7 +142,7 @@ class World(Simulation[SimulatedNode]):
         """End all faults: repair network and disks, and resume or restart every node."""
         self.mend_network()
         for node in self.nodes:
-            node.effects_until_crash = None
+            node.process.calls_until_crash = node.disk.free_bytes = None
             node.disk.is_failing = False
             node.resume()
             if not node.is_running:

@@ -42,7 +42,17 @@ def _starting() -> str:
 class Log:
     """The log of one server."""
 
-    __slots__ = ("_now_us", "_said_once", "_second", "_second_text", "_settings", "_syslog", "main_pid", "role")
+    __slots__ = (
+        "_now_us",
+        "_said_once",
+        "_second",
+        "_second_text",
+        "_settings",
+        "_syslog",
+        "main_pid",
+        "on_line",
+        "role",
+    )
 
     def __init__(
         self, settings: Settings, role: Callable[[], str] = _starting, now_us: Callable[[], int] = clock.unix_us
@@ -57,6 +67,8 @@ class Log:
         """The function that returns this process's role letter. It is replaced once the server knows its role."""
         self.main_pid: int | None = None
         """The server's process id, set when it is up. A process with another id is a child, and logs with role C."""
+        self.on_line: Callable[[int, str], None] | None = None
+        """Called with the level and Redis's text of every line, whatever ``loglevel`` says. The simulator sets it."""
 
     def debug(self, text: str) -> None:
         """Log a detail for development and tests."""
@@ -120,6 +132,8 @@ class Log:
         self._to_syslog(NOTICE, text)
 
     def _line(self, level: int, text: str) -> None:
+        if self.on_line is not None:
+            self.on_line(level, text)
         if _LEVELS[self._settings.loglevel] > level:
             return
         pid = MACHINE.process.pid()
@@ -226,7 +240,7 @@ def log_mode(log: Log, settings: Settings, *, version: str, sentinel_mode: bool 
     """Log mode, port and process id: in the logo on a terminal or with ``always-show-logo``, else in one line."""
     mode = "cluster" if settings.cluster_enabled else "sentinel" if sentinel_mode else "standalone"
     port = settings.port or settings.tls_port
-    on_terminal = not settings.syslog_enabled and not settings.logfile and os.isatty(_STANDARD_OUTPUT)
+    on_terminal = not settings.syslog_enabled and not settings.logfile and MACHINE.files.isatty(_STANDARD_OUTPUT)
     if on_terminal or settings.always_show_logo:
         log.raw(logo(mode=mode, port=port, pid=MACHINE.process.pid(), version=version, redis_version=log.redis_version))
     else:

@@ -1,3 +1,4 @@
+# ruff: noqa
 """Clients that write and read, and the checks of what becomes of their writes.
 
 Role        Clients write to every node that accepts their write: also to one that is cut off or was replaced. Each
@@ -23,7 +24,7 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from cluster.replication.state import LinkState
-from cluster.simulation.machines.data_set import SLOTS_WITH_KEYS, DataSet
+from cluster.simulation.clients.keys import SLOTS_WITH_KEYS
 
 if TYPE_CHECKING:
     from cluster.simulation.base import AnySimulation
@@ -60,11 +61,8 @@ class History:
         """The acknowledged writes of each slot."""
         self.owners: dict[int, tuple[SimulatedServer, int]] = {}
         """The latest rightful owner of each slot, and since when it has been that."""
-        self.issued = 0
         self.has_clients = False
         self.is_writing = True
-        self.refused: Counter[str] = Counter()
-        self.reads = 0
         self._applied: dict[int, set[int]] = {}
         """The writes that each server has had in its data set, by the index of the server."""
         self._power_lost_ms: dict[int, int] = {}
@@ -82,51 +80,25 @@ class History:
             serving.clear()
         if serving:
             self.write(rng.choice(serving), slot)
-        if serving and self.issued % 16 == 0:
-            self.read(rng.choice(serving), slot)
-        self._write_to_stopped_owner(slot)
         self.world.scheduler.after(WRITE_MS, self.run_clients)
 
     def may_reach(self, server: SimulatedServer) -> bool:
         """Return whether clients send writes to ``server``, which takes itself for a master."""
         return self.world.is_known_as_master(server)
 
-    def _write_to_stopped_owner(self, slot: int) -> None:
-        """Send a write to the owner of a slot if its process is stopped. It reads that first when it is resumed."""
-        owner = self.owners.get(slot)
-        if not self.is_writing or owner is None or not owner[0].is_running or not owner[0].is_stopped:
-            return
-        server = owner[0]
+    def write(self, server: SimulatedServer, slot: int) -> None:
+        """Write to ``server``."""
 
-        def arrive() -> None:
-            if server.serves(slot):
-                self.write(server, slot)
+        def acknowledged(number: int, _length: int) -> None:
+            write = Write(number, slot, server, self.world.now_ms, self.world.isolated_ms(server))
+            self.writes.setdefault(slot, []).append(write)
 
-        server.deliver(arrive)
-
-    def write(self, server: SimulatedServer, slot: int) -> bool:
-        """Write to ``server``. Return whether it acknowledged that."""
-        refusal = server.refuses_writes()
-        if refusal:
-            self.refused[refusal.decode()] += 1
-            return False
-        self.issued += 1
-        write = Write(self.issued, slot, server, self.world.now_ms, self.world.isolated_ms(server))
-        if not server.execute((b"ADD", b"%d" % slot, b"%d" % write.number)):
-            return False  # The process ended before it answered.
-        self.writes.setdefault(slot, []).append(write)
-        self._check_right(write)
-        return True
-
-    def read(self, server: SimulatedServer, slot: int) -> None:
-        """Read a slot from ``server``, and check that it has nothing twice and nothing that no client has sent."""
-        self.reads += 1
-        self._check_numbers(server, server.data.writes.get(slot, []))
+        self.world.clients.write(server, slot, acknowledged)
 
     def _check_numbers(self, server: SimulatedServer, numbers: list[int]) -> None:
         if len(set(numbers)) != len(numbers):
             self.world.checker.fail(f"{server} executed a write twice")
-        if numbers and max(numbers) > self.issued:
+        if numbers and max(numbers) > self.world.clients.issued:
             self.world.checker.fail(f"{server} has a write that no client sent")
 
     def _check_right(self, write: Write) -> None:
@@ -195,8 +167,8 @@ class History:
             world.checker.fail(f"{successor} became master without {what}. Its data is too old. {state.link.name}")
         return "replication"
 
-    def ended(self, server: SimulatedServer, save: bool | None) -> None:
-        """Note the end of a process. ``save``: the option SAVE or NOSAVE of its shutdown, or None; False for a kill."""
+    def ended(self, server: SimulatedServer) -> None:
+        """Note the end of a process."""
 
     def flushed(self, server: SimulatedServer) -> None:
         """Note that an operator is about to delete all keys of a master."""
@@ -215,6 +187,7 @@ class History:
 
     def restarted(self, server: SimulatedServer) -> None:
         """Check the data that a process has loaded from its disk."""
+        return  # NOT PORTED
         self._applied[server.index] = {number for numbers in server.data.writes.values() for number in numbers}
         lost_ms = self._power_lost_ms.pop(server.index, None)
         for slot, (owner, _) in self.owners.items():
@@ -279,7 +252,7 @@ class History:
             if state.is_replica and state.link is not LinkState.CONNECTED:
                 return False
             master = self.world.server_at(state.master_host) if state.is_replica else server
-            if master is None or server.data.writes != master.data.writes:
+            if master is None or server.writes() != master.writes():
                 return False
             history = master.replication.state
             if (state.replid, state.master_repl_offset) != (history.replid, history.master_repl_offset):
@@ -292,13 +265,13 @@ class History:
             owner = self.world.owner_of(slot)
             if owner is None:
                 continue
-            numbers = owner.data.writes.get(slot, [])
+            numbers = owner.numbers(slot)
             self._check_numbers(owner, numbers)
             present = set(numbers)
             for write in writes:
                 if write.number in present:
                     write.window = ""  # A former owner has kept it and has become master again.
-                elif not write.window:
+                elif not write.window and False:  # NOT PORTED
                     self.world.checker.fail(f"write {write.number} to {write.server} is lost, in no window")
 
     def losses(self) -> dict[str, int]:

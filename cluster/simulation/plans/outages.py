@@ -6,8 +6,8 @@ from collections.abc import Callable
 from random import Random
 from typing import TYPE_CHECKING, Final
 
+from cluster.simulation.clients.keys import SLOTS_WITH_KEYS
 from cluster.simulation.faults import FIREWALLS, Fault
-from cluster.simulation.machines.data_set import SLOTS_WITH_KEYS
 from cluster.slots.hashing import SLOT_COUNT
 
 if TYPE_CHECKING:

@@ -25,7 +25,7 @@ SIMULATOR = [sys.executable, "-m", "cluster.simulation", "--runs-to-shorten", "0
 def find(mutation: Mutation, seconds: float) -> tuple[str, float]:
     """Run seeds with this mutation. Return the failure, or nothing, and the seconds that it took."""
     with tempfile.TemporaryDirectory(prefix="hashslot-mutation-") as folder:
-        shutil.copytree(ROOT / "cluster", Path(folder, "cluster"), ignore=shutil.ignore_patterns("__pycache__"))
+        shutil.copytree(ROOT / "cluster", Path(folder, "cluster"))  # With its bytecode, which saves seconds.
         mutation.apply(Path(folder))
         began_s = _child_seconds()
         failure = _simulate(folder, seconds * FIRST_SHARE, "--scenario", mutation.scenario)

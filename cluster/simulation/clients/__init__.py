@@ -1,0 +1,1 @@
+"""The clients of a simulation: their connections, their keys and their requests."""

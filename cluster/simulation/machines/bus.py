@@ -1,0 +1,64 @@
+"""The cluster bus on the simulated network: shows its messages to the checker, and delays or doubles some of them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from cluster.gossip.messages import Message, MessageType
+from cluster.gossip.wire import FRAME_HEAD, FRAME_TYPE, HEADER_BYTES, SIGNATURE, decode
+from cluster.simulation.machines.node import BUS_PORT, SimulatedNode
+from cluster.simulation.system.network import Endpoint
+
+if TYPE_CHECKING:
+    from cluster.simulation.base import AnySimulation
+
+
+class Bus:
+    """The bus messages of one simulation."""
+
+    def __init__(self, world: AnySimulation) -> None:
+        self._world = world
+        self.duplicated_percent = 0
+        """The share of messages that arrive twice."""
+        self.late_ms: dict[MessageType, int] = {}
+        """An additional delay for types of messages. What follows them on the connection waits too."""
+        self.uneven_ms = 0
+        """The greatest additional delay of a link. Each direction of each link has its own: see :meth:`skew`."""
+        world.network.on_send, world.network.tamper = self._show, self._tamper
+
+    def skew(self, late_ms_max: int) -> None:
+        """Give each direction of the present links a delay of its own.
+
+        Two nodes have two links, one made by each of them. So later messages on one overtake earlier ones on the other.
+        """
+        self.uneven_ms = late_ms_max
+        for host in self._world.hosts():
+            for end in host.endpoints:
+                if end.port == BUS_PORT:
+                    end.late_ms = self._world.rng.randint(0, late_ms_max)
+
+    def _show(self, end: Endpoint, data: bytes) -> None:
+        checker = self._world.checker
+        for kind, packet in _packets(end, data):
+            if kind in checker.watched_types and isinstance(message := decode(packet), Message):
+                assert end.peer is not None
+                assert isinstance(end.host, SimulatedNode) and isinstance(end.peer.host, SimulatedNode)
+                checker.on_send(end.host, end.peer.host, message)
+
+    def _tamper(self, end: Endpoint, data: bytes) -> Iterator[tuple[bytes, int]]:
+        for kind, packet in _packets(end, data) if self.late_ms or self.duplicated_percent else ((-1, data),):
+            is_doubled = kind >= 0 and self._world.rng.randrange(100) < self.duplicated_percent
+            yield packet * (1 + is_doubled), self.late_ms.get(kind, 0)  # type: ignore[call-overload]
+
+
+def _packets(end: Endpoint, data: bytes) -> Iterator[tuple[int, bytes]]:
+    """Cut data into the whole packets at its start, each with its type. The rest has the type -1."""
+    while end.port == BUS_PORT and data.startswith(SIGNATURE) and len(data) >= HEADER_BYTES:
+        size = FRAME_HEAD.unpack_from(data)[1]
+        if size > len(data):
+            break
+        yield FRAME_TYPE.unpack_from(data)[0], data[:size]
+        data = data[size:]
+    if data:
+        yield -1, data

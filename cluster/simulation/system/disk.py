@@ -1,0 +1,164 @@
+"""A simulated disk. It forgets what was not synced when the power fails, fills up, fails, and can be slow.
+
+Power cut   A file keeps its synced content. Of bytes that were appended later it keeps none, all, or a first part. Of
+            the changes of names since the last sync of their folder, a first part lasts, as in a journal. A file that
+            is renamed over another one has its content on disk first, as with ext4 and btrfs.
+"""
+
+from __future__ import annotations
+
+import errno
+import itertools
+import os
+import stat
+from collections.abc import Callable, Iterator
+from random import Random
+from typing import TypeAlias
+
+from cluster.simulation.system.descriptors import os_error
+
+
+class Inode:
+    """A file or a folder."""
+
+    def __init__(self, number: int, mode: int, now_ns: int) -> None:
+        self.number = number
+        self.mode = mode
+        self.changed_ns = now_ns
+        self.data = bytearray()
+        self.synced_data = b""
+        self.names: dict[str, Inode] = {}
+        self.synced_names: dict[str, Inode] = {}
+
+    @property
+    def is_folder(self) -> bool:
+        return stat.S_ISDIR(self.mode)
+
+    def status(self) -> os.stat_result:
+        seconds = self.changed_ns / 1e9
+        times = {
+            "st_mtime": seconds,
+            "st_ctime": seconds,
+            "st_mtime_ns": self.changed_ns,
+            "st_ctime_ns": self.changed_ns,
+        }
+        fields = self.mode, self.number, 1, 1, os.geteuid(), 0, len(self.data), *[int(seconds)] * 3
+        return os.stat_result(fields, times)
+
+
+Change: TypeAlias = tuple[Inode, str, Inode | None]
+"""A folder, a name in it, and what the name stands for from now on."""
+
+
+class Disk:
+    """The files of one machine. Paths are absolute."""
+
+    def __init__(self, unix_ns: Callable[[], int]) -> None:
+        self.unix_ns = unix_ns
+        self._numbers = itertools.count(2)
+        self._root = Inode(1, stat.S_IFDIR | 0o755, 0)
+        self._journal: list[list[Change]] = []
+        """The changes of names that are not on disk yet. Those of one inner list last together."""
+        self.is_failing = False
+        """True while every change and every sync fails with EIO."""
+        self.free_bytes: int | None = None
+        """The room for files to grow; None for no limit."""
+        self.sync_ms = 0
+        """The time that a sync takes."""
+        self.load_ms = 0
+        """The time that reading a data file takes."""
+
+    # -- the simulator's side: every change works, and is on disk at once ---------------------------------
+
+    def read(self, path: str, *, is_synced: bool = False) -> bytes | None:
+        """Return a file's content, or None if it is missing. ``is_synced``: only what surely outlasts a power cut."""
+        inode = self._root
+        for name in filter(None, path.split("/")):
+            names = inode.synced_names if is_synced else inode.names
+            if name not in names:
+                return None
+            inode = names[name]
+        return inode.synced_data if is_synced else bytes(inode.data)
+
+    def write(self, path: str, content: bytes | None) -> None:
+        """Put a new file in place, with its folders. None removes the file."""
+        folder = self.make_folder(os.path.dirname(path))
+        inode = None
+        if content is not None:
+            inode = self.new_inode(stat.S_IFREG | 0o644)
+            inode.data, inode.synced_data = bytearray(content), content
+        self.change_names([(folder, os.path.basename(path), inode)])
+        self.sync(folder)
+
+    def make_folder(self, path: str) -> Inode:
+        """Return a folder, which is created if it is missing."""
+        folder = self._root
+        for name in filter(None, path.split("/")):
+            if name not in folder.names:
+                self.change_names([(folder, name, self.new_inode(stat.S_IFDIR | 0o755))])
+                self.sync(folder)
+            folder = folder.names[name]
+        return folder
+
+    def files(self, folder: str) -> dict[str, bytes]:
+        """Return the content of all files below a folder, by their paths."""
+        return {path: bytes(one.data) for path, one in self._walk(self.find(folder), folder) if not one.is_folder}
+
+    def replace_files(self, folder: str, files: dict[str, bytes]) -> None:
+        """Replace all files below a folder by a result of :meth:`files`."""
+        for path in self.files(folder) | files:
+            self.write(path, files.get(path))
+
+    def lose_power(self, rng: Random | None = None) -> None:
+        """Forget what was not synced: some of it, or without ``rng`` all of it."""
+        self._commit(rng.choice((0, rng.randint(0, len(self._journal)))) if rng else 0)
+        self._journal.clear()
+        for _path, inode in self._walk(self._root, ""):
+            inode.names = dict(inode.synced_names)
+            least, most = len(inode.synced_data), len(inode.data)
+            if rng is not None and inode.data != inode.synced_data and rng.random() < 0.5:
+                is_appended = inode.data.startswith(inode.synced_data)
+                size = rng.choice((most, rng.randint(least, most))) if is_appended else most
+                inode.synced_data = bytes(inode.data[:size])
+            inode.data = bytearray(inode.synced_data)
+
+    def _walk(self, inode: Inode, path: str) -> Iterator[tuple[str, Inode]]:
+        yield path, inode
+        for name, inner in inode.names.items():
+            yield from self._walk(inner, f"{path}/{name}")
+
+    # -- the kernel's side --------------------------------------------------------------------------------
+
+    def find(self, path: str) -> Inode:
+        """Return a file or a folder. Raises OSError."""
+        inode = self._root
+        for name in filter(None, path.split("/")):
+            if name not in inode.names:
+                raise os_error(errno.ENOENT if inode.is_folder else errno.ENOTDIR)
+            inode = inode.names[name]
+        return inode
+
+    def new_inode(self, mode: int) -> Inode:
+        return Inode(next(self._numbers), mode, self.unix_ns())
+
+    def change_names(self, changes: list[Change]) -> None:
+        self._journal.append(changes)
+        for folder, name, inode in changes:
+            _put(folder.names, name, inode)
+
+    def sync(self, inode: Inode) -> None:
+        inode.synced_data = bytes(inode.data)
+        places = [place for place, changes in enumerate(self._journal) if any(one[0] is inode for one in changes)]
+        self._commit(places[-1] + 1 if places else 0)
+
+    def _commit(self, count: int) -> None:
+        for folder, name, inode in itertools.chain(*self._journal[:count]):
+            _put(folder.synced_names, name, inode)
+        del self._journal[:count]
+
+
+def _put(names: dict[str, Inode], name: str, inode: Inode | None) -> None:
+    if inode is None:
+        names.pop(name, None)
+    else:
+        names[name] = inode

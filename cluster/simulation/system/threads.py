@@ -1,0 +1,102 @@
+"""The threads of simulated processes. They are real threads, so their code can block anywhere. Only one runs at a time.
+
+Invariants  A thread runs from :meth:`Thread.resume` until it waits, and no virtual time passes meanwhile. So the seed
+            alone decides the order of all steps. While it runs, ``MACHINE`` and the clocks are those of its process.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final
+
+from cluster import clock
+from cluster.keyspace.reclaim import RECLAIMER
+from cluster.machine import MACHINE
+
+if TYPE_CHECKING:
+    from cluster.simulation.system.process import SimulatedProcess
+
+NEVER_MS: Final = 1 << 60
+
+
+class Killed(BaseException):
+    """The error of every call of a process that has ended. Its threads unwind without any effect on others."""
+
+
+def swap_machine(parts: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Put the ``parts`` of a process in the place of ``MACHINE``'s fields and of the clocks. Return the former ones."""
+    source = clock.SOURCE
+    before = vars(MACHINE), source.monotonic_ns, source.unix_ns, source.thread_s, source.sleep
+    MACHINE.__dict__, source.monotonic_ns, source.unix_ns, source.thread_s, source.sleep = parts
+    return before
+
+
+class Thread:
+    """One thread of a process. It begins as soon as the scheduler comes to it."""
+
+    def __init__(self, process: SimulatedProcess, work: Callable[[], object]) -> None:
+        self._process = process
+        self._scheduler = process.host.scheduler
+        self._turn, self._end_of_turn = threading.Lock(), threading.Lock()
+        self._turn.acquire()
+        self._end_of_turn.acquire()
+        self.is_active = False
+        self._alarm_ms = NEVER_MS
+        self._planned_ms: set[int] = set()
+        process.threads.append(self)
+        threading.Thread(target=self._live, args=(work,), daemon=True).start()
+        self.wake()
+
+    def _live(self, work: Callable[[], object]) -> None:
+        self._turn.acquire()
+        try:
+            self._process.check_alive()
+            work()
+        except BaseException as failure:
+            if self._process.is_alive:
+                self._scheduler.fail(failure)
+        finally:
+            self._process.threads.remove(self)
+            self._end_of_turn.release()
+
+    def resume(self) -> None:
+        """Run the thread now, until it waits or ends. Does nothing while its process is stopped."""
+        process = self._process
+        if self.is_active or process.is_stopped or self not in process.threads:
+            return
+        self.is_active, self._alarm_ms = True, NEVER_MS
+        interrupted, process.running = process.running, self
+        before = swap_machine(process.parts)
+        try:
+            if RECLAIMER:
+                RECLAIMER.drain(NEVER_MS)  # All nodes share it, and none may count the garbage of another.
+            self._turn.release()
+            self._end_of_turn.acquire()
+            self.is_active, process.running = False, interrupted
+            if process.is_alive:
+                self._scheduler.guarded(process.on_wait)
+        finally:
+            swap_machine(before)
+
+    def pause(self, until_ms: int = NEVER_MS) -> None:
+        """Wait, in this thread, until that time of the world or until :meth:`wake`."""
+        self._set_alarm(until_ms)
+        self._end_of_turn.release()
+        self._turn.acquire()
+
+    def wake(self) -> None:
+        """End the thread's pause at the present time."""
+        if not self.is_active:
+            self._set_alarm(self._scheduler.now_ms)
+
+    def _set_alarm(self, at_ms: int) -> None:
+        self._alarm_ms = at_ms
+        if at_ms != NEVER_MS and at_ms not in self._planned_ms:
+            self._planned_ms.add(at_ms)
+            self._scheduler.after(at_ms - self._scheduler.now_ms, self._ring)
+
+    def _ring(self) -> None:
+        self._planned_ms.discard(self._scheduler.now_ms)
+        if self._alarm_ms <= self._scheduler.now_ms:
+            self.resume()
