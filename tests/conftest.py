@@ -149,7 +149,9 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
 def still_time(monkeypatch: pytest.MonkeyPatch) -> StillTime:
     """Replace the clock of this process by one that the test advances."""
     still = StillTime()
-    monkeypatch.setattr(clock, "time", still)
+    monkeypatch.setattr(clock.SOURCE, "monotonic_ns", still.monotonic_ns)
+    monkeypatch.setattr(clock.SOURCE, "unix_ns", still.time_ns)
+    monkeypatch.setattr(clock.SOURCE, "sleep", still.sleep)
     return still
 
 

@@ -167,7 +167,6 @@ NOT_SIMULATED = {
     "node/process/watchdog.py": "watchdog-period",
     "node/sentinel/scripts.py": "a Sentinel's scripts",
     "node/tls/reasons.py": "TLS",
-    "node/tls/socket.py": "TLS",
     "sentinel/directives.py": "a Sentinel's scripts",
 }
 """The modules that call the system past cluster/machine, each for a feature that the simulator does not have."""

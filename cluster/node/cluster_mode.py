@@ -184,9 +184,8 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
     engine = ClusterEngine(state, settings, host, server.rng, now_ms, clock.unix_ms(), server.report_exception)
     server.cluster = state
     server.engine = engine
-    host.durable = DurableMode(
-        server, Durability(engine.context, server.replication.engine, MACHINE.process.random_bytes(16).hex())
-    )
+    secret = MACHINE.process.random_bytes(16).hex()
+    host.durable = DurableMode(server, Durability(engine.context, server.replication.engine, secret))
     server.moves = MoveAdapter(server, engine.context, host.durable.engine)
     server.bus = ClusterBus(engine, settings, nodes_conf, host, listeners, partial(encrypt_link, server))
     if loaded is None:

@@ -37,9 +37,8 @@ class CommandRecord:
     """An open record."""
 
     def __init__(self) -> None:
-        self._file = MACHINE.files.open_file(
-            MACHINE.files.open(FILE_NAME, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "ab"
-        )
+        files = MACHINE.files
+        self._file = files.open_file(files.open(FILE_NAME, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "ab")
         self._trips: dict[int, _RoundTrip] = {}
         """The last round trip of each client, by descriptor."""
 

@@ -298,6 +298,6 @@ def _work_as_child(work: Callable[[ChildReporter], bool], report_fd: int, label:
                 return 0
         except ParentGone:
             raise
-        except Exception as problem:
+        except (Exception, KeyboardInterrupt, SystemExit) as problem:
             reporter.log("warning", f"Child failed: {type(problem).__name__}: {problem}")
     return 1

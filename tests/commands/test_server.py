@@ -6,14 +6,13 @@ import re
 import signal
 import socket
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
+from cluster import clock
 from cluster.commands.management.latency import _age, _draw
 from cluster.commands.management.lolwut import _draw_mesh
 from cluster.node.clients.monitor import quoted
-from cluster.node.execution import handlers
 from cluster.node.monitoring.slow_log import SlowLog, shortened
 from cluster.sessions.session import Session
 from tests.support.ports import lease_port
@@ -274,7 +273,7 @@ def test_a_command_in_a_pipeline_is_as_slow_as_it_is_itself(
     monkeypatch: pytest.MonkeyPatch, threshold_us: int, entries: set[int]
 ) -> None:
     now_ns = 0
-    monkeypatch.setattr(handlers, "time", SimpleNamespace(perf_counter_ns=lambda: now_ns))
+    monkeypatch.setattr(clock.SOURCE, "monotonic_ns", lambda: now_ns)
     with ServerHarness(slowlog_log_slower_than=threshold_us) as bench:
         assert not bench.server.conditions.times_each_call
         row = bench.server.commands.find(b"set")
@@ -296,7 +295,7 @@ def test_a_command_in_a_pipeline_is_as_slow_as_it_is_itself(
 )
 def test_one_slow_command_in_a_pipeline_is_logged(monkeypatch: pytest.MonkeyPatch, slow: str, other: str) -> None:
     now_ns = 0
-    monkeypatch.setattr(handlers, "time", SimpleNamespace(perf_counter_ns=lambda: now_ns))
+    monkeypatch.setattr(clock.SOURCE, "monotonic_ns", lambda: now_ns)
 
     def take_time(session: Session, argv: list[bytes]) -> bytes:
         nonlocal now_ns

@@ -15,7 +15,6 @@ from __future__ import annotations
 import contextlib
 import os
 import socket
-import time
 from types import TracebackType
 from typing import Any, Final, Self
 
@@ -28,7 +27,10 @@ from cluster.settings import Settings
 from tests.support.wire import Argument, encode
 
 _AMPLE_S: Final = 600
-"""A time that no command and no pass takes."""
+"""A time that no command takes."""
+
+_NEVER_NS: Final = 1 << 62
+"""The start of a pass whose time never runs out, on any clock."""
 
 
 class BenchClient:
@@ -113,7 +115,7 @@ class ServerHarness:
         reactor = self.server.reactor
         while True:
             events = reactor.poller.poll(0, 1024)
-            reactor._run_pass(events, time.perf_counter_ns() + _AMPLE_S * 10**9)
+            reactor._run_pass(events, _NEVER_NS)
             if not events:
                 return
 

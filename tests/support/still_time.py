@@ -11,7 +11,7 @@ MONOTONIC_START_MS = 1_000_000
 
 
 class StillTime:
-    """The replacement for the functions of the module `time` that `cluster.clock` uses."""
+    """The replacement for the functions of `cluster.clock.SOURCE`."""
 
     def __init__(self) -> None:
         self._passed_ns = 0

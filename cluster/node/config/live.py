@@ -240,11 +240,8 @@ class Config:
         settings = self.settings
         if settings.logfile:
             try:
-                MACHINE.files.close(
-                    MACHINE.files.open(
-                        encode_text(settings.logfile), os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o666
-                    )
-                )
+                flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
+                MACHINE.files.close(MACHINE.files.open(encode_text(settings.logfile), flags, 0o666))
             except OSError as error:
                 raise config_file.fatal(f"Can't open the log file: {reason_of(error)}") from None
         try:

@@ -38,6 +38,4 @@ def _open(path: str, flags: int) -> BinaryIO:
     if not stat.S_ISREG(MACHINE.files.fstat(descriptor).st_mode):
         MACHINE.files.close(descriptor)
         raise OSError(errno.EINVAL, "Not a regular file")
-    return (
-        MACHINE.files.open_file(descriptor, "rb") if flags == os.O_RDONLY else MACHINE.files.open_file(descriptor, "wb")
-    )
+    return MACHINE.files.open_file(descriptor, "rb" if flags == os.O_RDONLY else "wb")

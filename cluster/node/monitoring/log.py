@@ -224,9 +224,8 @@ def _open_syslog(ident: str, facility: str) -> Callable[[int, str], None]:
 def log_start(log: Log, *, program: str, has_arguments: bool) -> None:
     """Log the first lines of every start. Tools look for them."""
     log.warning("oO0OoO0OoO0Oo Redis is starting oO0OoO0OoO0Oo")
-    log.warning(
-        f"{log.name_and_version}, bits=64, commit=00000000, modified=0, pid={MACHINE.process.pid()}, just started"
-    )
+    pid = MACHINE.process.pid()
+    log.warning(f"{log.name_and_version}, bits=64, commit=00000000, modified=0, pid={pid}, just started")
     if has_arguments:
         log.warning("Configuration loaded")
     else:

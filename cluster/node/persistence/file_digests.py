@@ -68,9 +68,8 @@ def _is_snapshot_older_than_nodes_conf(server: Server) -> bool:
     nodes_conf = os.path.join(server.settings.dir, server.settings.cluster_config_file)
     try:
         # A copy can keep the time of modification, but not the time of the last change of status.
-        return (
-            MACHINE.files.stat(_snapshot_paths(server)[0]).st_ctime + COPY_S < MACHINE.files.stat(nodes_conf).st_mtime
-        )
+        stat = MACHINE.files.stat
+        return stat(_snapshot_paths(server)[0]).st_ctime + COPY_S < stat(nodes_conf).st_mtime
     except OSError:
         return False
 

@@ -233,9 +233,8 @@ def _write(path: str, header: list[bytes], lost: LostStream) -> None:
     """Write the file, and delete this server's oldest ones. Raises OSError, and leaves no part of the file then."""
     folder, own_name = os.path.split(path)
     port = _port_in(own_name)
-    for name in sorted(name for name in MACHINE.files.listdir(folder) if port and _port_in(name) == port)[
-        : 1 - FILES_MAX
-    ]:
+    names = sorted(name for name in MACHINE.files.listdir(folder) if port and _port_in(name) == port)
+    for name in names[: 1 - FILES_MAX]:
         MACHINE.files.unlink(os.path.join(folder, name))
     checksum = hashlib.sha256()
     descriptor = MACHINE.files.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)

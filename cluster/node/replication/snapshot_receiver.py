@@ -384,9 +384,8 @@ class _TemporaryFile:
             name = f"temp-{clock.unix_ms() // 1000 + attempt}.{MACHINE.process.pid()}.rdb"
             self._path = os.path.join(folder, name)
             try:
-                self._descriptor = MACHINE.files.open(
-                    self._path, os.O_CREAT | os.O_WRONLY | os.O_EXCL | os.O_CLOEXEC, 0o644
-                )
+                flags = os.O_CREAT | os.O_WRONLY | os.O_EXCL | os.O_CLOEXEC
+                self._descriptor = MACHINE.files.open(self._path, flags, 0o644)
                 return
             except FileExistsError:
                 continue

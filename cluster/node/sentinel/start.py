@@ -35,6 +35,7 @@ from cluster.sentinel.state import SentinelState
 def run_sentinel(options: LaunchOptions, config: Config, on_server: Callable[[Server], None]) -> int:
     """Run a Sentinel with this configuration. Return the exit code. ``on_server`` gets the server."""
     settings, log = config.settings, config.log
+    loop = MACHINE.loop  # This imports a module, and an upgrade may remove the program's files after the start.
     engine = SentinelEngine(SentinelState(), MACHINE.process.new_random(), clock.monotonic_ms())
     try:
         configuration.load(engine, config)
@@ -69,7 +70,7 @@ def run_sentinel(options: LaunchOptions, config: Config, on_server: Callable[[Se
     except ConfigError as failure:
         log.warning(str(failure))
         return 1
-    return MACHINE.loop.run(lambda: _serve(server))
+    return loop.run(lambda: _serve(server))
 
 
 def _can_save(config: Config) -> bool:

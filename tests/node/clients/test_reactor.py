@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import select
 import socket
 from collections.abc import Callable
@@ -265,12 +264,10 @@ def test_the_stream_leaves_before_any_reply(
     writers = [client, bench.connect()]
     order: list[int] = []
 
-    def write(descriptor: int, data: bytes) -> int:
-        order.append(descriptor)
-        return os_write(descriptor, data)
-
-    os_write = os.write
-    monkeypatch.setattr(os, "write", write)
+    output = bench.server.reactor.output
+    for name in ("_send", "_send_reply"):
+        send = getattr(output, name)
+        monkeypatch.setattr(output, name, lambda fd, data, send=send: (order.append(fd), send(fd, data))[1])
     for writer in writers:
         writer.say(encode("SET", "k", "v"))
     bench.run()
