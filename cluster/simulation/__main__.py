@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import argparse
 import fnmatch
+import gc
 import itertools
 import sys
 from collections.abc import Iterable, Iterator
@@ -157,4 +158,6 @@ def _try(scenario: str, plan: Run, options: argparse.Namespace) -> bool:
 
 
 if __name__ == "__main__":
+    gc.freeze()  # The collector would take a fifth of the time: each start of a node makes many objects.
+    gc.set_threshold(200_000, 2, 2)
     sys.exit(main(sys.argv[1:]))

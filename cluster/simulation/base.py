@@ -38,7 +38,7 @@ class Simulation(Generic[ServerT]):
         self.scheduler = Scheduler()
         self.network = Network(self.scheduler, self.rng)
         self.bus = Bus(self)
-        self.clients = Clients()
+        self.clients = Clients(self)
         self.checker = Checker(self)
         self.history = History(self)
         self.on_trace: Callable[[str], None] | None = None

@@ -221,6 +221,7 @@ def run(plan: Run, on_trace: Callable[[str], None] | None = None) -> Outcome:
     if plan.modes:
         repair(world, world.now_ms)
     healed_ms = world.check_healed(HEAL_MS)
+    world.clients.compare_all()
     outcome = Outcome(healed_ms, sum(map(len, world.history.writes.values())), world.history.losses())
     world.trace("world", str(outcome))
     return outcome

@@ -32,6 +32,10 @@ class SimulatedNode(SimulatedServer):
     def node_id(self) -> str:
         return self.state.myself.node_id
 
+    def process_waits(self) -> None:
+        self.world.clients.split_slots.update(self.state.migrating)
+        super().process_waits()
+
     def synced_nodes_conf(self) -> str:
         """Return the content of nodes.conf that surely outlasts a power cut."""
         return (self.disk.read(NODES_CONF, is_synced=True) or b"").decode()
