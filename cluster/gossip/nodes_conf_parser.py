@@ -23,6 +23,7 @@ from cluster.slots.ranges import (
     Direction,
     OpenSlot,
     SlotRangeError,
+    bits_to_slots,
     is_node_id,
     parse_piece,
     parse_range,
@@ -76,14 +77,9 @@ class _Reader:
     masters: list[tuple[Node, Node]] = attrs.field(factory=list)
     """(replica, master), in the order read."""
     slots: list[tuple[Node, list[str]]] = attrs.field(factory=list)
-    current_epoch: int = 0
-    last_vote_epoch: int = 0
     shard_id: str = ""
-    durable_record: str = ""
-    lender_id: str = ""
-    stop_record: str = ""
-    has_foreign_data: bool = False
-    departed: int = 0
+    variables: dict[str, Any] = attrs.field(factory=dict)
+    """The fields of ClusterState that the lines ``vars`` name."""
     warnings: list[str] = attrs.field(factory=list)
     free_slots: int = (1 << SLOT_COUNT) - 1
     """A bit for each slot that no line has claimed yet."""
@@ -102,21 +98,21 @@ class _Reader:
             raise _Damage("a variable without a value")
         for name, value in zip(words[::2], words[1::2], strict=True):
             if name.lower() == "currentepoch":
-                self.current_epoch = self._number(value, _UINT64_MAX)
+                self.variables["current_epoch"] = self._number(value, _UINT64_MAX)
             elif name.lower() == "lastvoteepoch":
-                self.last_vote_epoch = self._number(value, _UINT64_MAX)
+                self.variables["last_vote_epoch"] = self._number(value, _UINT64_MAX)
             elif name.lower() == "shardid" and is_node_id(value):
                 self.shard_id = value
             elif name.lower() == "durableshard":
-                self.durable_record = value
+                self.variables["durable_record"] = value
             elif name.lower() == "lender" and is_node_id(value):
-                self.lender_id = value
+                self.variables["lender_id"] = value
             elif name.lower() == "laststop" and _STOP_RECORD.fullmatch(value):
-                self.stop_record = value
+                self.variables["stop_record"] = value
             elif name.lower() == "foreigndata":
-                self.has_foreign_data = value == "1"
+                self.variables["has_foreign_data"] = value == "1"
             elif name.lower() == "movedslots":
-                self.departed = ranges_to_bits(map(parse_range, value.split(",")))
+                self.variables["departed"] = ranges_to_bits(map(parse_range, value.split(",")))
             else:
                 self.warnings.append(f"Skipping unknown cluster config variable '{name}'")
 
@@ -212,18 +208,13 @@ class _Reader:
         """Build the state from all lines."""
         if self.myself is None:
             raise ConfigError(f"{CORRUPTED} (no node is marked as myself)")
-        state = ClusterState(myself=self.myself, nodes=self.nodes)
+        state = ClusterState(myself=self.myself, nodes=self.nodes, **self.variables)
         for replica, master in self.masters:
             state.set_replica_of(replica, master)
         for node, pieces in self.slots:
             self._assign(state, node, pieces)
         if self.shard_id:
             (self.myself.master or self.myself).own_shard_id = self.shard_id
-        state.last_vote_epoch = self.last_vote_epoch
-        state.durable_record = self.durable_record
-        state.lender_id, state.stop_record = self.lender_id, self.stop_record
-        state.has_foreign_data, state.departed = self.has_foreign_data, self.departed
-        state.current_epoch = self.current_epoch
         state.current_epoch = state.max_epoch()  # A file that was edited by hand can name a smaller one.
         return LoadedConfig(state, tuple(self.warnings))
 
@@ -241,11 +232,9 @@ class _Reader:
             self.free_slots ^= gained
             if gained == claimed:
                 state.assign_free_range(piece.start, piece.end, node)
-                continue
-            while gained:
-                slot = gained.bit_length() - 1
-                gained ^= 1 << slot
-                state.assign_slot(slot, node)
+            else:
+                for slot in bits_to_slots(gained):
+                    state.assign_slot(slot, node)
 
 
 def _leading_number(text: str) -> int:

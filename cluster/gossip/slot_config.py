@@ -237,17 +237,10 @@ def newer_owner(
 
     ``besides`` does not count as such a node.
     """
-    disputable = int.from_bytes(claimed_slots, "little") & ~ctx.state.not_claimed
-    best: tuple[int, Node] | None = None
-    for node in ctx.state.nodes.values():
-        if node.config_epoch <= config_epoch or node is besides or not node.slot_count:
-            continue
-        contested = node.slot_bits & disputable
-        if contested:
-            slot = (contested & -contested).bit_length() - 1
-            if best is None or slot < best[0]:
-                best = (slot, node)
-    return best
+    disputed = int.from_bytes(claimed_slots, "little") & ~ctx.state.not_claimed
+    newer = [node for node in ctx.state.nodes.values() if node.slot_count and node.config_epoch > config_epoch]
+    found = [(lowest_slot(bits), node) for node in newer if node is not besides and (bits := node.slot_bits & disputed)]
+    return min(found, key=lambda pair: pair[0], default=None)
 
 
 def reconfigure_as_replica_of(ctx: Context, master: Node, *, is_successor: bool) -> None:

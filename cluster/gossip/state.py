@@ -1,7 +1,7 @@
 """One node's view of the cluster: the nodes, the owner of each slot, the epochs, and the progress of an election.
 
 Invariants  ``owners[slot] is node`` exactly when the bit of ``slot`` is set in ``node.slots``, and ``node.slot_count``
-            counts its bits: only :meth:`ClusterState.assign_slot` and :meth:`ClusterState.unassign_slot` write these.
+            counts its bits: only the methods of ClusterState write these.
             ``replica in master.replicas`` exactly when ``replica.master is master``. ``myself`` is in ``nodes``.
             ``routing_version`` grows with every change that may alter where a command goes.
             ``watched`` has every other node that is not settled (:attr:`Node.is_settled`).
@@ -354,25 +354,21 @@ class ClusterState:
         if node.slots is NO_SLOTS:
             node.slots = bytearray(BITMAP_BYTES)
         node.slots[slot >> 3] |= 1 << (slot & 7)
-        node.slot_count += 1
-        node.slot_edges ^= {slot, slot + 1}
-        node.slots_text = None
-        if node.slot_count == 1 and self._masters_have_replicas():
-            # In a cluster with replicas, a master that gets its first slot should get a replica too.
-            node.flags |= NodeFlags.MIGRATE_TO
-        self.routing_version += 1
+        self._count_range(slot, slot, node)
 
     def assign_free_range(self, first: int, last: int, node: Node) -> None:
         """Make ``node`` the owner of the slots ``first`` to ``last``, none of which has an owner."""
-        count = last - first + 1
-        self.owners[first : last + 1] = [node] * count
-        bits = int.from_bytes(node.slots, "little") | ((1 << count) - 1) << first
-        node.slots = bytearray(bits.to_bytes(BITMAP_BYTES, "little"))
-        node.slots_text = None
+        self.owners[first : last + 1] = [node] * (last - first + 1)
+        node.slots = bytearray((node.slot_bits | (2 << last) - (1 << first)).to_bytes(BITMAP_BYTES, "little"))
+        self._count_range(first, last, node)
+
+    def _count_range(self, first: int, last: int, node: Node) -> None:
         if not node.slot_count and self._masters_have_replicas():
+            # In a cluster with replicas, a master that gets its first slot should get a replica too.
             node.flags |= NodeFlags.MIGRATE_TO
-        node.slot_count += count
+        node.slot_count += last - first + 1
         node.slot_edges ^= {first, last + 1}
+        node.slots_text = None
         self.routing_version += 1
 
     def assign_slots(self, bits: int, node: Node | None) -> None:
