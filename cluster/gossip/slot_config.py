@@ -96,8 +96,8 @@ def _keep_imported_slots(ctx: Context, claimant: Node, slots: list[int]) -> None
 
     Redis 7.0.15 gives the slots back and deletes their keys, though their former owner no longer claims them.
     """
-    for slot in slots:
-        del ctx.state.moves.imported[slot]  # Once for each move, so two nodes cannot go on taking it from each other.
+    for slot in slots:  # Once for each move, so two nodes cannot go on taking a slot from each other.
+        ctx.state.moves.imported.pop(slot, None)
     ctx.take_next_epoch()
     ctx.log(
         LogLevel.WARNING,

@@ -257,6 +257,24 @@ def test_an_old_claim_of_an_earlier_owner_does_not_take_it_back_either() -> None
     assert bench.myself.config_epoch == 8
 
 
+def test_an_old_claim_does_not_take_back_a_slot_that_is_still_marked_as_migrating() -> None:
+    """The mark is from an earlier move, whose target is a replica of the claimant now."""
+    bench = EngineHarness(slots=[1, 5], epoch=1)
+    source, target = bench.peer("a", slots=[6], epoch=2), bench.peer("t")
+    operations = bench.engine.operations
+    bench.do(operations.set_slot_migrating(5, target.node_id, bench.now_ms))
+    bench.hear(source, MessageType.PONG, slots=[5, 6])
+    bench.hear(target, MessageType.PONG, slots=[5, 6], master_id=source.node_id)
+    bench.do(operations.set_slot_importing(5, source.node_id, bench.now_ms))
+    bench.data.slots_with_keys = {5}
+    bench.do(operations.set_slot_node(5, bench.myself.node_id, bench.now_ms))
+
+    bench.hear(source, MessageType.PONG, slots=[5, 6, 7], config_epoch=7)
+
+    assert owners(bench, 5, 7) == [bench.myself, source]
+    assert bench.myself.config_epoch == 8
+
+
 def test_a_moved_slot_is_kept_once_and_for_a_node_timeout() -> None:
     """Otherwise two nodes could take the slot from each other for ever, or a replica could not replace this node."""
     bench, source = given_moved_slot()
