@@ -71,5 +71,5 @@ def unix_us() -> int:
 
 
 def stand_still(seconds: float) -> None:
-    """Block the whole process, for DEBUG SLEEP and other test aids."""
+    """Block the calling thread. The CLI waits that way, and a node in DEBUG SLEEP and other test aids."""
     SOURCE.sleep(seconds)

@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from cluster.admin.cli_context import Context
     from cluster.admin.connection import Credentials
     from cluster.admin.console import Console
-    from cluster.admin.errors import AdminError
     from cluster.admin.tls import TlsOptions
 
 _PASSWORD_WARNING = "Warning: Using a password with {} option on the command line interface may not be safe."
@@ -111,7 +110,6 @@ def run_command(name: str, arguments: argparse.Namespace) -> int:
     """Run a command with its parsed arguments. Return the exit status."""
     from cluster.admin.cli_context import Context
     from cluster.admin.console import Console
-    from cluster.admin.errors import AdminError
     from cluster.admin.shared_lines import SHARED_COMMANDS
 
     console = Console.from_process(os.environ)
@@ -123,19 +121,7 @@ def run_command(name: str, arguments: argparse.Namespace) -> int:
     console.is_verbose = hasattr(arguments, "verbose")
     if getattr(arguments, "json", False) and not COMMANDS[name].is_local:  # Local commands print their own JSON.
         console.use_json()
-    context = Context(console, credentials=_credentials(console, arguments))
-    is_ok, failure = False, None
-    try:
-        is_ok = runner_of(name)(context, arguments) and not console.has_left_out
-    except AdminError as error:
-        failure = _report(console, error).removeprefix("[ERR] ").removeprefix("*** ")
-    except (KeyboardInterrupt, OSError) as error:
-        failure = str(error) or "Interrupted."
-        raise
-    finally:
-        context.close()
-        console.finish(is_ok, failure)
-    return 0 if is_ok else 1
+    return Context(console, credentials=_credentials(console, arguments)).run(runner_of(name), arguments)
 
 
 def _credentials(console: Console, arguments: argparse.Namespace) -> Credentials:
@@ -179,17 +165,6 @@ def _login_options(arguments: argparse.Namespace) -> str:
             words += [] if value is None else [option, value]
         words += ["--insecure"] if hasattr(arguments, "insecure") else []
     return "".join(f" {shlex.quote(word)}" for word in words)
-
-
-def _report(console: Console, error: AdminError) -> str:
-    """Print a failure and its advice. Return the failure's text."""
-    from cluster.admin.passwords import without_logins
-
-    text = without_logins(str(error))
-    console.error(text)
-    if error.hint:
-        console.complain(console.suggestion(error.hint))
-    return text
 
 
 if __name__ == "__main__":

@@ -9,7 +9,6 @@ from __future__ import annotations
 import argparse
 import contextlib
 import os
-import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
@@ -20,6 +19,7 @@ from cluster.admin.connection import Link, call_text, info_field
 from cluster.admin.console import Console
 from cluster.admin.errors import Refused, ReplyError, UsageError
 from cluster.admin.nodes.view import ClusterView, load_view, report_absent, require_cluster_mode
+from cluster.machine import MACHINE
 
 if TYPE_CHECKING:
     from cluster.admin.slots.slot_move import MoveOptions
@@ -38,7 +38,8 @@ def run_create(context: Context, arguments: argparse.Namespace) -> bool:
 
     if arguments.replicas < 0:
         raise UsageError("[ERR] The number of replicas cannot be negative.")
-    created = create_cluster(context, arguments.words, arguments.replicas, arguments.yes, random.Random())
+    rng = MACHINE.process.new_random()
+    created = create_cluster(context, arguments.words, arguments.replicas, arguments.yes, rng)
     if created:
         addresses = [address for text in arguments.words if (address := parse_address(text))]
         plain_ports = describe_plain_ports(context, addresses, master_count(len(addresses), arguments.replicas))
@@ -96,7 +97,7 @@ def run_fix(context: Context, arguments: argparse.Namespace) -> bool:
         with_unreachable_masters=arguments.fix_with_unreachable_masters,
         move=_move_options(arguments),
     )
-    return fix_cluster(context, _load(context, arguments), options, random.Random())
+    return fix_cluster(context, _load(context, arguments), options, MACHINE.process.new_random())
 
 
 def run_reshard(context: Context, arguments: argparse.Namespace) -> bool:
@@ -173,7 +174,7 @@ def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
         skips_unreadable=arguments.skip_unreadable,
         accept=getattr(arguments, "yes", False),
     )
-    if arguments.check and (os.path.exists(first) or parse_address(first) is None):
+    if arguments.check and (MACHINE.files.exists(first) or parse_address(first) is None):
         return restore(context, None, arguments.words, options)
     if not paths:
         raise UsageError(f"[ERR] Name a node and a backup. Example: {PROGRAM} restore 127.0.0.1:7000 backups/monday")

@@ -23,6 +23,7 @@ from cluster.admin.address import Address
 from cluster.admin.connection_state import ConnectionState
 from cluster.admin.errors import AdminError, CannotConnect, ConnectionLost, ReplyError, UnexpectedReply
 from cluster.clock import monotonic_ms
+from cluster.machine import MACHINE
 from cluster.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
 
 if TYPE_CHECKING:
@@ -220,7 +221,7 @@ class Connection:
         self._credentials = None
         if (sock := self._socket) is not None:
             with contextlib.suppress(OSError):
-                socket.socket.shutdown(sock, socket.SHUT_RDWR)  # That of SSLSocket would change the reader's state.
+                MACHINE.network.shut_down(sock)  # The method of SSLSocket would change the reader's state.
 
     def receive_many(self, count: int, timeout_s: float = REPLY_TIMEOUT_S) -> list[Reply]:
         """Return the next ``count`` replies. The time limit applies to each."""
@@ -273,7 +274,7 @@ def connect(address: Address, credentials: Credentials) -> Connection:
 
 def _log_in(address: Address, credentials: Credentials) -> Connection:
     try:
-        sock = socket.create_connection((address.host, address.port), CONNECT_TIMEOUT_S)
+        sock = MACHINE.network.connect(address.host, address.port, CONNECT_TIMEOUT_S)
     except (OSError, UnicodeError) as error:
         raise CannotConnect(address, _reason(error)) from None
     with contextlib.suppress(OSError):

@@ -85,6 +85,9 @@ class Files:
     def mkdir(self, path: Path, mode: int = 0o777) -> None:
         os.mkdir(path, mode)
 
+    def rmdir(self, path: Path) -> None:
+        os.rmdir(path)
+
     def listdir(self, path: str) -> list[str]:
         return os.listdir(path)
 

@@ -25,6 +25,14 @@ class Network:
         """Create a stream socket."""
         return socket.socket(family, socket.SOCK_STREAM)
 
+    def connect(self, host: str, port: int, timeout_s: float) -> Socket:
+        """Return a blocking socket that is connected, and has this timeout."""
+        return socket.create_connection((host, port), timeout_s)
+
+    def shut_down(self, sock: Socket) -> None:
+        """End a connection in both directions, below its TLS."""
+        socket.socket.shutdown(sock, socket.SHUT_RDWR)
+
     def socketpair(self) -> tuple[Socket, Socket]:
         return socket.socketpair()
 

@@ -1,4 +1,4 @@
-"""The process: its id, randomness, signals, children, memory and end."""
+"""The process: its id, randomness, signals, threads, children, memory and end."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import os
 import random
 import resource
 import signal
+import threading
 from collections.abc import Callable, Collection
 from types import FrameType
 from typing import Final, NoReturn, TypeAlias
@@ -39,6 +40,10 @@ class Process:
 
     def on_signal(self, number: int, handler: Handler) -> None:
         signal.signal(number, handler)
+
+    def start_thread(self, work: Callable[[], object]) -> None:
+        """Run ``work`` in a new thread, in a program without an event loop."""
+        threading.Thread(target=work).start()
 
     def exit(self, code: int) -> NoReturn:
         """End the process at once, without any cleaning up."""

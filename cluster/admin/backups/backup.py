@@ -7,8 +7,9 @@ Reading order: ``backup_moment`` (the pause), ``backup_sources`` (one master), `
 from __future__ import annotations
 
 import contextlib
+import functools
 from collections.abc import Iterator, Mapping, Sequence
-from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
+from typing import Final, cast
 
 import attrs
 
@@ -26,7 +27,6 @@ from cluster.admin.backups.manifest import (
 )
 from cluster.admin.backups.moment import Moment, catch_moment, cause_of
 from cluster.admin.backups.plan import ShardPlan
-from cluster.admin.backups.sources import Source
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import Link, call, call_keys, call_text, info_field
@@ -36,6 +36,10 @@ from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.user_differences import differing_users
 from cluster.admin.nodes.user_rules import portable_rules
 from cluster.admin.nodes.versions import version_text
+from cluster.clock import stand_still
+from cluster.machine import MACHINE
+
+_POLL_S: Final = 0.01
 
 
 def back_up(
@@ -170,29 +174,43 @@ def _warn(context: Context, text: str) -> None:
 def _transfer(context: Context, moment: Moment, folder: NewFolder) -> list[File]:
     """Write all snapshots at the same time. The first failure ends all transfers."""
     received = [0] * len(moment.shards)
+    results: dict[int, File | Exception] = {}
+    started = 0
 
-    def counted(index: int, source: Source) -> Iterator[bytes]:
-        for chunk in source.chunks():
+    def counted(index: int) -> Iterator[bytes]:
+        for chunk in moment.shards[index][1].chunks():
             received[index] += len(chunk)
             yield chunk
 
-    with ThreadPoolExecutor(len(received)) as pool, context.console.progress("Saving shards", len(received)) as bar:
+    def save(index: int) -> None:
         try:
-            pending = futures = {
-                pool.submit(folder.write, f"shard-{index + 1}.rdb", counted(index, source)): plan
-                for index, (plan, source) in enumerate(moment.shards)
-            }
-            while pending:
-                bar.show(len(futures) - len(pending), f"{sum(received) / 1e6:.0f} MB")
-                for future in wait(pending, 0.1, FIRST_EXCEPTION).done:
-                    if isinstance(failure := future.exception(), NodeError):
-                        raise _broken_transfer(context, futures[future], failure)
-                    future.result()
-                    pending = {other: plan for other, plan in pending.items() if other is not future}
-            return [future.result() for future in futures]
+            results[index] = folder.write(f"shard-{index + 1}.rdb", counted(index))
+        except Exception as failure:
+            results[index] = failure
+
+    def have_ended() -> bool:
+        ended = results.copy()
+        for index, result in ended.items():
+            if isinstance(result, NodeError):
+                raise _broken_transfer(context, moment.shards[index][0], result)
+            if isinstance(result, Exception):
+                raise result
+        return len(ended) == started
+
+    with context.console.progress("Saving shards", len(received)) as bar:
+        try:
+            for index in range(len(received)):
+                MACHINE.process.start_thread(functools.partial(save, index))
+                started += 1
+            while not have_ended():
+                bar.show(len(results), f"{sum(received) / 1e6:.0f} MB")
+                stand_still(_POLL_S)
         finally:
             for _, source in moment.shards:
                 source.interrupt()
+            while len(results) < started:
+                stand_still(_POLL_S)
+    return [cast(File, results[index]) for index in range(started)]
 
 
 def _broken_transfer(context: Context, plan: ShardPlan, failure: NodeError) -> Refused:

@@ -9,13 +9,13 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
-import shutil
-import tempfile
 from collections.abc import Iterable, Iterator
 from typing import Self
 
 from cluster.admin.backups.manifest import File
 from cluster.admin.errors import Refused
+from cluster.durable_files import sync_folder
+from cluster.machine import MACHINE
 
 
 class NewFolder:
@@ -23,7 +23,7 @@ class NewFolder:
 
     def __init__(self, path: str) -> None:
         self._name = path
-        self.path = os.path.realpath(path)
+        self.path = MACHINE.files.realpath(path)
         self._temporary = ""
 
     def __enter__(self) -> Self:
@@ -31,43 +31,49 @@ class NewFolder:
         if not self._name:
             raise Refused("[ERR] The name of the folder is empty.")
         with self._naming_failures():
-            if os.path.exists(self.path):
+            if MACHINE.files.exists(self.path):
                 hint = f"Name a new folder, such as {os.path.join(self._name, 'backup-1')}"
-                if not os.path.isdir(self.path):
+                if not MACHINE.files.isdir(self.path):
                     raise Refused(f"[ERR] {self._name} exists, and is not a folder.")
-                if os.listdir(self.path):
+                if MACHINE.files.listdir(self.path):
                     raise Refused(f"[ERR] {self._name} exists, and is not empty.", hint)
                 if os.path.ismount(self.path) or os.path.samefile(self.path, os.curdir):
                     raise Refused(f"[ERR] {self._name} is a mount point or the current folder.", hint)
                 if not os.access(parent, os.W_OK) and os.access(self.path, os.W_OK):
                     raise Refused(f"[ERR] The backup would replace {self._name}, but {parent} is not writable.", hint)
-            self._temporary = tempfile.mkdtemp(prefix=f".{name[:50]}.", suffix=".partial", dir=parent)
+            temporary = os.path.join(parent, f".{name[:50]}.{MACHINE.process.random_bytes(6).hex()}.partial")
+            MACHINE.files.mkdir(temporary, 0o700)
+            self._temporary = temporary
         return self
 
     def __exit__(self, *_exception: object) -> None:
         if self._temporary:
-            shutil.rmtree(self._temporary, ignore_errors=True)
+            with contextlib.suppress(OSError):
+                for name in MACHINE.files.listdir(self._temporary):
+                    MACHINE.files.unlink(os.path.join(self._temporary, name))
+                MACHINE.files.rmdir(self._temporary)
 
     def write(self, name: str, chunks: Iterable[bytes]) -> File:
         """Write and sync a file. Several threads may call this."""
         digest, size = hashlib.sha256(), 0
-        path = os.path.join(self._temporary, name)
-        with self._naming_failures(), open(path, "xb", opener=_open_for_owner) as file:
+        path, files = os.path.join(self._temporary, name), MACHINE.files
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
+        with self._naming_failures(), files.open_file(files.open(path, flags, 0o600), "wb") as file:
             for chunk in chunks:
                 file.write(chunk)
                 digest.update(chunk)
                 size += len(chunk)
             file.flush()
-            os.fsync(file.fileno())
+            files.fsync(file.fileno())
         return File(name, size, digest.hexdigest())
 
     def publish(self) -> None:
         """Give the folder its name."""
         with self._naming_failures():
-            _sync_folder(self._temporary)
-            os.rename(self._temporary, self.path)
+            sync_folder(self._temporary)
+            MACHINE.files.rename(self._temporary, self.path)
             self._temporary = self.path  # A failure to sync is a failure of the backup.
-            _sync_folder(os.path.dirname(self.path))
+            sync_folder(os.path.dirname(self.path))
             self._temporary = ""
 
     @contextlib.contextmanager
@@ -76,16 +82,3 @@ class NewFolder:
             yield
         except OSError as error:
             raise Refused(f"[ERR] Cannot write the backup to {self._name}: {error.strerror}") from None
-
-
-def _open_for_owner(path: str, flags: int) -> int:
-    return os.open(path, flags, 0o600)
-
-
-def _sync_folder(path: str) -> None:
-    with contextlib.suppress(PermissionError):  # A folder can allow writing alone.
-        descriptor = os.open(path, os.O_RDONLY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)

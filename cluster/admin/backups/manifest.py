@@ -17,6 +17,7 @@ from typing import Any, Final
 import attrs
 
 from cluster.admin.errors import Refused
+from cluster.machine import MACHINE
 from cluster.slots.hashing import SLOT_COUNT
 
 FORMAT_VERSION: Final = 1
@@ -91,7 +92,7 @@ def read_manifest(folder: str | os.PathLike[str]) -> Manifest:
     """Read the manifest of a backup. Raises Refused with the cause if it is missing, damaged or too new."""
     path = os.path.join(folder, MANIFEST_NAME)
     try:
-        with open(path, "rb") as file:
+        with MACHINE.files.open_file(path, "rb") as file:
             return _manifest(json.loads(file.read(_MANIFEST_BYTES_MAX)))
     except OSError as error:
         raise Refused(f"[ERR] Cannot read {path}: {error.strerror}") from None
@@ -113,10 +114,10 @@ def verify(
         path = os.path.join(folder, expected.name)
         digest = hashlib.sha256()
         try:
-            size = os.path.getsize(path)
+            size = MACHINE.files.stat(path).st_size
             if size != expected.size:
                 raise Refused(f"[ERR] {path} has {size} bytes, but the manifest says {expected.size}.")
-            with open(path, "rb") as file:
+            with MACHINE.files.open_file(path, "rb") as file:
                 while chunk := file.read(_READ_BYTES):
                     digest.update(chunk)
                     done += len(chunk)

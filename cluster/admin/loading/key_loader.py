@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import enum
-import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final, TypeVar
@@ -22,6 +21,7 @@ from cluster.admin.loading.replicas import find_replicas
 from cluster.admin.nodes.versions import is_hashslot, is_redis_from, release, version_text
 from cluster.admin.printable import printable_name
 from cluster.clock import unix_ms
+from cluster.machine import MACHINE
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 
 T = TypeVar("T")
@@ -272,7 +272,7 @@ def require_loaded(address: Address, info: Mapping[str, str]) -> None:
 
 
 def _unused_key() -> bytes:
-    return os.urandom(16).hex().encode()
+    return MACHINE.process.random_bytes(16).hex().encode()
 
 
 def _require_accepted(address: Address | None, name: str, reply: Reply) -> None:

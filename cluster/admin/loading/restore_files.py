@@ -20,6 +20,7 @@ from cluster.admin.backups.manifest import MANIFEST_NAME, File, Manifest, ShardF
 from cluster.admin.backups.manifest import verify as verify_files
 from cluster.admin.errors import Refused, UsageError
 from cluster.errors import RdbError
+from cluster.machine import MACHINE
 from cluster.persistence.dump_payload import verify
 from cluster.persistence.function_payload import dump_libraries, restore_libraries
 from cluster.persistence.rdb_entries import Entry, EntryParser
@@ -76,12 +77,12 @@ class Files:
 
     @property
     def total_bytes(self) -> int:
-        return sum(os.path.getsize(file.path) for file in self.files if os.path.isfile(file.path))
+        return sum(MACHINE.files.stat(file.path).st_size for file in self.files if MACHINE.files.exists(file.path))
 
     def origin(self) -> tuple[int, list[str]]:
         """Return the Unix time in ms of the oldest file, and the addresses of the masters if manifests tell them."""
         times = [
-            file.source[0].created_unix_ms if file.source else int(os.path.getmtime(file.path) * 1000)
+            file.source[0].created_unix_ms if file.source else int(MACHINE.files.stat(file.path).st_mtime * 1000)
             for file in self.files
         ]
         addresses = [file.source[1].address for file in self.files if file.source]
@@ -148,7 +149,7 @@ class Files:
         if strays:
             self.warnings.append(f"Keys in slots that {_NODES_NAME} gives to another node are loaded too: {strays}.")
         if self.manifest is not None and (path := self._path_of(self.manifest.functions)):
-            with _reading(path), open(path, "rb") as stream:
+            with _reading(path), MACHINE.files.open_file(path, "rb") as stream:
                 payload = stream.read()
                 verify(payload)
                 self.libraries |= {library_name(source): source for source in restore_libraries(payload)}
@@ -192,7 +193,7 @@ class Files:
         """Yield the index of the file, the slot and the entry for all keys that are not ignored."""
         done = 0
         for index, file in enumerate(self.files):
-            with _reading(file.path), open(file.path, "rb") as stream:
+            with _reading(file.path), MACHINE.files.open_file(file.path, "rb") as stream:
                 size = stream.seek(0, os.SEEK_END)
                 if not size:
                     raise Unreadable(file.path, f"[ERR] {file.path} is empty.")
@@ -222,7 +223,7 @@ class Files:
         """Return the lines of the backup's ACL file."""
         if self.manifest is None or (path := self._path_of(self.manifest.users)) is None:
             return []
-        with _reading(path), open(path, "rb") as stream:
+        with _reading(path), MACHINE.files.open_file(path, "rb") as stream:
             return stream.read().splitlines()
 
 
@@ -248,13 +249,13 @@ def _reading(path: str) -> Iterator[None]:
 
 def find_files(paths: Sequence[str]) -> Files:
     """Return the files of one folder, or the named files. Raises Refused if a part of a backup is missing."""
-    if not any(map(os.path.isdir, paths)):
+    if not any(map(MACHINE.files.isdir, paths)):
         return Files([_named_file(path) for path in dict.fromkeys(paths)])
     if len(paths) > 1:
         raise UsageError("[ERR] Name one folder, or any number of RDB files.")
     folder = paths[0]
     with _reading(folder):
-        names = sorted(os.listdir(folder))
+        names = sorted(MACHINE.files.listdir(folder))
     if MANIFEST_NAME in names:
         manifest = read_manifest(folder)
         files = [_shard_file(os.path.join(folder, shard.file.name), manifest, shard) for shard in manifest.shards]
@@ -283,7 +284,7 @@ def _named_file(path: str) -> RdbFile:
     with contextlib.suppress(Refused, OSError):
         manifest = read_manifest(os.path.dirname(path))
         for shard in manifest.shards:
-            if (shard.file.name, shard.file.size) == (os.path.basename(path), os.path.getsize(path)):
+            if (shard.file.name, shard.file.size) == (os.path.basename(path), MACHINE.files.stat(path).st_size):
                 return _shard_file(path, manifest, shard)
     return RdbFile(path)
 
@@ -293,7 +294,7 @@ def _files_of_redis_cli(folder: str, names: list[str]) -> Files:
     path = os.path.join(folder, _NODES_NAME)
     found, covered = Files([], folder), set[int]()
     try:
-        with _reading(path), open(path, "rb") as stream:
+        with _reading(path), MACHINE.files.open_file(path, "rb") as stream:
             masters = [node for node in json.load(stream) if node["replicate"] is None]
         for node in masters:
             name = next((name for name in names if name.endswith(f"-{node['name']}.rdb")), None)

@@ -192,6 +192,11 @@ class SimulatedFiles(Files):
             raise os_error(errno.EEXIST)
         self._change(lambda: self._disk.change_names([(*self._place(path), self._disk.new_inode(stat.S_IFDIR | mode))]))
 
+    def rmdir(self, path: Path) -> None:
+        if self._find(path).names:
+            raise os_error(errno.ENOTEMPTY)
+        self.unlink(path)
+
     def listdir(self, path: str) -> list[str]:
         return list(self._find(path).names)
 

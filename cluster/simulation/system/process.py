@@ -223,6 +223,10 @@ class SimulatedProcess(Process):
     def on_signal(self, number: int, handler: Handler) -> None:
         self._handlers[number] = handler
 
+    def start_thread(self, work: Callable[[], object]) -> None:
+        self.check_alive()
+        Thread(self, work)
+
     def exit(self, code: int) -> NoReturn:
         self.end(code)
         raise Killed

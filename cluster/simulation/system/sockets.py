@@ -151,6 +151,19 @@ class SimulatedNetwork(Network):
             raise os_error(errno.EAFNOSUPPORT)
         return self._socket_for(Endpoint(self._process.host))
 
+    def connect(self, host: str, port: int, timeout_s: float) -> Socket:
+        sock = self.socket(socket.AF_INET)
+        sock.settimeout(timeout_s)
+        try:
+            sock.connect(self.getaddrinfo(host, port)[0][4])
+        except OSError:
+            sock.close()
+            raise
+        return sock
+
+    def shut_down(self, sock: Socket) -> None:
+        sock.shutdown(socket.SHUT_RDWR)
+
     def socketpair(self) -> tuple[Socket, Socket]:
         one, other = Endpoint(self._process.host), Endpoint(self._process.host)
         one.peer, other.peer = other, one
