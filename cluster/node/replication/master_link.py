@@ -159,7 +159,7 @@ class ReplicaLink:
         uses_tls = isinstance(self._socket, TlsSocket)
         try:
             # With TLS, the end of the stream is a message, so that reading cannot be avoided.
-            data = self._counted(self._socket.recv(STREAM_BYTES)) if uses_tls else self._socket.recv(1, socket.MSG_PEEK)
+            data = self._counted(self._socket.recv(STREAM_BYTES)) if uses_tls else MACHINE.network.peek(self._socket)
         except OSError:
             return  # There is no data, or an error that reading will report.
         if not data:
