@@ -18,8 +18,6 @@ from functools import partial
 from typing import Any
 
 import attrs
-from cluster.simulation.durable.node import DurableNode
-from cluster.simulation.machines.network import Data, Host
 
 from cluster.durability.identities import KEY_MESSAGE
 from cluster.durability.records import Kind, Note, decode_note, encode_note
@@ -27,7 +25,9 @@ from cluster.durability.shard import MODULE_ID
 from cluster.gossip import outgoing
 from cluster.gossip.messages import Message, MessageType, Module
 from cluster.gossip.nodes import Link
+from cluster.simulation.durable.node import DurableNode
 from cluster.simulation.durable.world import DurableChecker, DurableWorld
+from cluster.simulation.machines.network import Data, Host
 from cluster.simulation.machines.node import SimulatedNode
 from tests.support.wire import encode
 

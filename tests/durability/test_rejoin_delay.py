@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from cluster.simulation.durable.node import DurableNode
-
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.health import REJOIN_DELAY_MS_MAX, REJOIN_DELAY_MS_MIN
 from cluster.gossip.nodes import ClusterHealth
+from cluster.simulation.durable.node import DurableNode
 from tests.durability.harness import TIMEOUT_MS, ShardHarness
 
 
