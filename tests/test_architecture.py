@@ -79,6 +79,20 @@ def test_an_engine_reads_no_clock_and_gives_no_orders(path: Path) -> None:
     assert offences == []
 
 
+def test_no_engine_writes_settings() -> None:
+    offences = []
+    for path in (path for engine in ENGINES for path in sorted((PACKAGE / engine).rglob("*.py"))):
+        for node in ast.walk(ast.parse(path.read_text())):
+            match node:
+                case (
+                    ast.Attribute(value=owner, ctx=ast.Store())
+                    | ast.Subscript(value=ast.Attribute(value=owner), ctx=ast.Store())
+                    | ast.Call(func=ast.Name(id="setattr"), args=[owner, *_])
+                ) if ast.unparse(owner).endswith("settings"):
+                    offences.append(f"{path.relative_to(PACKAGE)}:{node.lineno}")
+    assert offences == []
+
+
 def returns_nothing(annotation: ast.expr | None) -> bool:
     return isinstance(annotation, ast.Constant) and annotation.value is None
 

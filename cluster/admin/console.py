@@ -78,11 +78,6 @@ class Console:
             program=_program_to_type() if is_terminal else PROGRAM,
         )
 
-    @property
-    def wants_json(self) -> bool:
-        """Whether standard output gets one JSON document, and standard error all lines."""
-        return self._json_stream is not None
-
     def use_json(self) -> None:
         """Keep standard output for the document that ``finish`` prints."""
         self._json_stream, self.out = self.out, self.err

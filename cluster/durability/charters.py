@@ -49,7 +49,7 @@ class Charters:
             members = (shard.my_id, *[node_id for node_id in old.members if node_id != shard.my_id])
         else:
             members = self._next_members()
-        mode = shard.ctx.settings.durable_writes
+        mode = shard.wanted_mode
         new = Charter(old.shard_id, old.position, mode, members, old.slots if has_same_slots else slots.describe(shard))
         if is_first or new != old:
             if len(members) != len(old.members):

@@ -101,14 +101,14 @@ class Durability:
     @property
     def is_wanted(self) -> bool:
         """True if this node's shard is durable, or is meant to be."""
-        return self.shard.is_active or self._ctx.settings.durable_writes != "no"
+        return self.shard.is_active or self.shard.wanted_mode != "no"
 
     # -- clients --------------------------------------------------------------------------------------
 
     def covers_all_clients(self) -> bool:
         """Return whether all replies need tickets. That includes a move of slots, because MIGRATE cannot ask for it."""
         state, shard = self._ctx.state, self.shard
-        if self._ctx.settings.durable_writes == "yes" or (shard.is_active and shard.charter.mode == "yes"):
+        if shard.wanted_mode == "yes" or (shard.is_active and shard.charter.mode == "yes"):
             return True
         return bool(state.importing or state.migrating)
 
@@ -189,14 +189,14 @@ class Durability:
 
     def _follow_orders(self) -> None:
         """Apply what an operator has changed: the node's shard, ``durable-writes``, or the append-only file."""
-        shard, state, settings = self.shard, self._ctx.state, self._ctx.settings
+        shard, state = self.shard, self._ctx.state
         if shard.is_active and not state.durable_members:
             shard.leave()
         if not shard.is_active:
             myself = state.myself
             # A master that serves has made sure that it was not replaced while it was away.
             is_ready = myself.is_master and myself.replicas and state.health is ClusterHealth.OK
-            if not is_ready or settings.durable_writes == "no" or self.absent_replica_id():
+            if not is_ready or shard.wanted_mode == "no" or self.absent_replica_id():
                 return
             has_ended_it = shard.charter.mode == "no" and shard.charter.members[:1] == (shard.my_id,)
             if not has_ended_it and any(Condition.IS_DURABLE in node.condition for node in myself.replicas):
@@ -207,7 +207,7 @@ class Durability:
             shard.is_new = True
             self._election.lead()
         self.storage.follow_settings()
-        if settings.durable_writes != shard.charter.mode:
+        if shard.wanted_mode != shard.charter.mode:
             self._charters.is_review_due = True
 
     def _first_charter(self) -> Charter:
@@ -220,7 +220,7 @@ class Durability:
             shard_id, term = shard.charter.shard_id, term_without_votes(shard)
         else:
             shard_id, term = new_node_id(self._ctx.rng), 1
-        return Charter(shard_id, (term, 0), self._ctx.settings.durable_writes, (shard.my_id,), described)
+        return Charter(shard_id, (term, 0), shard.wanted_mode, (shard.my_id,), described)
 
     # -- steps of the cluster engine --------------------------------------------------------------------
 
@@ -316,12 +316,12 @@ class Durability:
             ctx.todo(Todo.ANNOUNCE)
 
     def _end_new_shard(self) -> None:
-        shard, settings = self.shard, self._ctx.settings
-        mode, audience = settings.durable_writes, self._charters.audience()
+        shard = self.shard
+        mode, audience = shard.wanted_mode, self._charters.audience()
         index = max(shard.position[1], shard.charter.position[1]) + 1
         shard.adopt(shard.charter._replace(mode="no", position=(shard.term, index)))
         shard.tell(audience, Kind.NEWS)
-        settings.durable_writes = mode
+        shard.want_mode(mode)
 
     def _keeps_slot(self, slot: int, claimant: Node) -> bool:
         if slots.may_give_up(self.shard, slot, claimant):

@@ -33,7 +33,7 @@ class Orders:
     def begin_shard(self) -> bool:
         """Return whether this master has a synchronised replica that is about to become the second member."""
         shard, ctx = self._shard, self._shard.ctx
-        if ctx.settings.durable_writes == "no" or not ctx.state.myself.is_master or self.need_majority():
+        if self._shard.wanted_mode == "no" or not ctx.state.myself.is_master or self.need_majority():
             return False
         can_lead = shard.leads if shard.is_active else ctx.state.health is ClusterHealth.OK
         has_replica = any(replica.state is ReplicaState.ONLINE for replica in shard.replication.feed.replicas)

@@ -26,7 +26,7 @@ from cluster.durability.records import (
     parse_number,
 )
 from cluster.gossip import outgoing
-from cluster.gossip.effects import LogLevel
+from cluster.gossip.effects import FinishPass, LogLevel
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.messages import MessageType, Module
 from cluster.gossip.nodes import Node
@@ -51,6 +51,8 @@ class Shard:
         self.charter = Charter()
         self.members_since: Position = NOWHERE
         """All charters from this position on have the present members."""
+        self.new_mode = ""
+        """The value that the node has yet to give to ``durable-writes``, or nothing."""
         self.is_active = False
         """True while this node is in the shard of ``charter``, and that shard is durable."""
         self.term = 0
@@ -86,6 +88,16 @@ class Shard:
     @property
     def my_id(self) -> str:
         return self.ctx.state.myself.node_id
+
+    @property
+    def wanted_mode(self) -> str:
+        return self.new_mode or self.ctx.settings.durable_writes
+
+    def want_mode(self, mode: str) -> None:
+        """Ask the node to set ``durable-writes``. The engine counts on the new value at once."""
+        self.new_mode = "" if mode == self.ctx.settings.durable_writes else mode
+        if self.new_mode:
+            self.ctx.emit(FinishPass())
 
     @property
     def has_data(self) -> bool:
@@ -135,7 +147,7 @@ class Shard:
         if charter.position <= self.charter.position:
             return
         if charter.mode != self.charter.mode and not self._has_replaced_issuer(charter):
-            self.ctx.settings.durable_writes = charter.mode
+            self.want_mode(charter.mode)
         if not self.leads or set(charter.members) != set(self.charter.members):
             self.members_since = charter.position  # Only a master knows that it has missed no charter.
         self.charter = charter
@@ -181,8 +193,7 @@ class Shard:
 
     def keep_mode(self) -> None:
         """Raise ``durable-writes`` to the shard's mode, so that no restart and no failover weakens the promise."""
-        settings = self.ctx.settings
-        settings.durable_writes = max(settings.durable_writes, self.charter.mode, key=MODES.index)
+        self.want_mode(max(self.wanted_mode, self.charter.mode, key=MODES.index))
 
     # -- nodes.conf -----------------------------------------------------------------------------------
 

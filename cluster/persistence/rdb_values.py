@@ -67,9 +67,7 @@ MANY: Final = 512
 therefore allocates at most ten times its size."""
 _SHORT_BYTES: Final = 2048
 _MEMBER_BYTES: Final = 3
-_PAIR_BYTES: Final = 5
-"""The typical sizes of a member, and of a member with a value, in a large listpack. They only serve to size the
-table."""
+"""The typical size of a member in a large listpack. It only serves to size the table."""
 _PACKED: Final = bytes((PACKED_NODE,))
 
 

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from cluster.replication.backlog import MIN_SIZE_BYTES, Backlog, object_bytes
+from cluster.replication.backlog import Backlog, object_bytes
 from cluster.replication.effects import (
     CloseReplica,
     CollectEffects,
@@ -429,7 +429,6 @@ class ReplicationFeed:
 
     def resize_backlog(self) -> None:
         """Apply a new repl-backlog-size."""
-        self.settings.repl_backlog_size = max(self.settings.repl_backlog_size, MIN_SIZE_BYTES)
         self.settle()
         if self.backlog is not None:
             self.backlog.resize(self.settings.repl_backlog_size, self._first_needed())

@@ -25,7 +25,7 @@ from cluster.replication.places import Place
 from cluster.replication.server_facts import ServerFacts
 from cluster.replication.state import LinkState, ReplicationState, Transfer
 from cluster.replication.unit_encoding import NO_DATABASE, encode_command
-from cluster.settings import MasterAddress, Settings
+from cluster.settings import Settings
 
 
 class Role:
@@ -66,7 +66,6 @@ class Role:
         was_master = not state.is_replica
         has_snapshot = state.transfer is not None and state.transfer.is_received
         state.master_host, state.master_port = host, port
-        self.settings.replicaof = MasterAddress(host, port)
         if has_snapshot and not was_master:
             self._log("notice", f"Connecting to MASTER {host}:{port} as soon as the present snapshot is loaded")
             return
@@ -96,7 +95,6 @@ class Role:
             return
         state.master_host, state.master_port = None, 0
         state.failed_command = b""
-        self.settings.replicaof = None
         self._cache_live_link(now_ms)
         self.cancel_link()
         self.feed.settle()

@@ -216,7 +216,7 @@ def test_what_replicas_have_in_common_with_the_backlog_is_counted_once() -> None
     assert feed.buffer_bytes == backlog.memory_bytes + 320
     pieces.insert(0, b"something else")
     assert feed.buffer_bytes == backlog.memory_bytes + 320 + 48
-    world.settings.repl_backlog_size = 1
+    world.settings.repl_backlog_size = 16 << 10
     feed.resize_backlog()
     for _ in range(1000):
         world.write(*SET)

@@ -317,7 +317,7 @@ def test_becoming_a_replica() -> None:
         ConnectToMaster("10.0.0.1", 7000),
     ]
     assert state.link is LinkState.CONNECTING
-    assert world.settings.replicaof is not None and world.settings.replicaof.port == 7000
+    assert (state.master_host, state.master_port) == ("10.0.0.1", 7000)
 
 
 def test_a_replica_waits_while_its_master_has_no_address() -> None:

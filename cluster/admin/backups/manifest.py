@@ -57,11 +57,6 @@ class ShardFile:
         """The slots of ``slots`` as a set."""
         return {slot for first, last in self.slots for slot in range(first, last + 1)}
 
-    @property
-    def counted_slots(self) -> set[int]:
-        """The slots whose keys in this file belong to the backup."""
-        return self.owned_slots | set(self.importing)
-
 
 @attrs.frozen
 class Manifest:

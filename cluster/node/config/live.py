@@ -360,6 +360,10 @@ class Config:
         self._tell(changed, before)
         self._at_next_start = before | self._at_next_start
 
+    def note(self, name: str, value: object) -> None:
+        """Set a directive to a value that an engine has chosen. No listener is called."""
+        setattr(self.settings, BY_NAME[name.encode()].attribute, value)
+
     def unsaved(self) -> list[str]:
         """Return the directives that CONFIG SET has changed and the next start sets back, or an edited appendonly."""
         upcoming = dict(self._at_next_start)

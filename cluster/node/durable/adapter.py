@@ -54,6 +54,7 @@ class DurableMode:
         self._snapshot_name = ""
         self.is_bookmark_exact = True
         """False if commands follow the last bookmark of the files that this process has loaded."""
+        self._set_mode()
         if not server.settings.strict_compatibility or server.settings.durable_writes != "no":
             server.commands.offer(b"client|durable")
             server.commands.offer_whole_moves()
@@ -74,6 +75,7 @@ class DurableMode:
 
     def wake(self) -> None:
         """Turn durable mode on if the engine wants it, and let a pass end soon."""
+        self._set_mode()
         if self.engine.is_wanted:
             if self._server.durable is None:
                 self._server.commands.offer_whole_moves()  # A durable shard has no other way to move slots.
@@ -82,15 +84,22 @@ class DurableMode:
                 self._refresh(clock.monotonic_ms())
         self._server.reactor.request_flush()
 
+    def _set_mode(self) -> None:
+        """Give ``durable-writes`` the value that the engine asks for, before another request runs."""
+        shard = self.engine.shard
+        if shard.new_mode:
+            self._server.config.note("durable-writes", shard.new_mode)
+            shard.new_mode = ""
+
     def _apply_setting(self) -> None:
         """Apply ``durable-writes``. Raises ConfigError if this shard cannot keep the promise."""
-        if self._server.settings.durable_writes != "no" and (node_id := self.engine.foreign_node_id()):
-            raise ConfigError(FOREIGN_NODE.format(node_id))
-        if self._server.settings.durable_writes != "no" and (node_id := self.engine.absent_replica_id()):
-            raise ConfigError(ABSENT_REPLICA.format(node_id))
-        state = self.engine.shard.ctx.state
-        if self._server.settings.durable_writes != "no" and not self.is_member and state.myself.is_master:
-            if state.importing or state.migrating:
+        if self._server.settings.durable_writes != "no":
+            if node_id := self.engine.foreign_node_id():
+                raise ConfigError(FOREIGN_NODE.format(node_id))
+            if node_id := self.engine.absent_replica_id():
+                raise ConfigError(ABSENT_REPLICA.format(node_id))
+            state = self.engine.shard.ctx.state
+            if not self.engine.shard.is_active and state.myself.is_master and (state.importing or state.migrating):
                 raise ConfigError(OPEN_SLOT.format(min([*state.importing, *state.migrating])))
         self.wake()
 
@@ -174,6 +183,7 @@ class DurableMode:
                 self.engine.commits.on_mark(text, clock.monotonic_ms())
             except ValueError:
                 self._server.log.warning("Ignoring an invalid mark in the master's stream.")
+            self._set_mode()
 
     def drops_data_with_gap(self) -> bool:
         """Give up data and link if a command of the stream has failed, also before the shard was durable."""
@@ -331,6 +341,7 @@ class DurableMode:
     def snapshot_received(self, bookmark: str) -> None:
         """Take the position from the master's snapshot, directly after its load."""
         self.engine.files.snapshot_received(bookmark, clock.monotonic_ms())
+        self._set_mode()
 
     # Start and end ------------------------------------------------------------------------------------------
 

@@ -53,6 +53,7 @@ from cluster.replication.server_facts import NOTED_SLOTS_FIELD, OPEN_SLOTS_FIELD
 from cluster.replication.state import ReplicationState
 from cluster.resp.encode import integer
 from cluster.sessions.channels import Kind
+from cluster.settings import MasterAddress
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -133,6 +134,7 @@ class ReplicationAdapter:
                 if self._link is not None:
                     self._link.send(data)
             case RoleChanged():
+                self._note_master()
                 server.conditions.refresh()
                 server.oom_score.apply()
                 if not self.state.is_replica:
@@ -214,6 +216,11 @@ class ReplicationAdapter:
     def follow(self, host: str, port: int) -> None:
         """Become a replica of the master at this address, or change the master."""
         self.perform(self.engine.set_master(host, port, clock.monotonic_ms()))
+        self._note_master()  # RoleChanged waits for a snapshot that is being loaded.
+
+    def _note_master(self) -> None:
+        host, port = self.state.master_host, self.state.master_port
+        self._server.config.note("replicaof", None if host is None else MasterAddress(host, port))
 
     def become_master(self) -> None:
         """Execute the commands that the master has sent so far, then replace it."""
