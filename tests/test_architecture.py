@@ -234,3 +234,33 @@ def test_no_handler_sees_how_data_is_stored_or_counted() -> None:
         or (isinstance(node, ast.Name) and node.id in hidden and node.id[0].isupper())
     ]
     assert offences == []
+
+
+DURABLE_FOLDERS = ("durability/", "node/durable/", "simulation/durable/")
+DURABLE_STATE = re.compile(r"(durable(_[a-z_]+)?|(is|can_be|wants|needs)_durab\w+)|(IS_)?DURABLE")
+"""The fields, functions and lines of CLUSTER INFO that tell whether a shard or a client is durable."""
+
+
+def asks_about_durable_mode(path: Path) -> bool:
+    """Return whether a module reads such a name. A declaration, an assignment or a message is no question."""
+    for node in ast.walk(ast.parse(path.read_text())):
+        match node:
+            case ast.Attribute(attr=name, ctx=ast.Load()) if DURABLE_STATE.fullmatch(name):
+                return True
+            case ast.Name(id=name, ctx=ast.Load()) if DURABLE_STATE.fullmatch(name) and not name.startswith("durable_"):
+                return True  # The other names are those of modules.
+            case ast.Constant(value=str(text)) if text.startswith("durable_") and DURABLE_STATE.fullmatch(text):
+                return True
+    return False
+
+
+def test_few_files_ask_about_durable_mode() -> None:
+    """Other code reads a rule of cluster/shard_rules.py, or calls a hook of ``server.shard``."""
+    asking = [
+        name
+        for path in sorted(PACKAGE.rglob("*.py"))
+        if not (name := path.relative_to(PACKAGE).as_posix()).startswith(DURABLE_FOLDERS)
+        if asks_about_durable_mode(path)
+    ]
+    assert "node/passes.py" in asking
+    assert len(asking) <= 25, asking

@@ -28,6 +28,7 @@ from cluster.native.rdb_strings import encode_length
 from cluster.node.clients.accepting import refusal_for_too_many
 from cluster.node.clients.timers import Timers
 from cluster.node.config import file as config_file
+from cluster.node.durable.hooks import ShardHooks
 from cluster.node.monitoring import event_file
 from cluster.node.plain.admission import Admission
 from cluster.node.plain.relay import Relay
@@ -171,7 +172,7 @@ def _wait_for_a_master() -> None:
     ours, theirs = socket.socketpair()
     server = Mock(settings=Settings(cluster_node_timeout=1000), timers=Timers(pytest.fail))
     server.cluster.myself.master, server.statistics.rejected_connections = None, 0
-    server.scripting.is_busy, server.durable = False, None
+    server.scripting.is_busy, server.shard = False, ShardHooks()
     admission = Admission(server, Mock(roles=Roles(server), closing=Mock(relays=()), refusal=lambda: None))
     with theirs, patch("cluster.clock.monotonic_ms", return_value=0) as now:
         ours.setblocking(False)

@@ -356,8 +356,8 @@ def client_durable(client: Session, argv: list[bytes]) -> bytes:
     mode = argv[2].lower()
     if mode not in (b"on", b"off"):
         raise CommandError(errors.SYNTAX)
-    if mode == b"on" and client.server.durable is None:
-        raise CommandError(b"ERR CLIENT DURABLE needs durable-writes on-request or yes")
+    if mode == b"on":
+        client.server.shard.check_promise()
     client.set_durable(mode == b"on")
     return OK
 

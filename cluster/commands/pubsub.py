@@ -115,10 +115,10 @@ def spublish(client: Session, argv: list[bytes]) -> bytes:
 
 
 def _pass_on(client: Session, argv: list[bytes], *, is_sharded: bool) -> None:
-    engine, mode = client.server.engine, client.server.durable
+    engine = client.server.engine
     if engine is None:
         client.db.keyspace.propagate(client.db.index, ReplicasOnly(argv))
-    elif mode is None or not mode.holds_message(client, argv[1], argv[2], is_sharded=is_sharded):
+    elif not client.server.shard.holds_message(client, argv[1], argv[2], is_sharded=is_sharded):
         if len(engine.state.nodes) > 1:
             engine.publish(argv[1], argv[2], is_sharded, client.server.passes.now_ms)
             client.server.passes.has_changes = True

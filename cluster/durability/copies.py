@@ -24,6 +24,7 @@ from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Node
 from cluster.replication.manager import Replication
 from cluster.replication.replica import Replica, ReplicaState
+from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 
 _NOTHING: Final = -1
 """The offset of a replica that has no stream."""
@@ -46,8 +47,8 @@ class StreamCopies:
     def _name_myself(self) -> None:
         self._replication.state.node_id = self._ctx.state.myself.node_id
 
-    def is_durable(self) -> bool:
-        return self._durability is not None and self._durability.shard.is_active
+    def rules(self) -> ShardRules:
+        return DURABLE if self._durability is not None and self._durability.shard.is_active else ORDINARY
 
     def leads(self) -> bool:
         is_elected = self._durability is None or not self._durability.shard.is_active or self._durability.shard.leads

@@ -40,6 +40,7 @@ from cluster.gossip.nodes_conf_parser import CORRUPTED
 from cluster.gossip.state import Todo
 from cluster.replication.effects import SendToMaster
 from cluster.replication.manager import Replication
+from cluster.shard_rules import DURABLE, ORDINARY
 
 HEARTBEAT_MS_MAX: Final = 500
 HEARTBEATS_PER_TIMEOUT: Final = 4
@@ -94,8 +95,9 @@ class Durability:
         ctx.hooks.on_tick.append(self._tick)
         ctx.hooks.on_todo.append(self._on_todo)
         ctx.hooks.on_header.append(self._on_header)
-        ctx.hooks.wants_durability = lambda: self.is_wanted
+        ctx.hooks.wanted_rules = lambda: DURABLE if self.is_wanted else ORDINARY
         ctx.hooks.keeps_slot = self._keeps_slot
+        ctx.hooks.keeps_epoch = self._keeps_epoch
         ctx.hooks.objection_to_removal = self.members.objection
 
     @property
@@ -322,6 +324,10 @@ class Durability:
         shard.adopt(shard.charter._replace(mode="no", position=(shard.term, index)))
         shard.tell(audience, Kind.NEWS)
         shard.want_mode(mode)
+
+    def _keeps_epoch(self, sender: Node, header: Header) -> bool:
+        """Yield to a member that may have replaced this node and ended the shard, because it can have newer writes."""
+        return sender.node_id in self._ctx.state.durable_members and Condition.IS_DURABLE not in header.condition
 
     def _keeps_slot(self, slot: int, claimant: Node) -> bool:
         if slots.may_give_up(self.shard, slot, claimant):

@@ -216,9 +216,9 @@ def _has_reason(ctx: Context, master: Node | None, is_manual: bool) -> bool:
 
     A master without slots is replaced only during a move. A durable shard has elections of its own.
     """
-    if ctx.state.myself.is_master or master is None or not ctx.state.needs_master or ctx.state.durable_members:
+    if ctx.state.myself.is_master or master is None or not ctx.state.needs_master:
         return False
-    if Condition.IS_DURABLE in master.condition:
+    if not (ctx.state.rules.is_elected_by_masters and master.rules.is_elected_by_masters):
         return False
     return is_manual or (is_down(ctx, master) and not ctx.settings.cluster_replica_no_failover)
 

@@ -54,7 +54,7 @@ class EmptyForeignMaster:
         if master is None or master.risk != risks.UNKNOWN or master.health == ClusterHealth.OK:
             return None
         is_heard = master.repl_offset_ms and master.link is not None and not master.has_hung_up
-        if not is_heard or not master.slot_count or ctx.state.durable_members or ctx.state.backup is not Backup.NONE:
+        if not (is_heard and master.slot_count and ctx.state.rules.can_lose_data and ctx.state.backup is Backup.NONE):
             return None
         facts = ctx.facts
         if facts.is_in_sync() or master.repl_offset > facts.replication_offset() or not facts.has_visible_keys():

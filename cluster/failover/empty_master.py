@@ -90,7 +90,7 @@ class EmptyMaster:
         ctx, myself = self._ctx, self._ctx.state.myself
         awaited = [node for node in myself.replicas if self._may_have_more(node)]
         awaited += [node for node in self._former_masters if self._may_follow(node)]
-        if not self._is_needed() or self._is_written() or ctx.state.durable_members:
+        if not self._is_needed() or self._is_written() or not ctx.state.rules.can_lose_data:
             awaited = []
         present = [node for node in awaited if not self._is_gone(node)]
         if ctx.state.lacks_data and awaited and not present:

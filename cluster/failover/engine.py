@@ -251,7 +251,7 @@ class ClusterEngine:
         """
         ctx, state = self._ctx, self.state
         ctx.now_ms = now_ms
-        if not ctx.hooks.wants_durability():
+        if ctx.hooks.wanted_rules().can_lose_data:
             rivals = self._restore.note_start(self.loaded_files)
             self._empty_master.begin(has_loaded_writes=self.loaded_files.has_writes, rivals=rivals)
         if state.myself.is_replica:

@@ -12,7 +12,7 @@ from __future__ import annotations
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.messages import Header
-from cluster.gossip.nodes import Condition, Node
+from cluster.gossip.nodes import Node
 
 
 def bump_without_consensus(ctx: Context) -> bool:
@@ -36,8 +36,8 @@ def resolve_collision(ctx: Context, sender: Node, header: Header) -> None:
         return
     if sender.config_epoch != myself.config_epoch or sender.node_id <= myself.node_id:
         return
-    if sender.node_id in ctx.state.durable_members and Condition.IS_DURABLE not in header.condition:
-        return  # That member may have replaced this node, and ended the shard. A greater epoch would erase its writes.
+    if ctx.hooks.keeps_epoch(sender, header):
+        return
     ctx.take_next_epoch()
     ctx.log(
         LogLevel.VERBOSE,

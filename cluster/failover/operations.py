@@ -331,7 +331,7 @@ class ClusterOperations:
         elif mode is FailoverMode.FORCE:
             ctx.log(LogLevel.WARNING, "Forced failover user request accepted.")
             ctx.state.manual.can_start = True
-            ctx.state.manual.accepts_loss = not has_data and not ctx.state.durable_members
+            ctx.state.manual.accepts_loss = not has_data and ctx.state.rules.can_lose_data
             ctx.todo(Todo.HANDLE_FAILOVER)
         else:
             ctx.log(LogLevel.WARNING, "Manual failover user request accepted.")

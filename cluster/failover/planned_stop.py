@@ -51,11 +51,12 @@ class PlannedStop:
         if not myself.is_master or not state.needs_master:
             return []
         voters = [node for node in state.nodes.values() if node.is_master and node.slot_count]
-        if sum(node is myself or _is_reachable(node) for node in voters) < state.quorum and not state.durable_members:
+        lacks_quorum = sum(node is myself or _is_reachable(node) for node in voters) < state.quorum
+        if lacks_quorum and state.rules.is_elected_by_masters:
             return []
-        safe = [
-            node for node in myself.replicas if state.durable_members or risks.keeps_as_well(node.risk, myself.risk)
-        ]
+        safe = myself.replicas
+        if state.rules.can_lose_data:
+            safe = [node for node in safe if risks.keeps_as_well(node.risk, myself.risk)]
         return [node for node in safe if _is_reachable(node) and not node.is_nofailover and not node.is_stopping]
 
     def wait_for_turn_ms(self) -> int:
@@ -77,7 +78,7 @@ class PlannedStop:
 def on_order(ctx: Context, master: Node) -> None:
     """Take over from the master, which stops or lacks data. The order may be older than this replica's settings."""
     lacks_data = Condition.LACKS_DATA in master.condition
-    is_safe = ctx.state.durable_members or risks.keeps_as_well(risks.my_risk(ctx.settings), master.risk)
+    is_safe = not ctx.state.rules.can_lose_data or risks.keeps_as_well(risks.my_risk(ctx.settings), master.risk)
     if ctx.state.myself.is_stopping or not (lacks_data or (is_safe and not ctx.state.myself.is_nofailover)):
         return
     if ctx.facts.has_missed_command() and not lacks_data:

@@ -74,7 +74,7 @@ class Restore:
     def note_stop(self, files: Iterable[Files], *, was_master: bool) -> None:
         """Record the files that this node leaves, if the role of its shard's master is lent."""
         ctx, state = self._ctx, self._ctx.state
-        if was_master and state.myself.is_replica and not state.durable_members:
+        if was_master and state.myself.is_replica and state.rules.can_lose_data:
             state.lender_id = state.lender_id or state.myself.node_id
         if state.lender_id and state.backup is not Backup.SURE and not state.lacks_data:
             # An operator can put an outdated file back in place to restore it. Only its time shows that.
@@ -125,7 +125,12 @@ class Restore:
         if sender.is_stopping and header.master_id is None and sender is state.myself.master:
             self._leaving = sender
         elif sender is self._leaving:
-            if sender.is_stopping and header.master_id is not None and not (state.lender_id or state.durable_members):
+            if (
+                sender.is_stopping
+                and header.master_id is not None
+                and not state.lender_id
+                and state.rules.can_lose_data
+            ):
                 self._set_lender(sender.node_id)
             if not sender.is_stopping:
                 self._leaving = None
@@ -137,7 +142,7 @@ class Restore:
         ctx, state, myself = self._ctx, self._ctx.state, self._ctx.state.myself
         if state.lender_id:
             lender = state.find(state.lender_id)
-            if lender is None or lender.is_fail or state.durable_members:
+            if lender is None or lender.is_fail or not state.rules.can_lose_data:
                 self._set_lender("")
         if state.backup is Backup.NONE:
             return
@@ -145,7 +150,7 @@ class Restore:
         if master is None:
             if state.backup is Backup.SURE or state.health is ClusterHealth.OK:
                 self._end()
-        elif state.durable_members or Condition.IS_DURABLE in master.condition:
+        elif not (state.rules.can_lose_data and master.rules.can_lose_data):
             self._replicate(master)
         elif not master.repl_offset_ms:
             if state.backup is Backup.POSSIBLE and ctx.age_ms(self._began_ms) > ctx.node_timeout_ms:

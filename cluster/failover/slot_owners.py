@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from cluster.gossip import slot_config
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
-from cluster.gossip.nodes import Condition, Node
+from cluster.gossip.nodes import Node
 from cluster.gossip.state import Todo
 from cluster.slots.ledger import Peer
 from cluster.slots.move_context import Master
@@ -97,8 +97,7 @@ class SlotOwners:
             return None
         has_answered = node.answered_link_created_ms != 0  # Before that, its kind and its claims are unknown.
         is_working = node.is_master and node.has_address and has_answered and not node.is_suspected
-        is_durable = Condition.IS_DURABLE in node.condition
-        return Master(node.node_id, is_working, node.members != 0, is_durable, is_replica=not node.is_master)
+        return Master(node.node_id, is_working, node.members != 0, node.rules, is_replica=not node.is_master)
 
     def _master(self, peer: Peer) -> Node | None:
         """Return the latest master of the peer's shard. Without one, return a node that may become its master."""

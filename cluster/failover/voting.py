@@ -16,7 +16,7 @@ from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.failure_detector import is_down
 from cluster.gossip.messages import EMPTY, Header, Message, MessageFlags, MessageType
-from cluster.gossip.nodes import Condition, Link, Node
+from cluster.gossip.nodes import Link, Node
 from cluster.gossip.slot_config import newer_owner
 
 VOTE_INTERVAL_FACTOR: Final = 2
@@ -55,7 +55,7 @@ def _refusal(ctx: Context, candidate: Node, header: Header) -> str | None:
         return "it is a master node"
     if master is None:
         return "I don't know its master"
-    if Condition.IS_DURABLE in master.condition:
+    if not master.rules.is_elected_by_masters:
         return "its shard is durable, and elects its master by itself"
     if not is_down(ctx, master) and MessageFlags.FORCEACK not in header.mflags:
         return "its master is up"

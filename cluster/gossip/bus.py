@@ -565,7 +565,7 @@ class ClusterBus:
             try:
                 if port in self.refused_ports:
                     raise OSError(errno.EHOSTUNREACH, os.strerror(errno.EHOSTUNREACH))
-                is_urgent = bool(self._engine.state.durable_members)
+                is_urgent = self._engine.state.rules.needs_quick_links
                 sock = await open_connection(host, port, self._settings.bind_source_addr, is_urgent=is_urgent)
                 if self._settings.tls_cluster:
                     sock = await self._encrypted(sock, is_server=False)
@@ -621,7 +621,7 @@ class ClusterBus:
                 self.perform(self._engine.link_closed(link, clock.monotonic_ms()))
 
     def _tick(self) -> None:
-        if self._engine.state.durable_members:
+        if self._engine.state.rules.needs_quick_links:
             self._close_stalled_links()
         for connection in self._connections.values():
             if connection.chunks or connection.unsent or connection.link.send_buffer_bytes:

@@ -114,7 +114,7 @@ def _was_in_step(ctx: Context, master: Node) -> bool:
     facts = ctx.facts
     if master.is_stopping:
         return False
-    if not risks.keeps_as_well(ctx.state.myself.risk, master.risk) and not ctx.state.durable_members:
+    if not risks.keeps_as_well(ctx.state.myself.risk, master.risk) and ctx.state.rules.can_lose_data:
         return False
     is_old = master.crashed_ms - master.repl_offset_ms >= IN_STEP_MS
     return (

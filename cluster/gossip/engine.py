@@ -406,7 +406,7 @@ class GossipEngine:
             or state.todo
             or state.has_unsaved_news
             or state.manual.end_ms
-            or state.durable_members
+            or state.rules.needs_quick_links
             or any(node.risk == risks.UNKNOWN for node in state.myself.replicas)
             or ctx.settings.cluster_link_sendbuf_limit
             or self._has_young_view()

@@ -23,6 +23,7 @@ from cluster.gossip.profiles import is_word
 from cluster.gossip.state import FOREVER_MS, ClusterState, Todo
 from cluster.housekeeping import ReportException, reraise
 from cluster.settings import Settings
+from cluster.shard_rules import ORDINARY, ShardRules
 from cluster.slots.ranges import bitmap_to_slots, bits_to_slots
 
 Handler: TypeAlias = Callable[[Link, Node | None, Message], None]
@@ -45,10 +46,12 @@ class Hooks:
     """Called by each tick, after links, pings and suspicions, and before the cluster's health is evaluated."""
     on_todo: list[Callable[[Todo], None]] = attrs.field(factory=list)
     """Called by ``before_sleep`` with the flags it found, before it evaluates the health and saves."""
-    wants_durability: Callable[[], bool] = lambda: False
-    """Returns whether this node's shard is durable, or is meant to be."""
+    wanted_rules: Callable[[], ShardRules] = lambda: ORDINARY
+    """Returns the rules that this node's shard has, or is meant to have."""
     keeps_slot: Callable[[int, Node], bool] = lambda _slot, _claimant: False
     """Asked in a durable shard before this master gives up a slot that a node claims under a greater epoch."""
+    keeps_epoch: Callable[[Node, Header], bool] = lambda _sender, _header: False
+    """Asked before this master takes a new config epoch because the sender has the same one."""
     objection_to_removal: Callable[[Node], str] = lambda _node: ""
     """Asked before a node is forgotten, or this node leaves its shard. A durable shard that needs it gives an error."""
 

@@ -9,6 +9,7 @@ from typing import Final
 import attrs
 
 from cluster.gossip.profiles import NO_PROFILE, Profile
+from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 from cluster.slots.ranges import BITMAP_BYTES
 
 BUS_PORT_INCREMENT: Final = 10000
@@ -188,6 +189,11 @@ class Node:
 
     def __repr__(self) -> str:
         return f"<Node {self.node_id[:8]} {self.flags!r} epoch={self.config_epoch} slots={self.slot_count}>"
+
+    @property
+    def rules(self) -> ShardRules:
+        """The rules of its shard, according to its latest message."""
+        return DURABLE if Condition.IS_DURABLE in self.condition else ORDINARY
 
     @property
     def is_master(self) -> bool:

@@ -83,7 +83,7 @@ def take_released_slots(ctx: Context, source: Node, asked_ms: int) -> None:
     ``asked_ms`` is the time of the PING that the present message of ``source`` answers; 0: it is no answer.
     """
     state, myself = ctx.state, ctx.state.myself
-    takes_all = ctx.settings.dialect.closes_slots_by_gossip and not state.durable_members
+    takes_all = ctx.settings.dialect.closes_slots_by_gossip and not state.rules.commits_slots
     released = state.not_claimed if takes_all else state.not_claimed & state.awaited
     if not released or not myself.is_master or not source.is_master:
         return

@@ -47,7 +47,7 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
         open_slots.follow_claims(ctx, claimant)
     if imported_slots:
         _keep_imported_slots(ctx, claimant, imported_slots)
-    if not state.durable_members:
+    if state.rules.follows_gossip:
         # A shard that gives its last slots away in a whole move stays together until the move has ended.
         is_leaving = bool(claimed & ~held & state.moves.leaving)
         _adapt_role(ctx, claimant, claimed, won & of_my_shard, slots_with_my_keys, is_leaving=is_leaving)
@@ -59,7 +59,7 @@ def _assign_at_once(ctx: Context, claimant: Node, config_epoch: int, slots: int)
     former = state.owners[lowest_slot(slots)]
     if former is None or former.config_epoch >= config_epoch or slots & ~former.slot_bits:
         return False
-    if former is state.myself and state.durable_members:
+    if former is state.myself and state.rules.commits_slots:
         return False
     if former.slot_bits == slots and ctx.hand_over_slots(former, claimant):
         return True  # The usual failover.
@@ -78,7 +78,7 @@ def _assign_one_by_one(ctx: Context, claimant: Node, config_epoch: int, slots: i
         if owner is not None and not state.not_claimed >> slot & 1 and owner.config_epoch >= config_epoch:
             continue
         if owner is myself:
-            if state.durable_members and ctx.hooks.keeps_slot(slot, claimant):
+            if state.rules.commits_slots and ctx.hooks.keeps_slot(slot, claimant):
                 continue  # The charter wins over epochs.
             is_new_here = state.moves.is_newly_imported(slot, ctx.now_ms, ctx.node_timeout_ms)
             if is_new_here and claimant.shard_id != myself.shard_id:
@@ -148,13 +148,13 @@ def _heir_of(ctx: Context, master: Node) -> Node | None:
 
 def follow_successor(ctx: Context, master: Node, *, is_successor: bool) -> None:
     """Become a replica of a master that seems to have replaced this shard's. A durable shard goes by its elections."""
-    if not ctx.state.durable_members:
+    if ctx.state.rules.follows_gossip:
         reconfigure_as_replica_of(ctx, master, is_successor=is_successor)
 
 
 def part_from_last_slot(ctx: Context, heir: Node) -> None:
     """Follow the master to which this one has moved its last slot, or stay an empty master."""
-    if ctx.settings.cluster_allow_replica_migration and not ctx.state.durable_members:
+    if ctx.settings.cluster_allow_replica_migration and ctx.state.rules.migrates_replicas:
         reconfigure_as_replica_of(ctx, heir, is_successor=False)
     else:
         _log_last_slot_gone(ctx, heir)
@@ -222,7 +222,7 @@ def recall_epoch(ctx: Context, config_epoch: int, known_slots: bytes) -> None:
     """
     myself = ctx.state.myself
     moved_away = myself.slot_bits & ~int.from_bytes(known_slots, "little")
-    if not myself.is_master or moved_away or ctx.state.durable_members:
+    if not myself.is_master or moved_away or not ctx.state.rules.follows_gossip:
         ctx.log(LogLevel.WARNING, "Discarding UPDATE message about myself.")
         return
     myself.config_epoch = config_epoch
@@ -319,7 +319,7 @@ def learn_role(ctx: Context, node: Node, header: Header) -> None:
         state.set_replica_of(node, master)
         ctx.todo(SAVE_UPDATE)
     # At the change, this node may have been in a durable shard. Replicas that follow each other in a circle stay so.
-    is_due = (is_new or master.is_master) and not state.durable_members
+    is_due = (is_new or master.is_master) and state.rules.follows_gossip
     if is_due and node is state.myself.master and master is not state.myself:
         _leave_sub_replica_position(ctx, node)
 

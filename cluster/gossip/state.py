@@ -21,6 +21,7 @@ from cluster.causes import NO_MOTIVE, Motive, Promotion
 from cluster.gossip.move_memory import MoveMemory
 from cluster.gossip.nodes import NO_SLOTS, ClusterHealth, Node, NodeFlags
 from cluster.gossip.pong_table import PongTable, members_of
+from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_ranges, bits_to_slots
 
@@ -227,6 +228,11 @@ class ClusterState:
         return mono_ms + self.unix_offset_ms if mono_ms else 0
 
     # -- PONGs ----------------------------------------------------------------------------------------------------
+
+    @property
+    def rules(self) -> ShardRules:
+        """The rules of this node's shard."""
+        return DURABLE if self.durable_members else ORDINARY
 
     @property
     def pongs(self) -> PongTable:

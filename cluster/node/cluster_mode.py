@@ -205,8 +205,7 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
 def join_cluster(server: Server) -> None:
     """Show the loaded data to the engine, and start the bus. Without cluster mode this does nothing."""
     if server.engine is not None and server.bus is not None:
-        if server.durable is not None:
-            server.durable.data_loaded()
+        server.shard.data_loaded()
         server.keyspace.was_flushed = False
         server.replication.engine.refuse_replicas(False, frozenset())
         server.saving.saver.note_own_file()

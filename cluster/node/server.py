@@ -21,6 +21,7 @@ from cluster.node.clients.sessions import Sessions
 from cluster.node.clients.timers import Timers
 from cluster.node.clients.user_changes import UserChanges
 from cluster.node.conditions import Conditions
+from cluster.node.durable.hooks import ShardHooks
 from cluster.node.execution.dispatch import Dispatcher
 from cluster.node.execution.handlers import Handlers
 from cluster.node.execution.scripts import Scripting
@@ -139,7 +140,8 @@ class Server:
         self.bus: ClusterBus | None = None
         """The cluster bus: performs the effects of ``engine`` and saves nodes.conf."""
         self.durable: DurableMode | None = None
-        """The adapter for durable writes; None while they are off."""
+        """The adapter for durable writes; None while they are off. Only the way of a request tests it."""
+        self.shard: ShardHooks = ShardHooks()
         self.moves: MoveAdapter | None = None
         """The adapter for whole moves of slots; None when cluster mode is off."""
         self.events: EventLog | None = None

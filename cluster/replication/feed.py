@@ -140,7 +140,7 @@ class ReplicationFeed:
     def proxy(self, data: bytes) -> None:
         """Pass on the bytes from the master that were executed here, unchanged. Does nothing without a backlog."""
         if self.backlog is not None and data:
-            if self.state.is_durable and WITHOUT_WRITES.fullmatch(data):
+            if self.state.rules.counts_positions and WITHOUT_WRITES.fullmatch(data):
                 self.state.places.note_idle(self.state.replid, self.state.master_repl_offset, len(data))
             self._unsettled.append(data)
             self.state.master_repl_offset += len(data)

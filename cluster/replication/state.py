@@ -15,6 +15,7 @@ from random import Random
 import attrs
 
 from cluster.replication.places import Place, Places
+from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 
 REPLICATION_ID_LENGTH = 40
 NO_REPLICATION_ID = "0" * REPLICATION_ID_LENGTH
@@ -208,9 +209,9 @@ class ReplicationState:
         return self.places.last_write(self.replid, self.master_repl_offset)
 
     @property
-    def is_durable(self) -> bool:
-        """True while this server takes part in a durable shard."""
-        return self.required_replid is not None
+    def rules(self) -> ShardRules:
+        """The rules of this server's shard."""
+        return ORDINARY if self.required_replid is None else DURABLE
 
     # --- histories ---------------------------------------------------------------------------------------------------
 

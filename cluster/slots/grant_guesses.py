@@ -28,7 +28,8 @@ class GrantGuesses:
 
     def has_former_master_taken(self) -> bool:
         """Return whether a forced failover has met the grant. The former master follows only when it has no slots."""
-        return not self._ctx.copies.is_durable() and self._ctx.owners.is_claimed_by_former_master(self._slots)
+        ctx = self._ctx
+        return not ctx.copies.rules().commits_slots and ctx.owners.is_claimed_by_former_master(self._slots)
 
     def is_source_down(self) -> bool:
         """Return whether the source's shard has no working master, so that its claims prove nothing."""
@@ -41,6 +42,6 @@ class GrantGuesses:
     def has_source_given(self, age_ms: int) -> bool:
         """Return whether the slots have been without a claim for long enough. A durable source always sends RESUME."""
         source = self._ctx.owners.master_of(self._peer)
-        if self._is_claimed or (source is not None and source.is_durable):
+        if self._is_claimed or (source is not None and source.rules.commits_slots):
             return False
         return age_ms > (self._ctx.doubt_ms if source is not None and source.is_hashslot else UNCLAIMED_MS)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 import attrs
 
 from cluster.settings import Settings
+from cluster.shard_rules import ShardRules
 from cluster.slots.ledger import Entry, Ledger, Phase
 from cluster.slots.move_effects import ABORT, ACK, Close, Effect, Link, Log, Record, Send
 from cluster.slots.ranges import bits_to_ranges
@@ -39,7 +40,7 @@ class Master(NamedTuple):
     node_id: str
     is_working: bool
     is_hashslot: bool
-    is_durable: bool
+    rules: ShardRules
     is_replica: bool = False
     """True if no master of that shard is known but this node. The other fields then describe a replica."""
 
@@ -47,7 +48,7 @@ class Master(NamedTuple):
 class Copies(Protocol):
     """The copies of this node's stream (cluster.durability.copies)."""
 
-    def is_durable(self) -> bool: ...
+    def rules(self) -> ShardRules: ...
 
     def leads(self) -> bool:
         """Return whether this node is the master that writes its shard's stream."""
@@ -122,7 +123,7 @@ class MoveContext:
     def slots_with_moved_keys(self, *, is_move_known: bool) -> int:
         """Return the shard's slots that an import has brought. A durable shard gets slots only with their keys."""
         imported = self.ledger.imported() | self.ledger.slots_in(Phase.COMPLETE)
-        return self.owners.mine() & (-1 if not is_move_known and self.copies.is_durable() else imported)
+        return self.owners.mine() & (-1 if not is_move_known and self.copies.rules().commits_slots else imported)
 
 
 class Job:
@@ -164,7 +165,7 @@ class Job:
 
     def _awaits_majority(self) -> bool:
         """Return whether a durable shard has yet to commit the stream as it was when the present state began."""
-        return self._ctx.copies.is_durable() and not self._is_safe()
+        return self._ctx.copies.rules().commits_slots and not self._is_safe()
 
     def _patience_ms(self) -> int | None:
         """Return how long the present state waits for a slow replica. None: a time limit ends the attempt instead."""

@@ -9,6 +9,7 @@ from cluster.gossip import risks
 from cluster.gossip.effects import Effect, OrderByCommand, RefuseReplicas
 from cluster.gossip.messages import Fail, MessageFlags, MessageType
 from cluster.gossip.nodes import ClusterHealth, Condition, Node, NodeFlags
+from cluster.shard_rules import DURABLE, ORDINARY
 from cluster.slots.hashing import SLOT_COUNT
 from tests.support.engines import MY_ID, EngineHarness, logged, node_id, of_kind, receivers, sent
 
@@ -68,7 +69,7 @@ def test_a_master_that_has_lost_nothing_keeps_its_role(proof: str) -> None:
     bench.data.slots_with_keys = {1} if proof == "keys" else set()
     bench.engine.loaded_files = Files(has_writes=proof == "append-only file")
     bench.data.offset = 50 if proof == "offset" else 0
-    bench.engine.context.hooks.wants_durability = lambda: proof == "durable"
+    bench.engine.context.hooks.wanted_rules = lambda: DURABLE if proof == "durable" else ORDINARY
     bench.start()
     bench.data.is_flushed = proof == "flush"
 

@@ -9,6 +9,7 @@ from typing import cast
 from cluster.failover.slot_owners import SlotOwners
 from cluster.gossip.engine_context import Hooks
 from cluster.settings import Settings
+from cluster.shard_rules import ORDINARY, ShardRules
 from cluster.slots.ledger import Entry, Peer, Phase
 from cluster.slots.move_context import Master, Size
 from cluster.slots.move_effects import ACK, Connect, Link, Record, Send
@@ -27,7 +28,7 @@ class Owners:
     def __init__(self, own: int) -> None:
         self.hooks = Hooks()
         self.own, self.of_peer, self.of_third = own, SLOTS & ~own, 0
-        self.master: Master | None = Master(PEER.node_id, is_working=True, is_hashslot=True, is_durable=False)
+        self.master: Master | None = Master(PEER.node_id, is_working=True, is_hashslot=True, rules=ORDINARY)
         self.is_replica = False
         self.epoch = self.under_way = self.recorded = self.open = 0
 
@@ -161,8 +162,8 @@ class Bench:
 
     # -- Copies and DataFacts ---------------------------------------------------------------------------
 
-    def is_durable(self) -> bool:
-        return False
+    def rules(self) -> ShardRules:
+        return ORDINARY
 
     def leads(self) -> bool:
         return True

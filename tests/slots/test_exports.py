@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.errors import CommandError
+from cluster.shard_rules import ORDINARY
 from cluster.slots import move_effects as wire
 from cluster.slots.exports import COPIES_MAX, GRANT_MS, PAUSE_MS, UNSENT_BYTES_MAX
 from cluster.slots.ledger import Entry, Phase
@@ -16,7 +17,7 @@ from tests.slots.move_bench import DOUBT_MS, NAME, PEER, SILENCE_MS, SLOTS, TIME
 def source(*messages: bytes, is_valkey: bool = False) -> Bench:
     """Return a source that has sent its snapshot, and has heard these messages."""
     bench = Bench(SLOTS)
-    bench.owners.master = Master(PEER.node_id, is_working=True, is_hashslot=not is_valkey, is_durable=False)
+    bench.owners.master = Master(PEER.node_id, is_working=True, is_hashslot=not is_valkey, rules=ORDINARY)
     bench.engine.start([(SLOTS, PEER.node_id)], bench.now_ms)
     bench.accept()
     bench.hear(*messages)
@@ -149,7 +150,7 @@ def test_slots_take_part_in_one_move_at_a_time() -> None:
 
 def test_a_replica_without_another_master_is_no_target() -> None:
     bench = Bench(SLOTS)
-    bench.owners.master = Master(PEER.node_id, is_working=False, is_hashslot=True, is_durable=False, is_replica=True)
+    bench.owners.master = Master(PEER.node_id, is_working=False, is_hashslot=True, rules=ORDINARY, is_replica=True)
     with pytest.raises(CommandError, match="not a primary"):
         bench.engine.start([(SLOTS, PEER.node_id)], 0)
 

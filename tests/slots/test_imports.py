@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.errors import CommandError
+from cluster.shard_rules import DURABLE, ORDINARY
 from cluster.slots import move_effects as wire
 from cluster.slots.grant_guesses import UNCLAIMED_MS
 from cluster.slots.imports import FRESH_MS
@@ -206,7 +207,8 @@ def test_unclaimed_slots_count_as_granted_unless_the_source_is_durable(
     is_hashslot: bool, is_durable: bool, wait_ms: int, own: int
 ) -> None:
     bench = Bench(0, Phase.COMPLETE)
-    bench.owners.of_peer, bench.owners.master = 0, Master(PEER.node_id, True, is_hashslot, is_durable)
+    rules = DURABLE if is_durable else ORDINARY
+    bench.owners.of_peer, bench.owners.master = 0, Master(PEER.node_id, True, is_hashslot, rules)
     bench.run(wait_ms)
     assert bench.owners.own == own
 

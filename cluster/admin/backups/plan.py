@@ -11,6 +11,7 @@ import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.errors import AdminError
+from cluster.admin.nodes.durable_shards import lacks_majority
 from cluster.admin.nodes.node_table import ALL_SLOTS, NodeRow, slot_ranges, slots_text
 
 
@@ -98,7 +99,7 @@ def _doubt_about_data(state: MasterState) -> str:
     is_unwritten = not state.keys and info.get("master_repl_offset") == "0"
     signs = {
         "it loads its data": "1" in (info.get("loading"), info.get("async_loading")),
-        "its durable shard has no majority": info.get("durable_state") == "fail",
+        "its durable shard has no majority": lacks_majority(info),
         "it does not serve, and a replica may have newer data": replicas and info.get("cluster_state") == "fail",
         "it has started empty, and a replica is missing": is_unwritten
         and replicas > int(info.get("connected_slaves", 0)),

@@ -16,9 +16,8 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import info_fields
 from cluster.admin.inspection.doctor_differences import differences
 from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity, gather
-from cluster.admin.nodes import failing_replicas
+from cluster.admin.nodes import durable_shards, failing_replicas
 from cluster.admin.nodes.databases import total_keys
-from cluster.admin.nodes.durable_shards import NO_MAJORITY_ADVICE, silent_member_advice
 from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.node_table import ALL_SLOTS, NodeRow, ownership, slot_ranges, slots_text
 from cluster.admin.nodes.versions import version_text
@@ -67,20 +66,6 @@ def _open_slots(facts: Sequence[Facts]) -> Iterator[Finding]:
     open_slots = {slot for fact in facts for slot in (*fact.node.migrating, *fact.node.importing)}
     if open_slots:
         yield Finding(Severity.ERROR, f"slots are left open by a migration: {slots_text(open_slots)}", "fix")
-
-
-def _durable_shards(facts: Sequence[Facts]) -> Iterator[Finding]:
-    for fact in facts:
-        if not fact.node.slots or not fact.text("durable_state"):
-            continue
-        shard = f"the durable shard of {fact.node.address}"
-        if fact.text("durable_state") != "ok":
-            advice = NO_MAJORITY_ADVICE if "," in fact.text("durable_members") else "add a replica"
-            yield Finding(Severity.ERROR, f"{shard} has no majority, and refuses queries", advice)
-            continue
-        for node_id in filter(None, fact.text("durable_silent_members").split(",")):
-            text = f"member {node_id} of {shard} does not answer, but counts for its majority"
-            yield Finding(Severity.WARNING, text, silent_member_advice(fact.node, node_id))
 
 
 def _state(facts: Sequence[Facts]) -> Iterator[Finding]:
@@ -231,7 +216,7 @@ _EXAMINATIONS = (
     _agreement,
     _open_slots,
     _state,
-    _durable_shards,
+    durable_shards.findings,
     _replicas,
     _links,
     _epochs,

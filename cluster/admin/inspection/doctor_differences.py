@@ -15,6 +15,7 @@ import attrs
 from cluster.admin.connection import info_fields
 from cluster.admin.inspection.copy_config import copy_command
 from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity
+from cluster.admin.nodes.durable_shards import rules_in
 from cluster.admin.nodes.node_config import redis_cli
 from cluster.admin.nodes.user_rules import meaning
 from cluster.admin.nodes.versions import version_text
@@ -43,13 +44,13 @@ def _all(facts: Sequence[Facts]) -> Groups:
     return [list(facts)]
 
 
-def _by_durability(facts: Sequence[Facts]) -> Groups:
+def _by_rules(facts: Sequence[Facts]) -> Groups:
     """Keep durable shards apart from ordinary ones, which rightly save less."""
-    return _grouped(facts, lambda fact: bool(fact.text("durable_writes")))
+    return _grouped(facts, lambda fact: rules_in(fact.text))
 
 
 def _with_append_only_file(facts: Sequence[Facts]) -> Groups:
-    return _by_durability([fact for fact in facts if fact.settings.get("appendonly") == "yes"])
+    return _by_rules([fact for fact in facts if fact.settings.get("appendonly") == "yes"])
 
 
 def _with_plain_port(facts: Sequence[Facts]) -> Groups:
@@ -150,17 +151,17 @@ _FAILS_OVER: Final = "the nodes judge failures differently"
 _CLIENTS: Final = "clients are treated differently after a failover"
 _LOGS_IN: Final = "a node may be unable to replicate after a failover"
 SETTINGS: Final = (
-    Setting("appendonly", _SAVES, _by_durability, _safest),
+    Setting("appendonly", _SAVES, _by_rules, _safest),
     Setting("appendfsync", _SAVES, _with_append_only_file, _safest),
     Setting("no-appendfsync-on-rewrite", _SAVES, _with_append_only_file),
-    Setting("save", _SAVES, _by_durability, _safest, _cannot_save),
+    Setting("save", _SAVES, _by_rules, _safest, _cannot_save),
     Setting(
         "stop-writes-on-bgsave-error", "only some nodes refuse writes when they cannot save", obstacle=_cannot_save
     ),
     Setting("shutdown-on-sigterm", "the nodes stop in different ways"),
     Setting("save-lost-writes", _SAVES, choose=_safest),
-    Setting("min-replicas-to-write", _ACCEPTS, _by_durability, obstacle=_lacks_replicas),
-    Setting("min-replicas-max-lag", _ACCEPTS, _by_durability),
+    Setting("min-replicas-to-write", _ACCEPTS, _by_rules, obstacle=_lacks_replicas),
+    Setting("min-replicas-max-lag", _ACCEPTS, _by_rules),
     Setting("maxmemory", _EVICTS, _by_size, _roomy),
     Setting("maxmemory-policy", _EVICTS),
     Setting("maxmemory-clients", _CLIENTS, _by_size),

@@ -29,6 +29,7 @@ from cluster.admin.membership.shutdown_plan import (
     unsaved_changes,
 )
 from cluster.admin.nodes.databases import total_keys
+from cluster.admin.nodes.durable_shards import rules_in
 from cluster.admin.nodes.node_config import read_setting, redis_cli
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
 from cluster.admin.slots.open_moves import moves_of, slots_in
@@ -150,7 +151,7 @@ def _introduce(stops: Sequence[_Stop]) -> None:
     only until its data changes.
     """
     for stop in stops:
-        if "durable_state" in stop.report.fields or "snapshot_for_one_start" in stop.report.fields:
+        if not rules_in(stop.report.fields.get).is_elected_by_masters or "snapshot_for_one_start" in stop.report.fields:
             with contextlib.suppress(ReplyError):
                 call(stop.node.link, "CLIENT", "SETNAME", CLUSTER_STOPPER)
 

@@ -10,6 +10,7 @@ import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.command_table import PROGRAM
+from cluster.admin.nodes.durable_shards import lacks_majority
 from cluster.admin.nodes.node_table import NodeRow, ownership, slots_text
 from cluster.admin.nodes.versions import release
 
@@ -22,9 +23,8 @@ _BUSY: Final = (
     ("master_link_status", "down", "is not connected to its master"),
     ("aof_rewrite_in_progress", "1", "rewrites its append-only file"),
     ("aof_rewrite_scheduled", "1", "is about to rewrite its append-only file"),
-    ("durable_state", "fail", "is in a durable shard that does not serve"),
 )
-"""Fields of INFO and CLUSTER INFO, each with a value that usually passes, and its meaning."""
+"""Fields of INFO, each with a value that usually passes, and its meaning."""
 
 
 @attrs.frozen
@@ -176,10 +176,11 @@ def _moves(reports: Sequence[Report]) -> Iterator[Obstacle]:
 def _busy_nodes(reports: Sequence[Report]) -> Iterator[Obstacle]:
     in_use = {report.myself.node_id for report in reports if report.myself.slot_ranges}
     for report in reports:
-        has_slots = (report.myself.master_id or report.myself.node_id) in in_use
         for field, value, meaning in _BUSY:
-            if report.fields.get(field) == value and (has_slots or field != "durable_state"):
+            if report.fields.get(field) == value:
                 yield Obstacle(f"{report.address} {meaning}", may_pass=True)
+        if lacks_majority(report.fields) and (report.myself.master_id or report.myself.node_id) in in_use:
+            yield Obstacle(f"{report.address} is in a durable shard that does not serve", may_pass=True)
 
 
 def _opinions(reports: Sequence[Report]) -> Iterator[Obstacle]:

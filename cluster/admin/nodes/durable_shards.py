@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence, Set
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from functools import partial
 
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import call, call_text, info_field
 from cluster.admin.errors import Refused, ReplyError
+from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity
 from cluster.admin.nodes.view import ClusterNode, ClusterView
+from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 
 _MEMBERS_TIMEOUT_MS = 60_000
 _REMOVAL_TIMEOUT_MS = 5000
 _LINK_TIMEOUT_MS = 10_000
 _POLL_MS = 100
 _TURN_ON = ("CONFIG", "SET", "durable-writes", "yes")
-NO_MAJORITY_ADVICE = (
+_NO_MAJORITY_ADVICE = (
     "start its members; if most are gone for good, send CLUSTER FAILOVER TAKEOVER to the node with the greatest "
     "durable_position"
 )
@@ -37,9 +39,49 @@ def can_be_durable(nodes: Sequence[ClusterNode]) -> bool:
         return False
 
 
-def is_durable(node: ClusterNode) -> bool:
-    """Return whether the shard of a node has durable writes."""
-    return _field(node, "writes") is not None
+def rules_of(node: ClusterNode) -> ShardRules:
+    """Return the rules of a node's shard."""
+    return ORDINARY if _field(node, "writes") is None else DURABLE
+
+
+def lacks_majority(fields: Mapping[str, str]) -> bool:
+    """Return whether these fields of CLUSTER INFO show a durable shard that does not serve."""
+    return fields.get("durable_state") == "fail"
+
+
+def rules_in(field: Callable[[str], str | None]) -> ShardRules:
+    """Return the rules of a node's shard. ``field`` looks a name up in its CLUSTER INFO."""
+    return DURABLE if field("durable_writes") else ORDINARY
+
+
+def check_key_by_key(context: Context, node: ClusterNode, cause: str, remedy: str, *, has_whole_moves: bool) -> None:
+    """Raise Refused if the shard of ``node`` needs a whole move. Only warn if that node has none."""
+    if _field(node, "writes") is None:
+        return
+    if has_whole_moves:
+        raise Refused(
+            f"[ERR] The shard of {node.address} is durable and needs whole moves, but {cause}.",
+            hint=f"{remedy}\nOr give up durable writes in this shard:\n"
+            f"  redis-cli -h {node.address.host} -p {node.address.port} CONFIG SET durable-writes no",
+        )
+    context.console.complain(
+        f"*** The durable shard of {node.address} has no whole moves. A failover meanwhile can lose writes."
+    )
+
+
+def findings(facts: Sequence[Facts]) -> Iterator[Finding]:
+    """Examine the durable shards for ``doctor``."""
+    for fact in facts:
+        if not fact.node.slots or not fact.text("durable_state"):
+            continue
+        shard = f"the durable shard of {fact.node.address}"
+        if fact.text("durable_state") != "ok":
+            advice = _NO_MAJORITY_ADVICE if "," in fact.text("durable_members") else "add a replica"
+            yield Finding(Severity.ERROR, f"{shard} has no majority, and refuses queries", advice)
+            continue
+        for node_id in filter(None, fact.text("durable_silent_members").split(",")):
+            text = f"member {node_id} of {shard} does not answer, but counts for its majority"
+            yield Finding(Severity.WARNING, text, _silent_member_advice(fact.node, node_id))
 
 
 def turn_on(context: Context, masters: Sequence[ClusterNode]) -> None:
@@ -83,7 +125,7 @@ def require_eligible(master: ClusterNode, replica: ClusterNode) -> None:
     if len(_members(master)) > 2 and _field(master, "state") != "ok":
         raise Refused(
             f"[ERR] The durable shard of {master.address} has no majority, so it cannot take a new member.",
-            hint=f"To repair it, {NO_MAJORITY_ADVICE}.",
+            hint=f"To repair it, {_NO_MAJORITY_ADVICE}.",
         )
     if _field(master, "writes") is not None and not can_be_durable([replica]):
         raise Refused(
@@ -120,7 +162,7 @@ def remove_member(context: Context, masters: Sequence[ClusterNode], node_id: str
     context.wait_until(lambda: node_id not in _members(master), _REMOVAL_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None)
 
 
-def silent_member_advice(master: ClusterNode, node_id: str) -> str:
+def _silent_member_advice(master: ClusterNode, node_id: str) -> str:
     """Return the remedy for a member that does not answer."""
     return f"start it, or add a new replica and run: {PROGRAM} del-node {master.address} {node_id}"
 
@@ -139,7 +181,7 @@ def report(context: Context, view: ClusterView) -> list[str]:
         elif _field(master, "state") != "ok":
             errors.append(f"[ERR] The durable shard of {master.address} has no majority, and refuses queries.")
             console.error(errors[-1])
-            console.line(f"   To repair it, {NO_MAJORITY_ADVICE if len(_members(master)) > 1 else 'add a replica'}.")
+            console.line(f"   To repair it, {_NO_MAJORITY_ADVICE if len(_members(master)) > 1 else 'add a replica'}.")
         else:
             _describe(context, view, master, mode)
     return errors
@@ -160,7 +202,7 @@ def _describe(context: Context, view: ClusterView, master: ClusterNode, mode: st
         console.warn(f"[WARNING] {head} It stops if one of them fails.")
     for node_id in members:
         if all(node.node_id != node_id for node in working):
-            console.warn(f"[WARNING] Member {node_id} does not work: {silent_member_advice(master, node_id)}")
+            console.warn(f"[WARNING] Member {node_id} does not work: {_silent_member_advice(master, node_id)}")
     storages = {_field(node, "storage") for node in working}
     console.line("   " + next((text for name, text in _POWER_FAILURES.items() if name in storages), ""))
 

@@ -8,7 +8,7 @@ from cluster.admin.connection import call_text, info_field
 from cluster.admin.errors import ReplyError
 from cluster.admin.inspection.check import count_keys
 from cluster.admin.nodes.databases import selected
-from cluster.admin.nodes.durable_shards import is_durable
+from cluster.admin.nodes.durable_shards import rules_of
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.view import PLAIN_PORT_FIELD, ClusterNode, ClusterView, read_myself, read_nodes
 from cluster.admin.slots.fix_plan import Node
@@ -54,7 +54,7 @@ def _answering(node: ClusterNode, rows: Sequence[NodeRow], keys: dict[int, dict[
         keys=keys,
         databases=frozenset(index for index in in_use if _has_database(node, index)),
         was_replica=bool((info_field(info, "master_replid2") or "").strip("0")),
-        is_durable=is_durable(node),
+        rules=rules_of(node),
         has_plain_port=info_field(info, PLAIN_PORT_FIELD) is not None,
     )
 

@@ -15,6 +15,8 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import attrs
 
+from cluster.shard_rules import ORDINARY, ShardRules
+
 _TRY_AGAIN = "Run fix again when the nodes have heard of each other. If that does not happen, check their bus ports."
 
 
@@ -37,7 +39,7 @@ class Node:
     databases: frozenset[int] = frozenset({0})
     """The databases that this node has, of those with keys in a damaged slot."""
     was_replica: bool = False
-    is_durable: bool = False
+    rules: ShardRules = ORDINARY
     has_plain_port: bool = False
 
     def claims(self, slot: int) -> bool:
@@ -221,7 +223,7 @@ class _Planner:
     def _absence(self, slot: int, away: Node, *, is_target: bool) -> Obstacle | None:
         replicas = self._replicas_of(away)
         # A durable shard keeps its slots while any member lives.
-        if self._gives_up and not any(is_target or node.is_durable for node in replicas):
+        if self._gives_up and not any(is_target or node.rules.commits_slots for node in replicas):
             return None
         role = "the target of the migration" if is_target else "the owner"
         remedy = f"Start {away.address} again"
@@ -259,6 +261,10 @@ def _missing_database(repair: Repair) -> Obstacle | None:
 def _durable_end(repair: Repair) -> Obstacle | None:
     """Find a migration that would have to be opened anew, which a durable shard refuses."""
     owner, target = repair.owner, repair.target
-    if target and (owner.is_durable or target.is_durable) and owner.migrating[repair.slot] != target.node_id:
+    if (
+        target
+        and (owner.rules.commits_slots or target.rules.commits_slots)
+        and owner.migrating[repair.slot] != target.node_id
+    ):
         return Obstacle(repair.slot, f"{owner.address} has not heard that {target.address} is the target", _TRY_AGAIN)
     return None

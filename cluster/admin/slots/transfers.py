@@ -16,7 +16,7 @@ from cluster.admin.connection import call, call_text, info_fields
 from cluster.admin.console import ProgressBar
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.interrupt import StopAtNextStep
-from cluster.admin.nodes.durable_shards import is_durable
+from cluster.admin.nodes.durable_shards import check_key_by_key, rules_of
 from cluster.admin.nodes.plain_shards import require_port_unused
 from cluster.admin.nodes.versions import is_hashslot, is_valkey, release
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself
@@ -71,7 +71,7 @@ class Transfers:
                 self._named.add(node.node_id)
                 self.context.console.complain(f"*** {node.address} has no whole moves. It cannot finish one as master.")
         require_readable(source, target, set(slots), is_whole=route.is_whole)
-        if target.node_id not in self._named and is_durable(source) and not is_durable(target):
+        if target.node_id not in self._named and not rules_of(source).can_lose_data and rules_of(target).can_lose_data:
             self._named.add(target.node_id)
             self.context.console.complain(
                 f"*** The shard of {target.address} is not durable, unlike that of {source.address}. "
@@ -93,17 +93,7 @@ class Transfers:
 
     def _go_key_by_key(self, route: Route, cause: str, lacking: Sequence[ClusterNode], remedy: str) -> None:
         for node in (route.source.master, route.target.master):
-            if not is_durable(node):
-                continue
-            if node not in lacking:
-                raise Refused(
-                    f"[ERR] The shard of {node.address} is durable and needs whole moves, but {cause}.",
-                    hint=f"{remedy}\nOr give up durable writes in this shard:\n"
-                    f"  redis-cli -h {node.address.host} -p {node.address.port} CONFIG SET durable-writes no",
-                )
-            self.context.console.complain(
-                f"*** The durable shard of {node.address} has no whole moves. A failover meanwhile can lose writes."
-            )
+            check_key_by_key(self.context, node, cause, remedy, has_whole_moves=node not in lacking)
         route.is_whole = False
 
     def _give_way(self, route: Route, obstacle: Obstacle) -> None:

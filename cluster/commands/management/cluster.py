@@ -83,8 +83,7 @@ def asking(client: Session, argv: list[bytes]) -> bytes:
 
 @command("cluster|info")
 def cluster_info(client: Session, argv: list[bytes]) -> bytes:
-    mode = client.server.durable
-    return _reporter(client).info("" if mode is None else mode.info())
+    return _reporter(client).info(client.server.shard.info())
 
 
 @command("cluster|nodes")
@@ -208,9 +207,7 @@ def cluster_getkeysinslot(client: Session, argv: list[bytes]) -> bytes:
 def _set_slots(client: Session, order: Callable[[], list[LocalEffect]]) -> bytes:
     """Add or delete slots. In a durable shard, the reply waits for a majority."""
     reply = carry_out(client, order)
-    if client.server.durable is not None:
-        cluster_operations(client).announce_durable_slots()
-        client.server.durable.slots_were_set()
+    client.server.shard.slots_were_set()
     return reply
 
 

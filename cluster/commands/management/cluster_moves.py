@@ -53,9 +53,8 @@ def cluster_cancelslotmigrations(client: Session, argv: list[bytes]) -> bytes | 
 
 def _ordered(client: Session, moves: MoveAdapter) -> bytes | None:
     """Answer an order when the working replicas have its entries; in a durable shard, when a majority has them."""
-    client.is_durable_once = client.server.durable is not None
     moves.wake()
-    if client.is_durable_once or client.in_exec:
+    if client.server.shard.holds_reply(client) or client.in_exec:
         return OK
     moves.orders.hold(client)
     return None

@@ -83,7 +83,7 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
         return effects
 
     timeout_ms = _timeout_ms(argv[end:])
-    if isinstance(argv, _Replicated) or state.durable_members:  # A durable shard replicates its slots by itself.
+    if isinstance(argv, _Replicated) or state.rules.commits_slots:
         return carry_out(client, order, scope)
     feed = client.server.replication.feed  # Not the append-only file: nodes.conf has the result.
     is_postponed = action == b"node" and operations.is_postponed(slots, target)

@@ -66,7 +66,7 @@ def bgrewriteaof(client: Session, argv: list[bytes]) -> bytes:
     aof = client.server.aof
     if aof.rewrites.is_running:
         raise CommandError(b"ERR Background append only file rewriting already in progress")
-    if client.server.durable is not None and client.server.durable.keeps_old_file:
+    if client.server.shard.keeps_old_file():
         raise CommandError(b"ERR This member of a durable shard keeps its append only file until it has synchronized")
     if client.server.saving.child_is_active() or client.in_exec:
         aof.rewrites.scheduled = True

@@ -240,8 +240,7 @@ def replconf(client: Session, argv: list[bytes]) -> bytes | None:
         if name == b"ack":
             _acknowledge(client, value, argv[3:])
             return None
-        if name == b"getack" and value != b"*" and client.is_master_link and client.server.durable is not None:
-            client.server.durable.on_mark(value)
+        if name == b"getack" and value != b"*" and client.is_master_link and client.server.shard.takes_mark(value):
             return None
         if name == b"getack":
             client.server.replication.perform(client.server.replication.engine.send_ack())

@@ -54,8 +54,7 @@ def config_set(client: Session, argv: list[bytes]) -> bytes:
     loading = server.loader.progress is not None  # True also while the old data set is served.
     server.config.set(pairs, is_local_client=client.is_local(), loading=loading)
     server.conditions.refresh()
-    if server.durable is not None:
-        server.durable.config_was_set(client, argv)
+    server.shard.config_was_set(client, argv)
     return OK
 
 

@@ -1,1 +1,1 @@
-"""The adapter of durable shards. The rest of the node reaches it through ``server.durable``."""
+"""The adapter of durable shards. The rest of the node reaches it through ``server.shard``."""

@@ -1,7 +1,7 @@
 """The adapter of the durability engine: connects it with the passes, the checks, the clients and the files of a node.
 
-Invariants  ``server.durable`` is this adapter while the shard is durable or is meant to be, and otherwise None. The
-            rest of the node asks nothing else.
+Invariants  ``server.durable`` is this adapter while the shard is durable or is meant to be, and otherwise None. Only
+            the way of a request tests it. Other code calls ``server.shard``, which is this adapter at the same times.
 Units       Monotonic milliseconds.
 """
 
@@ -14,7 +14,9 @@ from cluster.durability.engine import ABSENT_REPLICA, FOREIGN_NODE, OPEN_SLOT, D
 from cluster.durability.held import HeldMessages, Publication
 from cluster.durability.records import Memory, parse_number
 from cluster.errors import CommandError, ConfigError
+from cluster.failover import durable_slots
 from cluster.node.durable.held_output import HeldOutput
+from cluster.node.durable.hooks import ShardHooks
 from cluster.persistence.aof_adapter import AofState
 
 if TYPE_CHECKING:
@@ -35,8 +37,10 @@ def _ordered_modes(argv: list[bytes]) -> list[str]:
     return [value.lower().decode("latin-1") for name, value in pairs if name.lower() == b"durable-writes"]
 
 
-class DurableMode:
+class DurableMode(ShardHooks):
     """The adapter of one node in cluster mode."""
+
+    places_unstreamed_writes = False
 
     def __init__(self, server: Server, engine: Durability) -> None:
         self._server = server
@@ -52,7 +56,7 @@ class DurableMode:
         self._unchanged_file = (-1, -1)
         """The number and the position of the append-only file, while it has only the commands of the start."""
         self._snapshot_name = ""
-        self.is_bookmark_exact = True
+        self._is_exact = True
         """False if commands follow the last bookmark of the files that this process has loaded."""
         self._set_mode()
         if not server.settings.strict_compatibility or server.settings.durable_writes != "no":
@@ -62,16 +66,11 @@ class DurableMode:
             server.commands.offer_slot_stats()
         server.config.on_change("durable-writes", self._apply_setting)
         if engine.is_wanted:
-            server.durable = self
+            server.durable = server.shard = self
 
     @property
     def _is_loaded(self) -> bool:
         return self._server.bus is not None and self._server.bus.has_started
-
-    @property
-    def is_member(self) -> bool:
-        """True if this node has joined its durable shard."""
-        return self.engine.shard.is_active
 
     def wake(self) -> None:
         """Turn durable mode on if the engine wants it, and let a pass end soon."""
@@ -79,7 +78,7 @@ class DurableMode:
         if self.engine.is_wanted:
             if self._server.durable is None:
                 self._server.commands.offer_whole_moves()  # A durable shard has no other way to move slots.
-            self._server.durable = self
+            self._server.durable = self._server.shard = self
             if self._is_loaded:
                 self._refresh(clock.monotonic_ms())
         self._server.reactor.request_flush()
@@ -149,6 +148,23 @@ class DurableMode:
             client.shows_data = client.is_durable_once = True
         return True
 
+    def check_promise(self) -> None:
+        pass
+
+    def holds_reply(self, client: Session) -> bool:
+        client.is_durable_once = True
+        return True
+
+    def admits_backup(self, client: Session) -> bool:
+        return self.is_outside_of_shards() or self.admit(client)
+
+    def backup_was_taken(self, client: Session) -> None:
+        if not self.is_outside_of_shards():
+            client.shows_data = client.is_durable_once = True
+
+    def majority_heard_ms(self) -> int:
+        return self.engine.commits.answered_ms if self.engine.shard.leads else 0
+
     def config_was_set(self, client: Session, argv: list[bytes]) -> None:
         """Hold the reply to a CONFIG SET that begins a durable shard, until the shard has a second member."""
         if _ordered_modes(argv) and self.engine.orders.begin_shard():
@@ -156,15 +172,13 @@ class DurableMode:
 
     def slots_were_set(self) -> None:
         """Hold the reply to a script that has added or deleted slots. :meth:`admit_order` does not see its commands."""
+        durable_slots.announce(self.engine.shard.ctx)
         run = self._server.scripting.current
         if run is not None and self.engine.orders.need_majority():
             run.caller.shows_data = run.caller.is_durable_once = True
 
     def holds_message(self, client: Session, channel: bytes, payload: bytes, *, is_sharded: bool) -> bool:
-        """Take a message for other nodes if it must wait for the writes before it. Otherwise return False.
-
-        Without a majority no write runs, so messages pass as they do in any cluster.
-        """
+        """Without a majority no write runs, so messages pass as they do in any cluster."""
         run = self._server.scripting.current
         publisher = client if run is None else run.caller
         needs_majority = not self._refusal and (self.output.covers_all or publisher.is_durable)
@@ -174,8 +188,7 @@ class DurableMode:
     def _is_in_grace(self, now_ms: int) -> bool:
         return now_ms - self.engine.shard.term_began_ms < GRACE_MS
 
-    def on_mark(self, text: bytes) -> None:
-        """Take a mark of the master's stream, or a bookmark of the append-only file at the start."""
+    def takes_mark(self, text: bytes) -> bool:
         if not self._is_loaded:
             self._bookmark = text.decode("latin-1")
         elif not self._server.loader.is_loading and not self.drops_data_with_gap():
@@ -184,6 +197,7 @@ class DurableMode:
             except ValueError:
                 self._server.log.warning("Ignoring an invalid mark in the master's stream.")
             self._set_mode()
+        return True
 
     def drops_data_with_gap(self) -> bool:
         """Give up data and link if a command of the stream has failed, also before the shard was durable."""
@@ -214,7 +228,6 @@ class DurableMode:
         return True
 
     def info(self) -> str:
-        """Return the lines for CLUSTER INFO."""
         shard = self.engine.shard
         fields = {
             "writes": shard.charter.mode if shard.is_active else self._server.settings.durable_writes,
@@ -306,7 +319,7 @@ class DurableMode:
         """Disconnect the clients that count on the promise, which has ended."""
         reactor = self._server.reactor
         self.output.end(reactor.output.scheduled)
-        self._server.durable = None
+        self._server.durable, self._server.shard = None, ShardHooks()
         self._publish(self._messages.end(now_ms), now_ms)
         reactor.request_flush()
         for client in list(self._server.sessions.by_id.values()):
@@ -315,43 +328,40 @@ class DurableMode:
 
     # Files and snapshots -----------------------------------------------------------------------------------
 
-    @property
+    def keeps_expired_keys(self) -> bool:
+        return self.engine.shard.is_active
+
     def keeps_old_file(self) -> bool:
-        """True while no new append-only file may replace the old one, because the data set has no position."""
         return self.engine.files.keeps_old_file
 
     def file_switched(self) -> None:
-        """Count as a member without a file, because CONFIG SET has changed ``appendonly``."""
         self.engine.storage.file_switched()
         self.wake()
 
     def file_begun(self) -> None:
-        """Write the position into a new append-only file."""
         if self.engine.shard.has_data and self._server.aof.wants_effects:
             self._write_file()
 
     def base_bookmark(self) -> str:
-        """Return the position for the base of an append-only file, or nothing."""
         return self.engine.files.base_bookmark()
 
     def snapshot_bookmark(self) -> str:
-        """Return the position and the charter for a snapshot, or nothing."""
         return self.engine.files.snapshot_bookmark()
 
     def snapshot_received(self, bookmark: str) -> None:
-        """Take the position from the master's snapshot, directly after its load."""
         self.engine.files.snapshot_received(bookmark, clock.monotonic_ms())
         self._set_mode()
 
     # Start and end ------------------------------------------------------------------------------------------
 
     def snapshot_loaded(self, replid: str, offset: int, bookmark: bytes) -> None:
-        """Note the history and the bookmark of the snapshot with which this process starts."""
         self._bookmark = bookmark.decode("latin-1")
         self._snapshot_name = f"{replid}@{offset}"
 
+    def file_loaded(self, *, ends_with_bookmark: bool) -> None:
+        self._is_exact = ends_with_bookmark
+
     def data_loaded(self) -> None:
-        """Give the engine the position of the loaded data. Call this before the bus starts."""
         aof, shard = self._server.aof, self.engine.shard
         if aof.was_truncated:
             self.engine.storage.file_truncated()
@@ -360,7 +370,7 @@ class DurableMode:
             self.engine.failed_commands.in_file(aof.failed_command)
         files, replication = self.engine.files, self._server.replication
         now_ms, has_gap = clock.monotonic_ms(), bool(aof.failed_command)
-        files.data_loaded(self._bookmark, self._snapshot_name, now_ms, is_exact=self.is_bookmark_exact, has_gap=has_gap)
+        files.data_loaded(self._bookmark, self._snapshot_name, now_ms, is_exact=self._is_exact, has_gap=has_gap)
         replication.perform(replication.engine.take())
         if shard.is_active and aof.wants_effects:
             self._write_file()
@@ -369,7 +379,6 @@ class DurableMode:
         self.wake()
 
     def process_ends(self, *, has_saved: bool, with_cluster: bool) -> None:
-        """Save the position of the files with which this process ends. Nothing is acknowledged afterwards."""
         stream, bus, aof = self._server.replication.state, self._server.bus, self._server.aof
         assert bus is not None
         if aof.state is AofState.ON:

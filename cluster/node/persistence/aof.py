@@ -99,12 +99,10 @@ class ServerAofAdapter:
         self._server.saving.watch_child()
 
     def base_bookmark(self) -> str:
-        mode = self._server.durable
-        return "" if mode is None else mode.base_bookmark()
+        return self._server.shard.base_bookmark()
 
     def file_begun(self) -> None:
-        if self._server.durable is not None:
-            self._server.durable.file_begun()
+        self._server.shard.file_begun()
 
     def die(self) -> NoReturn:
         MACHINE.process.exit(1)
@@ -118,8 +116,7 @@ class ServerAofAdapter:
             self._server.aof.stop()
         elif wanted and self._server.aof.state is AofState.OFF and not self._server.aof.start():
             raise ConfigError("Unable to turn on AOF. Check server logs.")
-        if self._server.durable is not None:
-            self._server.durable.file_switched()
+        self._server.shard.file_switched()
 
     def load_now(self, client: Client) -> bool:
         """Replace the data set by that of the AOF, within this call (DEBUG LOADAOF); return False if that fails.
@@ -141,7 +138,7 @@ class ServerAofAdapter:
     async def _restart(self) -> None:
         server, aof = self._server, self._server.aof
         for _attempt in range(RESTART_ATTEMPTS):
-            while server.durable is not None and server.durable.keeps_old_file:
+            while server.shard.keeps_old_file():
                 await trio.sleep(POSITION_LOOK_S)
             is_loading = server.loader.progress is not None  # Also beside the old data, which the file would keep.
             if not server.settings.appendonly or aof.state is not AofState.OFF or is_loading:

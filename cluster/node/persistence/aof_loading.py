@@ -104,8 +104,7 @@ class AofLoader:
                 return
             loaded_before += self._size(file.name)
             self._progress.loaded_bytes = loaded_before
-        if server.durable is not None:
-            server.durable.is_bookmark_exact = self._logged.ends_with_bookmark
+        server.shard.file_loaded(ends_with_bookmark=self._logged.ends_with_bookmark)
         elapsed = max(clock.monotonic_s() - began, 1e-6)
         megabytes = loaded_before / (1024 * 1024)
         server.log.notice(
@@ -174,8 +173,8 @@ class AofLoader:
                 keys = parser.counts.keys_loaded
             self._server.ledger_records.snapshot_loaded(parser)
             self._logged.ends_with_bookmark = BOOKMARK_FIELD in parser.aux
-            if self._logged.ends_with_bookmark and self._server.durable is not None:
-                self._server.durable.on_mark(parser.aux[BOOKMARK_FIELD])
+            if self._logged.ends_with_bookmark:
+                self._server.shard.takes_mark(parser.aux[BOOKMARK_FIELD])
             offset = parser.offset
             head = parser.leftover()
             self._logged.valid_up_to = offset

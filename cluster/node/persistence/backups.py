@@ -62,9 +62,8 @@ class Backups:
             raise CommandError(b"TRYAGAIN this node loads its data, or runs a script")
         if server.cluster is not None and server.cluster.lacks_data:
             raise CommandError(b"TRYAGAIN this master has started without its data, and waits for a replica")
-        if server.durable is not None and not server.durable.is_outside_of_shards():
-            if not server.durable.admit(client):
-                raise CommandError(b"TRYAGAIN this node has only just become master")
+        if not server.shard.admits_backup(client):
+            raise CommandError(b"TRYAGAIN this node has only just become master")
         if len(self._by_client) >= BACKUPS_MAX:
             raise CommandError(b"TRYAGAIN %d other backups are running" % BACKUPS_MAX)
         if len(self._children) >= CHILDREN_MAX:
@@ -97,8 +96,7 @@ class Backups:
         backup.fork()
         self._end_pause(client)
         backup.check()
-        if server.durable is not None and not server.durable.is_outside_of_shards():
-            client.shows_data = client.is_durable_once = True
+        server.shard.backup_was_taken(client)
         return OK
 
     def read(self, client: Session) -> bytes | None:

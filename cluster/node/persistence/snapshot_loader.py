@@ -168,8 +168,7 @@ class SnapshotLoader:
             return True
         began = clock.monotonic_s()
         progress = self.begin_loading(MACHINE.files.stat(path).st_size)
-        # A member of a durable shard is no master before it is elected.
-        keeps_expired = self._is_replica() or (server.durable is not None and server.durable.is_member)
+        keeps_expired = self._is_replica() or server.shard.keeps_expired_keys()
         policy = LoadPolicy(
             verify_checksum=settings.rdbchecksum,
             drop_expired_before_ms=None if keeps_expired else clock.unix_ms(),
@@ -260,8 +259,7 @@ class SnapshotLoader:
         except ValueError:
             return
         if len(replid) == 40 and offset >= 0:
-            if self._server.durable is not None:
-                self._server.durable.snapshot_loaded(replid, offset, aux.get(BOOKMARK_FIELD, b""))
+            self._server.shard.snapshot_loaded(replid, offset, aux.get(BOOKMARK_FIELD, b""))
             effects = self._server.replication.engine.restore_history(
                 replid, offset, database, clock.monotonic_ms(), as_replica=self._is_replica()
             )

@@ -63,7 +63,7 @@ class Snapshots:
             if self.disk_snapshot_is_running():
                 self.kill_child()  # Waits for the child's end, so that its file cannot replace the new one.
             # The stream does not have the FLUSHALL yet, and a durable shard may never commit it.
-            saver.save(has_place=self._server.durable is None)
+            saver.save(has_place=self._server.shard.places_unstreamed_writes)
 
     # SAVE and BGSAVE ----------------------------------------------------------------------------------------
 
@@ -72,7 +72,7 @@ class Snapshots:
 
         The stream lacks the writes of a running transaction, so a durable shard has no position for that data set.
         """
-        saved = self.saver.save(has_place=not is_in_transaction or self._server.durable is None)
+        saved = self.saver.save(has_place=not is_in_transaction or self._server.shard.places_unstreamed_writes)
         self._server.conditions.refresh()
         return saved
 
@@ -177,8 +177,7 @@ class Snapshots:
         return self._server.replication.engine.full_sync.save_info()
 
     def _bookmark(self) -> str:
-        mode = self._server.durable
-        return "" if mode is None else mode.snapshot_bookmark()
+        return self._server.shard.snapshot_bookmark()
 
     def log(self, level: str, text: str) -> None:
         getattr(self._server.log, level)(text)

@@ -78,9 +78,7 @@ class Roles:
 
     def lost_master_ms(self, now_ms: int) -> int:
         """Return the time at which the master has fallen silent or has lost its majority; ``now_ms`` if unknown."""
-        cluster, durable = self._server.cluster, self._server.durable
+        cluster = self._server.cluster
         if cluster is not None and cluster.myself.master is not None:
             return cluster.myself.master.ping_sent_ms or now_ms
-        if durable is not None and durable.engine.shard.leads:
-            return durable.engine.commits.answered_ms or now_ms
-        return now_ms
+        return self._server.shard.majority_heard_ms() or now_ms

@@ -286,8 +286,7 @@ class Stopping:
                 server.log.warning("Error trying to save the DB. Exit anyway.")
         if self.has_saved and self._options.with_cluster:
             server.stop_snapshot.write_note()
-        if server.durable is not None:
-            server.durable.process_ends(has_saved=self.has_saved, with_cluster=self._options.with_cluster)
+        server.shard.process_ends(has_saved=self.has_saved, with_cluster=self._options.with_cluster)
         self.remove_pid_file()
         return True
 

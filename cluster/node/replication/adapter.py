@@ -184,7 +184,7 @@ class ReplicationAdapter:
     def _start_snapshot(self, order: StartSnapshot) -> None:
         server = self._server
         cluster, info = server.cluster, order.info
-        if cluster is not None and not cluster.durable_members:
+        if cluster is not None and not cluster.rules.commits_slots:
             field = OPEN_SLOTS_FIELD if server.settings.dialect.replicates_setslot else NOTED_SLOTS_FIELD
             info = attrs.evolve(info, open_slots=open_slots.encode(cluster), open_slots_field=field)
         if order.is_streamed:

@@ -252,7 +252,7 @@ class ReplicaLink:
         try:
             if port in faults.refused_ports:
                 raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))
-            is_urgent = self._replication.state.is_durable
+            is_urgent = self._replication.state.rules.needs_quick_links
             sock = await open_connection(host, port, self._server.settings.bind_source_addr, is_urgent=is_urgent)
             if self._server.settings.tls_replication:
                 sock = await encrypt_link(self._server, sock, is_server=False)
@@ -371,8 +371,7 @@ class ReplicaLink:
     def _snapshot_loaded(self, loaded: Loaded, streamed: bool) -> None:
         self._receiver = None
         self._perform_effects(self._connection.snapshot_loaded(loaded.database, clock.monotonic_ms()))
-        if self._server.durable is not None:
-            self._server.durable.snapshot_received(loaded.bookmark)
+        self._server.shard.snapshot_received(loaded.bookmark)
         if not self._closed:  # Closed if the master was changed during the load.
             self._begin_stream()
             if streamed:

@@ -157,9 +157,8 @@ class MasterStream:
             self._applied(self._parser.release_before_last())
             if row.name == b"replconf":
                 self.asked_ms = server.passes.now_ms
-                if server.durable is not None and len(argv) == 3 and argv[1] == b"GETACK" and argv[2] != b"*":
-                    server.durable.on_mark(argv[2])  # Marks are frequent, and need none of the checks.
-                    return
+                if len(argv) == 3 and argv[1] == b"GETACK" and argv[2] != b"*" and server.shard.takes_mark(argv[2]):
+                    return  # Marks are frequent, and need none of the checks.
         statistics = server.statistics
         failures = statistics.error_replies + statistics.internal_errors
         server.dispatcher.run_requests(session, [argv])
@@ -196,9 +195,7 @@ class MasterStream:
             return
         state = self._server.replication.state
         state.failed_command = state.failed_command or name
-        durable = self._server.durable
-        if durable is not None:
-            durable.drops_data_with_gap()
+        self._server.shard.drops_data_with_gap()
 
     def _log_latest_stream(self) -> None:
         backlog = self._server.replication.feed.backlog

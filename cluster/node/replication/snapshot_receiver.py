@@ -85,7 +85,7 @@ def new_receiver(server: Server, keep_alive: Callable[[], None], *, directly: bo
         return FileReceiver(server, keep_alive)
     # The setting may have changed since the handshake. Old data, if any, stays until the new data is complete.
     swap = server.settings.repl_diskless_load == "swapdb" or any(map(len, server.keyspace.databases))
-    swap = swap or server.replication.state.is_durable  # Also an empty data set has a position, which elections need.
+    swap = swap or server.replication.state.rules.counts_positions  # Also an empty data set has a position.
     # Old data of the same history is merely outdated: clients may read it until the new data is complete.
     return DirectReceiver(server, keep_alive, swap=swap, same_history=replid == server.replication.state.replid)
 
@@ -354,7 +354,7 @@ def _follow_open_slots(server: Server, parser: RdbParser | None) -> None:
     if parser is not None:
         server.ledger_records.snapshot_loaded(parser)
     engine = server.engine
-    if engine is not None and parser is not None and not engine.state.durable_members:
+    if engine is not None and parser is not None and not engine.state.rules.commits_slots:
         text = (parser.aux.get(OPEN_SLOTS_FIELD) or parser.aux.get(NOTED_SLOTS_FIELD, b"")).decode("latin-1")
         engine.operations.follow_snapshot(text, clock.monotonic_ms())
 

@@ -10,6 +10,7 @@ import attrs
 import pytest
 
 from cluster.admin.slots.fix_plan import Node, Obstacle, Repair, plan_repairs
+from cluster.shard_rules import DURABLE, ORDINARY
 
 SLOT, OTHER = 7, 8
 
@@ -93,7 +94,7 @@ REPAIRS = {
         [node("a", to="b"), away("b"), node("c", keys=1, was_replica=True)],
         "a>c",
     ),
-    "a durable move that is open": ([node("a", to="b"), node("b", keys=1, of="a", is_durable=True)], "a>b"),
+    "a durable move that is open": ([node("a", to="b"), node("b", keys=1, of="a", rules=DURABLE)], "a>b"),
 }
 
 
@@ -129,7 +130,7 @@ OBSTACLES = {
         "cluster-databases 4",
     ),
     "a durable source names a replaced target": (
-        [node("a", to="b", is_durable=True), node("b", master_id="c"), node("c", keys=1)],
+        [node("a", to="b", rules=DURABLE), node("b", master_id="c"), node("c", keys=1)],
         "a has not heard that c is the target",
         "heard of each other",
     ),
@@ -155,7 +156,7 @@ def test_the_user_can_give_up_a_target_unless_its_replica_answers() -> None:
 
 @pytest.mark.parametrize(("is_durable", "expected"), [(False, Repair), (True, Obstacle)])
 def test_the_user_can_give_up_an_owner_unless_a_durable_replica_answers(is_durable: bool, expected: type) -> None:
-    nodes = [away("a"), node("b"), node("c", master_id="a", is_durable=is_durable)]
+    nodes = [away("a"), node("b"), node("c", master_id="a", rules=DURABLE if is_durable else ORDINARY)]
 
     assert isinstance(outcome(nodes, gives_up=True), expected)
 

@@ -170,7 +170,7 @@ MUTATIONS = [
     Mutation(
         "durable-others-vote",
         "cluster/failover/voting.py",
-        "if Condition.IS_DURABLE in master.condition:",
+        "if not master.rules.is_elected_by_masters:",
         "if False:",
         "the other masters elect a replica of a durable shard",
         "durable-beginnings",

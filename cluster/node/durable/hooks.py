@@ -1,0 +1,96 @@
+"""The calls of commands, files and shutdown into ``server.shard``. The adapter overrides them for a durable shard."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cluster.errors import CommandError
+
+if TYPE_CHECKING:
+    from cluster.sessions.session import Session
+
+
+class ShardHooks:
+    """The hooks of an ordinary shard, and of a server without cluster mode."""
+
+    places_unstreamed_writes = True
+    """True if a snapshot may name its place in the stream although it has writes that the stream lacks."""
+
+    def info(self) -> str:
+        """Return the lines for CLUSTER INFO."""
+        return ""
+
+    def check_promise(self) -> None:
+        """Raise CommandError if no client can ask for replies that wait for a majority."""
+        raise CommandError(b"ERR CLIENT DURABLE needs durable-writes on-request or yes")
+
+    def holds_reply(self, client: Session) -> bool:
+        """Let the reply to an order wait for a majority. Return False if the shard has no such wait."""
+        client.is_durable_once = False
+        return False
+
+    def holds_message(self, client: Session, channel: bytes, payload: bytes, *, is_sharded: bool) -> bool:
+        """Take a message for other nodes if it must wait for the writes before it. Otherwise return False."""
+        return False
+
+    def config_was_set(self, client: Session, argv: list[bytes]) -> None:
+        """Note a successful CONFIG SET."""
+
+    def slots_were_set(self) -> None:
+        """Note that an order has added or deleted slots."""
+
+    def admits_backup(self, client: Session) -> bool:
+        """Return whether a backup may begin now. Raises CommandError."""
+        return True
+
+    def backup_was_taken(self, client: Session) -> None:
+        """Note that the next reply to the client vouches for the data of its backup."""
+
+    def majority_heard_ms(self) -> int:
+        """Return the time at which a majority of the shard has last answered this master, or 0."""
+        return 0
+
+    def takes_mark(self, text: bytes) -> bool:
+        """Take a mark of the master's stream, or a bookmark of the append-only file at the start, or return False."""
+        return False
+
+    def drops_data_with_gap(self) -> bool:
+        """Give up data and link if a failed command of the stream demands that. Otherwise return False."""
+        return False
+
+    def keeps_old_file(self) -> bool:
+        """Return whether no new append-only file may replace the old one, because the data set has no position."""
+        return False
+
+    def keeps_expired_keys(self) -> bool:
+        """Return whether a master loads its expired keys, because it is no master before it is elected."""
+        return False
+
+    def base_bookmark(self) -> str:
+        """Return the position for the base of an append-only file, or nothing."""
+        return ""
+
+    def snapshot_bookmark(self) -> str:
+        """Return the position and the charter for a snapshot, or nothing."""
+        return ""
+
+    def file_switched(self) -> None:
+        """Note that CONFIG SET has changed ``appendonly``."""
+
+    def file_begun(self) -> None:
+        """Write the position into a new append-only file."""
+
+    def file_loaded(self, *, ends_with_bookmark: bool) -> None:
+        """Note the end of the append-only file that this process has loaded."""
+
+    def snapshot_received(self, bookmark: str) -> None:
+        """Take the position from the master's snapshot, directly after its load."""
+
+    def snapshot_loaded(self, replid: str, offset: int, bookmark: bytes) -> None:
+        """Note the history and the bookmark of the snapshot with which this process starts."""
+
+    def data_loaded(self) -> None:
+        """Take the position of the loaded data. Call this before the bus starts."""
+
+    def process_ends(self, *, has_saved: bool, with_cluster: bool) -> None:
+        """Save the position of the files with which this process ends. Nothing is acknowledged afterwards."""
