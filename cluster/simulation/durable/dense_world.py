@@ -2,27 +2,25 @@
 
 Promise     The promise of a shard ends with ``durable-writes no``, with a takeover without a majority, and when a
             majority has lost the end of unsynced files. It holds again when all nodes of the shard agree on a master
-            that commits writes. While it holds, durable/clients.py checks every reply.
+            that commits writes. While it holds, durable/clients.py checks every reply. Otherwise the weaker
+            rule of dense_history.py holds.
 Always      No node takes over without a majority in a shard that has been healthy since before the order.
 In the end  Every shard serves. It gets a TAKEOVER only if it has lost the data of a majority.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import partial
-from itertools import takewhile
 from typing import Final
 
 import attrs
 
 from cluster.durability.records import Charter, Memory
-from cluster.simulation.base import OBSERVE_MS
-from cluster.simulation.durable.clients import BUSY_SLOTS, DurableHistory
+from cluster.simulation.base import OBSERVE_MS, AnySimulation
+from cluster.simulation.durable.checker import DurableChecker
+from cluster.simulation.durable.clients import BUSY_SLOTS
+from cluster.simulation.durable.dense_history import DenseHistory
 from cluster.simulation.durable.node import DurableNode
-from cluster.simulation.durable.world import DurableChecker, DurableWorld
-from cluster.simulation.machines.data_set import Command
-from cluster.simulation.machines.node import SimulatedNode
+from cluster.simulation.durable.world import DurableWorld
 from cluster.simulation.machines.server import SimulatedServer
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -40,8 +38,6 @@ class Team:
     slots: range
     nodes: list[DurableNode] = attrs.field(factory=list)
     is_promised: bool = False
-    era: int = 0
-    """A number that grows with each end of the promise. A reply counts only in the era of its request."""
     is_synced: bool = True
     """True if all nodes have always had ``appendfsync always``."""
     has_lost_majority: bool = False
@@ -54,6 +50,12 @@ class Team:
     """True if a node has accepted CLUSTER FLUSHSLOTS."""
     has_added_slots: bool = False
     """True if a node has accepted CLUSTER ADDSLOTS."""
+    on_disk: dict[int, str] = attrs.field(factory=dict)
+    """The id of the durable shard whose writes a node has in a synced file, by the index of the node."""
+
+    @property
+    def busy_slots(self) -> list[int]:
+        return [slot for slot in BUSY_SLOTS if slot in self.slots]
 
     def charter(self) -> Charter | None:
         """Return the latest charter that a node of the shard follows."""
@@ -62,7 +64,7 @@ class Team:
 
     def leader(self) -> DurableNode | None:
         """Return the running master of the latest term."""
-        leaders = [node for node in self.nodes if node.is_running and node.shard.leads]
+        leaders = [node for node in self.nodes if node.leads]
         return max(leaders, key=lambda node: node.shard.term, default=None)
 
     def master(self) -> DurableNode | None:
@@ -85,17 +87,17 @@ class Team:
             for node in self.nodes
             if node.shard.is_active
             and node.shard.charter.shard_id == charter.shard_id
-            and node.shard.my_id in charter.members
-            and (self._has_synced_data(node, charter) or _has_intact_data(node))
+            and node.node_id in charter.members
+            and ((self.is_synced and self.on_disk.get(node.index) == charter.shard_id) or _has_intact_data(node))
         ]
 
-    def _has_synced_data(self, node: DurableNode, charter: Charter) -> bool:
-        """A copy that no master has confirmed does not count: the node may have acknowledged more before it."""
-        if not self.is_synced:
-            return False
-        bookmarks = (command[1].decode().split(":") for command in reversed(node.disk.log) if command[0] == b"BOOKMARK")
-        present = takewhile(lambda words: words != ["none"], bookmarks)  # Earlier ones describe data that is gone.
-        return any(words[0] == charter.shard_id and int(words[3]) != Memory.LOST for words in present)
+    def note_files(self) -> None:
+        """Note the members whose files keep their data. A file that was cut off, or has a gap, does not."""
+        for node in self.nodes:
+            if _has_intact_data(node) and node.has_synced_file and node.shard.storage is Memory.INTACT:
+                self.on_disk[node.index] = node.shard.charter.shard_id
+            elif not node.shard.is_active or node.durability.failed_commands.name or node.server.aof.was_truncated:
+                self.on_disk.pop(node.index, None)
 
 
 def _has_intact_data(node: DurableNode) -> bool:
@@ -105,7 +107,19 @@ def _has_intact_data(node: DurableNode) -> bool:
 class DenseChecker(DurableChecker):
     """The checker of takeovers."""
 
-    def on_log(self, node: SimulatedNode, text: str) -> None:
+    def __init__(self, world: AnySimulation) -> None:
+        super().__init__(world)
+        self._were_masters: dict[int, bool] = {}
+
+    def after_input(self, node: SimulatedServer) -> None:
+        super().after_input(node)
+        assert isinstance(self.world, DenseWorld) and isinstance(node, DurableNode)
+        if not node.is_starting and self._were_masters.get(node.index) != node.state.myself.is_master:
+            self._were_masters[node.index] = node.state.myself.is_master
+            if node.state.myself.is_master and node.forced_failover_ms > node.started_ms:
+                self.world.history.excuse(self.world.team_of(node), node)
+
+    def on_log(self, node: SimulatedServer, text: str) -> None:
         super().on_log(node, text)
         if _TAKEOVER in text:
             assert isinstance(self.world, DenseWorld) and isinstance(node, DurableNode)
@@ -126,33 +140,6 @@ class DenseChecker(DurableChecker):
         return (self.world.team_of(node).was_flushed and not is_foreign) or super()._may_have_keys(node, slot)
 
 
-class DenseHistory(DurableHistory):
-    """The clients of shards that are not always durable."""
-
-    def __init__(self, world: DenseWorld) -> None:
-        super().__init__(world)
-        self._dense_world = world
-
-    def move_begun(self, slots: int, target: SimulatedServer) -> None:
-        self._dense_world.has_moved_slots = True
-
-    def is_promised(self, slot: int) -> bool:
-        return self._dense_world.team_of_slot(slot).is_promised
-
-    def _answer(self, node: DurableNode, slot: int, on_reply: Callable[[], None], *writes: Command) -> None:
-        team = self._dense_world.team_of_slot(slot)
-        reply = partial(_in_era, team, team.era if team.is_promised else -1, on_reply)
-        if node.durability.is_wanted:
-            node.answer(reply, *writes)
-        elif not writes or node.execute(*writes):
-            reply()
-
-
-def _in_era(team: Team, era: int, on_reply: Callable[[], None]) -> None:
-    if team.era == era:
-        on_reply()
-
-
 class DenseWorld(DurableWorld):
     """The simulation of a cluster with durable and ordinary shards, and with an operator."""
 
@@ -169,7 +156,7 @@ class DenseWorld(DurableWorld):
         """True after the beginning of a whole move. The operator then adds no slots and changes no roles."""
         super().__init__(seed, 0, **settings)
         self.checker = DenseChecker(self)
-        self.history = DenseHistory(self)
+        self.history: DenseHistory = DenseHistory(self)
         self.own_settings = {index: {"durable_writes": modes[index % count]} for index in range(nodes)}
 
     def start_cluster(self, masters: int, replicas_each: int) -> None:
@@ -190,6 +177,8 @@ class DenseWorld(DurableWorld):
     def observe(self) -> None:
         for team in self.teams:
             self.judge(team)
+            if team.nodes and not team.is_promised:
+                self.history.settle(team)
         self.scheduler.after(OBSERVE_MS, self.observe)
 
     def judge(self, team: Team) -> None:
@@ -197,32 +186,34 @@ class DenseWorld(DurableWorld):
         team.is_synced &= all(node.settings.appendonly and node.settings.appendfsync == "always" for node in team.nodes)
         if not self._is_healthy(team):
             team.troubled_ms = self.now_ms
+        team.note_files()
         charter = team.charter()
         if charter is not None and len(team.keepers(charter)) < charter.quorum:
             team.has_lost_majority = True
-            if not team.is_synced and any(node.disk.log for node in team.nodes):
+            if not team.is_synced and self.settings["appendonly"]:
                 self.end_promise(team, "a majority has only unsynced files")
         elif (team.has_lost_majority or not team.is_promised) and self._is_united(team):
             team.has_lost_majority = False
             if not team.is_promised:
+                for slot in team.busy_slots:
+                    self.history.cut(slot, self.history.shown[slot])  # Earlier requests had no promise.
                 team.is_promised = True
                 self.trace("world", f"PROMISE holds for {_names(team)}")
 
     def end_promise(self, team: Team, reason: str) -> None:
-        """Forget what clients have seen of a shard, and check none of its replies until the promise holds again."""
+        """Demand of a shard only the writes that all its nodes have, until the promise holds again."""
         if team.is_promised:
             self.trace("world", f"PROMISE ends for {_names(team)}: {reason}")
-            team.is_promised, team.era = False, team.era + 1
-            for slot in BUSY_SLOTS:
-                if slot in team.slots:
-                    self.history.shown[slot] = []
+            team.is_promised = False
+            for node in team.nodes:
+                self.history.excuse(team, node)
 
     def _is_healthy(self, team: Team) -> bool:
         network, leader = self.network, team.leader()
-        if leader is None or network.cut or network.rejected or network.typical_delay_ms > OBSERVE_MS:
+        if leader is None or network.cut or network.rejected or self.typical_delay_ms > OBSERVE_MS:
             return False
         return self.is_complete(leader) and all(
-            node.admits_clients() and not node.disk.is_failing and node.state.nodes.keys() >= _ids(team)
+            node.admits_clients() and _has_sound_disk(node) and node.state.nodes.keys() >= _ids(team)
             for node in team.nodes
         )
 
@@ -265,8 +256,12 @@ class DenseWorld(DurableWorld):
         )
 
 
+def _has_sound_disk(node: DurableNode) -> bool:
+    return not node.disk.is_failing and node.disk.free_bytes is None and node.disk.sync_ms <= OBSERVE_MS
+
+
 def _ids(team: Team) -> set[str]:
-    return {node.shard.my_id for node in team.nodes}
+    return {node.node_id for node in team.nodes}
 
 
 def _names(team: Team) -> str:
