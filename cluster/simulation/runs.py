@@ -26,7 +26,7 @@ from cluster.simulation.faults import Fault, inject
 # NOT PORTED from cluster.simulation.operators.routines import PERSISTENCE, ROUTINES, SENTINEL_SERVERS, random_persistence
 from cluster.simulation.scenarios import SCENARIOS, Cluster, Scenario, Settings
 
-# NOT PORTED from cluster.simulation.sentinel.world import DOWN_AFTER_MS, SentinelWorld
+from cluster.simulation.sentinel.world import DOWN_AFTER_MS, SentinelWorld
 from cluster.simulation.world import World
 
 DURABLE_SCENARIOS = {}  # NOT PORTED
@@ -34,8 +34,6 @@ DURABLE_SCENARIOS = {}  # NOT PORTED
 MOVE_SCENARIOS = {}  # NOT PORTED
 
 ROUTINES = RESTARTS = PERSISTENCE = {}  # NOT PORTED
-
-DOWN_AFTER_MS = 1000  # NOT PORTED
 
 ALL_SCENARIOS: Final = SCENARIOS | ROUTINES | RESTARTS | DURABLE_SCENARIOS | MOVE_SCENARIOS
 DURATION_MS: Final = 20_000
