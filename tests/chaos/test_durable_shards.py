@@ -147,11 +147,13 @@ def test_on_request_holds_only_the_clients_that_ask_and_can_be_turned_off() -> N
             master.call("CONFIG", "SET", "durable-writes", "no")
             assert careful.recv_until_closed() == b""
         eventually(lambda: "durable_state" not in replica.cluster_info())
+        assert replica.call("CONFIG", "GET", "durable-writes")[1] == b"no"
         with pytest.raises(ReplyError, match="needs durable-writes"):
             master.call("CLIENT", "DURABLE", "ON")
         master.call("CONFIG", "SET", "durable-writes", "yes")
         cluster.wait_in_sync()
         assert master.call("INCR", "k") == 2
+        assert replica.call("CONFIG", "GET", "durable-writes")[1] == b"yes"
 
 
 @pytest.mark.story

@@ -51,7 +51,7 @@ def lacks_majority(fields: Mapping[str, str]) -> bool:
 
 def rules_in(field: Callable[[str], str | None]) -> ShardRules:
     """Return the rules of a node's shard. ``field`` looks a name up in its CLUSTER INFO."""
-    return DURABLE if field("durable_writes") else ORDINARY
+    return DURABLE if field("durable_writes") or field("durable_state") else ORDINARY
 
 
 def check_key_by_key(context: Context, node: ClusterNode, cause: str, remedy: str, *, has_whole_moves: bool) -> None:
