@@ -28,6 +28,9 @@ class Simulation(Generic[ServerT]):
     masters_ask_first = False
     """True if a master that has started serves only after a majority of masters has answered it."""
 
+    announces_masters = False
+    """True if a promotion counts only when the simulation calls ``history.take_slots``."""
+
     def __init__(self, seed: int, settings: Configuration) -> None:
         self.seed = seed
         close_simulation()
@@ -44,9 +47,14 @@ class Simulation(Generic[ServerT]):
         self.on_trace: Callable[[str], None] | None = None
         """Called with each line of the trace."""
         self.settings: Configuration = {"appendonly": True, "repl_diskless_sync_delay": 0} | settings
+        self.network.buffer_bytes = int(self.settings.pop("network_buffer_bytes", self.network.buffer_bytes))
+        self.spare_replicas = int(self.settings.pop("spare_replicas", 0))
+        self.follower_count = int(self.settings.pop("followers", 0))
         self.own_settings: dict[int, Configuration] = {}
         """The settings that single servers read at each start, by their index."""
         self.nodes: list[ServerT] = []
+        self.followers: list[SimulatedServer] = []
+        """The servers without cluster mode that replicate a node of a cluster."""
         self._isolated_since_ms: dict[int, int] = {}
         """The time since which each server has been cut off from the majority, by its index."""
         self._slow_until_ms = 0
@@ -60,7 +68,7 @@ class Simulation(Generic[ServerT]):
     @load_ms.setter
     def load_ms(self, load_ms: int) -> None:
         self._load_ms = load_ms
-        for node in self.nodes:
+        for node in self.copies():
             node.disk.load_ms, node.child_ms = load_ms, max(SNAPSHOT_MS_MIN, load_ms // 4)
 
     def add(self, server: ServerT) -> ServerT:
@@ -69,6 +77,10 @@ class Simulation(Generic[ServerT]):
         self.load_ms = self._load_ms
         server.start()
         return server
+
+    def copies(self) -> list[SimulatedServer]:
+        """Return all servers that hold data: the nodes, and the followers outside a cluster."""
+        return [*self.nodes, *self.followers]
 
     def server_at(self, ip: str | None) -> ServerT | None:
         """Return the server with this address."""
@@ -154,7 +166,7 @@ class Simulation(Generic[ServerT]):
 
     def hosts(self) -> list[SimulatedServer]:
         """Return the machines of all processes."""
-        return list(self.nodes)
+        return self.copies()
 
     def partition(self, side: Iterable[SimulatedServer], *, one_way: bool = False) -> None:
         """Cut ``side`` off from all other hosts. With ``one_way`` it can still receive."""

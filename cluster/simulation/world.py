@@ -14,9 +14,10 @@ from cluster.gossip.nodes_conf import format_nodes_conf
 from cluster.gossip.state import new_state
 from cluster.simulation.base import Simulation
 from cluster.simulation.machines.node import BUS_PORT, NODES_CONF, SimulatedNode
-from cluster.simulation.machines.server import PORT, SimulatedServer, address_of
+from cluster.simulation.machines.server import PORT, Configuration, SimulatedServer, address_of
 from cluster.slots.hashing import SLOT_COUNT
 
+_FIRST_FOLLOWER: Final = 5000
 _NODE_ID: Final = re.compile(r"\b[0-9a-f]{40}\b")
 
 
@@ -88,6 +89,16 @@ class World(Simulation[SimulatedNode]):
             node.disk.write(NODES_CONF, nodes_conf.encode())
         return self.add(node)
 
+    def add_follower(self, master: SimulatedNode) -> SimulatedServer:
+        """Add a server without cluster mode that replicates ``master``, whatever role that node has later."""
+        index = _FIRST_FOLLOWER + len(self.followers)
+        follower = SimulatedServer(self, index, f"follower{len(self.followers)}")
+        own: Configuration = {"cluster_enabled": False, "cluster_plain_port": 0, "durable_writes": "no"}
+        self.own_settings[index] = own | {"replicaof": f"{master.ip} {PORT}"}
+        self.followers.append(follower)
+        follower.start()
+        return follower
+
     def create_cluster(self, masters: int, replicas_each: int) -> None:
         """Make a cluster of all nodes: the first ``masters`` share the slots, the others replicate them in turn."""
         assert masters * (1 + replicas_each) == len(self.nodes)
@@ -107,7 +118,8 @@ class World(Simulation[SimulatedNode]):
 
     def start_cluster(self, masters: int, replicas_each: int) -> None:
         """Start nodes whose nodes.conf names them all. This is quicker to simulate than :meth:`create_cluster`."""
-        nodes = masters * (1 + replicas_each)
+        regular = masters * (1 + replicas_each)
+        nodes = regular + self.spare_replicas
         state = new_state(new_node_id(self.rng), self.now_ms)
         everything = [state.myself]
         for _ in range(nodes - 1):
@@ -121,7 +133,7 @@ class World(Simulation[SimulatedNode]):
                 state.assign_free_range(first, end - 1, node)
             else:
                 state.turn_into_replica(node)
-                state.set_replica_of(node, everything[index % masters])
+                state.set_replica_of(node, everything[index % masters if index < regular else 0])
         state.current_epoch = masters
         lines = format_nodes_conf(state).splitlines(keepends=True)
         lines[0] = lines[0].replace("myself,", "")
@@ -129,6 +141,8 @@ class World(Simulation[SimulatedNode]):
             role = "master" if index < masters else "slave"
             mine = lines[index].replace(f" {role} ", f" myself,{role} ", 1)
             self.add_node("".join([*lines[:index], mine, *lines[index + 1 :]]))
+        for _ in range(self.follower_count):
+            self.add_follower(self.nodes[0])
         self.run_until(self.is_serving, 120_000)
         self.run_until(self.history.copies_are_equal, 30_000)
 
@@ -141,7 +155,8 @@ class World(Simulation[SimulatedNode]):
     def heal(self) -> None:
         """End all faults: repair network and disks, and resume or restart every node."""
         self.mend_network()
-        for node in self.nodes:
+        for node in self.copies():
+            node.disk.sync_ms = 0
             node.process.calls_until_crash = node.disk.free_bytes = None
             node.disk.is_failing = False
             node.resume()

@@ -68,6 +68,11 @@ class Stopping:
         """True if the shutdown has written a snapshot."""
 
     @property
+    def options(self) -> ShutdownOptions | None:
+        """The options of the shutdown that is in progress or done."""
+        return self._options
+
+    @property
     def in_progress(self) -> bool:
         """True while the shutdown waits for replicas or for a new master."""
         return self._options is not None

@@ -53,6 +53,9 @@ class DurableHistory(History):
         self._deleted: dict[int, set[int]] = {}
         """For each slot that has had a deletion: the first writes of its logs that must not return."""
 
+    def look(self, server: SimulatedServer) -> None:
+        """Follow no owners and keepers: the replies are judged instead."""
+
     def is_promised(self, _slot: int) -> bool:
         """Return whether the shard of the slot must keep each write that a client sees now."""
         return True

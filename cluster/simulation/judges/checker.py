@@ -1,4 +1,3 @@
-# ruff: noqa
 """The conditions that a simulated cluster must meet, at any time and after the faults have ended.
 
 Always      A node is marked as failing, and replaced, only if a majority of masters has found it silent or crashed. A
@@ -19,6 +18,7 @@ Failure     AssertionError with the seed and the virtual time.
 from __future__ import annotations
 
 import re
+import struct
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final, NoReturn
 
@@ -26,12 +26,13 @@ from cluster.gossip.messages import Header, Message, MessageFlags, MessageType
 from cluster.gossip.nodes import Node
 from cluster.gossip.state import ClusterState
 from cluster.simulation.clients.keys import SLOTS_WITH_KEYS
+from cluster.simulation.judges.streams import Streams
+from cluster.simulation.machines.node import SimulatedNode
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots
 
 if TYPE_CHECKING:
     from cluster.simulation.base import AnySimulation
-    from cluster.simulation.machines.node import SimulatedNode
     from cluster.simulation.machines.server import SimulatedServer
 
 _WON: Final = " after successful failover"
@@ -39,13 +40,16 @@ _SILENT: Final = ("*** NODE ", "FAIL message received from ")
 """The beginnings of the lines that a node logs when it takes another one for down. They end with the id of that one."""
 _CRASHED: Final = ": it refuses connections"
 _ELECTION: Final = "Starting a failover election for epoch "
+_VARS: Final = re.compile(r"vars currentEpoch (\d+) lastVoteEpoch (\d+)")
+_HEADER: Final = struct.Struct(f">16xQQ8x40s{BITMAP_BYTES}s40s")
+"""The current epoch, the config epoch, the sender, its slots and its master in a packet."""
 _NODE_ID: Final = re.compile(r"\b[0-9a-f]{40}\b")
 
 
 class Checker:
     """The checker of one simulation."""
 
-    watched_types: frozenset[int] = frozenset()
+    watched_types: frozenset[int] = frozenset({MessageType.FAILOVER_AUTH_REQUEST, MessageType.FAILOVER_AUTH_ACK})
     """The types of the bus messages that :meth:`on_send` gets. Decoding all would take a tenth of the time."""
 
     def __init__(self, world: AnySimulation) -> None:
@@ -71,8 +75,9 @@ class Checker:
         """The owners of SLOTS_WITH_KEYS that each node knew last, with its incarnation and its routing version."""
         self._content_since_ms: dict[int, int] = {}
         """The time since which each replica has been connected to a master that works, by the index of the replica."""
-        self._saved: dict[int, tuple[str, dict[str, int]]] = {}
-        """The last nodes.conf of each node that was read here, with the epochs in it."""
+        self._sent_epochs: dict[SimulatedServer, int] = {}
+        """The last current epoch that each node has sent, and has had on its disk."""
+        self._streams: dict[SimulatedServer, Streams] = {}
 
     def fail(self, what: str) -> NoReturn:
         """Raise AssertionError with the seed and the time."""
@@ -82,6 +87,8 @@ class Checker:
 
     def on_exit(self, server: SimulatedServer, output: str) -> None:
         """Check a process that has ended by itself, and not in order. ``output`` has its warnings."""
+        if server.has_had_bad_disk and (not server.has_started or server.settings.appendfsync == "always"):
+            return  # As Redis, it cannot start, or cannot keep the promise of ``always``.
         self.fail(f"{server} has exited with {server.process.exit_code}: {output[-300:]}")
 
     def note_working_masters(self, nodes: Sequence[SimulatedNode]) -> None:
@@ -90,9 +97,12 @@ class Checker:
         No master works while the answer to a ping can take a whole node timeout. Redis replaces such a master too.
         """
         for node in nodes:
+            if not node.is_running or node.is_starting:
+                self._content_since_ms.pop(node.index, None)
+                continue
             master = self.world.server_at(node.replication.state.master_host)
             is_in_time = 2 * self.world.usual_delay_ms < node.settings.cluster_node_timeout
-            if master is not None and master.accepts_queries() and is_in_time and self._is_connected_to_master(node):
+            if master is not None and is_in_time and self._is_connected_to_master(node) and master.accepts_queries():
                 self._content_since_ms.setdefault(node.index, self.world.now_ms)
             else:
                 self._content_since_ms.pop(node.index, None)
@@ -104,6 +114,7 @@ class Checker:
             master is not None
             and master.is_awake
             and node.is_awake
+            and not master.is_starting
             and node.replication.state.link_up
             and self.world.isolated_ms(master) is None
             and self.world.network.is_reachable(master, node)
@@ -111,7 +122,8 @@ class Checker:
 
     def on_log(self, node: SimulatedServer, text: str) -> None:
         """Check a won election and a detected failure, which show in the node's log."""
-        return  # NOT PORTED
+        if not isinstance(node, SimulatedNode):
+            return
         if text.startswith(_SILENT):
             reporters = self._silent.setdefault(_NODE_ID.findall(text)[-1], {})
             reporters[node.state.myself.node_id] = node.state.myself.is_master
@@ -127,8 +139,6 @@ class Checker:
             epoch = int(text.removeprefix("configEpoch set to ").removesuffix(_WON))
             winner = node.state.myself.node_id
             is_ordered = MessageFlags.FORCEACK in self._requests[winner, epoch].mflags
-            if not node.has_complete_data and not is_ordered:
-                self.check_all_data_is_lost(node, bitmap_to_slots(self._requests[winner, epoch].slots))
             votes = len(self._voters.get((winner, epoch), ()))
             if votes < node.state.quorum:
                 self.fail(f"{node} was elected in epoch {epoch} with {votes} votes")
@@ -141,18 +151,18 @@ class Checker:
 
     def check_all_data_is_lost(self, server: SimulatedServer, slots: Iterable[int]) -> None:
         """Check that a server may become master without complete data: it is a cache, and no other server has data."""
-        if not server.saves_nothing or server.data.writes:
+        if not server.saves_nothing or server.writes():
             self.fail(f"{server} became master without a complete data set")
         owned = set(slots)
         for other in self.world.nodes:
-            is_there = other.is_awake and self.world.isolated_ms(other) is None
-            if other is not server and is_there and other.has_complete_data and owned & other.data.slots_with_keys:
+            is_there = other.is_awake and not other.is_starting and self.world.isolated_ms(other) is None
+            if other is not server and is_there and other.has_complete_data and owned & other.writes().keys():
                 self.fail(f"{server} became master without data, and {other} has them")
 
     def _check_crash(self, reporter: SimulatedNode, crashed: str) -> None:
         """Check that a process that ``reporter`` takes for crashed is gone, or has been until a moment ago."""
-        (node,) = [other for other in self.world.nodes if other.state.myself.node_id == crashed]
-        if node.has_lost_proxy or reporter.has_lost_proxy:
+        node = self.world.server_at(reporter.state.nodes[crashed].ip)
+        if node is None or node.has_lost_proxy or reporter.has_lost_proxy:
             return
         now_ms = self.world.now_ms
         if node.is_running and now_ms - node.started_ms > self.world.news_ms:
@@ -164,7 +174,7 @@ class Checker:
     def _check_failure(self, node: SimulatedNode, failing: str) -> None:
         """Check that enough masters have found a node silent, now or earlier, for ``node`` to mark it as failing."""
         reporters = self._silent.get(failing, {})
-        masters = {other.state.myself.node_id for other in self.world.nodes if other.state.myself.is_master}
+        masters = {other.node_id for other in self.world.nodes if other.server.engine and other.state.myself.is_master}
         masters |= set(self.winners.values())  # They may have become replicas again.
         count = sum(was_master or reporter in masters for reporter, was_master in reporters.items())
         if count < node.state.quorum and not self.had_takeover:
@@ -172,14 +182,14 @@ class Checker:
 
     def _check_election(self, node: SimulatedNode, epoch: int) -> None:
         """Check the epoch of an election that ``node`` begins, and the reason for it."""
-        saved = _saved_epochs(node.disk.synced_nodes_conf)["currentEpoch"]
+        saved = self._saved_epochs(node)["currentEpoch"]
         if epoch <= saved:
             self.fail(f"{node} asks for votes in epoch {epoch}, and {saved} is on disk")
         master = node.state.myself.master
-        if master is not None and not node.has_manual_failover():
+        if master is not None and not node.state.manual.end_ms:
             self._check_failure(node, master.node_id)
             self._check_master_is_gone(node)
-            if self._silent_ms[master.node_id] < node.started_ms and self._is_connected_to_master(node):
+            if self._silent_ms.get(master.node_id, 0) < node.started_ms and self._is_connected_to_master(node):
                 self.fail(f"{node} asks for votes, because its master was silent before this start")
 
     def _check_master_is_gone(self, node: SimulatedNode) -> None:
@@ -188,22 +198,33 @@ class Checker:
         if content_ms > self.world.news_ms:
             self.fail(f"{node} replaces a master that has worked, connected to it, for {content_ms} ms")
 
+    @staticmethod
+    def _saved_epochs(node: SimulatedNode) -> dict[str, int]:
+        """Return the epochs that surely outlast a power cut."""
+        found = _VARS.search(node.synced_nodes_conf())
+        return {"currentEpoch": int(found[1]) if found else 0, "lastVoteEpoch": int(found[2]) if found else 0}
+
+    def on_packet(self, node: SimulatedNode, packet: bytes) -> None:
+        """Check the header of any packet that leaves ``node``, without decoding the rest."""
+        current_epoch, config_epoch, sender, slots, master = _HEADER.unpack_from(packet)
+        if not master[0]:
+            claim = (sender.decode(), config_epoch)
+            known = self._claims.setdefault(claim, slots)
+            if known != slots:
+                self._claims[claim] = _common(known, slots).to_bytes(BITMAP_BYTES, "little")
+        if current_epoch != self._sent_epochs.get(node) and not node.has_had_bad_disk:
+            self._check_saved(node, current_epoch)
+            self._sent_epochs[node] = current_epoch
+
+    def _check_saved(self, node: SimulatedNode, epoch: int) -> None:
+        if epoch > (saved := self._saved_epochs(node))["currentEpoch"]:
+            self.fail(f"{node} sends epoch {epoch}, {saved} is on disk")
+
     def on_send(self, node: SimulatedNode, target: SimulatedNode, message: Message) -> None:
-        """Check a message that leaves ``node``."""
-        header = message.header
-        if header.master_id is None:
-            claim = (header.sender, header.config_epoch)
-            known = self._claims.setdefault(claim, header.slots)
-            if known != header.slots:
-                self._claims[claim] = _common(known, header.slots).to_bytes(BITMAP_BYTES, "little")
-        text, saved = self._saved.get(node.index, ("", {}))
-        if text is not node.disk.synced_nodes_conf:
-            text = node.disk.synced_nodes_conf
-            saved = _saved_epochs(text)
-            self._saved[node.index] = text, saved
-        if header.current_epoch > saved["currentEpoch"] and not node.has_unsaved_config:
-            self.fail(f"{node} sends epoch {header.current_epoch}, {saved} is on disk")
+        """Check a message of one of the watched types that leaves ``node``."""
+        header, saved = message.header, self._saved_epochs(node)
         if header.type is MessageType.FAILOVER_AUTH_REQUEST:
+            self._check_saved(node, header.current_epoch)
             self._requests[header.sender, header.current_epoch] = header
         if header.type is MessageType.FAILOVER_AUTH_ACK:
             if saved["lastVoteEpoch"] != header.current_epoch:
@@ -212,10 +233,10 @@ class Checker:
             self.votes[vote] = self.votes.get(vote, 0) + 1
             if self.votes[vote] > 1:
                 self.fail(f"{node} votes twice in epoch {header.current_epoch}")
-            for link in links:
-                if link.node is not None:
-                    self._check_vote(node, link.node, header.current_epoch)
-                    self._voters.setdefault((link.node.node_id, header.current_epoch), set()).add(header.sender)
+            for candidate in node.state.nodes.values():
+                if candidate.ip == target.ip and (candidate.link or candidate.inbound_link):
+                    self._check_vote(node, candidate, header.current_epoch)
+                    self._voters.setdefault((candidate.node_id, header.current_epoch), set()).add(header.sender)
 
     def _check_vote(self, voter: SimulatedNode, candidate: Node, epoch: int) -> None:
         """Check a vote against the request for it, and against the voter's knowledge of the cluster."""
@@ -234,7 +255,13 @@ class Checker:
 
     def after_input(self, node: SimulatedServer) -> None:
         """Check changes of slots, and the records of ``node`` after every 2000th input."""
-        return  # NOT PORTED
+        if node.is_starting:
+            return
+        if node not in self._streams:
+            self._streams[node] = Streams(node)
+        self._streams[node].check()
+        if not isinstance(node, SimulatedNode):
+            return
         self._check_owners(node)
         self.inputs += 1
         if self.inputs % 2000 == 0:
@@ -269,9 +296,9 @@ class Checker:
             return False
         return any(
             node.state.owners[slot] is node.state.myself
-            or (node.backup is not None and node.state.myself.config_epoch < owner.config_epoch)
+            or (self.world.history.seen(node).files.is_restored and node.state.myself.config_epoch < owner.config_epoch)
             for node in self.world.nodes
-            if node.state.myself.node_id == owner.node_id
+            if node.server.engine and node.node_id == owner.node_id
         )
 
     def check_agreement(self) -> None:
@@ -337,8 +364,3 @@ def inconsistency(state: ClusterState) -> str | None:
 def _common(slots: bytes | bytearray, others: bytes | bytearray) -> int:
     """Return the bit set of the slots that are in both bitmaps."""
     return int.from_bytes(slots, "little") & int.from_bytes(others, "little")
-
-
-def _saved_epochs(text: str) -> dict[str, int]:
-    words = text.rstrip("\n").rsplit("\n", 1)[-1].split()
-    return {name: int(value) for name, value in zip(words[1::2], words[2::2], strict=True)}

@@ -41,9 +41,11 @@ class Bus:
     def _show(self, end: Endpoint, data: bytes) -> None:
         checker = self._world.checker
         for kind, packet in _packets(end, data):
+            if kind < 0 or end.peer is None or not isinstance(end.host, SimulatedNode):
+                continue
+            checker.on_packet(end.host, packet)
             if kind in checker.watched_types and isinstance(message := decode(packet), Message):
-                assert end.peer is not None
-                assert isinstance(end.host, SimulatedNode) and isinstance(end.peer.host, SimulatedNode)
+                assert isinstance(end.peer.host, SimulatedNode)
                 checker.on_send(end.host, end.peer.host, message)
 
     def _tamper(self, end: Endpoint, data: bytes) -> Iterator[tuple[bytes, int]]:

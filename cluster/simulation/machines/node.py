@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.errors import CommandError
 from cluster.failover.engine import ClusterEngine
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.nodes import BUS_PORT_INCREMENT, ClusterHealth
@@ -48,16 +47,11 @@ class SimulatedNode(SimulatedServer):
         return self.state.myself.is_master and self.state.health is ClusterHealth.OK and not self.is_loading
 
     def fail_over(self, mode: FailoverMode) -> None:
-        before = self.ordered_failover_ms, self.forced_failover_ms
-        if mode is FailoverMode.NORMAL:
-            self.ordered_failover_ms = self.world.now_ms
-        else:
-            self.forced_failover_ms = self.world.now_ms
-        try:
-            self.command("CLUSTER", "FAILOVER", *_OPTIONS[mode])
-        except CommandError:
-            self.ordered_failover_ms, self.forced_failover_ms = before
-            raise
+        self.command("CLUSTER", "FAILOVER", *_OPTIONS[mode])
+        master = self.state.myself.master
+        if not self.has_complete_data and self.state.manual.end_ms and master is not None and not master.is_fail:
+            if any(write.keeper.ip == master.ip for writes in self.world.history.writes.values() for write in writes):
+                self.world.checker.fail(f"{self} accepts the order to replace its master without a complete data set")
 
     def replicate(self, master: SimulatedServer) -> None:
         assert isinstance(master, SimulatedNode)

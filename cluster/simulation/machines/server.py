@@ -28,6 +28,7 @@ Configuration: TypeAlias = dict[str, int | bool | str]
 """Directives, with ``_`` for ``-`` in their names."""
 
 PORT: Final = 6379
+PLAIN_PORT: Final = 6380
 DIR: Final = "/data"
 CONFIG_PATH: Final = "/etc/redis.conf"
 _COMMON: Final[Configuration] = {
@@ -36,6 +37,15 @@ _COMMON: Final[Configuration] = {
     "enable_debug_command": True,
     "loglevel": "warning",
 }
+_RETRY_MS: Final = 1500
+"""A node tries again to save nodes.conf within this time."""
+_DROPPED: Final = "MASTER <-> REPLICA sync: Flushing old data"
+_COMPLETE: Final = (
+    "MASTER <-> REPLICA sync: Finished with success",
+    "Successful partial resynchronization with master",
+)
+_FORCED: Final = ("Forced failover user request accepted", "Taking over the master (user request)")
+_ORDERED: Final = "All master replication stream processed"
 _Result = TypeVar("_Result")
 
 
@@ -68,11 +78,15 @@ class SimulatedServer(Host):
         self.log: list[str] = []
         self.is_starting = False
         """True while the process loads its own data."""
+        self.has_started = False
+        """True if the latest process has loaded its own data, also after its end."""
+        self.has_complete_data = True
+        """The truth about the data set, with which the judges compare the node's opinion. False for a replica that has
+        started without keys or has dropped them, until its next synchronisation."""
+        self._slowest_sync_ms = self._bad_disk_ms = 0
         self.backup: dict[str, bytes] | None = None
         self.has_lost_proxy = False
         """True while a proxy that all connections pass has ended."""
-        self.disk_failed_ms = 0
-        """The last time at which the disk began to fail, in the world's time."""
         self.ordered_failover_ms = self.forced_failover_ms = 0
         """The last time at which an operator ordered this server to replace its master, in the usual way and by force.
         In the world's time; 0: never."""
@@ -91,7 +105,7 @@ class SimulatedServer(Host):
         if (text := self.config_text()) != self._config_text:
             self._config_text = text
             self.disk.write(CONFIG_PATH, text.encode())
-        self.is_starting = True
+        self.is_starting, self.has_started = True, False
         self.run(lambda: run_process(["redis-cluster-node", CONFIG_PATH, *self.arguments], self._take_server))
 
     def _take_server(self, server: Server) -> None:
@@ -108,14 +122,34 @@ class SimulatedServer(Host):
             self.log.append(f"{self.world.now_ms} {text}")
             self.world.trace(self.name, text)
         if text == "Ready to accept connections":
-            self.is_starting = False
-            self.world.history.restarted(self)
+            self.is_starting, self.has_started = False, True
+        self._note_data(text)
         self.world.checker.on_log(self, text)
+
+    def _note_data(self, text: str) -> None:
+        history = self.world.history
+        if text == "Ready to accept connections":
+            state = self.server.cluster
+            is_replica = self.replication.state.is_replica if state is None else state.myself.is_replica
+            self.has_complete_data = not is_replica or any(map(len, self.server.keyspace.databases))
+            history.restarted(self)
+        elif text == _DROPPED:
+            self.has_complete_data = False
+        elif text.startswith(_COMPLETE):
+            self.has_complete_data = True
+            if text == _COMPLETE[0]:
+                history.replaced(self)
+        elif text.startswith(_FORCED):
+            self.forced_failover_ms = self.world.now_ms
+        elif text.startswith(_ORDERED):
+            self.ordered_failover_ms = self.world.now_ms
+        history.on_log(self, text)
 
     def process_waits(self) -> None:
         if self.server.statistics.internal_errors:
             self.world.checker.fail(f"{self} reports an unexpected exception: {self.log[-1]}")
         self.world.checker.after_input(self)
+        self.world.history.look(self)
 
     def process_ends(self) -> None:
         super().process_ends()
@@ -199,8 +233,6 @@ class SimulatedServer(Host):
 
     def set_disk_failing(self, is_failing: bool) -> None:
         """Make every change of the disk fail, or repair it."""
-        if is_failing and not self.disk.is_failing:
-            self.disk_failed_ms = self.world.now_ms
         self.disk.is_failing = is_failing
 
     def back_up(self) -> None:
@@ -227,6 +259,19 @@ class SimulatedServer(Host):
     def is_loading(self) -> bool:
         """True while clients get LOADING, or no answer yet."""
         return self.is_starting or self.server.loader.is_loading
+
+    @property
+    def slowest_sync_ms(self) -> int:
+        """The longest time that a sync of the disk has been set to take."""
+        self._slowest_sync_ms = max(self._slowest_sync_ms, self.disk.sync_ms)
+        return self._slowest_sync_ms
+
+    @property
+    def has_had_bad_disk(self) -> bool:
+        """True if the disk has little room or fails, or has done so a moment ago."""
+        if self.disk.is_failing or self.disk.free_bytes is not None:
+            self._bad_disk_ms = self.world.now_ms
+        return self.world.now_ms - self._bad_disk_ms <= _RETRY_MS
 
     @property
     def saves_nothing(self) -> bool:

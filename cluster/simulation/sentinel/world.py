@@ -30,6 +30,8 @@ SHORT_PERIODS: Final = {"info_period": 1000, "publish_period": 500, "tilt_period
 class SentinelWorld(Simulation[WatchedServer]):
     """The simulation of a set with Sentinels. By default, the master accepts writes only while it has a replica."""
 
+    announces_masters = True
+
     def __init__(self, seed: int, servers: int = 3, sentinels: int = 3, **settings: int | bool | str) -> None:
         self.options = {name: settings.pop(name, usual) for name, usual in OPTIONS.items()}
         self.timings = {name: settings.pop(name) for name in attrs.fields_dict(Timings) if name in settings}
