@@ -9,6 +9,7 @@ import pytest
 from cluster.replication.effects import AnswerWait, AttachReplica, PauseWrites, SendSnapshotFile
 from cluster.replication.replica import Announcement, Replica, ReplicaState
 from cluster.replication.waits import AckWaiter
+from cluster.settings import MasterAddress
 from tests.support.sessions import ServerHarness
 
 
@@ -37,3 +38,13 @@ def test_an_effect_that_fails_does_not_stop_the_next(bench: ServerHarness) -> No
 
     assert bench.server.statistics.internal_errors == 1
     assert bench.server.pauses.holds_writes()
+
+
+def test_the_directive_replicaof_follows_the_role(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+    replication, settings = bench.server.replication, bench.server.settings
+    monkeypatch.setattr(replication, "_connect_to_master", lambda _host, _port: None)
+
+    replication.perform(replication.engine.set_master("10.0.0.1", 7000, 0))  # The command FAILOVER takes this way.
+    assert settings.replicaof == MasterAddress("10.0.0.1", 7000)
+    replication.become_master()
+    assert settings.replicaof is None
