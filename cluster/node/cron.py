@@ -37,9 +37,6 @@ Redis may take 25 ms for this. Here the work is done in slices."""
 _RECLAIM_US = 1000
 _TRAFFIC_BYTES = 1 << 16
 _RECLAIM_PAUSE_MS = 2
-_FIT_US = 1000
-_FIT_PAUSE_MS = 10
-"""Moving keys to other tables takes a tenth of the time, as long as it lasts."""
 REST_MS = 1000
 """The time between two runs of the jobs while the server is idle."""
 _ORPHANS_MS = 60_000

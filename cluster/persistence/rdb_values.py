@@ -66,8 +66,6 @@ MANY: Final = 512
 """Collections with more elements are read directly into a table, without a list or dict of all elements. Loading a file
 therefore allocates at most ten times its size."""
 _SHORT_BYTES: Final = 2048
-_MEMBER_BYTES: Final = 3
-"""The typical size of a member in a large listpack. It only serves to size the table."""
 _PACKED: Final = bytes((PACKED_NODE,))
 
 
