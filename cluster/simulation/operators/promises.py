@@ -2,7 +2,7 @@
 
 Role        Redis leaves the role with a master until that one has been away for the timeout. :class:`Promises` calls
             this server the keeper of its shard, whatever role it has here. Every acknowledged write must be there at
-            the end, unless it falls into a window.
+            the end, unless it falls into a window. The checks of judges/history.py apply too.
 Windows     ``unsaved``      The keeper or the master ended, and the keeper's persistence saves nothing at such an end.
                              The window closes if a master comes back empty while another server has the write in
                              memory. It opens again with the next end of a process in the shard.
@@ -15,14 +15,19 @@ Windows     ``unsaved``      The keeper or the master ended, and the keeper's pe
 
 from __future__ import annotations
 
+import io
+from collections import Counter
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 import attrs
 
+from cluster.persistence.rdb_cursor import Cursor
+from cluster.persistence.rdb_entries import EntryParser
 from cluster.replication.empty_master import YOUNG_MS
+from cluster.simulation.clients.keys import numbers_in
 from cluster.simulation.judges.history import History, Write
-from cluster.simulation.machines.data_set import DataSet
+from cluster.simulation.operators.steps import SNAPSHOT
 
 if TYPE_CHECKING:
     from cluster.simulation.base import AnySimulation
@@ -41,7 +46,8 @@ class _Shard:
     servers: list[SimulatedServer]
     keeper: SimulatedServer
     master: SimulatedServer
-    writes: list[Write] = attrs.field(factory=list)
+    windows: dict[Write, str] = attrs.field(factory=dict)
+    """The window of each write. Empty while the write must survive."""
     came_back_empty: bool = False
     """True if the last start of a master found no keys."""
     rescued: list[Write] = attrs.field(factory=list)
@@ -50,6 +56,13 @@ class _Shard:
     """True from the restore of the keeper's backup until that server is the only master again."""
     is_overdue: bool = False
     """True after a master was away for the timeout."""
+
+    def excuse(self, writes: Iterable[Write], window: str, *, but: set[int]) -> None:
+        self.windows |= {write: window for write in writes if not self.windows[write] and write.number not in but}
+
+    def lost(self) -> list[Write]:
+        kept = _in_memory(self.master)
+        return [write for write in self.windows if write.number not in kept]
 
 
 class Promises(History):
@@ -68,11 +81,10 @@ class Promises(History):
     # -- clients ----------------------------------------------------------------------------------------
 
     def run_clients(self) -> None:
-        is_away = any(not host.is_running or host.is_starting for host in self.world.hosts())
-        if is_away or any(server.has_wrong_password for server in self.world.nodes):
+        if any(not _is_there(host) or host.settings.masterauth for host in self.world.hosts()):
             self._impaired_ms = self.world.now_ms
         for shard in self._shards:
-            self._watch(shard)
+            self._watch_timeout(shard)
             shard.is_restoring = shard.is_restoring and not _is_only_master(shard.keeper, shard)
         super().run_clients()
 
@@ -80,21 +92,21 @@ class Promises(History):
         """Return True: a proxy such as HAProxy asks the servers for their roles, and not the Sentinels."""
         return True
 
-    def _check_right(self, write: Write) -> None:
+    def acknowledged(self, write: Write) -> None:
+        super().acknowledged(write)
         shard = self._shard_of(write.server)
-        shard.writes.append(write)
+        shard.windows[write] = ""
         if shard.is_overdue and write.server is not shard.master:
-            write.window = "timeout"
+            shard.windows[write] = "timeout"
         elif shard.is_restoring and write.server is not shard.keeper:
-            write.window = "operator"
+            shard.windows[write] = "operator"
 
     # -- the timeout ------------------------------------------------------------------------------------
 
-    def _watch(self, shard: _Shard) -> None:
+    def _watch_timeout(self, shard: _Shard) -> None:
         """Note if Redis could replace a master that is away."""
         for away in (shard.keeper, shard.master):
-            is_away = not away.is_running or away.is_starting
-            if is_away and self.world.now_ms - away.ended_ms >= self._timeout_ms - PING_MS:
+            if not _is_there(away) and self.world.now_ms - away.ended_ms >= self._timeout_ms - PING_MS:
                 heirs = [server for server in shard.servers if self._may_replace(server, away)]
                 shard.is_overdue |= bool(heirs)
                 if away is shard.keeper and shard.master in heirs and shard.master.is_running:
@@ -108,73 +120,81 @@ class Promises(History):
     def _change_keeper(self, shard: _Shard) -> None:
         shard.keeper = shard.master
         kept = _held_by(shard.master)
-        for write in shard.writes:
-            write.window = "" if write.number in kept else write.window or "timeout"
+        shard.windows = {write: "" if write.number in kept else was or "timeout" for write, was in shard.windows.items()}
 
     # -- events -----------------------------------------------------------------------------------------
 
     def take_slots(self, server: SimulatedServer, slots: Iterable[int]) -> None:
+        super().take_slots(server, slots)
         shard = self._shard_of(server)
         former, shard.master = shard.master, server
-        if shard.came_back_empty and not server.settings.cluster_enabled:
+        if former is not server and shard.came_back_empty and not server.settings.cluster_enabled:
             last_ms = min(self._impaired_ms + EMPTY_MS, former.started_ms + self.world.load_ms + YOUNG_MS)
-            first = [write for write in shard.writes if former.started_ms <= write.at_ms <= last_ms]
-            _excuse(first, "empty master", but=_numbers(server.data))
+            first = [write for write in shard.windows if former.started_ms <= write.at_ms <= last_ms]
+            shard.excuse(first, "empty master", but=_in_memory(server))
         if shard.is_overdue:
             self._change_keeper(shard)
 
-    def ended(self, server: SimulatedServer, save: bool | None) -> None:
+    def ended(self, server: SimulatedServer) -> None:
+        super().ended(server)
         shard = self._shard_of(server)
         keeper = shard.keeper
-        _excuse(shard.rescued, "unsaved", but=set())
+        shard.excuse(shard.rescued, "unsaved", but=set())
         shard.rescued = []
-        if server in (keeper, shard.master) and not keeper.settings.appendonly and not keeper.saves_at_exit(save):
-            kept = _numbers(server.saved_data()) | (set() if server is keeper else _held_by(keeper))
-            _excuse(shard.writes, "unsaved", but=kept)
+        options = server.server.stopping.options if server.process.exit_code == 0 else None
+        saves = options is not None and (bool(keeper.settings.save) if options.save is None else options.save)
+        if server in (keeper, shard.master) and not keeper.settings.appendonly and not saves:
+            shard.excuse(shard.windows, "unsaved", but=_held_by(server) | _held_by(keeper))
 
     def restarted(self, server: SimulatedServer) -> None:
+        super().restarted(server)
         shard = self._shard_of(server)
         self._impaired_ms = self.world.now_ms
         if server is shard.master:
-            shard.came_back_empty = not server.data.writes
+            shard.came_back_empty = not server.writes()
         if server is shard.master and shard.came_back_empty:
-            copies = [_numbers(each.data) for each in shard.servers if each.is_awake and each.has_complete_data]
+            copies = [_in_memory(each) for each in shard.servers if _is_there(each) and each.has_complete_data]
             best = max(copies, key=len, default=set())
             if not server.settings.cluster_enabled:
                 # Sentinels cannot tell which of two replicas that have started from append-only files has more.
                 best = best.intersection(*filter(None, map(_held_by, shard.servers)))
-            shard.rescued = [write for write in shard.writes if write.window == "unsaved" and write.number in best]
-            for write in shard.rescued:
-                write.window = ""
+            shard.rescued = [write for write, was in shard.windows.items() if was == "unsaved" and write.number in best]
+            shard.windows |= dict.fromkeys(shard.rescued, "")
 
     def flushed(self, server: SimulatedServer) -> None:
-        _excuse(self._shard_of(server).writes, "operator", but=set())
+        super().flushed(server)
+        shard = self._shard_of(server)
+        shard.excuse(shard.windows, "operator", but=set())
 
     def restored(self, server: SimulatedServer) -> None:
-        shard, backup = self._shard_of(server), _numbers(server.saved_data())
+        super().restored(server)
+        shard, backup = self._shard_of(server), _in_snapshot(server)
         shard.is_restoring |= server is shard.keeper
         if server in (shard.keeper, shard.master):
-            for write in shard.writes:
+            for write in shard.windows:
                 if write.number not in backup:
-                    write.window = "operator"
+                    shard.windows[write] = "operator"
                 elif server is shard.keeper:
-                    write.window = ""
-
-    def replaced(self, server: SimulatedServer) -> None:
-        """Do nothing: another server may still have the writes that ``server`` drops."""
+                    shard.windows[write] = ""
 
     def check_end(self) -> None:
         for shard in self._shards:
-            kept = _numbers(shard.master.data)
-            lost = [write for write in shard.writes if not write.window and write.number not in kept]
-            if lost:
+            if lost := [write for write in shard.lost() if not shard.windows[write]]:
                 first, last = lost[0], lost[-1]
                 self.world.checker.fail(
-                    f"{shard.master.name} lacks {len(lost)} of {len(shard.writes)} writes that the routine must keep. "
-                    f"The first went to {first.server.name} at {first.at_ms} ms, the last to {last.server.name} at "
+                    f"{shard.master} lacks {len(lost)} of {len(shard.windows)} writes that the routine must keep. "
+                    f"The first went to {first.server} at {first.at_ms} ms, the last to {last.server} at "
                     f"{last.at_ms} ms"
                 )
         super().check_end()
+
+    def losses(self) -> dict[str, int]:
+        windows = Counter(shard.windows[write] for shard in self._shards for write in shard.lost())
+        return dict(sorted(windows.items()))
+
+
+def _is_there(server: SimulatedServer) -> bool:
+    return server.is_running and not server.is_starting
 
 
 def _is_only_master(server: SimulatedServer, shard: _Shard) -> bool:
@@ -182,16 +202,18 @@ def _is_only_master(server: SimulatedServer, shard: _Shard) -> bool:
     return server is shard.master and masters == [server]
 
 
-def _numbers(data: DataSet) -> set[int]:
-    return {number for numbers in data.writes.values() for number in numbers}
+def _in_memory(server: SimulatedServer) -> set[int]:
+    return {number for numbers in server.writes().values() for number in numbers}
+
+
+def _in_snapshot(server: SimulatedServer) -> set[int]:
+    content = server.disk.read(SNAPSHOT)
+    portions = EntryParser(len(content)).portions(io.BytesIO(content)) if content else ()
+    logs = [entry.body[1:] for portion in portions for entry in portion if entry.key.endswith(b"}log")]
+    return {number for log in logs for number in numbers_in(Cursor(log).string())}
 
 
 def _held_by(server: SimulatedServer) -> set[int]:
     """Return the writes in the memory of ``server``, or on its disk if it is away."""
-    return _numbers(server.data if server.is_running and not server.is_starting else server.saved_data())
-
-
-def _excuse(writes: Iterable[Write], window: str, *, but: set[int]) -> None:
-    for write in writes:
-        if not write.window and write.number not in but:
-            write.window = window
+    has_log = server.settings.appendonly and server.has_started
+    return _in_memory(server) if _is_there(server) or has_log else _in_snapshot(server)

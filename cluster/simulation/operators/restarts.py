@@ -27,7 +27,7 @@ def _freeze(node: int, duration_ms: int) -> Fault:
 
 
 def _story(text: str, of_masters: str, of_replicas: str, *steps: Fault, replicas: int = 1) -> Scenario:
-    routine = [wait(1000), *steps, wait(3000), step("link-up", REPLICA)]
+    routine = [wait(600), *steps, wait(2000), step("link-up", REPLICA)]
     return attrs.evolve(
         ROUTINES["operator"],
         text=text,

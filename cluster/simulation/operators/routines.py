@@ -27,6 +27,8 @@ STOPS: Final = {"sigterm": 4, "shutdown": 3, "kill-all": 4, "shutdown-save": 1, 
 SHORT_PAUSES_MS: Final = (0, 0, 200, 700, 1500)
 """Pauses on both sides of the crash timeout, and below the node timeout."""
 SHORT_TIMEOUT_MS: Final = 4000
+PATIENCE_MS: Final = 800
+"""Of the pauses that can outlast the timeout, a fifth do so with the short one."""
 SENTINEL_SERVERS: Final = Cluster(1, 2)
 
 
@@ -62,12 +64,12 @@ class _Operator:
     def routine(self) -> list[Fault]:
         """Return the steps."""
         rng, shard = self._rng, [self._master, *self._replicas]
-        steps = [wait(1000)]
+        steps = [wait(600)]
         if rng.random() < 0.3:
             steps += [step("save", *shard), wait(500)]
         cut = rng.sample(self._replicas, rng.randint(1, len(self._replicas))) if rng.random() < 0.3 else []
         if cut:
-            steps += [step("link-down", *cut), wait(rng.choice((1000, 3000, 2 * self._timeout_ms)))]
+            steps += [step("link-down", *cut), wait(2 * self._timeout_ms if self._is_patient() else 1500)]
         tasks: list[Callable[[], list[Fault]]] = [
             lambda: self._restart([self._master]),
             lambda: self._restart(shard),
@@ -76,7 +78,7 @@ class _Operator:
             lambda: self._roll(rng.choice((shard, self._everything))),
             self._restore,
         ]
-        steps += [*rng.choice(tasks)(), wait(3000)]
+        steps += [*rng.choice(tasks)(), wait(2000)]
         return [*steps, step("link-up", *cut)] if cut else steps
 
     def _restart(self, nodes: Sequence[int]) -> list[Fault]:
@@ -93,7 +95,7 @@ class _Operator:
         """Restart one node after the other. An impatient operator does not wait until a replica has its data."""
         steps = []
         for node in self._rng.sample(nodes, len(nodes)):
-            steps += [self._stop(node), self._short_pause(), step("start", node), wait(self._rng.choice((200, 3000)))]
+            steps += [self._stop(node), self._short_pause(), step("start", node), wait(self._rng.choice((200, 2000)))]
         return steps
 
     def _restore(self) -> list[Fault]:
@@ -120,7 +122,11 @@ class _Operator:
         return wait(self._rng.choice(SHORT_PAUSES_MS))
 
     def _any_pause(self) -> Fault:
-        return wait(self._timeout_ms + 4000) if self._rng.random() < 0.2 else self._short_pause()
+        return wait(self._timeout_ms + 4000) if self._is_patient() else self._short_pause()
+
+    def _is_patient(self) -> bool:
+        """Return whether a pause outlasts the timeout. The longer the timeout, the rarer is that."""
+        return self._rng.randrange(self._timeout_ms) < PATIENCE_MS
 
 
 def _routine(rng: Random, machines: Cluster, _duration_ms: int, *, timeout_ms: int, has_sentinels: bool) -> list[Fault]:
