@@ -19,6 +19,7 @@ from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
 from cluster.simulation.machines.node import SimulatedNode
 from cluster.simulation.machines.server import PORT, SimulatedServer
+from cluster.simulation.operators.steps import OPERATOR_STEPS
 from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -404,7 +405,7 @@ KINDS: Final[dict[str, Perform]] = {
     "damage-snapshot": _damage_snapshot,
     # durable
     # moves
-    # operators
+    **OPERATOR_STEPS,
     # sentinel
 }
 """The function for each kind of fault. It gets the simulation, the machines and the value of the fault."""

@@ -21,9 +21,9 @@ from cluster.simulation.faults import Fault, inject
 
 # NOT PORTED from cluster.simulation.moves.scenarios import MOVE_SCENARIOS, MOVE_SHAPES, STORY, story_of
 # NOT PORTED from cluster.simulation.moves.world import MoveWorld
-# NOT PORTED from cluster.simulation.operators.promises import Promises
-# NOT PORTED from cluster.simulation.operators.restarts import RESTARTS
-# NOT PORTED from cluster.simulation.operators.routines import PERSISTENCE, ROUTINES, SENTINEL_SERVERS, random_persistence
+from cluster.simulation.operators.promises import Promises
+from cluster.simulation.operators.restarts import RESTARTS
+from cluster.simulation.operators.routines import PERSISTENCE, ROUTINES, SENTINEL_SERVERS, random_persistence
 from cluster.simulation.scenarios import SCENARIOS, Cluster, Scenario, Settings
 
 from cluster.simulation.sentinel.world import DOWN_AFTER_MS, SentinelWorld
@@ -32,8 +32,6 @@ from cluster.simulation.world import World
 DURABLE_SCENARIOS = {}  # NOT PORTED
 
 MOVE_SCENARIOS = {}  # NOT PORTED
-
-ROUTINES = RESTARTS = PERSISTENCE = {}  # NOT PORTED
 
 ALL_SCENARIOS: Final = SCENARIOS | ROUTINES | RESTARTS | DURABLE_SCENARIOS | MOVE_SCENARIOS
 DURATION_MS: Final = 20_000

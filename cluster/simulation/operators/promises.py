@@ -120,7 +120,9 @@ class Promises(History):
     def _change_keeper(self, shard: _Shard) -> None:
         shard.keeper = shard.master
         kept = _held_by(shard.master)
-        shard.windows = {write: "" if write.number in kept else was or "timeout" for write, was in shard.windows.items()}
+        shard.windows = {
+            write: "" if write.number in kept else was or "timeout" for write, was in shard.windows.items()
+        }
 
     # -- events -----------------------------------------------------------------------------------------
 
