@@ -28,12 +28,10 @@ from cluster.gossip.wire import (
     PONG_TIMES_HEAD,
     UPDATE_BODY,
 )
-from cluster.simulation.large import start_connected_cluster
-from cluster.simulation.machines.network import Data, Host
-from cluster.simulation.world import World
+from cluster.simulation.large.world import LargeWorld
 from cluster.slots.hashing import SLOT_COUNT
 
-SETTLE_MS: Final = 2000
+SETTLE_MS: Final = 5000
 """The time before the measurement begins."""
 _YOUNG_OBJECTS: Final = 50_000
 """The number of new objects between collections of garbage. Messages make no cycles, so there is little to collect."""
@@ -74,12 +72,11 @@ def packet_bytes(message: Message) -> int:
     return HEADER_BYTES
 
 
-def start(nodes: int, seed: int, node_timeout_ms: int) -> World:
+def start(nodes: int, seed: int, node_timeout_ms: int) -> LargeWorld:
     """Return a healthy cluster in which each master has a replica."""
-    world = World(seed, 0, cluster_node_timeout=node_timeout_ms)
     # A large cluster has tens of millions of objects that stay. The garbage collector need not look at them.
     gc.disable()
-    start_connected_cluster(world, nodes // 2)
+    world = LargeWorld(seed, nodes // 2, node_timeout_ms)
     gc.freeze()
     gc.set_threshold(_YOUNG_OBJECTS, 20, 1000)
     gc.enable()
@@ -95,39 +92,39 @@ def measure(nodes: int, killed: int, seed: int, node_timeout_ms: int, quiet_ms: 
     return Measurement(nodes, killed, bytes_per_second, *times_ms, processor_ms)
 
 
-def measure_quiet(world: World, quiet_ms: int) -> tuple[int, int]:
+def measure_quiet(world: LargeWorld, quiet_ms: int) -> tuple[int, int]:
     """Return the bytes that a node sends in a second, and the processor time in ms for a virtual second."""
     sent = 0
 
-    def count(_source: Host, _target: Host, message: Data) -> None:
+    def count(message: Message) -> Message:
         nonlocal sent
-        if isinstance(message, Message):
-            sent += packet_bytes(message)
+        sent += packet_bytes(message)
+        return message
 
-    world.network.on_send = count
+    uncounted, world.carry = world.carry, count
     began_s = os.times().user
     world.run(quiet_ms)
     processor_ms = round((os.times().user - began_s) * 1_000_000 / quiet_ms)
-    world.network.on_send = None
+    world.carry = uncounted
     return sent * 1000 // quiet_ms // len(world.nodes), processor_ms
 
 
-def measure_failover(world: World, killed: int) -> tuple[int, int, int]:
+def measure_failover(world: LargeWorld, killed: int) -> tuple[int, int, int]:
     """Kill masters. Return the times in ms until the first is FAIL, until all are replaced, until all nodes know it."""
     masters = len(world.nodes) // 2
     victims = world.nodes[:killed]
     ids = [victim.state.myself.node_id for victim in victims]
-    heirs = [world.nodes[masters + victim.index] for victim in victims]
-    others = [node for node in world.nodes if node not in victims]
+    heirs = world.nodes[masters : masters + killed]
+    others = world.nodes[killed:]
     failed_ms = world.now_ms
     for victim in victims:
         victim.kill()
-    limit_ms = 10 * world.node_timeout_ms + 60_000
+    limit_ms = 10 * world.settings.cluster_node_timeout + 60_000
     world.run_until(lambda: any(node.state.nodes[ids[0]].is_fail for node in others), limit_ms)
     detect_ms = world.now_ms - failed_ms
     world.run_until(lambda: all(heir.state.myself.is_master for heir in heirs), limit_ms)
     elect_ms = world.now_ms - failed_ms
-    slots = [victim.index * SLOT_COUNT // masters for victim in victims]
+    slots = [index * SLOT_COUNT // masters for index in range(killed)]
     new_owners = [heir.state.myself.node_id for heir in heirs]
 
     def all_agree() -> bool:

@@ -2,33 +2,54 @@
 
 from __future__ import annotations
 
+import gc
+
+import pytest
+
 from cluster.gossip.messages import Gossip, Message, MessageType
+from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.outgoing import PONG_TABLE_NODES_MIN
-from cluster.simulation.large import start_connected_cluster
-from cluster.simulation.machines.network import Data, Host
-from cluster.simulation.world import World
+from cluster.gossip.wire import decode, encode
+from cluster.simulation import scale
+from cluster.simulation.judges.checker import inconsistency
+from cluster.simulation.large.node import ThinNode
+from cluster.simulation.large.world import LargeWorld
 
 NODES = PONG_TABLE_NODES_MIN
 TIMEOUT_MS = 5000
 
 
-def given_cluster() -> World:
-    world = World(1, 0, cluster_node_timeout=TIMEOUT_MS)
-    world.network.encodes = True
-    start_connected_cluster(world, NODES // 2)
+def as_bytes(message: Message) -> Message:
+    decoded = decode(encode(message))
+    assert isinstance(decoded, Message)
+    return decoded
+
+
+def given_cluster() -> LargeWorld:
+    world = LargeWorld(1, NODES // 2, TIMEOUT_MS)
+    world.carry = as_bytes
+    world.run(3000)
     return world
+
+
+def view_of(node: ThinNode) -> dict[str, object]:
+    return {
+        name: (peer.master and peer.master.node_id, peer.is_master and peer.config_epoch, peer.slots, peer.is_fail)
+        for name, peer in node.state.nodes.items()
+    }
 
 
 def test_a_healthy_cluster_needs_few_pings() -> None:
     world = given_cluster()
     kinds: list[MessageType] = []
 
-    def note(_source: Host, _target: Host, data: Data) -> None:
-        if isinstance(data, Message):
-            kinds.append(data.type)
-            assert isinstance(data.body, Gossip) and data.body.pong_times is not None
+    def note(message: Message) -> Message:
+        message = as_bytes(message)
+        kinds.append(message.type)
+        assert isinstance(message.body, Gossip) and message.body.pong_times is not None
+        return message
 
-    world.network.on_send = note
+    world.carry = note
     world.run(2 * TIMEOUT_MS)
 
     assert set(kinds) == {MessageType.PING, MessageType.PONG}
@@ -41,11 +62,34 @@ def test_masters_that_die_together_are_replaced_and_return() -> None:
     world = given_cluster()
     victims, heirs = world.nodes[:3], world.nodes[NODES // 2 :][:3]
 
+    def is_healed() -> bool:
+        view = view_of(heirs[0])
+        return all(node.state.health is ClusterHealth.OK and view_of(node) == view for node in world.nodes)
+
     for victim in victims:
         victim.kill()
     world.run_until(lambda: all(heir.state.myself.is_master for heir in heirs), TIMEOUT_MS + 1000)
     for victim in victims:
         victim.start()
+    world.run_until(is_healed, 60_000)
 
-    world.check_healed()
-    assert all(victim.state.myself.is_replica for victim in victims)
+    assert [victim.state.myself.master for victim in victims] == [
+        victim.state.nodes[heir.state.myself.node_id] for victim, heir in zip(victims, heirs, strict=True)
+    ]
+    assert len({node.state.myself.config_epoch for node in world.nodes if node.state.myself.is_master}) == NODES // 2
+    assert not any(inconsistency(node.state) for node in world.nodes)
+
+
+def test_the_measurement_prints_a_row_for_each_number_of_masters_that_can_be_replaced(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    thresholds = gc.get_threshold()
+    try:
+        assert scale.main(["10", "--killed", "0", "2", "3", "--seconds", "2", "--node-timeout", "2000"]) == 0
+    finally:
+        gc.set_threshold(*thresholds)
+
+    _, quiet, failover = [line.split() for line in capsys.readouterr().out.splitlines()]
+    assert (quiet[:2], quiet[4:7], failover[:2]) == (["10", "0"], ["0", "0", "0"], ["10", "2"])
+    detect_ms, elect_ms, agree_ms = map(int, failover[4:7])
+    assert 0 < detect_ms <= elect_ms <= agree_ms < 4000

@@ -1,0 +1,154 @@
+"""A thin node: the real cluster engine with ticks and links. Messages travel as objects.
+
+Limits      The only fault is the end of a process. Every change is on disk at once. A replica is up to date while its
+            master runs. The real node (machines/) has all the rest, and is too slow for hundreds of nodes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from cluster.failover.engine import ClusterEngine
+from cluster.gossip.bus import REST_TICK_MS, TICK_MS
+from cluster.gossip.effects import CloseLink, Effect, OpenLink, Send, is_routine
+from cluster.gossip.messages import Message
+from cluster.gossip.nodes import Link
+from cluster.gossip.nodes_conf import format_nodes_conf
+from cluster.gossip.nodes_conf_parser import parse
+from cluster.gossip.state import ClusterState
+from cluster.simulation.system.host import UNIX_OFFSET_MS
+
+if TYPE_CHECKING:
+    from cluster.simulation.large.world import LargeWorld
+
+DELAY_MS_MAX: Final = 3
+"""Each connection has its own delay up to this, so its messages arrive in order."""
+
+
+class ThinNode:
+    """A node without data. It is also the NodeFacts of its engine."""
+
+    def __init__(self, world: LargeWorld, state: ClusterState) -> None:
+        self._world, self._scheduler = world, world.scheduler
+        self.ip = state.myself.ip
+        self._peers: dict[Link, tuple[ThinNode, Link, int]] = {}
+        """The other node, its end and the delay of each connected link."""
+        self._tick_due_ms = 0
+        self._run(state)
+
+    @property
+    def state(self) -> ClusterState:
+        return self.engine.state
+
+    def kill(self) -> None:
+        """End the process. Its kernel closes the connections."""
+        self.ended_ms, self._tick_due_ms = self._scheduler.now_ms, 0
+        for link in list(self._peers):
+            self._close(link)
+
+    def start(self) -> None:
+        """Start a process with the nodes.conf of the last one."""
+        self._run(parse(format_nodes_conf(self.state), self._scheduler.now_ms).state)
+
+    def _run(self, state: ClusterState) -> None:
+        now_ms, world = self._scheduler.now_ms, self._world
+        self.ended_ms = 0
+        """The time at which the process was killed; 0 while it runs."""
+        self.engine = ClusterEngine(state, world.settings, self, world.rng, now_ms, now_ms + UNIX_OFFSET_MS)
+        self._plan_tick(world.rng.randint(1, TICK_MS))
+
+    def finish(self, _local_effects: Sequence[Effect]) -> None:
+        """End an input of the engine, and perform the effects on the bus. The others concern data and disk."""
+        for effect in self.engine.before_sleep(self._scheduler.now_ms):
+            if not is_routine(effect):
+                self._tick_soon()
+            match effect:
+                case Send(links, message):
+                    for peer, end, delay_ms in filter(None, map(self._peers.get, links)):
+                        self._scheduler.after(delay_ms, partial(peer._receive, end, self._world.carry(message)))
+                case OpenLink(link, host, _):
+                    self._scheduler.after(DELAY_MS_MAX, partial(self._connect, self.engine, link, host))
+                case CloseLink(link):
+                    self._close(link)
+
+    # -- ticks ----------------------------------------------------------------------------------------
+
+    def _tick(self) -> None:
+        now_ms = self._scheduler.now_ms
+        if now_ms == self._tick_due_ms:
+            self.finish(self.engine.tick(now_ms, now_ms + UNIX_OFFSET_MS))
+            rest_ms = (self.engine.next_tick_ms() - now_ms) // TICK_MS * TICK_MS
+            self._plan_tick(max(TICK_MS, min(REST_TICK_MS, rest_ms)) + self._world.rng.randint(0, 10))
+
+    def _plan_tick(self, delay_ms: int) -> None:
+        self._tick_due_ms = self._scheduler.now_ms + delay_ms
+        self._scheduler.after(delay_ms, self._tick)
+
+    def _tick_soon(self) -> None:
+        if self._tick_due_ms > self._scheduler.now_ms + TICK_MS:
+            self._plan_tick(TICK_MS)
+
+    # -- links ----------------------------------------------------------------------------------------
+
+    def join(self, link: Link, peer: ThinNode) -> None:
+        """Connect ``link`` at once. Only the peer's engine is told."""
+        end = peer.engine.link_accepted(self.ip, peer.ip, self._scheduler.now_ms)
+        delay_ms = self._world.rng.randint(0, DELAY_MS_MAX)
+        self._peers[link], peer._peers[end] = (peer, end, delay_ms), (self, link, delay_ms)
+
+    def _connect(self, engine: ClusterEngine, link: Link, host: str) -> None:
+        if engine is not self.engine or self.ended_ms or not link.is_open:
+            return
+        peer, now_ms = self._world.by_ip[host], self._scheduler.now_ms
+        self._tick_soon()
+        if peer.ended_ms:
+            self.finish(engine.link_failed(link, "Connection refused", now_ms, is_refused=True))
+        else:
+            self.join(link, peer)
+            self.finish(engine.link_connected(link, host, self.ip, now_ms))
+
+    def _close(self, link: Link) -> None:
+        if link in self._peers:
+            peer, end, delay_ms = self._peers.pop(link)
+            self._scheduler.after(delay_ms, partial(peer._notice_end, end))
+
+    def _receive(self, link: Link, message: Message) -> None:
+        if link in self._peers:
+            self.finish(self.engine.on_message(link, message, self._scheduler.now_ms))
+
+    def _notice_end(self, link: Link) -> None:
+        if self._peers.pop(link, None) is not None:
+            self._tick_soon()
+            self.finish(self.engine.link_closed(link, self._scheduler.now_ms, in_order=True))
+
+    # -- the answers to the engine ----------------------------------------------------------------------
+
+    def master_link_lost_ms(self) -> int:
+        master = self.state.myself.master
+        return 0 if master is None else self._world.by_ip[master.ip].ended_ms
+
+    def master_link_age_ms(self, now_ms: int) -> int:
+        return now_ms - (self.master_link_lost_ms() or now_ms)
+
+    def replicas_heard_since(self, since_ms: int) -> int:
+        return sum(not self._world.by_ip[replica.ip].ended_ms for replica in self.state.myself.replicas)
+
+    def is_replicating(self) -> bool:
+        return self.state.myself.is_replica
+
+    def is_in_sync(self) -> bool:
+        return not self.master_link_lost_ms()
+
+    def populated_slots(self) -> list[int]:
+        return []
+
+    def _yes(self, *_arguments: int, **_named: int) -> bool:
+        return True
+
+    def _no(self, *_arguments: int, **_named: int) -> bool:
+        return False
+
+    has_synchronised = has_complete_data = is_database_empty = _yes
+    replication_offset = has_missed_command = keys_in_slot = has_visible_keys = slots_under_way = was_flushed = _no
