@@ -57,6 +57,8 @@ class Simulation(Generic[ServerT]):
         """The servers without cluster mode that replicate a node of a cluster."""
         self._isolated_since_ms: dict[int, int] = {}
         """The time since which each server has been cut off from the majority, by its index."""
+        self.sync_ms_max = 0
+        """The longest time that a fault has let a sync take. Nodes wait for some syncs."""
         self._slow_until_ms = 0
         self._slow_delay_ms = 0
 
@@ -130,7 +132,8 @@ class Simulation(Generic[ServerT]):
     @property
     def usual_delay_ms(self) -> int:
         """The same for types of messages that are not delayed in particular."""
-        return self.network.delay_ms[1] + LOSS_DELAY_MS * self.network.lost_percent // 10 + self.bus.uneven_ms
+        lost_ms = LOSS_DELAY_MS * self.network.lost_percent // 10
+        return self.network.delay_ms[1] + lost_ms + self.bus.uneven_ms + self.sync_ms_max
 
     @property
     def slack_ms(self) -> int:

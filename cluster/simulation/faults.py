@@ -19,6 +19,7 @@ from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
 from cluster.simulation.machines.node import SimulatedNode
 from cluster.simulation.machines.server import PORT, SimulatedServer
+from cluster.simulation.operators.key_by_key import KeyByKeyMove
 from cluster.simulation.operators.steps import OPERATOR_STEPS
 from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
@@ -85,6 +86,13 @@ def _crash_later(world: AnySimulation, machines: list[SimulatedServer], value: i
             machine.crash_later(value)
 
 
+def _cut_power_later(_world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
+    """Cut the power after ``value`` further effects, for example between a rename and the sync of its folder."""
+    for machine in machines:
+        if machine.is_running:
+            machine.crash_later(value, cuts_power=True)
+
+
 def _cut_power(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     for machine in machines:
         if machine.is_running:
@@ -98,8 +106,7 @@ def _shut_down(_world: AnySimulation, machines: list[SimulatedServer], _value: i
 
 def _start(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     for machine in machines:
-        if not machine.is_running:
-            machine.start()
+        machine.start_when_down()
 
 
 def _restore(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
@@ -127,15 +134,22 @@ def _break_disk(_world: AnySimulation, machines: list[SimulatedServer], _value: 
         machine.set_disk_failing(True)
 
 
+def _fill_disk(_world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
+    """Leave room for ``value`` bytes."""
+    for machine in machines:
+        machine.disk.free_bytes = value
+
+
 def _repair_disk(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     for machine in machines:
-        machine.set_disk_failing(False)
+        machine.repair_disk()
 
 
-def _slow_disk(_world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
+def _slow_disk(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
     """Let every sync take ``value`` milliseconds."""
     for machine in machines:
         machine.disk.sync_ms = value
+        world.sync_ms_max = max(world.sync_ms_max, machine.slowest_sync_ms)
 
 
 def _set_clock(_world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
@@ -234,7 +248,7 @@ def _crash(_world: AnySimulation, machines: list[SimulatedServer], value: int) -
             machine.start()
 
     for machine in machines:
-        if isinstance(machine, SimulatedServer) and machine.is_running and not machine.replication.state.is_replica:
+        if machine.is_running and not machine.replication.state.is_replica:
             machine.kill()
             machine.world.scheduler.after(value, functools.partial(start_again, machine))
 
@@ -259,46 +273,32 @@ def _move_slot(world: AnySimulation, machines: list[SimulatedServer], value: int
 
     If the target were replaced before its replica knows the slot, the slot would be lost, as in Redis.
     """
-    if isinstance(world, World) and world.is_healed() and all(node.is_awake for node in world.nodes):
+    if isinstance(world, World) and world.is_healed() and all(map(_is_sound, world.nodes)):
         world.mend_network()
         _move_slot_now(world, machines, value)
-        world.run(SPREAD_MS)
+        end_ms = world.now_ms + SPREAD_MS
+        while world.now_ms < end_ms and not world.is_healed():
+            world.run(50)
 
 
-def _move_slot_now(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
-    """Move a slot with its keys in the same steps as redis-cli, whatever happens to other nodes."""
-    slot = value % SLOT_COUNT
-    source, (target,) = world.owner_of(slot), machines
-    if not isinstance(source, SimulatedNode) or not isinstance(target, SimulatedNode) or source is target:
-        return
-    if not target.state.myself.is_master or target.refuses_writes() or source.refuses_writes():
-        return
-    source_id, target_id = source.state.myself.node_id, target.state.myself.node_id
-    to, of = target.engine.operations, source.engine.operations
-    try:
-        target.order(lambda now_ms: to.set_slot_importing(slot, source_id, now_ms))
-        source.order(lambda now_ms: of.set_slot_migrating(slot, target_id, now_ms))
-        world.history.move(slot, source, target)
-        target.order(lambda now_ms: to.set_slot_node(slot, target_id, now_ms))
-        if target.state.myself.config_epoch < target.state.max_epoch():
-            world.checker.fail(f"{target} claims an imported slot, and not under the greatest epoch")
-        source.order(lambda now_ms: of.set_slot_node(slot, target_id, now_ms))
-    except CommandError as refusal:
-        world.trace("world", f"refused: {refusal.message.decode()}")
+def _is_sound(machine: SimulatedServer) -> bool:
+    is_doomed = machine.process.calls_until_crash is not None or machine.server.stopping.is_requested
+    return machine.is_awake and not machine.is_loading and not machine.has_had_bad_disk and not is_doomed
 
 
-def _open_slot(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
-    """Begin to move a slot to another master, and do not go on."""
-    slot = value % SLOT_COUNT
-    source, (target,) = world.owner_of(slot), machines
-    if not isinstance(source, SimulatedNode) or not isinstance(target, SimulatedNode) or not target.is_awake:
-        return
-    source_id, target_id = source.state.myself.node_id, target.state.myself.node_id
-    try:
-        target.order(lambda now_ms: target.engine.operations.set_slot_importing(slot, source_id, now_ms))
-        source.order(lambda now_ms: source.engine.operations.set_slot_migrating(slot, target_id, now_ms))
-    except CommandError as refusal:
-        world.trace("world", f"refused: {refusal.message.decode()}")
+def _key_by_key(begin: Callable[[KeyByKeyMove], None]) -> Perform:
+    def move(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
+        """Begin to move a slot from its owner to another master, whatever happens to other nodes."""
+        slot = value % SLOT_COUNT
+        source, (target,) = world.owner_of(slot), machines
+        if isinstance(world, World) and isinstance(source, SimulatedNode) and isinstance(target, SimulatedNode):
+            if source is not target and target.is_awake and not target.is_starting and slot not in world.moving_slots:
+                begin(KeyByKeyMove(world, slot, source, target))
+
+    return move
+
+
+_move_slot_now: Final = _key_by_key(KeyByKeyMove.run)
 
 
 def _expect_service(world: AnySimulation, _machines: list[SimulatedServer], value: int) -> None:
@@ -317,19 +317,24 @@ def _expect_writes(world: AnySimulation, _machines: list[SimulatedServer], value
     """Fail if a master lacks a write that was acknowledged at least ``value`` milliseconds ago."""
     for slot, writes in world.history.writes.items():
         owner, _ = world.history.owners[slot]
-        present = set(owner.data.writes.get(slot, ()))
+        present = set(owner.numbers(slot))
         for write in writes:
             if world.now_ms - write.at_ms >= value and write.number not in present:
                 world.checker.fail(f"write {write.number} to {write.server} is lost in a restart")
 
 
-def _bump_epoch(world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
+def _order(*words: str) -> Perform:
+    def order(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
+        for machine in machines:
+            machine.order(*words)
+
+    return order
+
+
+def _bump_epoch(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     for node in machines:
         if isinstance(node, SimulatedNode) and node.is_awake and not node.is_starting and node.state.myself.is_master:
-            try:
-                node.order(lambda now_ms, node=node: node.engine.operations.bump_epoch(now_ms)[1])  # type: ignore[misc]
-            except CommandError as refusal:
-                world.trace(node.name, f"refused: {refusal.message.decode()}")
+            node.order("CLUSTER", "BUMPEPOCH")
 
 
 def _replicate(world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
@@ -345,19 +350,14 @@ def _replicate(world: AnySimulation, machines: list[SimulatedServer], _value: in
 def _new_history(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     """Give the stream of a master a new id (DEBUG CHANGE-REPL-ID) and disconnect its replicas, which load all again."""
     for server in machines:
-        if not isinstance(server, SimulatedServer) or server.replication.state.is_replica:
-            continue
-        if server.is_awake and not server.is_loading:
-            server.replication.state.change_replication_id()
-            server.replication.state.clear_replication_id2()
-            server.disconnect_replicas()
+        if server.is_awake and not server.is_loading and not server.replication.state.is_replica:
+            server.request([["DEBUG", "CHANGE-REPL-ID"], ["CLIENT", "KILL", "TYPE", "replica"]], lambda _replies: None)
+            server.process.run_now()
 
 
-def _damage_snapshot(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
-    """Let the next load of a snapshot fail at its end. A replica that has dropped its old data is empty then."""
-    for server in machines:
-        if isinstance(server, SimulatedServer):
-            server.next_snapshot_is_damaged = True
+def _damage_snapshot(world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
+    """Change a byte of the next snapshot on its way to these replicas. The load fails at its end, at the checksum."""
+    world.bus.damages_snapshot_to.update(machine.ip for machine in machines)
 
 
 KINDS: Final[dict[str, Perform]] = {
@@ -366,14 +366,18 @@ KINDS: Final[dict[str, Perform]] = {
     "crash": _crash,
     "crash-later": _crash_later,
     "cut-power": _cut_power,
+    "cut-power-later": _cut_power_later,
     "shut-down": _shut_down,
     "start": _start,
     "back-up": _back_up,
     "restore": _restore,
     "stop": _stop,
     "break-disk": _break_disk,
+    "fill-disk": _fill_disk,
     "repair-disk": _repair_disk,
     "slow-disk": _slow_disk,
+    "save": _order("BGSAVE"),
+    "rewrite": _order("BGREWRITEAOF"),
     "set-clock": _set_clock,
     "partition": _partition,
     "partition-one-way": _partition_one_way,
@@ -395,7 +399,7 @@ KINDS: Final[dict[str, Perform]] = {
     "failover-takeover": _fail_over(FailoverMode.TAKEOVER),
     "move-slot": _move_slot,
     "move-slot-now": _move_slot_now,
-    "open-slot": _open_slot,
+    "open-slot": _key_by_key(KeyByKeyMove.open),
     "expect-service": _expect_service,
     "expect-owner": _expect_owner,
     "expect-writes": _expect_writes,

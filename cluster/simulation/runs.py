@@ -17,6 +17,7 @@ import attrs
 # NOT PORTED from cluster.simulation.durable.dense_world import DenseWorld
 # NOT PORTED from cluster.simulation.durable.scenarios import DURABLE_SCENARIOS, SHAPES
 # NOT PORTED from cluster.simulation.durable.world import DurableWorld
+from cluster.simulation.configurations import draw
 from cluster.simulation.faults import Fault, inject
 
 # NOT PORTED from cluster.simulation.moves.scenarios import MOVE_SCENARIOS, MOVE_SHAPES, STORY, story_of
@@ -43,13 +44,12 @@ EVENTS_PER_PEER: Final = 50
 
 _SHAPES: Final[list[tuple[Cluster, Settings]]] = [
     (Cluster(3, 1), {}),
-    (Cluster(3, 2), {"repl_diskless_sync": False}),
-    (Cluster(5, 1), {"repl_diskless_load": "swapdb"}),
-    (Cluster(3, 1), {"cluster_require_full_coverage": False, "repl_diskless_load": "on-empty-db"}),
-    (Cluster(4, 1), {"cluster_node_timeout": 2000}),
-    (Cluster(3, 3), {"cluster_node_timeout": 500}),
-    (Cluster(3, 2), {"cluster_allow_replica_migration": False}),
-    (Cluster(3, 1), {"cluster_replica_validity_factor": 0}),
+    (Cluster(3, 1), {}),
+    (Cluster(3, 2), {}),
+    (Cluster(3, 1), {}),
+    (Cluster(3, 1), {"cluster_node_timeout": 500}),
+    (Cluster(4, 1), {}),
+    (Cluster(3, 1), {"cluster_node_timeout": 2000}),
 ]
 """The clusters to simulate if the size is not given: each seed takes the next one."""
 
@@ -161,6 +161,10 @@ def plan_run(
         cluster, settings = cluster_of(nodes), {}
     elif row.cluster is not None:
         cluster = row.cluster
+    elif scenario == "random" and seed % 10 == 9:
+        cluster = Cluster(1, 2)  # Only a single shard has a plain port.
+    if scenario in SCENARIOS:
+        settings = draw(rng, cluster.masters, without=row.undrawn) | settings
     faults = row.plan(rng, cluster, duration_ms)
     if takeover and scenario not in DURABLE_SCENARIOS:
         faults = [

@@ -1,7 +1,7 @@
 """Scenarios: faults as an operator knows them, made from a seed.
 
 Role        :data:`SCENARIOS` is the table for ``--scenario``. Each row has a function that returns the faults of one
-            run, and the settings with which they matter. The functions are in the modules ``*_plans.py``.
+            run, and the settings with which they matter. The functions are in the folder ``plans``.
             docs/reference/simulator.md tells how to add a row.
 Invariants  The faults depend on the seed and on the size of the cluster alone, never on the run. So any part of the
             list can be tried again.
@@ -60,7 +60,7 @@ class Scenario:
     text: str
     plan: Planner
     settings: Settings = attrs.field(factory=dict)
-    load_ms: tuple[int, ...] = (0, 3000)
+    load_ms: tuple[int, ...] = (0, 0, 300, 1500)
     """The possible times that a load of a data set takes."""
     cluster: Cluster | None = None
     """The smallest cluster in which it makes sense. None: each seed takes another size."""
@@ -68,20 +68,32 @@ class Scenario:
     """True for a master with two replicas and three Sentinels instead of a cluster."""
     has_operator: bool = False
     """True if the faults are a routine (routines.py), and each server has a persistence of its own."""
-    duration_ms: int = 20_000
+    duration_ms: int = 6000
     """The time with faults, unless the caller names another."""
     persistence: tuple[str, ...] = ()
     """The persistence of each server in a routine. Empty: the seed chooses it."""
+    undrawn: tuple[str, ...] = ("persistence", "coverage", "migration", "validity", "memory", "follower")
+    """The subjects of configurations.py that the seed does not draw, because the story depends on them."""
 
 
 SCENARIOS: Final[dict[str, Scenario]] = {
-    "random": Scenario("all kinds of faults and orders, in random order", outage_plans.random_faults),
-    "rack-loss": Scenario("a rack loses its power: a third of the nodes, of different shards", outage_plans.rack_loss),
-    "switch-failure": Scenario("a rack is cut off, while its clients go on writing", outage_plans.switch_failure),
+    "random": Scenario(
+        "all kinds of faults and orders, in random order", outage_plans.random_faults, duration_ms=6000, undrawn=()
+    ),
+    "rack-loss": Scenario(
+        "a rack loses its power: a third of the nodes, of different shards",
+        outage_plans.rack_loss,
+        duration_ms=5000,
+        undrawn=(),
+    ),
+    "switch-failure": Scenario(
+        "a rack is cut off, while its clients go on writing", outage_plans.switch_failure, duration_ms=5000, undrawn=()
+    ),
     "restart-without-network": Scenario(
         "a master was replaced, and starts again without a network",
         outage_plans.restart_without_network,
         {"cluster_node_timeout": 4000},
+        duration_ms=5000,
     ),
     "stale-replica": Scenario(
         "a master fails when its replica has not heard from it for long",
@@ -89,12 +101,14 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         {"cluster_node_timeout": 1000, "cluster_replica_validity_factor": 2, "repl_ping_replica_period": 1},
         (0,),
         cluster=Cluster(3, 1),
+        duration_ms=5000,
     ),
     "moved-replica": Scenario(
         "a master fails just after it was given a replica of another shard",
         election_plans.moved_replica,
-        load_ms=(3000, 6000),
+        load_ms=(1500, 3000),
         cluster=Cluster(3, 1),
+        duration_ms=4000,
     ),
     "crashes": Scenario(
         "a master crashes again and again, and starts again after a tenth of a second to five seconds",
@@ -102,6 +116,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         {"cluster_node_timeout": 15_000},
         load_ms=(0,),
         cluster=Cluster(3, 1),
+        duration_ms=4000,
     ),
     "crashes-with-rivals": Scenario(
         "a master crashes, gets its role back, and crashes again; another replica must succeed it then",
@@ -109,6 +124,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         {"cluster_node_timeout": 15_000},
         load_ms=(0,),
         cluster=Cluster(3, 2),
+        duration_ms=5000,
     ),
     "crashes-without-heir": Scenario(
         "a master crashes and returns, and its replica cannot replace it",
@@ -116,6 +132,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         {"cluster_node_timeout": 15_000},
         load_ms=(0,),
         cluster=Cluster(3, 1),
+        duration_ms=5000,
     ),
     "crashes-without-replicas": Scenario(
         "some or most masters of a cluster without replicas crash and return",
@@ -123,6 +140,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         {"cluster_node_timeout": 15_000},
         load_ms=(0,),
         cluster=Cluster(5, 0),
+        duration_ms=5000,
     ),
     "crashes-of-most": Scenario(
         "all masters but one crash and return",
@@ -130,6 +148,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         {"cluster_node_timeout": 15_000},
         load_ms=(0,),
         cluster=Cluster(3, 1),
+        duration_ms=5600,
     ),
     "late-news": Scenario(
         "a crashed master returns, and hears late of its successor",
@@ -137,6 +156,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         {"cluster_node_timeout": 15_000},
         load_ms=(0,),
         cluster=Cluster(3, 1),
+        duration_ms=5000,
     ),
     "firewalls": Scenario(
         "firewalls and proxies refuse connections to processes that run",
@@ -144,18 +164,26 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         {"cluster_node_timeout": 15_000},
         load_ms=(0,),
         cluster=Cluster(3, 1),
+        duration_ms=5000,
     ),
     "frozen-master": Scenario(
-        "a master's process stands still for some seconds, and goes on", outage_plans.frozen_master
+        "a master's process stands still for some seconds, and goes on",
+        outage_plans.frozen_master,
+        duration_ms=6000,
+        undrawn=(),
     ),
     "half-the-masters": Scenario(
-        "nearly half of the masters die at the same moment", election_plans.half_the_masters, cluster=Cluster(5, 1)
+        "nearly half of the masters die at the same moment",
+        election_plans.half_the_masters,
+        cluster=Cluster(5, 1),
+        duration_ms=4000,
     ),
     "late-votes": Scenario(
         "votes arrive late, when they mean nothing any more",
         election_plans.late_votes,
         load_ms=(0,),
         cluster=Cluster(3, 1),
+        duration_ms=4000,
     ),
     "moved-candidate": Scenario(
         "a replica is given another failed master during its election",
@@ -163,63 +191,84 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         {"appendonly": False, "save": "", "cluster_node_timeout": 1000},
         load_ms=(0,),
         cluster=Cluster(5, 1),
+        duration_ms=5000,
     ),
     "late-candidate": Scenario(
         "requests for votes arrive late, when the cluster has changed",
         election_plans.late_candidate,
         load_ms=(0,),
         cluster=Cluster(3, 1),
+        duration_ms=5000,
     ),
     "uninformed-replica": Scenario(
         "a replica wakes after its master was replaced, and is told late",
         election_plans.uninformed_replica,
         load_ms=(0,),
         cluster=Cluster(3, 2),
+        duration_ms=5000,
     ),
     "double-takeover": Scenario(
-        "an operator lets two replicas take over the same master", election_plans.double_takeover, cluster=Cluster(3, 2)
+        "an operator lets two replicas take over the same master",
+        election_plans.double_takeover,
+        cluster=Cluster(3, 2),
+        duration_ms=3000,
+        undrawn=(),
     ),
     "flapping-link": Scenario(
         "a master's connections to its replicas and to another master come and go",
         outage_plans.flapping_link,
+        duration_ms=5000,
+        undrawn=(),
     ),
     "rolling-restart": Scenario(
         "all nodes are restarted, one after the other, without an append-only file",
         data_plans.rolling_restart,
         {"appendonly": False},
-        (0, 1000),
+        (0, 300),
+        duration_ms=6000,
+        undrawn=(),
     ),
     "planned-failovers": Scenario(
         "masters and replicas swap their roles, and some links are slower than others",
         election_plans.planned_failovers,
         load_ms=(0,),
+        duration_ms=5000,
+        undrawn=(),
     ),
     "reshard-during-failover": Scenario(
         "slots move while another master is replaced",
         data_plans.reshard_during_failover,
         {"cluster_require_full_coverage": False},
+        duration_ms=5000,
+        undrawn=(),
     ),
     "old-backups": Scenario(
         "two masters start from backups that are older than the move of a slot",
         data_plans.old_backups,
         load_ms=(0,),
         cluster=Cluster(3, 1),
+        duration_ms=4000,
     ),
     "old-failure-marks": Scenario(
-        "the whole cluster is restarted after a master has failed", outage_plans.old_failure_marks, load_ms=(0, 300)
+        "the whole cluster is restarted after a master has failed",
+        outage_plans.old_failure_marks,
+        load_ms=(0, 300),
+        duration_ms=5000,
     ),
     "returning-master": Scenario(
         "a stopped master serves again while an election to replace it goes on",
         election_plans.returning_master,
-        {"cluster_node_timeout": 4000},
+        {"cluster_node_timeout": 2000},
         load_ms=(0,),
         cluster=Cluster(3, 1),
+        duration_ms=5000,
     ),
     "lost-cache": Scenario(
         "a cache loses a master, and its replicas come back empty",
         data_plans.lost_cache,
         {"appendonly": False, "save": "", "cluster_node_timeout": 1000, "cluster_replica_validity_factor": 10},
         load_ms=(0,),
+        duration_ms=5000,
     ),
     "half-lost-cache": Scenario(
         "a cache loses a master, and one of its replicas comes back empty",
@@ -227,18 +276,27 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         {"appendonly": False, "save": ""},
         load_ms=(0,),
         cluster=Cluster(3, 2),
+        duration_ms=5000,
     ),
-    "half-moved-slot": Scenario("a master fails while one of its slots moves", data_plans.half_moved_slot),
-    "disk-full": Scenario("disks are full or read-only while a master fails", data_plans.disk_full),
+    "half-moved-slot": Scenario(
+        "a master fails while one of its slots moves", data_plans.half_moved_slot, duration_ms=5000, undrawn=()
+    ),
+    "disk-full": Scenario(
+        "disks are full or read-only while a master fails", data_plans.disk_full, duration_ms=5000, undrawn=()
+    ),
     "replica-loading": Scenario(
-        "a master fails while its replicas load a snapshot", data_plans.replica_loading, load_ms=(1000, 6000, 9000)
+        "a master fails while its replicas load a snapshot",
+        data_plans.replica_loading,
+        load_ms=(500, 2000, 3000),
+        duration_ms=4000,
     ),
     "late-replica": Scenario(
         "a replica joins a snapshot that is being written for another one",
         data_plans.late_replica,
         {"repl_diskless_sync": False},
-        load_ms=(3000,),
+        load_ms=(1600,),
         cluster=Cluster(3, 2),
+        duration_ms=3500,
     ),
     "sentinels": Scenario(
         "a master, two replicas and three Sentinels, with all kinds of faults",

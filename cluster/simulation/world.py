@@ -29,6 +29,8 @@ class World(Simulation[SimulatedNode]):
 
     def __init__(self, seed: int, nodes: int = 6, **settings: int | bool | str) -> None:
         super().__init__(seed, {"cluster_enabled": True, "cluster_node_timeout": 1000} | settings)
+        self.moving_slots: set[int] = set()
+        """The slots that an operator moves key by key."""
         for _ in range(nodes):
             self.add_node()
         self.observe()
@@ -155,13 +157,12 @@ class World(Simulation[SimulatedNode]):
     def heal(self) -> None:
         """End all faults: repair network and disks, and resume or restart every node."""
         self.mend_network()
+        self.bus.damages_snapshot_to.clear()
         for node in self.copies():
-            node.disk.sync_ms = 0
-            node.process.calls_until_crash = node.disk.free_bytes = None
-            node.disk.is_failing = False
+            node.process.calls_until_crash = None
+            node.repair_disk()
             node.resume()
-            if not node.is_running:
-                node.start()
+            node.start_when_down()
 
     # -- checks -----------------------------------------------------------------------------------------
 
@@ -172,6 +173,8 @@ class World(Simulation[SimulatedNode]):
     def is_healed(self) -> bool:
         """Return whether all running nodes report ok, agree on owners, roles and epochs, and await no failover."""
         running = [node for node in self.nodes if node.is_running]
+        if self.moving_slots or any(node.is_starting or node.server.stopping.is_requested for node in running):
+            return False
         if any(node.state.manual.end_ms for node in running):
             return False
         views = [self._view(node) for node in running]

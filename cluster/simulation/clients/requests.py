@@ -63,7 +63,9 @@ class Clients:
             requests = _as_script(slot, number, others) if number % 5 == 0 else _as_transaction(requests + others)
         if kind is JOBS:
             server.request([request(TAKE_JOB, slot)], lambda _replies: None)
-        server.request(requests, answered)
+        server.request(
+            requests, answered, server.settings.cluster_plain_port if number % 2 and server.serves(slot) else 0
+        )
         if server.settings.maxmemory and number % 3 == 0:
             size = server.settings.maxmemory // BALLAST_SHARE
             ballast = [request(line, slot, number) for line in (f"SETRANGE @# {size} x", "EXPIRE @# 3600")]
@@ -76,7 +78,7 @@ class Clients:
 
     def compare_all(self) -> None:
         """Compare the keys of each slot with its log, on every server that answers."""
-        for server in self._world.nodes:
+        for server in self._world.copies():
             for slot in server.writes() if server.is_awake else ():
                 self._read(server, slot, lambda _numbers: None, compares=True)
         self._world.run(50)

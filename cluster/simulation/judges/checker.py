@@ -40,6 +40,7 @@ _SILENT: Final = ("*** NODE ", "FAIL message received from ")
 """The beginnings of the lines that a node logs when it takes another one for down. They end with the id of that one."""
 _CRASHED: Final = ": it refuses connections"
 _ELECTION: Final = "Starting a failover election for epoch "
+_VOTE: Final = re.compile(r"Failover auth granted to (\w+) .*for epoch (\d+)")
 _VARS: Final = re.compile(r"vars currentEpoch (\d+) lastVoteEpoch (\d+)")
 _HEADER: Final = struct.Struct(f">16xQQ8x40s{BITMAP_BYTES}s40s")
 """The current epoch, the config epoch, the sender, its slots and its master in a packet."""
@@ -132,6 +133,8 @@ class Checker:
             self._silent_ms[_NODE_ID.findall(text)[-1]] = self.world.now_ms
         elif text.startswith("Marking node "):
             self._check_failure(node, _NODE_ID.findall(text)[0])
+        elif vote := _VOTE.match(text):
+            self._check_vote(node, node.state.nodes[vote[1]], int(vote[2]))
         elif text.startswith(_ELECTION):
             self._check_election(node, int(text.removeprefix(_ELECTION).rstrip(".")))
         self.had_takeover |= text == "Taking over the master (user request)."
@@ -235,7 +238,6 @@ class Checker:
                 self.fail(f"{node} votes twice in epoch {header.current_epoch}")
             for candidate in node.state.nodes.values():
                 if candidate.ip == target.ip and (candidate.link or candidate.inbound_link):
-                    self._check_vote(node, candidate, header.current_epoch)
                     self._voters.setdefault((candidate.node_id, header.current_epoch), set()).add(header.sender)
 
     def _check_vote(self, voter: SimulatedNode, candidate: Node, epoch: int) -> None:

@@ -25,6 +25,8 @@ class Bus:
         """An additional delay for types of messages. What follows them on the connection waits too."""
         self.uneven_ms = 0
         """The greatest additional delay of a link. Each direction of each link has its own: see :meth:`skew`."""
+        self.damages_snapshot_to: set[str] = set()
+        """The addresses of the replicas whose next snapshot gets a wrong byte."""
         world.network.on_send, world.network.tamper = self._show, self._tamper
 
     def skew(self, late_ms_max: int) -> None:
@@ -49,6 +51,9 @@ class Bus:
                 checker.on_send(end.host, end.peer.host, message)
 
     def _tamper(self, end: Endpoint, data: bytes) -> Iterator[tuple[bytes, int]]:
+        if self.damages_snapshot_to and end.peer and end.peer.host.ip in self.damages_snapshot_to and b"-bits" in data:
+            self.damages_snapshot_to.remove(end.peer.host.ip)
+            data = data.replace(b"-bits", b"-bitz", 1)  # The name of a field that no reader needs.
         for kind, packet in _packets(end, data) if self.late_ms or self.duplicated_percent else ((-1, data),):
             is_doubled = kind >= 0 and self._world.rng.randrange(100) < self.duplicated_percent
             yield packet * (1 + is_doubled), self.late_ms.get(kind, 0)  # type: ignore[call-overload]

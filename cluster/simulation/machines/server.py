@@ -91,7 +91,7 @@ class SimulatedServer(Host):
         """The last time at which an operator ordered this server to replace its master, in the usual way and by force.
         In the world's time; 0: never."""
         self._config_text = ""
-        self._idle: list[Connection] = []
+        self._idle: dict[int, list[Connection]] = {}
         self.disk.make_folder(DIR)
 
     # -- the process ----------------------------------------------------------------------------------
@@ -158,6 +158,13 @@ class SimulatedServer(Host):
             self.world.checker.on_exit(self, self.process.console.text.decode(errors="replace"))
         self.world.history.ended(self)
 
+    def start_when_down(self) -> None:
+        """Start the process if it is down, or as soon as the shutdown that it has begun is over."""
+        if not self.is_running:
+            self.start()
+        elif self.server.stopping.is_requested or self.server.stopping.in_progress:
+            self.scheduler.after(10, self.start_when_down)
+
     def shut_down(self) -> None:
         """Send SIGTERM. The process ends some time later, or refuses."""
         if self.is_running:
@@ -170,16 +177,17 @@ class SimulatedServer(Host):
 
     # -- commands -------------------------------------------------------------------------------------
 
-    def request(self, requests: list[list[Word]], on_replies: Callable[[list[Reply]], None]) -> None:
+    def request(self, requests: list[list[Word]], on_replies: Callable[[list[Reply]], None], port: int = 0) -> None:
         """Send a pipeline from the server's own machine, on a connection that has nothing else to do.
 
         ``on_replies`` runs at the moment at which the node sends the last reply, or closes the connection.
         """
-        self._idle = [connection for connection in self._idle if connection.is_open]
-        connection = self._idle.pop() if self._idle else Connection(self, self.settings.port)
+        port = port or self.settings.port
+        idle = self._idle[port] = [connection for connection in self._idle.get(port, ()) if connection.is_open]
+        connection = idle.pop() if idle else Connection(self, port)
 
         def answered(replies: list[Reply]) -> None:
-            self._idle.append(connection)
+            self._idle[port].append(connection)
             on_replies(replies)
 
         connection.send(requests, answered)
@@ -234,6 +242,11 @@ class SimulatedServer(Host):
     def set_disk_failing(self, is_failing: bool) -> None:
         """Make every change of the disk fail, or repair it."""
         self.disk.is_failing = is_failing
+
+    def repair_disk(self) -> None:
+        """End a failure of the disk, its lack of room and its slowness."""
+        self._bad_disk_ms = self.world.now_ms if self.has_had_bad_disk else 0
+        self.disk.is_failing, self.disk.free_bytes, self.disk.sync_ms = False, None, 0
 
     def back_up(self) -> None:
         """Copy the server's files."""

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.simulation.clients.keys import SLOTS_WITH_KEYS
 from cluster.simulation.faults import FIREWALLS, Fault
-from cluster.slots.hashing import SLOT_COUNT
 
 if TYPE_CHECKING:
     from cluster.simulation.scenarios import Cluster
@@ -18,8 +17,10 @@ _RANDOM_KINDS: Final[list[tuple[int, str, Callable[[Random], int]]]] = [
     (6, "kill", lambda rng: 0),
     (4, "crash-later", lambda rng: rng.randrange(40)),
     (3, "cut-power", lambda rng: 0),
-    (14, "start", lambda rng: 0),
-    (6, "stop", lambda rng: rng.randrange(3000)),
+    (2, "cut-power-later", lambda rng: rng.randrange(40)),
+    (3, "shut-down", lambda rng: 0),
+    (18, "start", lambda rng: 0),
+    (6, "stop", lambda rng: rng.randrange(2500)),
     (6, "partition", lambda rng: 0),
     (2, "partition-one-way", lambda rng: 0),
     (3, "cut-link", lambda rng: 0),
@@ -33,20 +34,24 @@ _RANDOM_KINDS: Final[list[tuple[int, str, Callable[[Random], int]]]] = [
     (3, "reset-links", lambda rng: rng.randrange(2)),
     (3, "reset-replication", lambda rng: 0),
     (2, "break-disk", lambda rng: 0),
-    (4, "repair-disk", lambda rng: 0),
+    (2, "fill-disk", lambda rng: rng.choice((0, 100, 3000))),
+    (2, "slow-disk", lambda rng: rng.choice((5, 30, 150))),
+    (3, "save", lambda rng: 0),
+    (3, "rewrite", lambda rng: 0),
+    (5, "repair-disk", lambda rng: 0),
     (2, "set-clock", lambda rng: rng.choice((-3_600_000, -500, 500, 3_600_000))),
     (4, "new-history", lambda rng: 0),
     (8, "failover", lambda rng: 0),
     (2, "failover-force", lambda rng: 0),
-    (4, "move-slot", lambda rng: rng.randrange(SLOT_COUNT)),
+    (6, "move-slot", lambda rng: rng.choice(SLOTS_WITH_KEYS)),
     (2, "open-slot", lambda rng: rng.choice(SLOTS_WITH_KEYS)),
     (2, "bump-epoch", lambda rng: 0),
 ]
-_EVERY_NODE: Final = frozenset({"start", "repair-disk"})
+_EVERY_NODE: Final = frozenset({"start", "repair-disk", "save", "rewrite"})
 
 
 def random_faults(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
-    faults, at_ms = [], 0
+    faults, at_ms = [], 300
     weights = [weight for weight, _, _ in _RANDOM_KINDS]
     while at_ms < duration_ms:
         ((_, kind, value),) = rng.choices(_RANDOM_KINDS, weights)
@@ -57,38 +62,38 @@ def random_faults(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault
         else:
             count = 2 if kind == "cut-link" else 1
         faults.append(Fault(at_ms, kind, tuple(rng.sample(range(cluster.nodes), count)), value(rng)))
-        at_ms += rng.choice((10, 100, 500, 1000, 2000, 4000))
+        at_ms += rng.choice((10, 50, 100, 300, 600, 1200))
     return faults
 
 
 def rack_loss(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     faults, racks = [], cluster.racks()
-    for at_ms in range(1000, duration_ms, 12_000):
+    for at_ms in range(rng.choice((500, 2500)), duration_ms, 6000):
         rack = rng.choice(racks)
-        faults += [Fault(at_ms, "cut-power", rack), Fault(at_ms + rng.randint(200, 8000), "start", rack)]
+        faults += [Fault(at_ms, "cut-power", rack), Fault(at_ms + rng.randint(200, 3000), "start", rack)]
     return faults
 
 
 def switch_failure(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     faults, racks = [], cluster.racks()
-    for at_ms in range(1000, duration_ms, 10_000):
-        rack, mended_ms = rng.choice(racks), at_ms + rng.randint(1000, 6000)
+    for at_ms in range(500, duration_ms, 7000):
+        rack, mended_ms = rng.choice(racks), at_ms + rng.randint(1000, 3500)
         faults += [Fault(at_ms, "partition", rack), Fault(mended_ms, "mend")]
         if rng.random() < 0.5:
             # The old master reaches all nodes but its successor. The others have to tell it.
             master = min(rack)  # The first nodes are the masters.
             faults.append(Fault(mended_ms, "cut-link", (master, cluster.replicas_of(master)[0])))
-            faults.append(Fault(mended_ms + 3500, "mend"))
+            faults.append(Fault(mended_ms + 2500, "mend"))
     return faults
 
 
 def restart_without_network(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     """Kill a master, and start it again in a partition after it was replaced."""
     faults, master = [], rng.randrange(cluster.masters)
-    for at_ms in range(1000, duration_ms, 20_000):
-        back_ms = at_ms + rng.randint(10_000, 13_000)
+    for at_ms in range(500, duration_ms, 8000):
+        back_ms = at_ms + rng.randint(1500, 2500)
         faults += [Fault(at_ms, "kill", (master,)), Fault(back_ms, "partition", (master,))]
-        faults += [Fault(back_ms, "start", (master,)), Fault(back_ms + rng.randint(2000, 5000), "mend")]
+        faults += [Fault(back_ms, "start", (master,)), Fault(back_ms + rng.randint(2000, 4000), "mend")]
     return faults
 
 
@@ -96,20 +101,20 @@ def frozen_master(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault
     """Stop one master after the other, mostly for longer than an election takes."""
     masters = rng.sample(range(cluster.masters), cluster.masters)
     return [
-        Fault(at_ms, "stop", (masters[number % len(masters)],), rng.choice((800, 2500, 5500, 5500)))
-        for number, at_ms in enumerate(range(1000, duration_ms, 6000))
+        Fault(at_ms, "stop", (masters[number % len(masters)],), rng.choice((800, 1500, 2500, 2500)))
+        for number, at_ms in enumerate(range(500, duration_ms - 2000, 3000))
     ]
 
 
 def flapping_link(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
-    faults, at_ms = [], 1000
+    faults, at_ms = [], 300
     one = rng.randrange(cluster.masters)
     others = [*cluster.replicas_of(one), (one + 1) % cluster.masters]
     while at_ms < duration_ms:
         if rng.random() < 0.3:
             # A connection breaks in the middle of a command.
             faults.append(Fault(at_ms, "slow-down", (), 100))
-            for _ in range(4):
+            for _ in range(3):
                 at_ms += rng.randint(600, 1000)
                 faults.append(Fault(at_ms, "reset-replication", (one,)))
         faults.append(Fault(at_ms, "cut-link", (one, rng.choice(others))))
@@ -117,15 +122,15 @@ def flapping_link(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault
         faults.append(Fault(at_ms, "mend"))
         if rng.random() < 0.3:
             faults.append(Fault(at_ms, "reset-links", (one,), rng.randrange(2)))
-        at_ms += rng.randint(100, 2500)
+        at_ms += rng.randint(100, 1000)
     return faults
 
 
 def old_failure_marks(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     """Stop the cluster after a master has failed and before it is replaced. Its nodes.conf files name it as failed."""
     faults: list[Fault] = []
-    for at_ms in range(1000, duration_ms, 14_000):
-        master, stopped_ms = rng.randrange(cluster.masters), at_ms + rng.randint(2000, 4000)
+    for at_ms in range(500, duration_ms, 8000):
+        master, stopped_ms = rng.randrange(cluster.masters), at_ms + rng.randint(1000, 2000)
         faults += [Fault(at_ms, "delay-vote-requests", (), 6000), Fault(at_ms, "kill", (master,))]
         faults.append(Fault(stopped_ms, "kill-all", tuple(range(cluster.nodes))))
         faults.append(Fault(stopped_ms, "mend"))
