@@ -17,6 +17,9 @@ import attrs
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
+from cluster.simulation.durable.dense_orders import DENSE_ORDERS
+from cluster.simulation.durable.expectations import EXPECTATIONS
+from cluster.simulation.durable.steps import DURABLE_STEPS
 from cluster.simulation.machines.node import SimulatedNode
 from cluster.simulation.machines.server import PORT, SimulatedServer
 from cluster.simulation.operators.key_by_key import KeyByKeyMove
@@ -407,7 +410,9 @@ KINDS: Final[dict[str, Perform]] = {
     "replicate": _replicate,
     "new-history": _new_history,
     "damage-snapshot": _damage_snapshot,
-    # durable
+    **DURABLE_STEPS,
+    **EXPECTATIONS,
+    **DENSE_ORDERS,
     # moves
     **OPERATOR_STEPS,
     # sentinel

@@ -12,12 +12,12 @@ from typing import Final
 
 import attrs
 
-# NOT PORTED from cluster.simulation.durable import dense
-# NOT PORTED from cluster.simulation.durable.dense_orders import repair
-# NOT PORTED from cluster.simulation.durable.dense_world import DenseWorld
-# NOT PORTED from cluster.simulation.durable.scenarios import DURABLE_SCENARIOS, SHAPES
-# NOT PORTED from cluster.simulation.durable.world import DurableWorld
 from cluster.simulation.configurations import draw
+from cluster.simulation.durable import dense
+from cluster.simulation.durable.dense_orders import repair
+from cluster.simulation.durable.dense_world import DenseWorld
+from cluster.simulation.durable.scenarios import DURABLE_SCENARIOS, SHAPES
+from cluster.simulation.durable.world import DurableWorld
 from cluster.simulation.faults import Fault, inject
 
 # NOT PORTED from cluster.simulation.moves.scenarios import MOVE_SCENARIOS, MOVE_SHAPES, STORY, story_of
@@ -29,8 +29,6 @@ from cluster.simulation.scenarios import SCENARIOS, Cluster, Scenario, Settings
 
 from cluster.simulation.sentinel.world import DOWN_AFTER_MS, SentinelWorld
 from cluster.simulation.world import World
-
-DURABLE_SCENARIOS = {}  # NOT PORTED
 
 MOVE_SCENARIOS = {}  # NOT PORTED
 

@@ -47,7 +47,7 @@ class Clients:
         commands = self._world.nodes[0].server.commands
         return tuple(kind for kind in KINDS if kind is not VECTORS or commands.find(b"vadd"))
 
-    def write(self, server: SimulatedServer, slot: int, on_reply: Callable[[int, int], None]) -> None:
+    def write(self, server: SimulatedServer, slot: int, on_reply: Callable[[int, int], None], port: int = 0) -> None:
         """Send a write. If the server acknowledges it, ``on_reply`` gets its number and the new length of the log."""
         self.issued += 1
         number = self.issued
@@ -62,19 +62,21 @@ class Clients:
             others = [request(line, slot, number) for line in kind.writes]
             requests = _as_script(slot, number, others) if number % 5 == 0 else _as_transaction(requests + others)
         if kind is JOBS:
-            server.request([request(TAKE_JOB, slot)], lambda _replies: None)
+            server.request([request(TAKE_JOB, slot)], lambda _replies: None, port)
         server.request(
-            requests, answered, server.settings.cluster_plain_port if number % 2 and server.serves(slot) else 0
+            requests,
+            answered,
+            port or (server.settings.cluster_plain_port if number % 2 and server.serves(slot) else 0),
         )
         if server.settings.maxmemory and number % 3 == 0:
             size = server.settings.maxmemory // BALLAST_SHARE
             ballast = [request(line, slot, number) for line in (f"SETRANGE @# {size} x", "EXPIRE @# 3600")]
-            server.request(_as_transaction(ballast), lambda _replies: None)
+            server.request(_as_transaction(ballast), lambda _replies: None, port)
 
-    def read(self, server: SimulatedServer, slot: int, on_reply: Callable[[list[int]], None]) -> None:
+    def read(self, server: SimulatedServer, slot: int, on_reply: Callable[[list[int]], None], port: int = 0) -> None:
         """Read the log of a slot, also from a replica. ``on_reply`` gets its numbers unless the server refuses."""
         self._reads += 1
-        self._read(server, slot, on_reply, compares=self._reads % 4 == 0)
+        self._read(server, slot, on_reply, port, compares=self._reads % 4 == 0)
 
     def compare_all(self) -> None:
         """Compare the keys of each slot with its log, on every server that answers."""
@@ -84,7 +86,13 @@ class Clients:
         self._world.run(50)
 
     def _read(
-        self, server: SimulatedServer, slot: int, on_reply: Callable[[list[int]], None], *, compares: bool
+        self,
+        server: SimulatedServer,
+        slot: int,
+        on_reply: Callable[[list[int]], None],
+        port: int = 0,
+        *,
+        compares: bool,
     ) -> None:
         def answered(replies: list[Reply]) -> None:
             if not (results := self._results(server, replies[-1])):
@@ -99,7 +107,7 @@ class Clients:
         requests: list[list[Word]] = [["GET", log_key(slot)]]
         if compares:
             requests = _as_transaction(requests + [request(line, slot) for kind in self._kinds for line in kind.reads])
-        server.request([["READONLY"], *requests] if server.settings.cluster_enabled else requests, answered)
+        server.request([["READONLY"], *requests] if server.settings.cluster_enabled else requests, answered, port)
 
     def _results(self, server: SimulatedServer, reply: Reply) -> list[Reply]:
         """Return the replies to the commands of a request, which may be a transaction. A refused request has none."""

@@ -22,6 +22,8 @@ from cluster.simulation.machines.server import SimulatedServer
 if TYPE_CHECKING:
     from cluster.simulation.base import AnySimulation
 
+_FAILED_COMMAND: Final = "== CRITICAL == This replica is sending an error"
+_MISSPELLED: Final = "unknown command 'APPEN_'"
 _ACKNOWLEDGED_TERM: Final = re.compile(rb"DURABLE\r\n\$\d+\r\n[0-9a-f]{40} (\d+) ")
 
 
@@ -39,6 +41,8 @@ class DurableChecker(Checker):
         assert isinstance(node, DurableNode)
         if text.startswith("Starting a failover election") and node.state.durable_members:
             self.fail(f"{node} asks the masters of other shards for votes")
+        if text.startswith(_FAILED_COMMAND) and _MISSPELLED in text:
+            node.expected_errors += 1
 
     def on_send(self, node: SimulatedNode, target: SimulatedNode, message: Message) -> None:
         if not isinstance(message.body, Module) or message.body.type == KEY_MESSAGE:

@@ -76,7 +76,7 @@ class DurableHistory(History):
     # -- requests ---------------------------------------------------------------------------------------
 
     def run_clients(self) -> None:
-        """Send a request to each node that takes itself for the owner of a slot, and a read to a replica."""
+        """Send a request to each node that takes itself for the owner of a slot, and some to the other nodes."""
         self.has_clients = True
         rng = self.world.rng
         slot = rng.choice(BUSY_SLOTS)
@@ -84,13 +84,15 @@ class DurableHistory(History):
             if not node.is_running or node.is_starting:
                 continue
             owner, myself = node.state.owners[slot], node.state.myself
-            if owner is myself and rng.random() < 0.5 and node not in self.only_read:
+            if (port := node.settings.cluster_plain_port) and rng.random() < 0.2:
+                (self.write if rng.random() < 0.5 else self.read)(node, slot, port)
+            elif owner is myself and rng.random() < 0.5 and node not in self.only_read:
                 self.write(node, slot)
             elif owner is myself or (owner is myself.master and rng.random() < 0.2):
                 self.read(node, slot)
         self.world.scheduler.after(REQUEST_MS, self.run_clients)
 
-    def write(self, server: SimulatedServer, slot: int) -> None:
+    def write(self, server: SimulatedServer, slot: int, port: int = 0) -> None:
         """Send a write, and check its reply."""
         known, era = len(self.shown[slot]), self._eras[slot]
 
@@ -103,16 +105,17 @@ class DurableHistory(History):
             elif era == self._eras[slot] and self.is_promised(slot) and not self._deletions[slot]:
                 self.world.checker.fail(f"{server} acknowledges write {number}, which no node has in its place")
 
-        self.world.clients.write(server, slot, acknowledged)
+        self.world.clients.write(server, slot, acknowledged, port)
 
-    def read(self, node: DurableNode, slot: int) -> None:
-        """Send a read, and check its reply."""
+    def read(self, server: SimulatedServer, slot: int, port: int = 0) -> None:
+        """Send a read, and check its reply. A plain port passes it on to the master."""
         known, era = len(self.shown[slot]), self._eras[slot]
 
         def answered(numbers: list[int]) -> None:
-            self.on_reply(node, slot, numbers, known if node.state.myself.is_master else None, era)
+            is_fresh = port or not server.replication.state.is_replica
+            self.on_reply(server, slot, numbers, known if is_fresh else None, era)
 
-        self.world.clients.read(node, slot, answered)
+        self.world.clients.read(server, slot, answered, port)
 
     def delete(
         self, master: DurableNode, slots: Iterable[int], *words: Word, on_done: Callable[[], None] = lambda: None
@@ -188,6 +191,3 @@ class DurableHistory(History):
         """Check the logs that a process has loaded."""
         for slot in BUSY_SLOTS:
             self._check_log(server, slot, server.numbers(slot))
-
-    def ended(self, server: SimulatedServer) -> None:
-        """Note nothing."""

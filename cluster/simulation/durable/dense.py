@@ -9,12 +9,12 @@ from __future__ import annotations
 from random import Random
 from typing import Final, NamedTuple
 
+from cluster.simulation import configurations
 from cluster.simulation.durable.clients import BUSY_SLOTS
 from cluster.simulation.faults import Fault
 from cluster.simulation.scenarios import Cluster, Settings
 
 DENSE: Final = "durable-dense"
-DURATION_MS: Final = 5000
 LOAD_MS: Final = (0, 100, 300, 600)
 GAPS_MS: Final = (5, 5, 20, 50, 50, 200, 200, 400, 800)
 
@@ -36,15 +36,10 @@ _FILES: Final[list[Settings]] = [
     {"appendonly": False, "save": ""},
     {"appendonly": False},
 ]
-_COPIES: Final[list[Settings]] = [
-    {},
-    {"repl_diskless_load": "on-empty-db"},
-    {"repl_diskless_sync": False},
-    {"repl_diskless_load": "swapdb"},
-]
+_DRAWN: Final = ("coverage", "memory", "sending", "loading", "buffers", "plain port")
+"""The subjects of configurations.py that a seed draws."""
 _SETTINGS: Final[Settings] = {
     "durable_writes": "yes",
-    "cluster_require_full_coverage": False,
     "cluster_allow_replica_migration": False,
     "cluster_blacklist_ttl": 2,
 }
@@ -62,7 +57,13 @@ class Row(NamedTuple):
 _RECKLESS: Final = (0, 0, 0, 1)
 _REPAIRS: Final = [Row("start", "all"), Row("start", "all"), Row("mend", "none")]
 THEMES: Final[dict[str, list[Row]]] = {
-    "power": [Row("cut-power", "group"), Row("cut-power", "group"), Row("start", "all"), Row("start", "group")],
+    "power": [
+        Row("cut-power", "group"),
+        Row("cut-power", "group"),
+        Row("cut-power-later", "group", (0, 1, 2, 3, 5, 8, 20)),
+        Row("start", "all"),
+        Row("start", "group"),
+    ],
     "processes": [
         Row("kill-all", "group"),
         Row("shut-down", "group"),
@@ -83,7 +84,9 @@ THEMES: Final[dict[str, list[Row]]] = {
         Row("reset-links", "one"),
     ],
     "copies": [Row("new-history", "master"), Row("damage-snapshot", "replica"), Row("reset-replication", "one")],
-    "disks": [Row("break-disk", "one"), Row("repair-disk", "all"), Row("repair-disk", "all")],
+    "disks": [Row("break-disk", "one"), Row("fill-disk", "one", (0, 100, 1000)), *[Row("repair-disk", "all")] * 3],
+    "slow disks": [Row("slow-disk", "group", (0, 0, 5, 30))],
+    "saves": [Row("save", "group"), Row("rewrite", "group")],
     "failovers": [Row("failover", "replica"), Row("failover-force", "replica"), Row("failover-force", "group")],
     "takeovers": [Row("take-over", "replica"), Row("take-over", "one")],
     "forgetting": [Row("forget", "pair"), Row("meet", "one", (0, 1, 2)), Row("join", "all")],
@@ -120,7 +123,7 @@ THEMES: Final[dict[str, list[Row]]] = {
         Row("appendfsync", "one", (0, 1)),
     ],
     "commands": [Row("fail-command", "replica", (100,))],
-    "deletes": [Row("delete-keys", "none", (10, 50, 100))],
+    "deletes": [Row("delete-keys", "master", (10, 50)), Row("flush-shard", "master")],
     "moves": [Row("reshard", "any", tuple(BUSY_SLOTS))],
 }
 _WITH_MOVES: Final = ("power", "processes", "partitions", "delays", "copies", "failovers")
@@ -130,7 +133,8 @@ _WITH_MOVES: Final = ("power", "processes", "partitions", "delays", "copies", "f
 def choose_cluster(rng: Random) -> tuple[Cluster, tuple[str, ...], Settings]:
     """Return the size of a cluster, the value of ``durable-writes`` in each shard, and the other settings."""
     _, modes, replicas = rng.choices(_SHAPES, [weight for weight, _, _ in _SHAPES])[0]
-    return Cluster(len(modes), replicas), modes, _SETTINGS | rng.choice(_FILES) | rng.choice(_COPIES)
+    drawn = configurations.draw(rng, len(modes), without=configurations.CHOICES.keys() - _DRAWN)
+    return Cluster(len(modes), replicas), modes, drawn | _SETTINGS | rng.choice(_FILES)
 
 
 def plan(rng: Random, cluster: Cluster, duration_ms: int, *, may_move: bool = False) -> list[Fault]:

@@ -27,6 +27,7 @@ from cluster.slots.hashing import SLOT_COUNT
 CALM_MS: Final = 1000
 """A shard that has been healthy for this long before a TAKEOVER must hold an ordinary election."""
 _TAKEOVER: Final = "taking over without a majority"
+_ORDINARY_TAKEOVER: Final = "Taking over the master"
 
 
 @attrs.define(eq=False)
@@ -109,20 +110,28 @@ class DenseChecker(DurableChecker):
 
     def __init__(self, world: AnySimulation) -> None:
         super().__init__(world)
-        self._were_masters: dict[int, bool] = {}
+        self._roles: dict[int, tuple[bool, bool]] = {}
+        """For each node: is it a master, and does it have ``durable-writes no``?"""
 
     def after_input(self, node: SimulatedServer) -> None:
         super().after_input(node)
         assert isinstance(self.world, DenseWorld) and isinstance(node, DurableNode)
-        if not node.is_starting and self._were_masters.get(node.index) != node.state.myself.is_master:
-            self._were_masters[node.index] = node.state.myself.is_master
-            if node.state.myself.is_master and node.forced_failover_ms > node.started_ms:
-                self.world.history.excuse(self.world.team_of(node), node)
+        is_master, is_ordinary = role = node.state.myself.is_master, node.settings.durable_writes == "no"
+        if node.is_starting or not self.world.teams[0].nodes or self._roles.get(node.index) == role:
+            return
+        self._roles[node.index] = role
+        team = self.world.team_of(node)
+        if is_master and is_ordinary and (node.state.myself.slot_count or node.state.myself.replicas):
+            self.world.end_promise(team, "durable-writes no")
+        if is_master and (node.forced_failover_ms > node.started_ms or not node.state.myself.slot_count):
+            self.world.history.excuse(team, node)
 
     def on_log(self, node: SimulatedServer, text: str) -> None:
         super().on_log(node, text)
-        if _TAKEOVER in text:
-            assert isinstance(self.world, DenseWorld) and isinstance(node, DurableNode)
+        assert isinstance(self.world, DenseWorld) and isinstance(node, DurableNode)
+        if text.startswith(_ORDINARY_TAKEOVER) and not node.shard.is_active:
+            self.world.end_promise(self.world.team_of(node), "a takeover by a node that is no member")
+        elif _TAKEOVER in text:
             team = self.world.team_of(node)
             self.world.judge(team)
             if team.troubled_ms < team.takeover_ms - CALM_MS:
@@ -150,8 +159,6 @@ class DenseWorld(DurableWorld):
             Team(mode, range(place * SLOT_COUNT // count, (place + 1) * SLOT_COUNT // count))
             for place, mode in enumerate(modes)
         ]
-        self.dead_ids: list[str] = []
-        """The ids of the nodes that will never return."""
         self.has_moved_slots = False
         """True after the beginning of a whole move. The operator then adds no slots and changes no roles."""
         super().__init__(seed, 0, **settings)
@@ -235,6 +242,9 @@ class DenseWorld(DurableWorld):
         )
 
     # -- the end --------------------------------------------------------------------------------------
+
+    def undo_orders(self, _began_ms: int) -> None:
+        """Leave the repairs to ``dense_orders.repair``."""
 
     def is_ready(self, node: DurableNode) -> bool:
         if self.own_settings[node.index]["durable_writes"] == "no":

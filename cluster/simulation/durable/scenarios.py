@@ -25,20 +25,21 @@ SHAPES: Final[list[tuple[Cluster, Settings]]] = [
 ]
 """The clusters to simulate if the size is not given: each seed takes the next one."""
 
-_SYNCED: Final[Settings] = {"durable_writes": "yes", "appendfsync": "always"}
+DURATION_MS: Final = 4000
+_SYNCED: Final[Settings] = {"durable_writes": "yes", "appendfsync": "always", "cluster_blacklist_ttl": 4}
 _IN_MEMORY: Final[Settings] = {"durable_writes": "yes", "appendonly": False, "save": ""}
 _EMPTY_SLOT: Final = 5000
 _LOAD_MS: Final = (0, 0, 1000)
-_ENDS_OF_PROCESSES: Final = ("kill", "crash-later", "cut-power")
+_ENDS_OF_PROCESSES: Final = ("kill", "crash-later", "cut-power", "cut-power-later", "shut-down")
 
 
 def _random(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
-    """Return the faults of the scenario ``random``, twice as close together, and with moves of slots among them."""
+    """Return the faults of the scenario ``random``, closer together, and with whole moves of slots."""
     faults = []
-    for fault in SCENARIOS["random"].plan(rng, cluster, 2 * duration_ms):
+    for fault in SCENARIOS["random"].plan(rng, cluster, 4 * duration_ms):
         is_move = fault.kind in ("move-slot", "open-slot")
         kind, value = ("reshard", rng.choice(BUSY_SLOTS)) if is_move else (fault.kind, fault.value)
-        faults.append(Fault(fault.at_ms // 2, kind, fault.nodes, value))
+        faults.append(Fault(fault.at_ms // 4, kind, fault.nodes, value))
     return faults
 
 
@@ -63,11 +64,11 @@ def _resharding(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
 
 
 def _rounds(story: Callable[[Random, list[int]], list[Fault]]) -> Planner:
-    """Repeat a story every five seconds, and repair all in between. Its first node is the present master."""
+    """Repeat a story every four seconds, and repair all in between. Its first node is the present master."""
 
     def plan(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
         faults, everybody = [], tuple(range(cluster.nodes))
-        for at_ms in range(0, duration_ms, 5000):
+        for at_ms in range(0, duration_ms, DURATION_MS):
             events = [Fault(0, "master-first"), *story(rng, [0, *rng.sample(everybody[1:], cluster.nodes - 1)])]
             events += [Fault(3500, kind, everybody) for kind in ("mend", "repair-disk", "start")]
             faults += [attrs.evolve(fault, at_ms=at_ms + fault.at_ms) for fault in events]
@@ -213,10 +214,8 @@ def _replacements(rng: Random, _cluster: Cluster, _duration_ms: int) -> list[Fau
     ]
 
 
-DURABLE_SCENARIOS: Final = {
-    dense.DENSE: Scenario(
-        "dense faults and an operator's commands", dense.plan, load_ms=dense.LOAD_MS, duration_ms=dense.DURATION_MS
-    ),
+_ROWS: Final = {
+    dense.DENSE: Scenario("dense faults and an operator's commands", dense.plan, load_ms=dense.LOAD_MS),
     "durable": Scenario("random faults in durable shards with appendfsync always", _random, _SYNCED, _LOAD_MS),
     "durable-everysec": Scenario("the same with appendfsync everysec", _forgetful, {"durable_writes": "yes"}, _LOAD_MS),
     "durable-memory": Scenario("the same without files", _forgetful, _IN_MEMORY, _LOAD_MS),
@@ -264,5 +263,5 @@ DURABLE_SCENARIOS: Final = {
     "durable-members": Scenario(
         "a minority of a durable shard forgets other members", _rounds(_shrinking), _SYNCED, (0,), Cluster(1, 4)
     ),
-    **STORIES,
 }
+DURABLE_SCENARIOS: Final = {name: attrs.evolve(row, duration_ms=DURATION_MS) for name, row in _ROWS.items()} | STORIES

@@ -1,194 +1,267 @@
-"""The faults and checks of the stories in durable/stories.py (see faults.KINDS)."""
+"""The faults and orders of durable shards (see faults.KINDS).
+
+Invariants  A fault that takes data from a member spares a shard in which another member lacks data or promises less,
+            because only an operator could heal that shard.
+"""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
-from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from cluster.durability.election import TAKEOVER_TERMS
+from cluster.durability.commits import format_ack
+from cluster.durability.records import Memory
+from cluster.persistence.snapshot import BOOKMARK_FIELD
+from cluster.simulation.clients.connection import Word
 from cluster.simulation.durable.node import DurableNode
-from cluster.simulation.machines.machine import Machine
+from cluster.simulation.durable.world import DurableWorld
+from cluster.simulation.machines.node import NODES_CONF
+from cluster.simulation.machines.server import DIR, PORT, SimulatedServer
+from cluster.simulation.system.network import Endpoint
 
 if TYPE_CHECKING:
     from cluster.simulation.base import AnySimulation
     from cluster.simulation.faults import Perform
 
-Step: TypeAlias = Callable[[DurableNode, int], None]
+Step: TypeAlias = Callable[[DurableWorld, DurableNode, int], object]
+GroupStep: TypeAlias = Callable[[DurableWorld, list[DurableNode], int], object]
 
-WATCH_MS: Final = 100
-"""The time between two looks of a real replica at its link."""
-ANSWER_MS: Final = 600
-"""A working master gets acknowledgements at least this often."""
 LOAD_WAIT_MS: Final = 5000
+ELECTION_WAIT_MS: Final = 2000
+FORGE_MS: Final = 20
+"""The time between two forged acknowledgements."""
+_OTHER_DIR: Final = "/elsewhere"
+_BOOKMARK: Final = re.compile(rb"\*3\r\n\$8\r\nREPLCONF\r\n\$6\r\nGETACK\r\n\$\d+\r\n\w+:(\d+):(\d+):[\w:-]+\r\n")
 
 
-def _for_each(step: Step) -> Perform:
-    def perform(_world: AnySimulation, machines: list[Machine], value: int) -> None:
-        for node in machines:
-            assert isinstance(node, DurableNode)
-            step(node, value)
+def for_all(step: GroupStep) -> Perform:
+    """Return the fault that takes a step with all its nodes."""
+
+    def perform(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
+        assert isinstance(world, DurableWorld)
+        step(world, [node for node in machines if isinstance(node, DurableNode)], value)
 
     return perform
+
+
+def for_each(step: Step) -> Perform:
+    """Return the fault that takes a step with each of its nodes."""
+    return for_all(lambda world, nodes, value: [step(world, node, value) for node in nodes])
+
+
+def command(*words: Word) -> Perform:
+    """Return the fault that sends a command to each of its nodes. The word ``#`` stands for the fault's value."""
+    return for_each(lambda _world, node, value: node.order(*[value if word == "#" else word for word in words]))
+
+
+def _is_spare(world: DurableWorld, node: DurableNode) -> bool:
+    """Return whether the shard survives that this node loses its data."""
+    others = [other for other in world.nodes_of_shard(node.shard.charter.shard_id) if other is not node]
+    are_sound = all(other.shard.storage is Memory.INTACT and other not in world.misspelled for other in others)
+    return len(others) > 1 and are_sound and world.is_complete(node)
+
+
+def _streams(node: DurableNode, *, is_outbound: bool) -> list[Endpoint]:
+    """Return this node's ends of its links to a master (outbound), or to replicas."""
+    return [end for end in node.endpoints if end.port == PORT and end.is_outbound == is_outbound and not end.is_broken]
+
+
+# -- machines -------------------------------------------------------------------------------------------
+
+
+def _put_master_first(world: DurableWorld, _nodes: list[DurableNode], _value: int) -> None:
+    """Let node 0 of the following faults be a master."""
+    world.hosts().sort(key=lambda node: not (isinstance(node, DurableNode) and node.shard.leads))
+
+
+def _only_read(world: DurableWorld, nodes: list[DurableNode], _value: int) -> None:
+    """Let clients send only reads to these nodes. No write that waits for a majority delays the reads then."""
+    world.history.only_read = nodes
+
+
+def _lose_memory(world: DurableWorld, node: DurableNode, value: int) -> None:
+    """Cut the power of a node for ``value`` milliseconds, unless another member of its shard lacks data."""
+    if world.is_complete(node):
+        node.cut_power()
+        world.scheduler.after(value, lambda: None if node.is_running else node.start())
+
+
+def _cut_off_heir(world: DurableWorld, node: DurableNode, value: int) -> None:
+    """Wait for the election of a node, and cut it off ``value`` milliseconds later."""
+    for _ in range(ELECTION_WAIT_MS):
+        if node.leads:
+            world.run(value)
+            world.partition([node])
+            return
+        world.run(1)
 
 
 # -- files ----------------------------------------------------------------------------------------------
 
 
-def _put_back_files(node: DurableNode, _value: int) -> None:
-    """Replace the data files of a node that is down by those of the last ``back-up``. nodes.conf stays."""
-    if node.backup is not None and not node.is_running:
-        node.disk.log, node.disk.snapshot = list(node.backup.log), node.backup.snapshot
-        node.disk.sync_log()
+def _appendonly_no(world: DurableWorld, node: DurableNode, _value: int) -> None:
+    if _is_spare(world, node):
+        node.order("CONFIG", "SET", "appendonly", "no")
 
 
-def _remove_files(node: DurableNode, _value: int) -> None:
-    """Remove the data files of a node that is down. nodes.conf stays."""
-    if not node.is_running:
-        node.disk.log, node.disk.snapshot, node.disk.synced_commands = [], None, 0
+def _appendonly_yes(_world: DurableWorld, node: DurableNode, value: int) -> None:
+    """Send CONFIG SET appendonly yes. The rewrite takes ``value`` milliseconds."""
+    usual_ms, node.child_ms = node.child_ms, value
+    node.order("CONFIG", "SET", "appendonly", "yes")
+    node.child_ms = usual_ms
 
 
-def _truncate_file(node: DurableNode, value: int) -> None:
-    """Cut ``value`` entries off the append-only file of a node that is down, in the middle of a command."""
-    if not node.is_running:
-        del node.disk.log[-value:]
-        node.disk.sync_log()
-        node.has_truncated_file = True
+def _appendfsync(world: DurableWorld, node: DurableNode, value: int) -> None:
+    """Send CONFIG SET appendfsync: everysec for an odd ``value``, otherwise always."""
+    if not value % 2 or _is_spare(world, node):
+        node.order("CONFIG", "SET", "appendfsync", "everysec" if value % 2 else "always")
 
 
-def _set_dir(node: DurableNode, value: int) -> None:
+def _set_dir(_world: DurableWorld, node: DurableNode, value: int) -> None:
     """Set ``dir`` to another folder (1), or to that of the configuration file (0)."""
-    node.settings.dir = "/elsewhere" if value else node.world.new_settings().dir
-    node.sleep()
+    node.disk.make_folder(_OTHER_DIR)
+    node.order("CONFIG", "SET", "dir", _OTHER_DIR if value else DIR)
 
 
-def _send_old_snapshots(node: DurableNode, _value: int) -> None:
-    """Let a master send snapshots without a position, as an old 0.1 build does."""
-    node.sends_position = False
+def _replace_data_files(node: DurableNode, files: dict[str, bytes] | None) -> None:
+    """Replace the data files of a node that is down. nodes.conf stays."""
+    if files is not None and not node.is_running:
+        node.disk.replace_files(DIR, files | {NODES_CONF: node.disk.read(NODES_CONF) or b""})
 
 
-def _await_load(node: DurableNode, _value: int) -> None:
-    """Wait until a replica loads a snapshot."""
-    node.world.run_until(lambda: node.shard.is_loading, LOAD_WAIT_MS)
+def _last_file(node: DurableNode) -> tuple[str, bytes]:
+    """Return the path and the content of the file to which a node appends."""
+    files = [item for item in node.disk.files(DIR).items() if item[0].endswith(".incr.aof")]
+    return max(files, key=lambda item: (len(item[0]), item[0]), default=("", b""))
 
 
-# -- orders ---------------------------------------------------------------------------------------------
+def _truncate_file(_world: DurableWorld, node: DurableNode, value: int) -> None:
+    """Cut the file of a node that is down in the middle of a bookmark. It loses ``value`` bookmarks."""
+    path, content = _last_file(node)
+    if not node.is_running and (bookmarks := list(_BOOKMARK.finditer(content))[-value:]):
+        node.disk.write(path, content[: bookmarks[0].end() - 5])
 
 
-def _setting(name: str) -> Perform:
-    return _for_each(lambda node, value: setattr(node.settings, name, value))
-
-
-def _take_epochs(node: DurableNode, value: int) -> None:
-    """Let a master take ``value`` new config epochs, as it does for imported or contested slots."""
-    for _ in range(value):
-        node.engine.context.take_next_epoch()
-
-
-def _give_up_slot(node: DurableNode, value: int) -> None:
-    """Send CLUSTER DELSLOTS."""
-    node.order(partial(node.engine.operations.delete_slots, [(value, value)]))
-
-
-def _claim_slot(node: DurableNode, value: int) -> None:
-    """Send CLUSTER ADDSLOTS."""
-    node.order(partial(node.engine.operations.add_slots, [(value, value)]))
-
-
-def _reset(node: DurableNode, _value: int) -> None:
-    """Send CLUSTER RESET SOFT, and CLUSTER MEET with each other node."""
-    node.order(partial(node.engine.operations.reset, False))
-    for other in node.world.nodes:
-        if other is not node:
-            node.order(partial(node.engine.operations.meet, other.ip, other.settings.port, None))
-
-
-def _rename_history(node: DurableNode, _value: int) -> None:
-    """Send DEBUG CHANGE-REPL-ID."""
-    node.replication.state.change_replication_id()
-    node.replication.state.clear_replication_id2()
+def _tear_write(_world: DurableWorld, nodes: list[DurableNode], _value: int) -> None:
+    """Cut the power of the first node in the middle of a write that the others lack: its bookmark is missing."""
+    node, *others = nodes
+    if not node.is_awake or not all(other.is_running and other.shard.has_data for other in others):
+        return
+    node.cut_power()
+    (path, content), known = _last_file(node), max(other.shard.position for other in others)
+    if later := [found for found in _BOOKMARK.finditer(content) if (int(found[1]), int(found[2])) > known]:
+        node.disk.write(path, content[: later[0].start()])
 
 
 # -- links ----------------------------------------------------------------------------------------------
 
 
-def _stall_streams(master: DurableNode, value: int) -> None:
+def _fail_command(world: DurableWorld, node: DurableNode, value: int) -> None:
+    """For ``value`` milliseconds, let a replica get a command that it does not know in place of a write."""
+    if _is_spare(world, node):
+        world.misspelled[node] = b"APPEND"
+        world.scheduler.after(value, lambda: world.spell_right(node))
+
+
+def _send_old_snapshots(world: DurableWorld, node: DurableNode, _value: int) -> None:
+    """Let a master's snapshots arrive without a position, like those of an old 0.1 build. Needs ``rdbchecksum no``."""
+    for end in _streams(node, is_outbound=False):
+        assert end.peer is not None
+        world.misspelled[end.peer.host] = BOOKMARK_FIELD
+
+
+def _stall_streams(world: DurableWorld, master: DurableNode, value: int) -> None:
     """Delay a master's streams by ``value`` milliseconds, as TCP does after a partition. New connections work."""
-    for connection in master.replica_connections():
-        master.world.network.stall(connection.socket, value)
+    for end in _streams(master, is_outbound=False):
+        end.stalled_until_ms = world.now_ms + value
 
 
-def _watch_stream(node: DurableNode, value: int) -> None:
-    """Let a replica watch its link for ``value`` milliseconds. The simulated kernel reports no retransmissions."""
-
-    def watch() -> None:
-        node.durability.stream_watch.tend(node.now_ms, is_retransmitting=False)
-        node.replication_adapter.perform(node.replication.take())
-
-    for delay_ms in range(0, value, WATCH_MS):
-        node.after(delay_ms, watch)
+def _close_client_port(world: DurableWorld, node: DurableNode, value: int) -> None:
+    """End the replication links of a node, and refuse new ones for ``value`` milliseconds. Its bus works."""
+    address = (node.ip, PORT)
+    world.network.closed_ports.add(address)
+    world.scheduler.after(value, lambda: world.network.closed_ports.discard(address))
+    for end in _streams(node, is_outbound=False):
+        world.network.reset(end)
 
 
-# -- checks ---------------------------------------------------------------------------------------------
+def _forge_acks(world: DurableWorld, nodes: list[DurableNode], value: int) -> None:
+    """For ``value`` milliseconds, let the second node's link acknowledge the first node's marks for all members."""
+    master, impostor = nodes
+
+    def forge() -> None:
+        numbers = (*master.shard.position, master.durability.commits.marked_ms)
+        texts = [b"%b %d %d %d 0" % (node_id.encode(), *numbers) for node_id in master.shard.charter.members[1:]]
+        for end in _streams(impostor, is_outbound=True):
+            if end.peer is not None and end.peer.host is master:
+                offset = impostor.replication.state.master_repl_offset
+                world.network.push(end, b"".join(format_ack(offset, text) for text in texts))
+
+    for delay_ms in range(0, value, FORGE_MS):
+        world.scheduler.after(delay_ms, forge)
 
 
-def _expect(holds: Callable[[DurableNode], bool], complaint: str) -> Perform:
-    def check(node: DurableNode, _value: int) -> None:
-        if not holds(node):
-            node.world.checker.fail(f"{node} {complaint}")
-
-    return _for_each(check)
+# -- orders ---------------------------------------------------------------------------------------------
 
 
-def _expect_commits(world: AnySimulation, _machines: list[Machine], _value: int) -> None:
-    """Fail unless a master has just had the acknowledgements of a majority."""
-    masters = [node for node in world.nodes if node.shard.leads and node.admits_clients()]
-    if not any(node.now_ms - node.durability.commits.answered_ms <= ANSWER_MS for node in masters):
-        world.checker.fail("no master commits writes, although a majority is there")
+def _forget(_world: DurableWorld, nodes: list[DurableNode], _value: int) -> None:
+    """Let the first node forget the others."""
+    for other in nodes[1:]:
+        nodes[0].order("CLUSTER", "FORGET", other.node_id)
 
 
-def _expect_one_master(world: AnySimulation, _machines: list[Machine], _value: int) -> None:
-    """Fail if the only shard has several masters."""
-    if sum(node.is_running and node.shard.leads for node in world.nodes) > 1:
-        world.checker.fail("two masters reach each other, and both stay")
+def _reset_and_meet(world: DurableWorld, node: DurableNode, _value: int) -> None:
+    node.order("CLUSTER", "RESET", "SOFT")
+    for other in world.nodes:
+        if other is not node:
+            world.meet(node, other)
 
 
-def _has_own_shard(master: DurableNode) -> bool:
-    """Return whether this node is the only master with the id of its shard."""
-    shard_id = master.shard.charter.shard_id
-    masters = [node for node in master.world.nodes if node.shard.leads and node.shard.charter.shard_id == shard_id]
-    return masters == [master]
+def _end_durable_writes_now(world: DurableWorld, node: DurableNode, _value: int) -> None:
+    """Order ``durable-writes no``, and cut the master off as it answers. The members miss the end."""
+    node.request([["CONFIG", "SET", "durable-writes", "no"]], lambda _replies: world.partition([node]))
 
 
-def _has_continued(node: DurableNode) -> bool:
-    """Return whether this process has begun no full synchronisation."""
-    return not any("Full resync from master" in line and int(line.split()[0]) >= node.started_ms for line in node.log)
+def _take_epochs(world: DurableWorld, nodes: list[DurableNode], value: int) -> None:
+    """Let these nodes outbid each other ``value`` times with CLUSTER BUMPEPOCH. The first has the last word."""
+    for node in nodes[::-1] * value:
+        node.order("CLUSTER", "BUMPEPOCH")
+        world.run(10)
 
 
 DURABLE_STEPS: Final[dict[str, Perform]] = {
-    "put-back-files": _for_each(_put_back_files),
-    "remove-files": _for_each(_remove_files),
-    "truncate-file": _for_each(_truncate_file),
-    "set-dir": _for_each(_set_dir),
-    "send-old-snapshots": _for_each(_send_old_snapshots),
-    "await-load": _for_each(_await_load),
-    "set-failover-timeout": _setting("cluster_manual_failover_timeout"),
-    "set-sync-delay": _setting("repl_diskless_sync_delay"),
-    "take-epochs": _for_each(_take_epochs),
-    "give-up-slot": _for_each(_give_up_slot),
-    "claim-slot": _for_each(_claim_slot),
-    "reset-and-meet": _for_each(_reset),
-    "rename-history": _for_each(_rename_history),
-    "stall-streams": _for_each(_stall_streams),
-    "watch-stream": _for_each(_watch_stream),
-    "expect-commits": _expect_commits,
-    "expect-one-master": _expect_one_master,
-    "expect-no-copy": _expect(_has_continued, "needs a full copy after its restart"),
-    "expect-replica": _expect(lambda node: node.state.myself.is_replica, "is a master without an election"),
-    "expect-resigned": _expect(lambda node: node.shard.has_resigned, "does not step down without a majority"),
-    "expect-own-shard": _expect(_has_own_shard, "has no shard with an id of its own"),
-    "expect-ordinary": _expect(lambda node: not node.shard.is_active, "begins durable writes without a replica"),
-    "expect-not-elected": _expect(lambda node: not node.shard.leads, "is elected without complete data"),
-    "expect-no-takeover": _expect(lambda node: node.shard.term < TAKEOVER_TERMS, "has taken over alone"),
+    "master-first": for_all(_put_master_first),
+    "only-read": for_all(_only_read),
+    "lose-memory": for_each(_lose_memory),
+    "cut-off-heir": for_each(_cut_off_heir),
+    "await-load": for_each(lambda world, node, _: world.run_until(lambda: node.shard.is_loading, LOAD_WAIT_MS)),
+    "appendonly-no": for_each(_appendonly_no),
+    "appendonly-yes": for_each(_appendonly_yes),
+    "appendfsync": for_each(_appendfsync),
+    "set-dir": for_each(_set_dir),
+    "put-back-files": for_each(lambda _world, node, _value: _replace_data_files(node, node.backup)),
+    "remove-files": for_each(lambda _world, node, _value: _replace_data_files(node, {})),
+    "truncate-file": for_each(_truncate_file),
+    "tear-write": for_all(_tear_write),
+    "fail-command": for_each(_fail_command),
+    "send-old-snapshots": for_each(_send_old_snapshots),
+    "stall-streams": for_each(_stall_streams),
+    "watch-stream": for_all(lambda *_: None),  # Stored runs name it. A replica always watches its link.
+    "close-client-port": for_each(_close_client_port),
+    "forge-acks": for_all(_forge_acks),
+    "forget": for_all(_forget),
+    "leave-shard": command("CLUSTER", "REPLICATE", "NO", "ONE"),
+    "join-shard": for_all(lambda _world, nodes, _value: nodes[0].order("CLUSTER", "REPLICATE", nodes[1].node_id)),
+    "reset-and-meet": for_each(_reset_and_meet),
+    "begin-durable-writes": command("CONFIG", "SET", "durable-writes", "yes"),
+    "end-durable-writes": command("CONFIG", "SET", "durable-writes", "no"),
+    "end-durable-writes-now": for_each(_end_durable_writes_now),
+    "set-failover-timeout": command("CONFIG", "SET", "cluster-manual-failover-timeout", "#"),
+    "set-sync-delay": command("CONFIG", "SET", "repl-diskless-sync-delay", "#"),
+    "take-epochs": for_all(_take_epochs),
+    "give-up-slot": command("CLUSTER", "DELSLOTS", "#"),
+    "claim-slot": command("CLUSTER", "ADDSLOTS", "#"),
+    "rename-history": command("DEBUG", "CHANGE-REPL-ID"),
 }
-"""The rows of ``faults.KINDS`` for these stories."""
+"""The rows of ``faults.KINDS`` that need a :class:`DurableWorld`."""

@@ -19,6 +19,7 @@ _SETTINGS: Final[Settings] = {
     "durable_writes": "yes",
     "appendfsync": "always",
     "cluster_node_timeout": 1000,
+    "cluster_blacklist_ttl": 3,
     "repl_diskless_load": "disabled",
 }
 _ALL: Final = (0, 1, 2)
@@ -118,28 +119,26 @@ def _witness(before: list[Fault], after: list[Fault]) -> list[Fault]:
     return [
         *before,
         Fault(100, "cut-link", (0, 2)),
-        Fault(600, "partition", (0,)),
+        Fault(400, "partition", (0,)),
         *after,
-        Fault(600, "start", (1,)),
+        Fault(400, "start", (1,)),
     ]
 
 
 def _restored_file(_rng: Random) -> list[Fault]:
     """A member whose files are older than its last shutdown is no witness."""
-    return _witness([Fault(0, "back-up", (1,))], [Fault(600, "shut-down", (1,)), Fault(600, "put-back-files", (1,))])
+    after = [Fault(400, "shut-down", (1,)), Fault(400, "put-back-files", (1,))]
+    return _witness([Fault(0, "back-up", (1,))], after)
 
 
 def _truncated_file(rng: Random) -> list[Fault]:
     """A member whose file has lost its end is no witness."""
-    return _witness([], [Fault(600, "cut-power", (1,)), Fault(600, "truncate-file", (1,), rng.randrange(4, 12))])
+    return _witness([], [Fault(400, "cut-power", (1,)), Fault(400, "truncate-file", (1,), rng.randrange(2, 5))])
 
 
 def _changed_dir(_rng: Random) -> list[Fault]:
     """A member that starts from the file in its former ``dir`` is no witness."""
-    return _witness(
-        [Fault(0, "back-up", (1,)), Fault(0, "set-dir", (1,), 1)],
-        [Fault(600, kind, (1,)) for kind in ("kill-all", "put-back-files", "set-dir")],
-    )
+    return _witness([Fault(0, "set-dir", (1,), 1), Fault(0, "rewrite", (1,))], [Fault(400, "kill-all", (1,))])
 
 
 def _snapshot_without_position(_rng: Random) -> list[Fault]:
@@ -149,9 +148,9 @@ def _snapshot_without_position(_rng: Random) -> list[Fault]:
         Fault(0, "new-history", (0,)),
         Fault(0, "await-load", (1,)),
         Fault(0, "cut-power", (0,)),
-        Fault(2000, "cut-power", (1, 2)),
-        Fault(2000, "start", (1, 2)),
-        Fault(6000, "expect-master"),
+        Fault(600, "cut-power", (1, 2)),
+        Fault(600, "start", (1, 2)),
+        Fault(2500, "expect-master"),
     ]
 
 
@@ -190,7 +189,6 @@ def _first_rewrite(_rng: Random) -> list[Fault]:
 def _stalled_streams(rng: Random) -> list[Fault]:
     """A replica connects anew if its master is heard on the bus, and not on the link."""
     return [
-        Fault(0, "watch-stream", (1, 2), 3000),
         Fault(rng.randrange(300), "stall-streams", (0,), 6000),
         Fault(3000, "expect-commits"),
     ]
@@ -249,8 +247,8 @@ def _suspected_replica(_rng: Random) -> list[Fault]:
     return [
         Fault(0, "end-durable-writes", (1,)),
         Fault(500, "partition", (4,)),
-        Fault(2500, "begin-durable-writes", (1,)),
-        Fault(3000, "expect-ordinary", (1,)),
+        *[Fault(500, kind, (1,)) for kind in ("kill-all", "start")],  # The configuration file says yes.
+        Fault(3500, "expect-ordinary", (1,)),
     ]
 
 
@@ -270,7 +268,6 @@ def _crossed_masters(rng: Random) -> list[Fault]:
     """A master begins its shard again while the members, which have missed the end, elect a successor. One remains."""
     return [
         Fault(0, "only-read", _ALL),
-        Fault(300, "partition", (0,)),
         Fault(300, "end-durable-writes-now", (0,)),
         Fault(420, "begin-durable-writes", (0,)),
         Fault(450, "failover-force", (1,)),
@@ -349,17 +346,19 @@ def _unheard_epoch(rng: Random) -> list[Fault]:
     """A master outbids the config epoch of its predecessor, of which its voters had not heard."""
     return [
         Fault(0, "partition", (0, 1)),
-        Fault(0, "take-epochs", (0,), 5),
-        Fault(rng.randrange(20, 100), "failover-force", (2,)),
+        Fault(0, "take-epochs", (0, 1), 3),
+        Fault(rng.randrange(70, 150), "failover-force", (2,)),
         Fault(rng.randrange(600, 1500), "mend"),
     ]
 
 
-def _scenario(text: str, stories: list[Story], cluster: Cluster, load_ms: int = 0, **settings: int | bool) -> Scenario:
+def _scenario(
+    text: str, stories: list[Story], cluster: Cluster, load_ms: int = 0, duration_ms: int = 3000, **settings: int | bool
+) -> Scenario:
     def plan(rng: Random, _cluster: Cluster, _duration_ms: int) -> list[Fault]:
         return rng.choice(stories)(rng)
 
-    return Scenario(text, plan, _SETTINGS | settings, (load_ms,), cluster, duration_ms=4000)
+    return Scenario(text, plan, _SETTINGS | settings, (load_ms,), cluster, duration_ms=duration_ms)
 
 
 STORIES: Final = {
@@ -379,7 +378,11 @@ STORIES: Final = {
         "members start from files that are outdated or cut off",
         [_restored_file, _truncated_file, _changed_dir, _snapshot_without_position],
         Cluster(1, 2),
-        300,
+        100,
+        1400,
+        cluster_node_timeout=500,
+        rdbchecksum=False,
+        enable_protected_configs=True,
     ),
     "durable-returns": _scenario(
         "writes go on soon after a majority is back",

@@ -17,7 +17,8 @@ from cluster.simulation.system.host import Host
 from cluster.simulation.system.network import Endpoint
 from cluster.simulation.world import World
 
-MEET_MS: Final = 500
+REPAIR_MS: Final = 500
+"""The time between two rounds of repairs after the faults."""
 
 
 class DurableWorld(World):
@@ -30,8 +31,8 @@ class DurableWorld(World):
         self.checker: DurableChecker = DurableChecker(self)
         self.history: DurableHistory = DurableHistory(self)
         self.durable_nodes = cast(list[DurableNode], self.nodes)
-        self.misspelled: dict[tuple[Host, Host], bytes] = {}
-        """A word that arrives with another last letter, by the sender and the receiver of a replication stream."""
+        self.misspelled: dict[Host, bytes] = {}
+        """The word of its master's stream that reaches a replica with another last letter."""
         self._ranking: list[SimulatedServer] = []
         self._tamper_with_bus, self.network.tamper = self.network.tamper, self._tamper
         for _ in range(nodes):
@@ -42,9 +43,13 @@ class DurableWorld(World):
         if end.port == PORT:
             if end.is_outbound and isinstance(end.host, DurableNode):
                 self.scheduler.guarded(self.checker.on_stream_data, end.host, data)
-            elif word := self.misspelled.get((end.host, end.peer.host)):
+            elif word := self.misspelled.get(end.peer.host):
                 data = data.replace(word, word[:-1] + b"_", 1)
         return self._tamper_with_bus(end, data)
+
+    def spell_right(self, replica: Host) -> None:
+        """Let a replica get its master's stream as it is."""
+        self.misspelled.pop(replica, None)
 
     def hosts(self) -> list[SimulatedServer]:
         """Return the list whose indexes faults use. The fault ``master-first`` changes its order."""
@@ -60,11 +65,6 @@ class DurableWorld(World):
     def nodes_of_shard(self, shard_id: str) -> list[DurableNode]:
         """Return the nodes that take themselves for a part of this shard."""
         return [node for node in self.durable_nodes if node.shard.is_active and node.shard.charter.shard_id == shard_id]
-
-    def master_of_shard(self, shard_id: str) -> DurableNode | None:
-        """Return any node that serves as the master of this shard."""
-        masters = [node for node in self.nodes_of_shard(shard_id) if node.leads and node.admits_clients()]
-        return self.rng.choice(masters) if masters else None
 
     def is_complete(self, node: DurableNode) -> bool:
         """Return whether all members of the shard of ``node`` run, have data, and agree on the members."""
@@ -89,14 +89,22 @@ class DurableWorld(World):
     def heal(self) -> None:
         self.misspelled.clear()
         super().heal()
-        self._introduce()
+        self.repair(self.now_ms)
 
-    def _introduce(self) -> None:
-        """Undo CLUSTER FORGET. Repeats itself, because a node that starts takes no command."""
-        strangers = [
-            (node, other) for node in self.nodes for other in self.nodes if other.node_id not in node.state.nodes
-        ]
-        for node, other in strangers:
-            self.meet(node, other)
-        if strangers:
-            self.scheduler.after(MEET_MS, self._introduce)
+    def repair(self, began_ms: int) -> None:
+        """Undo the operator's orders. Repeats itself until the run ends, because nodes refuse commands at first."""
+        self.undo_orders(began_ms)
+        self.scheduler.after(REPAIR_MS, lambda: self.repair(began_ms))
+
+    def undo_orders(self, _began_ms: int) -> None:
+        """Undo CLUSTER FORGET and ``durable-writes no``."""
+        for node in self.durable_nodes:
+            self.introduce(node)
+            if node.state.myself.is_master and node.settings.durable_writes == "no":
+                node.order("CONFIG", "SET", "durable-writes", str(self.settings["durable_writes"]))
+
+    def introduce(self, node: DurableNode) -> None:
+        """Let a node meet all nodes that it does not know."""
+        for other in self.nodes:
+            if other.node_id not in node.state.nodes:
+                self.meet(node, other)

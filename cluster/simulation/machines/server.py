@@ -84,6 +84,8 @@ class SimulatedServer(Host):
         """The truth about the data set, with which the judges compare the node's opinion. False for a replica that has
         started without keys or has dropped them, until its next synchronisation."""
         self._slowest_sync_ms = self._bad_disk_ms = 0
+        self.expected_errors = 0
+        """The number of internal errors that faults have caused in the latest process on purpose."""
         self.backup: dict[str, bytes] | None = None
         self.has_lost_proxy = False
         """True while a proxy that all connections pass has ended."""
@@ -109,7 +111,7 @@ class SimulatedServer(Host):
         self.run(lambda: run_process(["redis-cluster-node", CONFIG_PATH, *self.arguments], self._take_server))
 
     def _take_server(self, server: Server) -> None:
-        self.server, process = server, self.process
+        self.server, self.expected_errors, process = server, 0, self.process
 
         def on_line(level: int, text: str) -> None:
             if process.is_alive:
@@ -146,7 +148,7 @@ class SimulatedServer(Host):
         history.on_log(self, text)
 
     def process_waits(self) -> None:
-        if self.server.statistics.internal_errors:
+        if self.server.statistics.internal_errors > self.expected_errors:
             self.world.checker.fail(f"{self} reports an unexpected exception: {self.log[-1]}")
         self.world.checker.after_input(self)
         self.world.history.look(self)
@@ -181,6 +183,7 @@ class SimulatedServer(Host):
         """Send a pipeline from the server's own machine, on a connection that has nothing else to do.
 
         ``on_replies`` runs at the moment at which the node sends the last reply, or closes the connection.
+        ``port`` is the plain port, or 0 for the usual one.
         """
         port = port or self.settings.port
         idle = self._idle[port] = [connection for connection in self._idle.get(port, ()) if connection.is_open]
