@@ -48,6 +48,12 @@ def sync_folder(folder: str) -> None:
         MACHINE.files.close(descriptor)
 
 
+def remove_quietly(path: str) -> None:
+    """Remove a file, if it exists and can be removed."""
+    with contextlib.suppress(OSError):
+        MACHINE.files.unlink(path)
+
+
 def write_all(descriptor: int, data: bytes) -> None:
     """Write every byte. Raises OSError."""
     view = memoryview(data)
@@ -171,5 +177,4 @@ class Replacement:
     def _abandon(self) -> None:
         with contextlib.suppress(OSError):  # Closing first writes the rest of the buffer.
             self._file.close()
-        with contextlib.suppress(OSError):
-            MACHINE.files.unlink(self._temporary)
+        remove_quietly(self._temporary)

@@ -9,14 +9,13 @@ damage it, but the node goes on.
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import functools
 import os
 import weakref
 from typing import Final
 
-from cluster.durable_files import may_write_in_place, sync_folder, write_all, write_in_place
+from cluster.durable_files import may_write_in_place, remove_quietly, sync_folder, write_all, write_in_place
 from cluster.errors import ConfigError
 from cluster.gossip.nodes_conf_parser import LoadedConfig, parse
 from cluster.machine import MACHINE
@@ -140,8 +139,7 @@ class NodesConfFile:
             MACHINE.files.rename(temporary, self.path)
         except BaseException:
             MACHINE.files.close(fd)
-            with contextlib.suppress(OSError):
-                MACHINE.files.unlink(temporary)
+            remove_quietly(temporary)
             raise
         if self._lock_fd >= 0:
             MACHINE.files.close(self._lock_fd)

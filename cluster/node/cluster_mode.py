@@ -44,13 +44,6 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
     from cluster.settings import Settings
 
-_LOG_METHODS = {
-    LogLevel.DEBUG: "debug",
-    LogLevel.VERBOSE: "verbose",
-    LogLevel.NOTICE: "notice",
-    LogLevel.WARNING: "warning",
-}
-
 
 class ClusterAdapter(ReplicationFacts):
     """The implementation of NodeActions and NodeFacts for one server."""
@@ -89,7 +82,7 @@ class ClusterAdapter(ReplicationFacts):
     # Actions ------------------------------------------------------------------------------------------------
 
     def log(self, level: LogLevel, text: str) -> None:
-        getattr(self._server.log, _LOG_METHODS[level])(text)
+        self._server.log.at_level(level.name.lower(), text)
 
     def report_exception(self) -> None:
         self._server.report_exception()

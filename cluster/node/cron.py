@@ -242,10 +242,6 @@ class Cron:
     def _trim(self) -> None:
         self._trimmer.tick(self._server.keyspace.table_bytes() + RECLAIMER.pending_bytes())
 
-    def child_ended(self) -> None:
-        """Do the work that had to wait for the end of a snapshot."""
-        collect_orphans()
-
     def _note_memory(self) -> None:
         """Measure used memory, to note its peak, if data or traffic may have raised it.
 

@@ -12,6 +12,7 @@ Spec        aofManifest in aof.c. The error texts are Redis's.
 from __future__ import annotations
 
 import enum
+import io
 import os
 from typing import Final
 
@@ -148,7 +149,7 @@ def parse_manifest(text: bytes) -> Manifest:
     base: AofFile | None = None
     history: list[AofFile] = []
     incrs: list[AofFile] = []
-    for number, raw in enumerate(_lines(normalized_text(text)), start=1):
+    for number, raw in enumerate(io.BytesIO(normalized_text(text)), start=1):  # Only LF ends a line.
         if raw.startswith(b"#"):
             continue
         file = _parse_line(raw, number)
@@ -169,13 +170,6 @@ def parse_manifest(text: bytes) -> Manifest:
         base_number=base.number if base is not None else 0,
         incr_number=incrs[-1].number if incrs else 0,
     )
-
-
-def _lines(text: bytes) -> list[bytes]:
-    """Split a text into lines that keep their ends. Only LF ends a line."""
-    lines = [line + b"\n" for line in text.split(b"\n")]
-    lines[-1] = lines[-1][:-1]
-    return lines if lines[-1] else lines[:-1]
 
 
 def _parse_line(raw: bytes, number: int) -> AofFile:

@@ -18,6 +18,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
+from cluster.durable_files import remove_quietly
 from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
 from cluster.persistence.aof_adapter import AofAdapter, AofState
@@ -197,7 +198,7 @@ class AofRewriting:
         assert manifest.base is not None
         temporary = temporary_names(pid)[1]
         base_path = folder.path(manifest.base.name)
-        if not self._rename(os.path.join(self._settings.dir, temporary), base_path, temporary, base_path, "base"):
+        if not self._rename(os.path.join(self._settings.dir, temporary), base_path, temporary, "base"):
             return False
         log("notice", f"Successfully renamed the temporary AOF base file {temporary} into {manifest.base.name}")
         made = [base_path]
@@ -206,7 +207,7 @@ class AofRewriting:
             manifest = manifest.with_incr(filename)
             incr = manifest.incrs[-1]
             incr_path = folder.path(incr.name)
-            if not self._rename(folder.path(temporary), incr_path, folder.path(temporary), incr_path, "incr"):
+            if not self._rename(folder.path(temporary), incr_path, folder.path(temporary), "incr"):
                 self._remove_in_background(made)
                 return False
             log("notice", f"Successfully renamed the temporary AOF incr file {temporary} into {incr.name}")
@@ -225,16 +226,13 @@ class AofRewriting:
         self.consecutive_failures = 0
         return True
 
-    def _rename(self, source: str, target: str, shown_source: str, shown_target: str, what: str) -> bool:
+    def _rename(self, source: str, target: str, shown_source: str, what: str) -> bool:
         began_us = clock.monotonic_us()
         try:
             MACHINE.files.rename(source, target)
         except OSError as failure:
-            self._host.log(
-                "warning",
-                f"Error trying to rename the temporary AOF {what} file {shown_source} into {shown_target}: "
-                f"{failure.strerror}",
-            )
+            text = f"Error trying to rename the temporary AOF {what} file {shown_source} into {target}"
+            self._host.log("warning", f"{text}: {failure.strerror}")
             return False
         self._host.note_latency(b"aof-rename", clock.monotonic_us() - began_us)
         return True
@@ -333,10 +331,7 @@ def _unlink(path: str) -> int | None:
         descriptor = MACHINE.files.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError:
         return None
-    try:
-        MACHINE.files.unlink(path)
-    except OSError:
-        pass
+    remove_quietly(path)
     return descriptor
 
 

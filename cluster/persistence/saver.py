@@ -14,12 +14,14 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final
 
 import attrs
 
 from cluster import clock
 from cluster.dialects.families import Family
+from cluster.durable_files import write_all
 from cluster.keyspace.eviction import saved_use
 from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
@@ -174,13 +176,8 @@ class SnapshotScheduler:
         keyspace = self.keyspace
         read_end, write_end = MACHINE.files.pipe()
 
-        def write(chunk: bytes) -> None:
-            view = memoryview(chunk)
-            while view:
-                view = view[MACHINE.files.write(write_end, view) :]
-
         def work(reporter: ChildReporter) -> bool:
-            write_snapshot(keyspace, write, options, now_unix_s, reporter.progress)
+            write_snapshot(keyspace, partial(write_all, write_end), options, now_unix_s, reporter.progress)
             return True
 
         child = self.start_child(ChildKind.RDB_SOCKET, work, "redis-rdb-to-slaves", write_end)

@@ -21,7 +21,7 @@ import attrs
 import cluster
 from cluster import clock
 from cluster.dialects.families import Family
-from cluster.durable_files import Replacement, Step
+from cluster.durable_files import Replacement, Step, remove_quietly
 from cluster.errors import RdbError
 from cluster.keyspace.database import Database
 from cluster.keyspace.field_expiry import has_expiring_fields
@@ -199,10 +199,7 @@ def temp_file_name(pid: int) -> str:
 
 def remove_temp_file(folder: str, pid: int) -> None:
     """Remove the incomplete snapshot of a killed process."""
-    try:
-        MACHINE.files.unlink(os.path.join(folder, temp_file_name(pid)))
-    except OSError:
-        pass
+    remove_quietly(os.path.join(folder, temp_file_name(pid)))
 
 
 class SyncingFile:

@@ -15,7 +15,7 @@ from cluster.sessions.session import Session
 @command("save")
 def save(client: Session, argv: list[bytes]) -> bytes:
     saving = client.server.saving
-    if saving.disk_snapshot_is_running() or saving.stream_snapshot_is_running():
+    if saving.snapshot_is_running():
         raise CommandError(b"ERR Background save already in progress")
     saving.saver.saves += 1
     client.server.stop_snapshot.note_order(client)
@@ -32,7 +32,7 @@ def bgsave(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 1 and not scheduled:
         raise CommandError(errors.SYNTAX)
     saving = client.server.saving
-    if saving.disk_snapshot_is_running() or saving.stream_snapshot_is_running():
+    if saving.snapshot_is_running():
         raise CommandError(b"ERR Background save already in progress")
     client.server.stop_snapshot.note_order(client)
     if saving.child_is_active() or client.in_exec:
@@ -50,7 +50,7 @@ def bgsave(client: Session, argv: list[bytes]) -> bytes:
 
 def _cancel_bgsave(client: Session) -> bytes:
     saving, log = client.server.saving, client.server.log
-    if saving.disk_snapshot_is_running() or saving.stream_snapshot_is_running():
+    if saving.snapshot_is_running():
         log.notice("Background saving will be aborted due to user request")
         saving.saver.kill_child()
         return simple(b"Background saving cancelled")

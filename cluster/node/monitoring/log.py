@@ -19,6 +19,7 @@ from collections.abc import Callable
 from typing import Final, NoReturn
 
 from cluster import REDIS_VERSION, clock
+from cluster.durable_files import write_all
 from cluster.machine import MACHINE
 from cluster.node.monitoring.log_wording import reworded_line
 from cluster.settings import Settings, decode_text, encode_text
@@ -85,6 +86,10 @@ class Log:
     def warning(self, text: str) -> None:
         """Log a problem, or one of the few lines that appear at every log level."""
         self._line(WARNING, text)
+
+    def at_level(self, level: str, text: str) -> None:
+        """Log a line at a level that has its name from the loglevel directive."""
+        self._line(_LEVELS[level], text)
 
     def once(self, text: str) -> None:
         """Log a warning the first time only, for a failure that repeats and that the server can live with."""
@@ -169,12 +174,12 @@ class Log:
     def _write(self, data: bytes) -> None:
         try:
             if not self._settings.logfile:
-                _write_all(_STANDARD_OUTPUT, data)
+                write_all(_STANDARD_OUTPUT, data)
                 return
             flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
             descriptor = MACHINE.files.open(encode_text(self._settings.logfile), flags, 0o666)
             try:
-                _write_all(descriptor, data)
+                write_all(descriptor, data)
             finally:
                 MACHINE.files.close(descriptor)
         except (OSError, ValueError):  # ValueError: a NUL byte in the path.
@@ -200,11 +205,6 @@ def panic(log: Log, text: str) -> NoReturn:
     if log.exits_on_panic:
         MACHINE.process.exit(1)
     MACHINE.process.abort()
-
-
-def _write_all(descriptor: int, data: bytes) -> None:
-    while data:
-        data = data[MACHINE.files.write(descriptor, data) :]
 
 
 def _open_syslog(ident: str, facility: str) -> Callable[[int, str], None]:

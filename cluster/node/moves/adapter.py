@@ -172,7 +172,7 @@ class MoveAdapter:
             case Restrict():
                 self._restrict(effect)
             case Log(level, text):
-                getattr(self._server.log, level)(text)
+                self._server.log.at_level(level, text)
             case _:
                 assert_never(effect)
 

@@ -25,7 +25,6 @@ from cluster.node.moves.libraries import ask_for_libraries, commands_for
 from cluster.node.moves.slot_writes import SlotWrites
 from cluster.node.moves.snapshot_child import SlotSnapshot
 from cluster.node.moves.valkey_replicas import wait_for_replicas
-from cluster.node.process.cpu_affinity import confine
 from cluster.node.tls.context import encrypt_link
 from cluster.node.tls.socket import text_of
 from cluster.persistence.child import ChildProcess
@@ -218,9 +217,7 @@ class _Connection:
         server.nursery.start_soon(self._collect, child)
         self._wait.cancel()
         server.saving.saver.count_fork(child)
-        server.latency.note(b"fork", child.fork_us)
-        server.oom_score.adjust_child(child.pid)
-        confine(settings.bgsave_cpulist, child.pid)
+        server.saving.set_up_child(child)
 
     def close(self) -> None:
         """Send the last output as far as that needs no wait, and end the link."""

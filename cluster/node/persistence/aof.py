@@ -22,7 +22,6 @@ from cluster.node.execution.threads import in_thread
 from cluster.node.persistence.aof_loading import LoadResult, load_slices
 from cluster.node.process.cpu_affinity import confine
 from cluster.persistence.aof_adapter import AofState
-from cluster.scripting.functions import Collection
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
@@ -43,7 +42,7 @@ class ServerAofAdapter:
         self._server = server
 
     def log(self, level: str, text: str) -> None:
-        getattr(self._server.log, level)(text)
+        self._server.log.at_level(level, text)
 
     def child_is_active(self) -> bool:
         return self._server.saving.child_is_active()
@@ -190,12 +189,7 @@ def _load_now(server: Server, client: Client) -> bool:
     aof = server.aof
     if aof.state is not AofState.OFF:
         aof.flush(force=True)
-    for database in server.keyspace.databases:
-        server.watches.database_emptied(database)
-    server.tracking.all_keys_gone()
-    server.keyspace.flush_all()
-    server.ledger_records.data_dropped()
-    server.scripting.functions.replace_all(Collection())
+    server.loader.drop_data()
     slices = load_slices(server)
     try:
         aof.folder.load()

@@ -14,6 +14,8 @@ import enum
 from collections.abc import Generator, Iterator
 from typing import TYPE_CHECKING, BinaryIO
 
+import attrs
+
 from cluster import clock
 from cluster.errors import RdbError
 from cluster.machine import MACHINE
@@ -22,7 +24,7 @@ from cluster.persistence import rdb_reader
 from cluster.persistence.aof_manifest import AofFile, FileKind
 from cluster.persistence.aof_reader import AofReader, BadFormat, EndOfFile
 from cluster.persistence.rdb_format import MAGIC, VALKEY_MAGIC
-from cluster.persistence.rdb_reader import LoadPolicy, RdbParser
+from cluster.persistence.rdb_reader import RdbParser
 from cluster.persistence.snapshot import BOOKMARK_FIELD
 
 if TYPE_CHECKING:
@@ -211,12 +213,8 @@ class AofLoader:
         server.log.notice(
             "Reading RDB preamble from AOF file..." if old_style else "Reading RDB base file on AOF loading..."
         )
-        policy = LoadPolicy(
-            verify_checksum=server.settings.rdbchecksum and not server.debug.skip_checksum_validation,
-            database_count=len(server.keyspace.databases),
-            total_bytes=size,
-            accepts_damage=server.settings.sanitize_dump_payload != "yes",
-        )
+        policy = server.loader.policy(skips_checksum=server.debug.skip_checksum_validation)
+        policy = attrs.evolve(policy, total_bytes=size)
         parser = RdbParser(server.loader.sink(server.keyspace), policy, clock.unix_ms() // 1000)
         server.loader.last_load = parser.counts
         return parser

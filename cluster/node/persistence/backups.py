@@ -26,7 +26,6 @@ from cluster import clock
 from cluster.errors import CommandError
 from cluster.housekeeping import attempt
 from cluster.machine import MACHINE
-from cluster.node.process.cpu_affinity import confine
 from cluster.persistence.child import ChildKind, ChildProcess, ChildReporter, fork_child
 from cluster.persistence.snapshot import write_snapshot
 from cluster.resp.encode import OK, bulk, error
@@ -153,9 +152,7 @@ class _Backup:
         self._children.add(child.pid)
         server.nursery.start_soon(self._collect, child)
         server.saving.saver.count_fork(child)
-        server.latency.note(b"fork", child.fork_us)
-        server.oom_score.adjust_child(child.pid)
-        confine(server.settings.bgsave_cpulist, child.pid)
+        server.saving.set_up_child(child)
         server.log.notice(f"Snapshot for a backup by {self._client.address} started by pid {child.pid}")
 
     def _start_child(self) -> ChildProcess:

@@ -36,7 +36,7 @@ def left_files(server: Server, *, has_saved: bool) -> list[Files]:
     """
     is_foreign = not server.settings.appendonly and server.saving.saver.was_file_replaced()
     return [
-        Files(*_digests([] if is_foreign else _snapshot_paths(server)), is_current=has_saved),
+        Files(*_digests([] if is_foreign else [server.saving.path()]), is_current=has_saved),
         Files(*_digests(_aof_paths(server)), is_current=server.settings.appendonly),
     ]
 
@@ -44,7 +44,7 @@ def left_files(server: Server, *, has_saved: bool) -> list[Files]:
 def loaded_files(server: Server) -> Files:
     """Return the files that the start has loaded."""
     if not server.settings.appendonly:
-        paths, is_leftover = _snapshot_paths(server), _is_snapshot_older_than_nodes_conf(server)
+        paths, is_leftover = [server.saving.path()], _is_snapshot_older_than_nodes_conf(server)
         return Files(*_digests(paths), is_leftover=is_leftover, is_copy=_is_copy(paths[0]))
     folder = server.aof.folder
     has_writes = any(folder.size(file.name) for file in folder.manifest.incrs)
@@ -69,13 +69,9 @@ def _is_snapshot_older_than_nodes_conf(server: Server) -> bool:
     try:
         # A copy can keep the time of modification, but not the time of the last change of status.
         stat = MACHINE.files.stat
-        return stat(_snapshot_paths(server)[0]).st_ctime + COPY_S < stat(nodes_conf).st_mtime
+        return stat(server.saving.path()).st_ctime + COPY_S < stat(nodes_conf).st_mtime
     except OSError:
         return False
-
-
-def _snapshot_paths(server: Server) -> list[str]:
-    return [os.path.join(server.settings.dir, server.settings.dbfilename)]
 
 
 def _aof_paths(server: Server) -> list[str]:

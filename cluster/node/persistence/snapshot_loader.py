@@ -108,12 +108,32 @@ class SnapshotLoader:
 
         return KeyspaceSink(
             keyspace,
-            self._server.saving.log,
+            self._server.log.at_level,
             allow_duplicates=allow_duplicates,
             on_function=load_library,
             on_expired=on_expired,
             settings=self._server.settings,
         )
+
+    def policy(self, *, keeps_expired: bool = True, skips_checksum: bool = False) -> LoadPolicy:
+        """Return the rules for a load, as the settings have them."""
+        settings = self._server.settings
+        return LoadPolicy(
+            verify_checksum=settings.rdbchecksum and not skips_checksum,
+            drop_expired_before_ms=None if keeps_expired else clock.unix_ms(),
+            database_count=len(self._server.keyspace.databases),
+            accepts_damage=settings.sanitize_dump_payload != "yes",
+        )
+
+    def drop_data(self) -> None:
+        """Drop the keys, the ledger and the function libraries, for a load or after one that was given up."""
+        server = self._server
+        for database in server.keyspace.databases:
+            server.watches.database_emptied(database)
+        server.tracking.all_keys_gone()
+        server.keyspace.flush_all()
+        server.ledger_records.data_dropped()
+        server.scripting.functions.replace_all(Collection())
 
     def reload(self, client: Client, *, flush: bool, merge: bool) -> bool:
         """Load the snapshot file within this call, into the present keyspace or the emptied one (DEBUG RELOAD).
@@ -126,12 +146,7 @@ class SnapshotLoader:
             server.keyspace.flush_all()
             server.scripting.functions.replace_all(Collection())
         sink = self.sink(server.keyspace, allow_duplicates=merge)
-        policy = LoadPolicy(
-            verify_checksum=server.settings.rdbchecksum and not server.debug.skip_checksum_validation,
-            drop_expired_before_ms=None if self._is_replica() else clock.unix_ms(),
-            database_count=len(server.keyspace.databases),
-            accepts_damage=server.settings.sanitize_dump_payload != "yes",
-        )
+        policy = self.policy(keeps_expired=self._is_replica(), skips_checksum=server.debug.skip_checksum_validation)
         loaded_keys = 0
         try:
             progress = self.begin_loading(MACHINE.files.stat(server.saving.path()).st_size)
@@ -162,19 +177,13 @@ class SnapshotLoader:
     async def load_at_start(self) -> bool:
         """Load the snapshot file if it exists; return False if it is damaged and the server must not start."""
         server = self._server
-        settings = server.settings
         path = server.saving.path()
         if not MACHINE.files.exists(path):
             return True
         began = clock.monotonic_s()
         progress = self.begin_loading(MACHINE.files.stat(path).st_size)
         keeps_expired = self._is_replica() or server.shard.keeps_expired_keys()
-        policy = LoadPolicy(
-            verify_checksum=settings.rdbchecksum,
-            drop_expired_before_ms=None if keeps_expired else clock.unix_ms(),
-            database_count=len(server.keyspace.databases),
-            accepts_damage=server.settings.sanitize_dump_payload != "yes",
-        )
+        policy = self.policy(keeps_expired=keeps_expired)
         parser: RdbParser | None = None
         loaded_keys = 0
         expired: list[tuple[int, bytes]] = []

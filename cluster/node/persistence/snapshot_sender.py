@@ -55,7 +55,7 @@ class SnapshotSender:
         """Pass the child's snapshot on to the replicas that are still connected, then report its end."""
         server = self._server
         mark = MACHINE.process.random_bytes(20).hex().encode()
-        header_sent = all_gone = success = False
+        header_sent = all_gone = False
         server.reactor.tasks_at_work += 1
         try:
             while True:

@@ -12,7 +12,7 @@ from cluster import clock
 from cluster.dialects.families import Family
 from cluster.machine import MACHINE
 from cluster.node.process.cpu_affinity import confine
-from cluster.persistence.child import ChildKind, ChildProcess
+from cluster.persistence.child import ChildKind, ChildProcess, collect_orphans
 from cluster.persistence.saver import SnapshotScheduler
 from cluster.replication.server_facts import SaveInfo
 
@@ -28,12 +28,12 @@ class Snapshots:
         self.saver = SnapshotScheduler(
             keyspace=server.keyspace,
             settings=server.settings,
-            log=self.log,
+            log=server.log.at_level,
             child_log=server.log.of_child,
             memory_bytes=server.memory.used_bytes,
-            place=self._place,
+            place=server.replication.engine.full_sync.save_info,
             functions=server.scripting.functions.sources,
-            bookmark=self._bookmark,
+            bookmark=lambda: server.shard.snapshot_bookmark(),  # noqa: PLW0108 - ``server.shard`` can be replaced.
             ledger=server.ledger_records.to_save,
             last_save_unix_s=clock.unix_ms() // 1000,
         )
@@ -50,9 +50,9 @@ class Snapshots:
         """Return whether a child writes a snapshot file."""
         return self.saver.child is not None and self.saver.child.kind is ChildKind.RDB_DISK
 
-    def stream_snapshot_is_running(self) -> bool:
-        """Return whether a snapshot is being streamed to replicas."""
-        return self.is_relaying
+    def snapshot_is_running(self) -> bool:
+        """Return whether a snapshot is being written to disk, or streamed to replicas."""
+        return self.disk_snapshot_is_running() or self.is_relaying
 
     def all_data_flushed(self) -> None:
         """Kill a running snapshot of the old data after FLUSHALL. With save points, save the empty data set at once."""
@@ -85,8 +85,7 @@ class Snapshots:
         return self._watch(self.saver.start_background_save(info, family))
 
     def _watch(self, started: bool) -> bool:
-        child = self.saver.child
-        if started and child is not None:
+        if started:
             self.watch_child()
         self._server.conditions.refresh()
         return started
@@ -134,7 +133,7 @@ class Snapshots:
         server = self._server
         server.conditions.refresh()
         if server.cron is not None:
-            server.cron.child_ended()
+            collect_orphans()
         if child.kind is ChildKind.AOF:
             server.aof.rewrites.ended(child, child_exit)
         elif child.kind is ChildKind.RDB_DISK:
@@ -170,14 +169,3 @@ class Snapshots:
     def path(self) -> str:
         """Return the path of the snapshot file."""
         return os.path.join(self._server.settings.dir, self._server.settings.dbfilename)
-
-    # Details ------------------------------------------------------------------------------------------------
-
-    def _place(self) -> SaveInfo | None:
-        return self._server.replication.engine.full_sync.save_info()
-
-    def _bookmark(self) -> str:
-        return self._server.shard.snapshot_bookmark()
-
-    def log(self, level: str, text: str) -> None:
-        getattr(self._server.log, level)(text)

@@ -8,11 +8,10 @@ Invariants  Only a snapshot that the CLI's ``shutdown`` has ordered is renamed. 
 
 from __future__ import annotations
 
-import contextlib
-import os
 from typing import TYPE_CHECKING, Final
 
 from cluster.causes import CLUSTER_STOPPER
+from cluster.durable_files import remove_quietly
 from cluster.machine import MACHINE
 
 if TYPE_CHECKING:
@@ -40,12 +39,12 @@ class StopSnapshot:
 
     def note_start(self) -> None:
         """Find out whether the snapshot on disk stems from a stop of the whole cluster."""
-        path = self._path()
+        path = self._server.saving.path()
         if _has_note(path):
             self._noted = path
         else:
             self._has_other_snapshots = MACHINE.files.exists(path)
-            _remove(path + _NOTE)
+            remove_quietly(path + _NOTE)
 
     def note_order(self, client: Session) -> None:
         """Note that ``client`` has sent SAVE or BGSAVE."""
@@ -56,9 +55,9 @@ class StopSnapshot:
 
     def write_note(self) -> None:
         """Mark the present snapshot as valid until the next change, if the node has no persistence."""
-        path = self._path()
+        path = self._server.saving.path()
         if self.is_for_one_start and MACHINE.files.exists(path):
-            _remove(path + _OUTDATED)
+            remove_quietly(path + _OUTDATED)
             try:
                 with MACHINE.files.open_file(path + _NOTE, "wb") as file:
                     file.write(_identity(path))
@@ -83,10 +82,7 @@ class StopSnapshot:
                 server.log.notice(f"Renamed {path} to {path}{_OUTDATED}: the data has changed, and saving is off.")
             except OSError as failure:
                 server.log.warning(f"Cannot rename {path}: {failure.strerror}. After a crash, it brings old data back.")
-        _remove(path + _NOTE)
-
-    def _path(self) -> str:
-        return os.path.join(self._server.settings.dir, self._server.settings.dbfilename)
+        remove_quietly(path + _NOTE)
 
 
 def _identity(path: str) -> bytes:
@@ -100,8 +96,3 @@ def _has_note(path: str) -> bool:
             return file.read() == _identity(path)
     except OSError:
         return False
-
-
-def _remove(path: str) -> None:
-    with contextlib.suppress(OSError):
-        MACHINE.files.unlink(path)

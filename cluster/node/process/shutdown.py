@@ -17,6 +17,7 @@ import attrs
 
 from cluster import clock
 from cluster.causes import CLUSTER_STOPPER, Cause, Motive
+from cluster.durable_files import remove_quietly
 from cluster.errors import CommandError
 from cluster.machine import MACHINE
 from cluster.node.process.succession import Succession
@@ -366,10 +367,7 @@ class Stopping:
         settings = self._server.settings
         if settings.daemonize or settings.pidfile:
             self._server.log.notice("Removing the pid file.")
-            try:
-                MACHINE.files.unlink(settings.pidfile or "/var/run/redis.pid")
-            except OSError:
-                pass
+            remove_quietly(settings.pidfile or "/var/run/redis.pid")
 
 
 def restart_arguments(config_path: str | None) -> list[str]:

@@ -8,7 +8,6 @@ Usage       Call :meth:`ReplicationAdapter.perform` with the result of every inp
 
 from __future__ import annotations
 
-import os
 import socket
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, assert_never
@@ -17,8 +16,8 @@ import attrs
 
 from cluster import clock
 from cluster.dialects.families import Family
+from cluster.durable_files import remove_quietly
 from cluster.gossip import open_slots
-from cluster.machine import MACHINE
 from cluster.node.replication.master_link import ReplicaLink
 from cluster.node.replication.replaced_data import save_replaced_data
 from cluster.replication import foreign_commands
@@ -93,7 +92,7 @@ class ReplicationAdapter:
         server = self._server
         match effect:
             case Log(level, text):
-                getattr(server.log, level)(text)
+                server.log.at_level(level, text)
             case SendStream():
                 raise AssertionError("perform() sends the stream")
             case SendStreamSoon():
@@ -123,7 +122,7 @@ class ReplicationAdapter:
                 if not server.sender.send_snapshot_file(replica):
                     self.close_replica(replica)
             case RemoveSnapshotFile():
-                self.remove_snapshot_file()
+                remove_quietly(server.saving.path())
             case KillSnapshotChild():
                 server.saving.kill_child()
             case ConnectToMaster(host, port):
@@ -192,14 +191,6 @@ class ReplicationAdapter:
         else:
             started = server.saving.start_disk_snapshot(info, order.replicas[0].announced.family)
         self.perform(self.engine.snapshot_started(order, started))
-
-    def remove_snapshot_file(self) -> None:
-        """Delete ``dbfilename``, which was written only for a synchronisation."""
-        settings = self._server.settings
-        try:
-            MACHINE.files.unlink(os.path.join(settings.dir, settings.dbfilename))
-        except OSError:
-            pass
 
     def _connect_to_master(self, host: str, port: int) -> None:
         self._drop_master_link()
@@ -279,7 +270,7 @@ class ReplicationAdapter:
         return self._server.saving.disk_snapshot_is_running()
 
     def stream_snapshot_is_running(self) -> bool:
-        return self._server.saving.stream_snapshot_is_running()
+        return self._server.saving.is_relaying
 
     def describe_session(self, session: ReplicaSession) -> str:
         return self._server.sessions.describe(session)  # type: ignore[arg-type]

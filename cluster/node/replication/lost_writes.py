@@ -10,7 +10,6 @@ Off         With ``save-lost-writes no``, the writes are only counted and logged
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import os
 import re
@@ -22,6 +21,7 @@ import attrs
 import trio
 
 from cluster import clock
+from cluster.durable_files import remove_quietly
 from cluster.errors import reason_of
 from cluster.lost_writes_file import INCOMPLETE, PREFIX, History, LostKey, command_line, digest_of, end_line, quote
 from cluster.machine import MACHINE
@@ -247,8 +247,7 @@ def _write(path: str, header: list[bytes], lost: LostStream) -> None:
             file.flush()
             MACHINE.files.fsync(file.fileno())
     except OSError:
-        with contextlib.suppress(OSError):
-            MACHINE.files.unlink(path)
+        remove_quietly(path)
         raise
 
 

@@ -111,14 +111,17 @@ class ReplicaLink:
         """End the link at once and for good. The link's own task may call this, too."""
         if self._closed:
             return
+        self._end()
+        self._wake_task()
+        self._scope.cancel()
+
+    def _end(self) -> None:
         self._closed = True
         self._connection.close()
         if self._session is not None:
             self._session.closed = True
             self._server.sessions.by_id.pop(self._session.id, None)
         self._abandon_snapshot()
-        self._wake_task()
-        self._scope.cancel()
 
     def send(self, data: bytes) -> None:
         """Send as much as the kernel accepts now. The rest goes out with the next call."""
@@ -202,12 +205,7 @@ class ReplicaLink:
             self._server.report_exception()
             self._connection_lost("internal error")
         finally:
-            self._closed = True
-            self._connection.close()
-            self._abandon_snapshot()
-            if self._session is not None:
-                self._session.closed = True
-                self._server.sessions.by_id.pop(self._session.id, None)
+            self._end()
             if self._socket is not None:
                 self._socket.close()
                 self._socket = None
@@ -301,7 +299,7 @@ class ReplicaLink:
                 case Send(data):
                     self.send(data)
                 case Log(level, text):
-                    getattr(self._server.log, level)(text)
+                    self._server.log.at_level(level, text)
                 case GiveUp(retry_at_once):
                     self._perform_effects(self._connection.give_up(retry_at_once, clock.monotonic_ms()))
                 case ContinueStream(replid):

@@ -9,6 +9,7 @@ Invariants  An abandoned receiver leaves no temporary file, and either the old d
             sync. Old data is dropped only when nothing but the load itself can still fail. A received file is complete
             by then and has its final name, so that a restart finds one of the two data sets. Work is done in slices;
             between them the loop serves clients, and the master gets a newline now and then.
+Expiry      Expired keys are kept: the master decides when they are deleted.
 Source      replication.c (readSyncBulkPayload, useDisklessLoad).
 """
 
@@ -22,13 +23,13 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 import trio
 
 from cluster import clock
-from cluster.durable_files import sync_folder
+from cluster.durable_files import remove_quietly, sync_folder, write_all
 from cluster.errors import RdbError
 from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
 from cluster.node.execution.threads import in_thread
-from cluster.persistence.rdb_reader import SHORT_READ, LoadPolicy, Progress, RdbParser
-from cluster.persistence.snapshot import BOOKMARK_FIELD, KeyspaceSink, load_file
+from cluster.persistence.rdb_reader import SHORT_READ, Progress, RdbParser
+from cluster.persistence.snapshot import BOOKMARK_FIELD, load_file
 from cluster.replication.server_facts import NOTED_SLOTS_FIELD, OPEN_SLOTS_FIELD
 from cluster.scripting.functions import Collection
 
@@ -135,7 +136,7 @@ class FileReceiver:
             server.log.notice("MASTER <-> REPLICA sync: Flushing old data")
             self._loading = True
             server.loader.begin_loading(file.size_bytes)
-            _clear(server)
+            server.loader.drop_data()
             server.log.notice("MASTER <-> REPLICA sync: Loading DB in memory")
             step = "Failed trying to load the MASTER synchronization DB from disk"
             parser = await self._load(path)
@@ -146,18 +147,16 @@ class FileReceiver:
         self._loading = False
         server.loader.end_loading()
         self._remove_if_unwanted()
-        _follow_open_slots(server, parser)
-        return _facts(server, parser)
+        return _take_aux_fields(server, parser)
 
-    async def _load(self, path: str) -> RdbParser | None:
+    async def _load(self, path: str) -> RdbParser:
         server = self._server
         progress = server.loader.begin_loading(MACHINE.files.stat(path).st_size)
-        parser: RdbParser | None = None
         slice_ends = clock.monotonic_s() + SLICE_S
         keys, _delay_s = _slice(server)
-        sink = _sink(server, server.keyspace)
+        sink = server.loader.sink(server.keyspace)
         loaded_keys = 0
-        for parser in load_file(path, sink, _policy(server), clock.unix_ms() // 1000, keys):
+        for parser in load_file(path, sink, server.loader.policy(), clock.unix_ms() // 1000, keys):
             server.loader.last_load = parser.counts
             progress.loaded_bytes = parser.offset
             _keys, delay_s = _slice(server)  # The setting may change during the load.
@@ -177,7 +176,7 @@ class FileReceiver:
             self._server.log.notice(
                 "Removing the RDB file obtained from the master. This replica has persistence disabled"
             )
-            self._server.replication.remove_snapshot_file()
+            remove_quietly(self._server.saving.path())
 
     def interrupted(self) -> None:
         """Do nothing: no data has been loaded yet."""
@@ -185,7 +184,7 @@ class FileReceiver:
     def abandon(self) -> None:
         if self._loading:
             self._loading = False
-            _clear(self._server)
+            self._server.loader.drop_data()
             self._server.loader.end_loading()
         if self._file is not None:
             self._file.discard()
@@ -217,12 +216,11 @@ class DirectReceiver:
         else:
             server.replication.perform(server.replication.engine.attach_to_new_history())
             server.log.notice("MASTER <-> REPLICA sync: Flushing old data")
-            _clear(server)
+            server.loader.drop_data()
         server.log.notice("MASTER <-> REPLICA sync: Loading DB in memory")
         server.loader.begin_loading(size_bytes or 0, is_async=self._swap and self._same_history)
-        self._parser = RdbParser(
-            _sink(server, self._keyspace, self._libraries), _policy(server), clock.unix_ms() // 1000
-        )
+        sink = server.loader.sink(self._keyspace, libraries=self._libraries)
+        self._parser = RdbParser(sink, server.loader.policy(), clock.unix_ms() // 1000)
         server.loader.last_load = self._parser.counts
 
     async def write(self, data: bytes) -> None:
@@ -273,8 +271,7 @@ class DirectReceiver:
         self._parser = None
         self._keyspace = server.keyspace
         server.loader.end_loading()
-        _follow_open_slots(server, parser)
-        return _facts(server, parser)
+        return _take_aux_fields(server, parser)
 
     def interrupted(self) -> None:
         if self._parser is not None:
@@ -292,7 +289,7 @@ class DirectReceiver:
             self._keyspace = self._server.keyspace
             self._server.log.notice("MASTER <-> REPLICA sync: Discarding temporary DB in background")
         else:
-            _clear(self._server)
+            self._server.loader.drop_data()
         self._server.loader.end_loading()
 
 
@@ -302,7 +299,7 @@ class DirectReceiver:
 def _stop_saving(server: Server, *, to_disk: bool) -> None:
     """Stop writing an AOF or a snapshot of the old data, which is about to be dropped."""
     server.aof_adapter.data_set_is_replaced()
-    if not (server.saving.disk_snapshot_is_running() or server.saving.stream_snapshot_is_running()):
+    if not server.saving.snapshot_is_running():
         return
     if to_disk:
         child = server.saving.saver.child
@@ -312,28 +309,6 @@ def _stop_saving(server: Server, *, to_disk: bool) -> None:
             "any race"
         )
     server.saving.kill_child()
-
-
-def _clear(server: Server) -> None:
-    for database in server.keyspace.databases:
-        server.watches.database_emptied(database)
-    server.tracking.all_keys_gone()
-    server.keyspace.flush_all()
-    server.ledger_records.data_dropped()
-    server.scripting.functions.replace_all(Collection())
-
-
-def _policy(server: Server) -> LoadPolicy:
-    # Expired keys are kept: the master decides when they are deleted.
-    return LoadPolicy(
-        verify_checksum=server.settings.rdbchecksum,
-        database_count=len(server.keyspace.databases),
-        accepts_damage=server.settings.sanitize_dump_payload != "yes",
-    )
-
-
-def _sink(server: Server, keyspace: Keyspace, libraries: Collection | None = None) -> KeyspaceSink:
-    return server.loader.sink(keyspace, libraries=libraries)
 
 
 def _slice(server: Server) -> tuple[int, float]:
@@ -349,25 +324,20 @@ def _slice(server: Server) -> tuple[int, float]:
     return SLICE_KEYS, 0.0
 
 
-def _follow_open_slots(server: Server, parser: RdbParser | None) -> None:
+def _take_aux_fields(server: Server, parser: RdbParser) -> Loaded:
     """Take over the master's ledger, and the slots that it moves key by key. A durable shard replicates the latter."""
-    if parser is not None:
-        server.ledger_records.snapshot_loaded(parser)
-    engine = server.engine
-    if engine is not None and parser is not None and not engine.state.rules.commits_slots:
-        text = (parser.aux.get(OPEN_SLOTS_FIELD) or parser.aux.get(NOTED_SLOTS_FIELD, b"")).decode("latin-1")
+    server.ledger_records.snapshot_loaded(parser)
+    engine, aux = server.engine, parser.aux
+    if engine is not None and not engine.state.rules.commits_slots:
+        text = (aux.get(OPEN_SLOTS_FIELD) or aux.get(NOTED_SLOTS_FIELD, b"")).decode("latin-1")
         engine.operations.follow_snapshot(text, clock.monotonic_ms())
+    return Loaded(_stream_database(server, parser), aux.get(BOOKMARK_FIELD, b"").decode("latin-1"))
 
 
-def _facts(server: Server, parser: RdbParser | None) -> Loaded:
-    bookmark = b"" if parser is None else parser.aux.get(BOOKMARK_FIELD, b"")
-    return Loaded(_stream_database(server, parser), bookmark.decode("latin-1"))
-
-
-def _stream_database(server: Server, parser: RdbParser | None) -> int:
+def _stream_database(server: Server, parser: RdbParser) -> int:
     """Return the database that is selected in the stream at the snapshot's offset."""
     try:
-        database = int(parser.aux.get(b"repl-stream-db", b"0")) if parser is not None else 0
+        database = int(parser.aux.get(b"repl-stream-db", b"0"))
     except ValueError:
         return 0
     return database if 0 <= database < len(server.keyspace.databases) else 0
@@ -378,7 +348,6 @@ class _TemporaryFile:
 
     def __init__(self, folder: str) -> None:
         self._folder = folder
-        self._path = ""
         self.size_bytes = 0
         for attempt in range(5):
             name = f"temp-{clock.unix_ms() // 1000 + attempt}.{MACHINE.process.pid()}.rdb"
@@ -393,9 +362,7 @@ class _TemporaryFile:
 
     def write(self, data: bytes) -> None:
         self.size_bytes += len(data)
-        view = memoryview(data)
-        while view:
-            view = view[MACHINE.files.write(self._descriptor, view) :]
+        write_all(self._descriptor, data)
 
     async def sync(self) -> None:
         """Write the content to disk (fsync), in a thread because it may take long.
@@ -423,7 +390,4 @@ class _TemporaryFile:
         if self._descriptor >= 0:
             MACHINE.files.close(self._descriptor)
             self._descriptor = -1
-            try:
-                MACHINE.files.unlink(self._path)
-            except OSError:
-                pass
+            remove_quietly(self._path)
