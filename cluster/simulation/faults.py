@@ -22,6 +22,7 @@ from cluster.simulation.durable.expectations import EXPECTATIONS
 from cluster.simulation.durable.steps import DURABLE_STEPS
 from cluster.simulation.machines.node import SimulatedNode
 from cluster.simulation.machines.server import PORT, SimulatedServer
+from cluster.simulation.moves.faults import MOVE_FAULTS
 from cluster.simulation.operators.key_by_key import KeyByKeyMove
 from cluster.simulation.operators.steps import OPERATOR_STEPS
 from cluster.simulation.world import World
@@ -413,7 +414,7 @@ KINDS: Final[dict[str, Perform]] = {
     **DURABLE_STEPS,
     **EXPECTATIONS,
     **DENSE_ORDERS,
-    # moves
+    **MOVE_FAULTS,
     **OPERATOR_STEPS,
     # sentinel
 }

@@ -20,8 +20,8 @@ from cluster.simulation.durable.scenarios import DURABLE_SCENARIOS, SHAPES
 from cluster.simulation.durable.world import DurableWorld
 from cluster.simulation.faults import Fault, inject
 
-# NOT PORTED from cluster.simulation.moves.scenarios import MOVE_SCENARIOS, MOVE_SHAPES, STORY, story_of
-# NOT PORTED from cluster.simulation.moves.world import MoveWorld
+from cluster.simulation.moves.scenarios import MOVE_SCENARIOS, plan_moves
+from cluster.simulation.moves.world import MoveWorld
 from cluster.simulation.operators.promises import Promises
 from cluster.simulation.operators.restarts import RESTARTS
 from cluster.simulation.operators.routines import PERSISTENCE, ROUTINES, SENTINEL_SERVERS, random_persistence
@@ -30,7 +30,6 @@ from cluster.simulation.scenarios import SCENARIOS, Cluster, Scenario, Settings
 from cluster.simulation.sentinel.world import DOWN_AFTER_MS, SentinelWorld
 from cluster.simulation.world import World
 
-MOVE_SCENARIOS = {}  # NOT PORTED
 
 ALL_SCENARIOS: Final = SCENARIOS | ROUTINES | RESTARTS | DURABLE_SCENARIOS | MOVE_SCENARIOS
 DURATION_MS: Final = 20_000
@@ -181,14 +180,9 @@ def _plan_dense(row: Scenario, rng: Random, seed: int, duration_ms: int) -> Run:
 
 
 def _plan_moves(scenario: str, rng: Random, seed: int, duration_ms: int) -> Run:
-    """Return a run with whole moves, whose seed also chooses the shards."""
-    row, story = MOVE_SCENARIOS[scenario], story_of(seed)
-    modes, replicas = (story.modes, 2) if scenario == STORY else rng.choice(MOVE_SHAPES[scenario])
-    cluster, load_ms, settings = Cluster(len(modes), replicas), rng.choice(row.load_ms), row.settings
-    faults = row.plan(rng, cluster, duration_ms)
-    if scenario == STORY:
-        faults += [Fault(0, *step) for step in story.steps]
-        settings = settings | {"appendfsync": story.appendfsync}
+    """Return a run with whole moves, whose seed also chooses the shards and their configuration."""
+    (modes, replicas_each), settings, faults = plan_moves(scenario, rng, seed, duration_ms)
+    cluster, load_ms = Cluster(len(modes), replicas_each), rng.choice(MOVE_SCENARIOS[scenario].load_ms)
     return Run(seed, cluster, tuple(faults), duration_ms, load_ms, settings, modes=modes, has_moves=True)
 
 

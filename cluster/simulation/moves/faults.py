@@ -2,133 +2,203 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, TypeAlias
 
-from cluster.errors import CommandError
+from cluster.simulation.clients.keys import tag_of
+from cluster.simulation.clients.kinds import keys_of
+from cluster.simulation.durable.dense_world import DenseWorld
 from cluster.simulation.durable.node import DurableNode
-from cluster.simulation.durable.world import forget
-from cluster.simulation.machines.machine import Machine
-from cluster.simulation.machines.node import SimulatedNode
+from cluster.simulation.machines.node import NODES_CONF
+from cluster.simulation.machines.server import PORT, SimulatedServer
+from cluster.simulation.moves.handovers import busy_slots_in
 from cluster.simulation.moves.world import MoveWorld
+from cluster.simulation.operators.tool import Tool, contact
+from cluster.simulation.system.network import Endpoint
 from cluster.slots import exports, imports
 from cluster.slots.ledger import Phase
+from cluster.slots.ranges import bits_to_ranges
 
 if TYPE_CHECKING:
     from cluster.simulation.base import AnySimulation
     from cluster.simulation.faults import Perform
+
+Order: TypeAlias = Callable[[MoveWorld, DurableNode, int], None]
 
 STATES: Final = (*exports.State, *imports.State)
 """The states for which ``await-source`` and ``await-target`` wait. The value of the fault is an index here."""
 AWAIT_MS: Final = 400
 WIDTH: Final = 8
 """The number of slots that ``reshard`` moves."""
+FILLER_BYTES: Final = 64 * 1024
+_LIBRARY: Final = "#!lua name={0}\nredis.register_function('{0}', function() return {1} end)"
 
 
-def _masters(world: AnySimulation) -> list[SimulatedNode]:
-    return [node for node in world.nodes if node.is_awake and not node.is_loading and node.state.myself.is_master]
+def _for_each(order: Order) -> Perform:
+    def perform(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
+        assert isinstance(world, MoveWorld)
+        for node in machines:
+            assert isinstance(node, DurableNode)
+            order(world, node, value)
+
+    return perform
 
 
-def _migrate(world: AnySimulation, slot: int, slots: int, target: Machine) -> None:
+def _once(order: Callable[[MoveWorld, int], None]) -> Perform:
+    def perform(world: AnySimulation, _machines: list[SimulatedServer], value: int) -> None:
+        assert isinstance(world, MoveWorld)
+        order(world, value)
+
+    return perform
+
+
+def _masters(world: DenseWorld) -> list[DurableNode]:
+    nodes = [node for team in world.teams for node in team.nodes]
+    return [node for node in nodes if node.is_awake and not node.is_loading and node.state.myself.is_master]
+
+
+# -- orders ---------------------------------------------------------------------------------------------
+
+
+def _migrate(world: AnySimulation, slot: int, slots: int, target: SimulatedServer) -> None:
     """Send CLUSTER MIGRATESLOTS to a master that takes itself for the owner of ``slot``.
 
     It moves those of ``slots`` that it has, to the shard of ``target``; if that is its own, to the next node's shard.
     """
+    assert isinstance(world, DenseWorld)
     sources = [node for node in _masters(world) if node.state.myself.owns(slot)]
     if not sources:
         return
     source = world.rng.choice(sources)
     for node in world.nodes[target.index :] + world.nodes:
-        peer = source.state.find(node.state.myself.node_id)
+        peer = source.state.find(node.node_id) if node.has_started else None
         master = None if peer is None else peer.shard_master
         if master is not None and not master.is_myself:
             slots &= source.state.myself.slot_bits
-            try:
-                source.moves.engine.start([(slots, master.node_id)], source.now_ms)
-            except CommandError as refusal:
-                world.trace(source.name, f"refused: {refusal.message.decode()}")
-            else:
+            ends = [end for one in bits_to_ranges(slots) for end in one]
+            if source.order("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *ends, "NODE", master.node_id):
                 world.history.move_begun(slots, node)
-                source.sleep()
             return
 
 
-def _reshard(world: AnySimulation, machines: list[Machine], value: int) -> None:
+def _reshard(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
     """Begin to move slot ``value`` and its neighbours. The move goes on through all other faults."""
     _migrate(world, value, (1 << WIDTH) - 1 << value, machines[0])
 
 
-def _drain(world: AnySimulation, machines: list[Machine], value: int) -> None:
+def _drain(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
     """Begin to move all slots of the shard that has slot ``value``."""
     _migrate(world, value, -1, machines[0])
 
 
-def _cancel(world: AnySimulation, _machines: list[Machine], _value: int) -> None:
-    """Send CLUSTER CANCELSLOTMIGRATIONS to all masters."""
+def _cancel(world: MoveWorld, _value: int) -> None:
+    """Send CLUSTER CANCELSLOTMIGRATIONS to all sources."""
     for node in _masters(world):
         if any(job.entry.is_export for job in node.moves.engine.jobs.values()):
-            node.moves.engine.cancel()
-            node.sleep()
+            node.order("CLUSTER", "CANCELSLOTMIGRATIONS")
 
 
-def _flush(world: AnySimulation, machines: list[Machine], _value: int) -> None:
-    """Send FLUSHALL to a master. The command waits in a pause of any slot, and is given up then."""
-    (node,) = machines
-    assert isinstance(world, MoveWorld) and isinstance(node, DurableNode)
-    restriction = node.moves.engine.restriction
-    is_refused = node.refuses_writes() or (node.durability.is_wanted and not node.admits_clients())
-    if node in _masters(world) and not is_refused and not restriction.paused:
-        world.history.flush(node)
+def _runs_writes_at_once(world: MoveWorld, node: DurableNode) -> bool:
+    restriction = node.moves.engine.restriction if node in _masters(world) else None
+    return restriction is not None and not (
+        restriction.paused or restriction.closed or node.server.pauses.holds_writes()
+    )
 
 
-def _forget_peers(world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _flush(world: MoveWorld, node: DurableNode, _value: int) -> None:
+    """Send FLUSHALL to a master, unless it would wait in a pause."""
+    if _runs_writes_at_once(world, node):
+        slots = node.state.myself.slot_bits | node.moves.engine.ledger.slots_in(Phase.GRANTED)
+        world.history.empty(node, busy_slots_in(slots), "FLUSHALL")
+        node.process.run_now()
+
+
+def _empty_slot(world: MoveWorld, value: int) -> None:
+    """Delete the log of slot ``value`` and the keys that it describes."""
+    owner = world.owner_of(value)
+    if isinstance(owner, DurableNode) and _runs_writes_at_once(world, owner):
+        world.history.empty(owner, [value], "DEL", *keys_of(value))
+        owner.process.run_now()
+
+
+def _fill(world: MoveWorld, node: DurableNode, _value: int) -> None:
+    """Fill a master up to its ``maxmemory``, with expiring keys in its last slot."""
+    if node in _masters(world) and (slots := node.state.myself.slot_bits):
+        keys = [b"%b%d" % (tag_of(slots.bit_length() - 1), n) for n in range(node.settings.maxmemory // FILLER_BYTES)]
+        for key in keys:
+            node.request([["SETRANGE", key, FILLER_BYTES, "x"], ["EXPIRE", key, 7200]], lambda _replies: None)
+            node.process.run_now()
+
+
+def _load_libraries(world: MoveWorld, _value: int) -> None:
+    """Give each master a library of its own, and its own version of a common one."""
+    for node in _masters(world):
+        for name in ("common", node.name):
+            node.order("FUNCTION", "LOAD", "REPLACE", _LIBRARY.format(name, node.index))
+
+
+def _add_follower(world: MoveWorld, node: DurableNode, _value: int) -> None:
+    """Let a server outside the cluster replicate a node."""
+    world.add_follower(node)
+    world.run_until(lambda: world.followers[-1].replication.state.link_up, 3000)
+
+
+def _forget_peers(world: MoveWorld, node: DurableNode, _value: int) -> None:
     """Let a master forget the nodes with which its moves have begun (CLUSTER FORGET)."""
-    (node,) = machines
-    assert isinstance(world, MoveWorld) and isinstance(node, DurableNode)
-    peers = [world.by_id(entry.peer.node_id) for entry in node.moves.engine.ledger.open.values()]
-    forget(world, [node, *peers], 0)
+    for entry in list(node.moves.engine.ledger.open.values()) if node.has_started else ():
+        node.order("CLUSTER", "FORGET", entry.peer.node_id)
 
 
-def _reset_move_links(world: AnySimulation, machines: list[Machine], _value: int) -> None:
+def _run_fix(world: MoveWorld, node: DurableNode, _value: int) -> None:
+    """Run ``redis-cluster-cli fix``."""
+    Tool(world).call("fix", contact(node))
+
+
+def _restore_data(_world: MoveWorld, node: DurableNode, _value: int) -> None:
+    """Give a stopped node the data files of the last ``back-up``. It keeps its nodes.conf."""
+    if not node.is_running:
+        nodes_conf = node.disk.read(NODES_CONF)
+        node.restore()
+        node.disk.write(NODES_CONF, nodes_conf)
+
+
+# -- links ----------------------------------------------------------------------------------------------
+
+
+def _links(world: MoveWorld, node: DurableNode, *, within_shard: bool) -> list[Endpoint]:
+    """Return a node's ends of connections at client ports: the streams of its shard, or the links of its moves."""
+    team = world.team_of(node)
+    return [
+        end
+        for end in node.endpoints
+        if end.port == PORT and end.peer is not None and end.peer.host in world.nodes
+        if (end.peer.host in team.nodes) == within_shard
+    ]
+
+
+def _reset_move_links(world: MoveWorld, node: DurableNode, _value: int) -> None:
     """Break the links of a node's moves."""
-    for node in machines:
-        assert isinstance(node, SimulatedNode)
-        for socket in list(node.moves.channels):
-            world.network.reset_link(socket)
+    for end in _links(world, node, within_shard=False):
+        world.network.reset(end)
 
 
-def _stall_move_links(world: AnySimulation, machines: list[Machine], value: int) -> None:
-    """Delay all that a node sends on the links of its moves by ``value`` milliseconds."""
-    for node in machines:
-        assert isinstance(node, SimulatedNode)
-        for socket in node.moves.channels:
-            world.network.stall(socket, value)
+def _stall(*, within_shard: bool) -> Perform:
+    def stall(world: MoveWorld, node: DurableNode, value: int) -> None:
+        """Delay all that a node sends on these links by up to ``value`` milliseconds."""
+        for end in _links(world, node, within_shard=within_shard):
+            end.stalled_until_ms = world.now_ms + value
+
+    return _for_each(stall)
 
 
-def _lag_replicas(world: AnySimulation, machines: list[Machine], value: int) -> None:
-    """Delay a master's streams by ``value`` milliseconds."""
-    for node in machines:
-        assert isinstance(node, SimulatedNode)
-        for connection in node.replica_connections():
-            if connection.replica is not None:
-                world.network.stall(connection.socket, value)
-
-
-def _restore_data(_world: AnySimulation, machines: list[Machine], _value: int) -> None:
-    """Give stopped nodes the data files of the last ``back-up``. They keep their nodes.conf."""
-    for node in machines:
-        assert isinstance(node, SimulatedNode)
-        if not node.is_running:
-            nodes_conf = node.disk.nodes_conf
-            node.restore()
-            node.disk.nodes_conf = node.disk.synced_nodes_conf = nodes_conf
+# -- waits ----------------------------------------------------------------------------------------------
 
 
 def _await(*, is_source: bool) -> Perform:
-    def wait(world: AnySimulation, _machines: list[Machine], value: int) -> None:
+    def wait(world: MoveWorld, value: int) -> None:
         """Wait for a move in this state. The following faults name one of its shards first, the master as node 0."""
-        assert isinstance(world, MoveWorld)
         for _ in range(AWAIT_MS):
-            for node in world.durable_nodes:
+            for node in world.members():
                 for job in node.moves.engine.jobs.values() if node.is_running else ():
                     if job.state is STATES[value]:
                         world.trace("world", f"{node.name} is in the state {job.state.name}")
@@ -137,47 +207,60 @@ def _await(*, is_source: bool) -> Perform:
                         return
             world.run(1)
 
-    return wait
+    return _once(wait)
 
 
 def _focus(world: MoveWorld, member: DurableNode) -> None:
     team = world.team_of(member)
-    masters = [node for node in team.nodes if node.is_running and node.state.myself.is_master]
+    masters = world.masters_of(team)
     world.hosts().sort(key=lambda node: (node not in team.nodes, node not in masters))
 
 
-def _expect_moved(world: AnySimulation, _machines: list[Machine], value: int) -> None:
-    """Wait up to ``value`` milliseconds for the end of all moves. Fail unless one has succeeded."""
+def _expect_moved(world: MoveWorld, value: int) -> None:
+    """Wait up to ``value`` milliseconds until the last move has taken its slots from their first shard.
 
-    def have_moves_ended() -> bool:
-        return not any(node.moves.engine.ledger.open for node in _masters(world)) and has_move_succeeded()
+    A shard that does not sync each write can lose the order in a restart. The operator then repeats it.
+    """
+    if world.history.last_move is None:
+        world.checker.fail("no move has begun")
+    slots, target = world.history.last_move
+    slot = busy_slots_in(slots)[0]
 
-    def has_move_succeeded() -> bool:
-        ledgers = [node.moves.engine.ledger for node in _masters(world)]
-        return any(one.phase is Phase.SUCCESS for each in ledgers for one in each.ended.values())
+    def has_moved() -> bool:
+        owner = world.agreed_owner(slot)
+        if owner is not None and world.team_of(owner) is world.team_of_slot(slot):
+            is_synced = owner.settings.appendonly and owner.settings.appendfsync == "always"
+            if not is_synced and not any(entry.is_export for entry in owner.moves.engine.ledger.ended.values()):
+                _migrate(world, slot, slots, target)
+            return False
+        return owner is not None
 
-    world.run_until(have_moves_ended, value)
+    world.run_until(has_moved, value)
 
 
-def _expect_whole(world: AnySimulation, _machines: list[Machine], value: int) -> None:
+def _expect_whole(world: MoveWorld, value: int) -> None:
     """Wait up to ``value`` milliseconds until all shards serve, each with one master and without an open move."""
-    assert isinstance(world, MoveWorld)
     world.run_until(world.is_serving, value)
 
 
 MOVE_FAULTS: Final[dict[str, Perform]] = {
     "reshard": _reshard,
     "drain": _drain,
-    "cancel-moves": _cancel,
-    "forget-peers": _forget_peers,
-    "flush-master": _flush,
-    "reset-move-links": _reset_move_links,
-    "stall-move-links": _stall_move_links,
-    "lag-replicas": _lag_replicas,
-    "restore-data": _restore_data,
+    "cancel-moves": _once(_cancel),
+    "forget-peers": _for_each(_forget_peers),
+    "flush-master": _for_each(_flush),
+    "empty-slot": _once(_empty_slot),
+    "fill-memory": _for_each(_fill),
+    "load-libraries": _once(_load_libraries),
+    "add-follower": _for_each(_add_follower),
+    "fix-slots": _for_each(_run_fix),
+    "reset-move-links": _for_each(_reset_move_links),
+    "stall-move-links": _stall(within_shard=False),
+    "lag-replicas": _stall(within_shard=True),
+    "restore-data": _for_each(_restore_data),
     "await-source": _await(is_source=True),
     "await-target": _await(is_source=False),
-    "expect-moved": _expect_moved,
-    "expect-whole": _expect_whole,
+    "expect-moved": _once(_expect_moved),
+    "expect-whole": _once(_expect_whole),
 }
 """The rows of ``faults.KINDS`` for whole moves."""

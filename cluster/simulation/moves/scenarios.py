@@ -4,25 +4,20 @@ from __future__ import annotations
 
 from functools import partial
 from random import Random
-from typing import Final, TypeAlias
+from typing import Final
 
+from cluster.simulation.configurations import draw
 from cluster.simulation.durable.clients import BUSY_SLOTS
 from cluster.simulation.faults import Fault
 from cluster.simulation.moves.faults import STATES
-from cluster.simulation.moves.stories import STORIES, Step, Story
+from cluster.simulation.moves.stories import EVERYSEC, MAJORITIES, ORDINARY, STORIES, Shape, Step
 from cluster.simulation.scenarios import Cluster, Planner, Scenario, Settings
 from cluster.slots import exports, imports
 
-Shapes: TypeAlias = list[tuple[tuple[str, ...], int]]
-"""Clusters: ``durable-writes`` in each shard, and the replicas of each master."""
-
 STORY: Final = "moves-stories"
-ROUND_MS: Final = 2500
-DURATION_MS: Final = 3 * ROUND_MS
-_SETTINGS: Final[Settings] = {"cluster_require_full_coverage": False, "cluster_allow_replica_migration": False}
-_SYNCED: Final[Settings] = _SETTINGS | {"appendfsync": "always"}
-_FOLLOWING: Final[Settings] = _SYNCED | {"cluster_allow_replica_migration": True}
-_FORGETFUL: Final[Settings] = _SYNCED | {"cluster_blacklist_ttl": 2}
+ROUND_MS: Final = 2000
+DURATION_MS: Final = 2 * ROUND_MS
+_APART: Final[Settings] = {"cluster_require_full_coverage": False, "cluster_allow_replica_migration": False}
 
 _USUAL: Final = [
     index
@@ -71,6 +66,8 @@ def _blow(rng: Random, cluster: Cluster) -> list[Step]:
             [("failover-force", replica, 0)],
             [("new-history", master, 0)],
             [("bump-epoch", master, 0)],
+            [("rewrite", master, 0), ("wait", (), rng.choice((0, 250))), ("crash", master, 1)],
+            [("save", master, 0), ("wait", (), rng.choice((0, 250))), ("crash", master, 1)],
             [("cancel-moves", (), 0)],
         ]
     )
@@ -97,8 +94,10 @@ def _rounds(
                 faults.append(Fault(at_ms, kind, (1,) if kind == "take-over" else (0,)))
             else:
                 faults += [Fault(at_ms, *blow) for blow in _blow(rng, cluster)]
+        if rng.random() < 0.2:
+            faults.append(Fault(at_ms + rng.randrange(ROUND_MS), "empty-slot", (), rng.choice(slots)))
         faults.append(_order(rng, cluster, at_ms + rng.randrange(ROUND_MS), slots, drains_percent))
-        repair_ms = at_ms + rng.choice((800, 2000, 2400))
+        repair_ms = at_ms + rng.choice((800, 1500, 1900))
         faults += [Fault(repair_ms, "mend"), Fault(repair_ms, "start", everybody)]
     return faults
 
@@ -113,39 +112,52 @@ def _one_blow(rng: Random, cluster: Cluster, _duration_ms: int, *, drains_percen
         Fault(0, "wait", (), 5),  # An ordinary shard can lose the order as it can any write, until a replica has it.
         Fault(0, rng.choice(("await-source", "await-target")), (), rng.choice(_USUAL[1:])),
         *[Fault(0, *fault) for fault in blow],
-        Fault(2500, "mend"),
-        Fault(2500, "start", tuple(range(cluster.nodes))),
-        Fault(2500, "expect-moved", (), 8000),
+        Fault(ROUND_MS, "mend"),
+        Fault(ROUND_MS, "start", tuple(range(cluster.nodes))),
+        Fault(ROUND_MS, "expect-moved", (), 8000),
     ]
 
 
-def story_of(seed: int) -> Story:
-    """Return the story of a seed: each takes the next one."""
-    return list(STORIES.values())[seed % len(STORIES)]
+def plan_moves(scenario: str, rng: Random, seed: int, duration_ms: int) -> tuple[Shape, Settings, list[Fault]]:
+    """Return the shards, the settings and the faults of a seed. Each seed of the stories takes the next one."""
+    if scenario == STORY:
+        story = list(STORIES.values())[seed % len(STORIES)]
+        steps = [*story.before, ("reshard", (1,), BUSY_SLOTS[0]), *story.steps]
+        return story.shape, _APART | story.settings, [Fault(0, *step) for step in steps]
+    row, shapes = _ROWS[scenario]
+    shape = rng.choice(shapes)
+    cluster = Cluster(len(shape.modes), shape.replicas_each)
+    settings = draw(rng, cluster.masters, without=row.undrawn) | row.settings
+    settings.pop("spare_replicas", None)
+    faults = [Fault(0, "load-libraries")] if rng.random() < 0.3 else []
+    if "maxmemory" in settings:
+        settings["maxmemory"] = "2500kb"  # An import keeps a reserve of its own.
+        faults.append(Fault(0, "fill-memory", tuple(range(cluster.masters))))
+    return shape, settings, faults + row.plan(rng, cluster, duration_ms)
 
 
-def _begin_move(_rng: Random, _cluster: Cluster, _duration_ms: int) -> list[Fault]:
-    return [Fault(0, "reshard", (1,), BUSY_SLOTS[0])]
+def _row(text: str, plan: Planner, settings: Settings | None = None, duration_ms: int = DURATION_MS) -> Scenario:
+    # A move that must succeed needs room at its target.
+    undrawn = ("memory",) * (not duration_ms) + ("persistence",) * ("appendonly" in (settings or {}))
+    return Scenario(text, plan, settings or {}, (0, 0, 200), duration_ms=duration_ms, undrawn=undrawn)
 
 
-def _row(text: str, plan: Planner, settings: Settings = _SYNCED, duration_ms: int = DURATION_MS) -> Scenario:
-    return Scenario(text, plan, settings, (0, 0, 200), duration_ms=duration_ms)
+_ORDINARY: Final = [ORDINARY, ORDINARY, ORDINARY, Shape(("no", "no", "no"), 2)]
+_MAJORITIES: Final = [MAJORITIES, MAJORITIES, MAJORITIES, Shape(("yes", "yes", "yes"), 2)]
+_MIXED: Final = [Shape(("yes", "no", "no"), 2), Shape(("yes", "yes", "no"), 2)]
+_ALL: Final = _ORDINARY * 2 + _MAJORITIES + _MIXED
+_FOLLOWING: Final[Settings] = {"cluster_allow_replica_migration": True}
+_FORGETFUL: Final[Settings] = {"cluster_blacklist_ttl": 2}
 
-
-_ORDINARY: Final[Shapes] = [(("no", "no", "no"), 1), (("no", "no", "no"), 1), (("no", "no", "no"), 2)]
-_DURABLE: Final[Shapes] = [(("yes", "yes"), 2), (("yes", "yes"), 2), (("yes", "yes", "yes"), 2)]
-_MIXED: Final[Shapes] = [(("yes", "no", "no"), 2), (("yes", "yes", "no"), 2)]
-_ALL: Final = _ORDINARY + _DURABLE + _MIXED
-
-_ROWS: Final[dict[str, tuple[Scenario, Shapes]]] = {
+_ROWS: Final[dict[str, tuple[Scenario, list[Shape]]]] = {
     "moves-once": (_row("one fault hits a whole move, which must succeed", _one_blow, duration_ms=0), _ALL),
     "moves-last": (
         _row("a shard gives away all slots, and follows them", partial(_one_blow, drains_percent=100), _FOLLOWING, 0),
-        [(("no", "no", "no", "no"), 1)],
+        [Shape(("no", "no", "no", "no"), 1)],
     ),
     "moves-plain": (_row("whole moves between ordinary shards, with faults in each state", _rounds), _ORDINARY),
-    "moves-everysec": (_row("the same with appendfsync everysec", _rounds, _SETTINGS), _ORDINARY),
-    "moves-durable": (_row("the same between durable shards", _rounds), _DURABLE),
+    "moves-everysec": (_row("the same with appendfsync everysec", _rounds, EVERYSEC), _ORDINARY),
+    "moves-durable": (_row("the same between durable shards", _rounds), _MAJORITIES),
     "moves-mixed": (_row("the same between ordinary and durable shards", _rounds), _MIXED),
     "moves-drain": (_row("shards give away all slots, and get some back", partial(_rounds, drains_percent=50)), _ALL),
     "moves-flush": (_row("FLUSHALL hits whole moves", partial(_rounds, orders=("flush-master",))), _ALL),
@@ -153,6 +165,5 @@ _ROWS: Final[dict[str, tuple[Scenario, Shapes]]] = {
     "moves-takeover": (_row("takeovers hit whole moves", partial(_rounds, orders=("take-over",))), _ALL),
 }
 MOVE_SCENARIOS: Final = {name: row for name, (row, _) in _ROWS.items()} | {
-    STORY: _row("a short story that needs one rule of whole moves", _begin_move, duration_ms=500)
+    STORY: _row("a short story that needs one rule of whole moves", lambda *_: [], duration_ms=300)
 }
-MOVE_SHAPES: Final = {name: shapes for name, (_, shapes) in _ROWS.items()}
