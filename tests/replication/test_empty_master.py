@@ -4,32 +4,29 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from cluster.replication.effects import SaveReplacedData
+from cluster.errors import CommandError
 from cluster.replication.empty_master import OFFER_MS, PROTECTION_MS, YIELD_MS, YOUNG_MS
+from cluster.simulation.machines.server import DIR, PORT
+from cluster.simulation.sentinel.machines import WatchedServer
 from cluster.simulation.sentinel.world import SentinelWorld
-from tests.sentinel.stories import LIMIT_MS, PORT, cut, discovered, is_master, names, settle
+from tests.sentinel.stories import CACHE, HOST, LIMIT_MS, cut, events, is_master, settle, started, write
 from tests.support.replication import follow, in_step
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually
 
 
-def cache(*, servers: int = 3, replicas_log: bool = False) -> SentinelWorld:
-    """Return a master that saves nothing and has one write, and its replicas, with their Sentinels."""
-    world = SentinelWorld(
-        1, servers, appendonly=False, save="", min_replicas_to_write=0, down_after_milliseconds=30_000
-    )
-    for replica in world.nodes[1:]:
-        replica.settings.appendonly = replicas_log
-    for machine in world.hosts():
-        machine.start()
-    world.observe()
-    discovered(world).run_until(world.history.copies_are_equal, LIMIT_MS)
-    assert world.history.write(world.nodes[0], 0)
-    world.run(100)
-    return world
+def cache(**options: Any) -> SentinelWorld:
+    """Return a master that saves nothing and has one write, and its replica, with a Sentinel."""
+    return started(1, **{"nodes": 2, "sentinels": 1, "down_after_milliseconds": 30_000} | CACHE | options)
+
+
+def without_failovers() -> SentinelWorld:
+    """Return the same with a Sentinel that listens on the servers, but never reaches its quorum."""
+    return cache(quorum=2)
 
 
 def restart(world: SentinelWorld, *indexes: int) -> None:
@@ -40,12 +37,18 @@ def restart(world: SentinelWorld, *indexes: int) -> None:
         world.nodes[index].start()
 
 
+def skip(server: WatchedServer, duration_ms: int) -> None:
+    """Let time pass for one server alone. That is cheaper than to simulate it."""
+    server.clock_offset_ms += duration_ms
+    server.process.run_now()
+
+
 def have_data(world: SentinelWorld) -> list[bool]:
-    return [1 in node.data.writes.get(0, ()) for node in world.nodes]
+    return [1 in node.numbers(0) for node in world.nodes]
 
 
 def test_a_replica_takes_over_and_the_empty_master_follows_it_at_once() -> None:
-    world = cache()
+    world = cache(nodes=3, sentinels=3)
     restart(world, 0)
 
     world.run_until(lambda: not is_master(world.nodes[0]), 3000)
@@ -56,99 +59,92 @@ def test_a_replica_takes_over_and_the_empty_master_follows_it_at_once() -> None:
 
 
 def test_a_replica_that_has_copied_the_empty_master_is_not_promoted() -> None:
-    world = cache()
+    world = cache(nodes=3, priorities=[100, 1])
     master, keeper, emptied = world.nodes
-    emptied.settings.replica_priority = 1
     cut(world, master, keeper)
     restart(world, 0, 2)
     world.run_until(lambda: emptied.replication.state.link_up, 15_000)
     world.mend_network()
-    keeper.replication_adapter.perform(keeper.replication.link_lost(keeper.now_ms))
 
     world.run_until(lambda: not is_master(master), 15_000)
 
     assert is_master(keeper)
 
 
-def without_failovers(world: SentinelWorld) -> SentinelWorld:
-    """Leave one Sentinel, which listens on the servers but wins no election."""
-    for sentinel in world.sentinels[1:]:
-        sentinel.kill()
-    return world
-
-
+@pytest.mark.slow
 def test_a_master_that_no_sentinel_replaces_serves_again() -> None:
-    world = without_failovers(cache(servers=2))
+    world = without_failovers()
     restart(world, 0)
     world.run(YIELD_MS)
-    assert world.nodes[0].refuses_writes() == b"READONLY"
+    with pytest.raises(CommandError, match="READONLY"):
+        world.nodes[0].command("DEL", "key")
     assert have_data(world) == [False, True]
 
     world.run_until(world.history.copies_are_equal, OFFER_MS + 10_000)
 
-    assert not world.nodes[0].refuses_writes()
+    write(world, world.nodes[0])
 
 
 def test_replicaof_with_the_same_address_ends_the_wait() -> None:
-    world = without_failovers(cache(servers=2))
+    world = without_failovers()
     restart(world, 0)
-    world.run(2000)
+    world.run_until(lambda: world.nodes[0].replication.state.is_yielding, 3000)
 
-    world.nodes[1].replication.confirm_master()
+    world.nodes[1].command("REPLICAOF", HOST, PORT)
 
     world.run_until(world.history.copies_are_equal, OFFER_MS + 10_000)
     assert have_data(world) == [False, False]
 
 
 def test_a_master_that_has_yielded_saves_the_keys_that_it_has_accepted() -> None:
-    world = without_failovers(cache(servers=2))
+    world = without_failovers()
     master, replica = world.nodes
     world.network.rejected[replica.ip, master.ip] = True
     restart(world, 0)
-    world.run(100)
-    assert world.history.write(master, 0)
+    master.command("SET", "accepted", "value")
     world.mend_network()
     world.run_until(lambda: master.replication.state.is_yielding, 3000)
 
-    assert SaveReplacedData() in master.replication.set_master(replica.ip, PORT, master.now_ms)
+    master.command("REPLICAOF", replica.ip, PORT)
+
+    world.run_until(lambda: b"accepted" in (master.disk.read(f"{DIR}/replaced-dump.rdb") or b""), 1000)
 
 
 def test_a_replica_that_may_not_be_promoted_does_not_stop_the_master() -> None:
-    world = cache(servers=2)
-    world.nodes[1].settings.replica_priority = 0
+    world = cache(priorities=[0])
     restart(world, 0)
 
     world.run_until(world.history.copies_are_equal, 10_000)
 
-    assert not any("+sdown" in names(sentinel) for sentinel in world.sentinels)
+    assert "+sdown" not in events(world)
 
 
 def test_a_master_that_has_served_clients_for_a_while_keeps_its_role() -> None:
-    world = cache(servers=2)
+    world = cache()
     master, replica = world.nodes
     world.network.rejected[replica.ip, master.ip] = True
     restart(world, 0)
-    world.run(100)
-    assert world.history.write(master, 0)
-    world.run(YOUNG_MS)
+    write(world, master)
+    skip(master, YOUNG_MS)
     world.mend_network()
 
     world.run_until(world.history.copies_are_equal, 10_000)
 
-    assert is_master(master)
-    master.replication.guard.cron(master.now_ms + PROTECTION_MS)
-    assert not master.replication.state.started_empty
+    assert is_master(master) and master.replication.state.started_empty
+    skip(master, PROTECTION_MS)
+    world.run_until(lambda: not master.replication.state.started_empty, 2000)
 
 
 def test_the_first_master_of_a_set_serves_its_own_replica_that_has_forgotten_its_history() -> None:
     """An append-only file has keys, but no replication id."""
-    world = cache(servers=2, replicas_log=True)
+    world = started(1, nodes=2, sentinels=1, caches=[0], down_after_milliseconds=30_000)
     master, replica = world.nodes
     assert master.replication.state.started_empty
+    world.run_until(lambda: replica.server.aof.is_settled, 3000)
     restart(world, 1)
     world.network.rejected[replica.ip, master.ip] = True
-    world.run(1500)  # The Sentinels connect.
-    assert replica.data.writes
+    world.run(1500)  # The Sentinel connects.
+    assert replica.writes()
     world.mend_network()
 
     world.run_until(world.history.copies_are_equal, 10_000)

@@ -6,13 +6,17 @@ from collections.abc import Iterable
 
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
-from cluster.simulation.machines.machine import Machine
-from cluster.simulation.machines.server import address_of
-from cluster.simulation.sentinel.world import MASTER, SentinelWorld, SimulatedSentinel, WatchedServer
+from cluster.simulation.machines.server import PORT, address_of
+from cluster.simulation.sentinel.machines import SimulatedSentinel, WatchedServer
+from cluster.simulation.sentinel.world import SentinelWorld
+from cluster.simulation.system.host import Host
+from cluster.simulation.system.network import Endpoint
 
-HOST, PORT = address_of(0), 6379
-"""The address of the first master. All servers have this port."""
-LIMIT_MS = 120_000
+HOST = address_of(0)
+"""The address of the first master."""
+LIMIT_MS = 30_000
+CACHE = {"appendonly": False, "save": "", "repl_diskless_load": "swapdb"}
+"""The settings of a server that has no file, not even its master's snapshot."""
 
 
 def started(
@@ -20,39 +24,55 @@ def started(
     *,
     nodes: int = 3,
     sentinels: int = 3,
-    quorum: int = 2,
     caches: Iterable[int] = (),
+    priorities: Iterable[int] = (),
     lines: Iterable[str] = (),
+    **settings: int | bool | str,
 ) -> SentinelWorld:
-    """Return servers that replicate and have data, and Sentinels that have just started. No client writes.
+    """Return servers that replicate and have one write, and Sentinels that know them. No client writes.
 
-    The servers with the indexes in ``caches`` save nothing. The Sentinels wait for down-after-milliseconds even after a
-    crash: test_crashes.py tests the shorter way.
+    The servers with the indexes in ``caches`` save nothing. ``priorities`` are those of the replicas. Each process
+    costs time, so a story takes as few as it needs.
     """
-    world = SentinelWorld(seed, nodes, sentinels, min_replicas_to_write=min(1, nodes - 1))
-    for index in caches:
-        world.nodes[index].settings.appendonly, world.nodes[index].settings.save = False, ""
-    for node in world.nodes:
-        node.start()
-    world.observe()
-    world.run_until(world.history.copies_are_equal, LIMIT_MS)
-    assert world.history.write(world.nodes[0], 0)
+    world = SentinelWorld(seed, nodes, sentinels, **{"min_replicas_to_write": 0} | settings)
+    world.own_settings = {index: dict(CACHE) for index in caches}
+    for index, priority in enumerate(priorities, 1):
+        world.own_settings.setdefault(index, {})["replica_priority"] = priority
     for sentinel in world.sentinels:
-        _monitor, *timeouts = sentinel.disk
-        sentinel.disk = [f"monitor {MASTER} {HOST} {PORT} {quorum}", *timeouts, *lines]
-        sentinel.start()
+        sentinel.lines += lines
+    world.start_servers()
+    write(world, world.nodes[0])
+    world.start_sentinels()
     return world
 
 
-def discovered(world: SentinelWorld) -> SentinelWorld:
-    """Advance the time until all Sentinels know each other and all servers."""
-    world.run_until(world.is_discovered, LIMIT_MS)
-    return world
+def write(world: SentinelWorld, server: WatchedServer) -> None:
+    """Write to slot 0, and wait for the reply."""
+    count = len(world.history.writes.get(0, ()))
+    world.history.write(server, 0)
+    world.run_until(lambda: len(world.history.writes.get(0, ())) > count, 1000)
+
+
+def refresh(world: SentinelWorld) -> None:
+    """Let all Sentinels ask all servers for INFO now."""
+    usual_ms = world.sentinels[0].engine.state.timings.info_period
+    world.set_timings(info_period=100)
+    world.run(250)
+    world.set_timings(info_period=usual_ms)
 
 
 def names(sentinel: SimulatedSentinel, since_ms: int = 0) -> list[str]:
     """Return the names of a Sentinel's events in order. ``since_ms`` is a time of the simulation."""
-    return [name for at_ms, name, _ in sentinel.events if at_ms - sentinel.clock_offset_ms >= since_ms]
+    return [name for at_ms, name, _ in sentinel.events if at_ms >= since_ms]
+
+
+def events(world: SentinelWorld) -> set[str]:
+    """Return the names of the events of all Sentinels."""
+    return {name for sentinel in world.sentinels for name in names(sentinel)}
+
+
+def has_new_master(world: SentinelWorld) -> bool:
+    return any(map(is_master, world.nodes[1:]))
 
 
 def is_master(node: WatchedServer) -> bool:
@@ -74,17 +94,40 @@ def settle(world: SentinelWorld) -> None:
     world.run_until(lambda: is_settled(world), LIMIT_MS)
 
 
-def cut(world: SentinelWorld, one: Machine, other: Machine) -> None:
+def cut(world: SentinelWorld, one: Host, other: Host) -> None:
     """Drop all packets between two machines."""
     world.network.cut |= {(one.ip, other.ip), (other.ip, one.ip)}
+
+
+def connections(source: Host, target: Host) -> list[Endpoint]:
+    """Return the connections that one machine has made to another."""
+    return [end for end in source.endpoints if end.is_outbound and end.peer is not None and end.peer.host is target]
 
 
 def reset_connections_to_master(world: SentinelWorld) -> None:
     """Break the connections of all Sentinels to the master."""
     for sentinel in world.sentinels:
-        for connection in (sentinel.master.link.commands, sentinel.master.link.pubsub):
-            if connection is not None:
-                sentinel.reset_connection(connection)
+        for end in connections(sentinel, world.nodes[0]):
+            world.network.reset(end)
+
+
+def break_link(world: SentinelWorld, index: int) -> None:
+    """Disconnect a replica from the master, and keep it from connecting again."""
+    world.network.rejected[world.nodes[index].ip, HOST] = True
+    assert world.nodes[index].command("CLIENT", "KILL", "TYPE", "master") == 1
+
+
+def record_requests(world: SentinelWorld, server: WatchedServer) -> bytearray:
+    """Return a buffer that gets all that other machines send to the port of ``server`` from now on."""
+    sent, judge = bytearray(), world.network.on_send
+
+    def on_send(end: Endpoint, data: bytes) -> None:
+        judge(end, data)
+        if end.is_outbound and end.port == PORT and end.peer is not None and end.peer.host is server:
+            sent.extend(data)
+
+    world.network.on_send = on_send
+    return sent
 
 
 def order_failover(sentinel: SimulatedSentinel, mode: FailoverMode = FailoverMode.FORCE) -> bool:

@@ -1,34 +1,40 @@
-"""Tests of the discovery of Sentinels by hello messages, including invalid ones."""
+"""Tests of the discovery of Sentinels by hello messages, including invalid ones. They need only the engine."""
 
 from __future__ import annotations
 
+from random import Random
 from typing import Any
 
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.sentinel.effects import Close, Event, Request, RequestKind, SaveConfig, Send
-from cluster.sentinel.state import Connection
-from cluster.simulation.sentinel.world import MASTER, SimulatedSentinel
-from tests.sentinel.stories import (
-    HOST,
-    PORT,
-    started,
-)
+from cluster.sentinel import directives
+from cluster.sentinel.effects import Close, Event, Open, Request, RequestKind, SaveConfig
+from cluster.sentinel.engine import SentinelEngine
+from cluster.sentinel.state import Connection, SentinelState
+
+MASTER, HOST, PORT = "mymaster", "10.0.0.1", 6379
+NOW_MS = 1_000_000
 
 
-def tell(
-    sentinel: SimulatedSentinel, run_id: str, port: int, *, epoch: int = 0, master: str = f"{PORT},0"
-) -> list[str]:
-    """Send a hello message. Return the names of the events that it causes."""
-    count = len(sentinel.events)
-    payload = f"{HOST},{port},{run_id},{epoch},{MASTER},{HOST},{master}"
-    sentinel.perform(sentinel.engine.hello_received(payload, sentinel.now_ms))
-    return [name for _, name, _ in sentinel.events[count:]]
+def tell(sentinel: SentinelEngine, run_id: str, port: int, *, epoch: int = 0, master: str = f"{PORT},0") -> list[str]:
+    """Send a hello message. Return the names of the events that it causes. Each change must be saved."""
+    effects = sentinel.hello_received(f"{HOST},{port},{run_id},{epoch},{MASTER},{HOST},{master}", NOW_MS)
+    names = [effect.name for effect in effects if isinstance(effect, Event)]
+    assert (SaveConfig() in effects) == bool(names)
+    return names
 
 
-def alone() -> SimulatedSentinel:
-    return started(sentinels=1, quorum=1).sentinels[0]
+def alone(*lines: str) -> SentinelEngine:
+    """Return an engine that has connected to the master, and to the instances of these directives."""
+    sentinel = SentinelEngine(SentinelState(), Random(0), NOW_MS)
+    sentinel.ctx.my_port = 26379
+    for line in (f"monitor {MASTER} {HOST} {PORT} 1", *lines):
+        directives.apply(sentinel.ctx, line.split())
+    for effect in sentinel.started(NOW_MS) + sentinel.tick(NOW_MS):
+        if isinstance(effect, Open):
+            sentinel.connected(effect.connection, "10.1.0.1", NOW_MS)
+    return sentinel
 
 
 def test_a_sentinel_that_moves_keeps_its_id() -> None:
@@ -36,14 +42,14 @@ def test_a_sentinel_that_moves_keeps_its_id() -> None:
     assert tell(sentinel, "a" * 40, 1) == ["+sentinel"]
     assert tell(sentinel, "a" * 40, 1) == []
     assert tell(sentinel, "a" * 40, 2) == ["+sentinel-address-switch"]
-    assert [each.address.port for each in sentinel.master.sentinels.values()] == [2]
+    assert [each.address.port for each in sentinel.state.masters[MASTER].sentinels.values()] == [2]
 
 
 def test_a_new_sentinel_at_an_old_address_replaces_the_old_one() -> None:
     sentinel = alone()
     tell(sentinel, "a" * 40, 1)
     assert tell(sentinel, "b" * 40, 1) == ["+sentinel-invalid-addr", "+sentinel"]
-    assert list(sentinel.master.sentinels) == ["b" * 40]
+    assert list(sentinel.state.masters[MASTER].sentinels) == ["b" * 40]
 
 
 def test_the_newest_configuration_wins() -> None:
@@ -51,20 +57,20 @@ def test_the_newest_configuration_wins() -> None:
     assert tell(sentinel, "a" * 40, 1, epoch=5, master="7001,5") == [
         *("+sentinel", "+new-epoch", "+config-update-from", "+switch-master", "+slave"),
     ]
-    assert sentinel.master.address.port == 7001
-    assert "config-epoch mymaster 5" in sentinel.disk
+    assert sentinel.state.masters[MASTER].address.port == 7001
+    assert ("config-epoch", "mymaster 5", True) in directives.lines(sentinel.state)
     assert tell(sentinel, "a" * 40, 1, epoch=5, master="7002,5") == []
     assert tell(sentinel, "a" * 40, 1, epoch=5, master="7002,4") == []
 
 
 def test_sentinels_that_share_two_masters_share_one_link() -> None:
     sentinel = alone()
-    sentinel.engine.operations.monitor("other", HOST, 7002, 1)
-    sentinel.perform(sentinel.engine.take())
+    sentinel.operations.monitor("other", HOST, 7002, 1)
+    sentinel.take()
     tell(sentinel, "a" * 40, 1)
     payload = f"{HOST},1,{'a' * 40},0,other,{HOST},7002,0"
-    sentinel.perform(sentinel.engine.hello_received(payload, sentinel.now_ms))
-    masters = sentinel.engine.state.masters
+    sentinel.hello_received(payload, NOW_MS)
+    masters = sentinel.state.masters
     one, other = (masters[name].sentinels["a" * 40] for name in (MASTER, "other"))
     assert one.link is other.link
     assert len(one.link.owners) == 2
@@ -72,8 +78,8 @@ def test_sentinels_that_share_two_masters_share_one_link() -> None:
     tell(sentinel, "a" * 40, 2)
     assert masters["other"].sentinels["a" * 40].address.port == 2
 
-    sentinel.engine.operations.remove("other")
-    effects = sentinel.engine.take()
+    sentinel.operations.remove("other")
+    effects = sentinel.take()
     assert sum(isinstance(effect, Close) for effect in effects) <= 2
     assert masters[MASTER].sentinels["a" * 40].link.owners == [masters[MASTER].sentinels["a" * 40]]
 
@@ -84,10 +90,9 @@ WORDS = st.sampled_from(["", "1", "-1", HOST, "x", "a" * 40, MASTER, "9" * 30, s
 @given(st.one_of(st.lists(WORDS, min_size=7, max_size=9).map(",".join), st.text(max_size=40)))
 def test_no_hello_message_does_harm(payload: str) -> None:
     sentinel = alone()
-    effects = sentinel.engine.hello_received(payload, sentinel.now_ms)
+    effects = sentinel.hello_received(payload, NOW_MS)
     assert not any("\n" in effect.text for effect in effects if isinstance(effect, Event))
-    sentinel.perform(effects)
-    assert all("\n" not in line for line in sentinel.disk)
+    assert all("\n" not in value for _, value, _ in directives.lines(sentinel.state))
 
 
 REPLIES = st.recursive(
@@ -109,15 +114,15 @@ INFO = st.lists(
 
 @given(st.lists(st.tuples(st.sampled_from(list(RequestKind)), st.one_of(REPLIES, INFO)), max_size=5))
 def test_no_answer_does_harm(answers: list[tuple[RequestKind, Any]]) -> None:
-    world = started(sentinels=2, quorum=1)
-    world.run(3000)
-    sentinel = world.sentinels[0]
-    master = sentinel.master
-    for instance in (master, *master.replicas.values(), *master.sentinels.values()):
-        connection = instance.link.commands
+    sentinel = alone(f"known-replica {MASTER} 10.0.0.2 {PORT}", f"known-sentinel {MASTER} 10.1.0.2 26379 {'a' * 40}")
+    master = sentinel.state.masters[MASTER]
+    connections = [
+        (each, each.link.commands) for each in (master, *master.replicas.values(), *master.sentinels.values())
+    ]
+    for instance, connection in connections:
         assert isinstance(connection, Connection)
         for kind, reply in answers:
-            effects = sentinel.engine.answered(connection, Request(kind, instance), reply, sentinel.now_ms)
-            assert all(isinstance(effect, SaveConfig | Send | Event | Close) or effect for effect in effects)
-            sentinel.perform(effects)
-    world.run(1000)
+            sentinel.answered(connection, Request(kind, instance), reply, NOW_MS)
+    for now_ms in range(NOW_MS, NOW_MS + 1000, 100):
+        sentinel.tick(now_ms)
+    assert all("\n" not in value for _, value, _ in directives.lines(sentinel.state))
