@@ -1,7 +1,7 @@
 """The judge of the Sentinels' elections. It reads their logs, their files, and the votes on the network.
 
 Invariants  A vote is on disk before it leaves or counts, unless the disk fails. So is the epoch of a new master before
-            other Sentinels hear of it. A Sentinel gives one vote in an epoch, and no epoch has two leaders. The
+            the Sentinel announces it. A Sentinel gives one vote in an epoch, and no epoch has two leaders. The
             exception is a vote that was never on disk and was forgotten in a restart. A Sentinel enters TILT only after
             its process was stopped.
 """
@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from cluster.sentinel.election import LISTENING_MS
+from cluster.sentinel.state import Flag
 from cluster.simulation.sentinel.machines import MASTER, SimulatedSentinel
 from cluster.simulation.system.network import Endpoint
 from cluster.slots.hashing import SLOT_COUNT
@@ -91,8 +92,14 @@ class Elections:
 
         An order to become master that arrives after its failover was given up changes only a role.
         """
-        if (promoted := self._world.server_at(ip)) is not None:
-            self._world.history.take_slots(promoted, range(SLOT_COUNT))
+        world, master = self._world, sentinel.master
+        if (promoted := world.server_at(ip)) is None:
+            return
+        if master.is_coordinated:
+            promoted.ordered_failover_ms = world.now_ms
+        elif master.flags & Flag.FORCE_FAILOVER:
+            promoted.forced_failover_ms = world.now_ms
+        world.history.take_slots(promoted, range(SLOT_COUNT))
 
     def _check_saved(self, sentinel: SimulatedSentinel, directive: str, epoch: int) -> None:
         if not self._voters[sentinel].has_failed_to_save and _saved(sentinel, directive) < epoch:

@@ -82,9 +82,9 @@ class SimulatedSentinel(SimulatedServer):
         super().start()
         self.is_starting = False
         self.world.elections.started(self)
-        self.set_timings()
+        self.send_timings()
 
-    def set_timings(self) -> None:
+    def send_timings(self) -> None:
         """Send the periods of the simulation with SENTINEL DEBUG. No file keeps them."""
         words = [word for name, value in self.world.timings.items() for word in (name.replace("_", "-"), str(value))]
         if words:

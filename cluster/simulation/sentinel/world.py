@@ -70,6 +70,12 @@ class SentinelWorld(Simulation[WatchedServer]):
         self.start_sentinels()
         self.history.run_clients()
 
+    def set_timings(self, **timings: int) -> None:
+        """Change periods of all Sentinels, also of those that start later."""
+        self.timings |= timings
+        for sentinel in self.sentinels:
+            sentinel.send_timings()
+
     def hosts(self) -> list[SimulatedServer]:
         return [*self.nodes, *self.sentinels]
 
@@ -120,15 +126,13 @@ class SentinelWorld(Simulation[WatchedServer]):
     def heal(self) -> None:
         """End all faults. The Sentinels get short periods, so that the end takes less time."""
         self.mend_network()
-        self.timings |= SHORT_PERIODS
+        self.set_timings(**SHORT_PERIODS)
         for machine in self.hosts():
             machine.process.calls_until_crash = machine.disk.free_bytes = None
             machine.disk.is_failing, machine.disk.sync_ms = False, 0
             machine.resume()
             if not machine.is_running:
                 machine.start()
-            elif isinstance(machine, SimulatedSentinel):
-                machine.set_timings()
 
     def is_discovered(self) -> bool:
         """Return whether all Sentinels know all Sentinels, and have the INFO of all replicas."""
