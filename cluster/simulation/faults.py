@@ -311,6 +311,15 @@ def _expect_service(world: AnySimulation, _machines: list[SimulatedServer], valu
         world.checker.fail(f"slot {value} has no master")
 
 
+def _await_service(world: AnySimulation, _machines: list[SimulatedServer], value: int) -> None:
+    """Wait until a node serves slot 0, and fail after ``value`` milliseconds."""
+
+    def has_master() -> bool:
+        return world.owner_of(0) is not None
+
+    world.run_until(has_master, value)
+
+
 def _expect_owner(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
     """Fail unless this node serves a slot."""
     if world.owner_of(value) is not machines[0]:
@@ -416,6 +425,7 @@ KINDS: Final[dict[str, Perform]] = {
     **DENSE_ORDERS,
     **MOVE_FAULTS,
     **OPERATOR_STEPS,
-    # sentinel
+    "await-service": _await_service,
+    "drop-master-link": _order("CLIENT", "KILL", "TYPE", "master"),
 }
 """The function for each kind of fault. It gets the simulation, the machines and the value of the fault."""

@@ -27,6 +27,7 @@ from cluster.simulation.operators.restarts import RESTARTS
 from cluster.simulation.operators.routines import PERSISTENCE, ROUTINES, SENTINEL_SERVERS, random_persistence
 from cluster.simulation.scenarios import SCENARIOS, Cluster, Scenario, Settings
 
+from cluster.simulation.sentinel import plans as sentinel_plans
 from cluster.simulation.sentinel.world import DOWN_AFTER_MS, SentinelWorld
 from cluster.simulation.world import World
 
@@ -151,7 +152,8 @@ def plan_run(
         return _plan_routine(row, rng, seed, nodes, sentinels if row.has_sentinels else 0)
     if row.has_sentinels:
         faults = row.plan(rng, Cluster(3 + sentinels, 0), duration_ms)  # The machines: servers, then Sentinels.
-        return Run(seed, Cluster(1, 2), tuple(faults), duration_ms, rng.choice(row.load_ms), row.settings, sentinels)
+        settings = ({} if row.undrawn else sentinel_plans.draw(rng)) | row.settings
+        return Run(seed, Cluster(1, 2), tuple(faults), duration_ms, rng.choice(row.load_ms), settings, sentinels)
     shapes = SHAPES if scenario in DURABLE_SCENARIOS else _SHAPES
     cluster, settings = shapes[seed % len(shapes)]
     if nodes is not None:

@@ -12,8 +12,9 @@ from cluster.errors import CommandError
 from cluster.replication.empty_master import OFFER_MS, PROTECTION_MS, YIELD_MS, YOUNG_MS
 from cluster.simulation.machines.server import DIR, PORT
 from cluster.simulation.sentinel.machines import WatchedServer
+from cluster.simulation.sentinel.plans import CACHE
 from cluster.simulation.sentinel.world import SentinelWorld
-from tests.sentinel.stories import CACHE, HOST, LIMIT_MS, cut, events, is_master, settle, started, write
+from tests.sentinel.stories import HOST, LIMIT_MS, cut, events, is_master, settle, started, write
 from tests.support.replication import follow, in_step
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually
@@ -71,11 +72,12 @@ def test_a_replica_that_has_copied_the_empty_master_is_not_promoted() -> None:
     assert is_master(keeper)
 
 
-@pytest.mark.slow
 def test_a_master_that_no_sentinel_replaces_serves_again() -> None:
     world = without_failovers()
     restart(world, 0)
-    world.run(YIELD_MS)
+    world.run_until(lambda: world.nodes[0].replication.state.is_yielding, 3000)
+    skip(world.nodes[0], YIELD_MS - 2000)
+    world.run(2000)
     with pytest.raises(CommandError, match="READONLY"):
         world.nodes[0].command("DEL", "key")
     assert have_data(world) == [False, True]

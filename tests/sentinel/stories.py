@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from random import Random
 
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
+from cluster.sentinel import directives
+from cluster.sentinel.effects import Open
+from cluster.sentinel.engine import SentinelEngine
+from cluster.sentinel.state import SentinelState
 from cluster.simulation.machines.server import PORT, address_of
-from cluster.simulation.sentinel.machines import SimulatedSentinel, WatchedServer
+from cluster.simulation.sentinel.machines import MASTER, SimulatedSentinel, WatchedServer
+from cluster.simulation.sentinel.plans import CACHE
 from cluster.simulation.sentinel.world import SentinelWorld
 from cluster.simulation.system.host import Host
 from cluster.simulation.system.network import Endpoint
@@ -15,8 +21,7 @@ from cluster.simulation.system.network import Endpoint
 HOST = address_of(0)
 """The address of the first master."""
 LIMIT_MS = 30_000
-CACHE = {"appendonly": False, "save": "", "repl_diskless_load": "swapdb"}
-"""The settings of a server that has no file, not even its master's snapshot."""
+NOW_MS = 1_000_000
 
 
 def started(
@@ -44,6 +49,18 @@ def started(
     write(world, world.nodes[0])
     world.start_sentinels()
     return world
+
+
+def alone(*lines: str) -> SentinelEngine:
+    """Return a bare engine that has connected to the master, and to the instances of these directives."""
+    sentinel = SentinelEngine(SentinelState(), Random(0), NOW_MS)
+    sentinel.ctx.my_port = 26379
+    for line in (f"monitor {MASTER} {HOST} {PORT} 1", *lines):
+        directives.apply(sentinel.ctx, line.split())
+    for effect in sentinel.started(NOW_MS) + sentinel.tick(NOW_MS):
+        if isinstance(effect, Open):
+            sentinel.connected(effect.connection, "10.1.0.1", NOW_MS)
+    return sentinel
 
 
 def write(world: SentinelWorld, server: WatchedServer) -> None:

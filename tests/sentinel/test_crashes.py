@@ -20,7 +20,9 @@ WAIT_MS = 2000
 
 def given_sentinels(seed: int = 1, **options: Any) -> SentinelWorld:
     usual = {"nodes": 2, "sentinels": 1, "down_after_milliseconds": DOWN_AFTER_MS, "crash_timeout": 500}
-    return started(seed, **usual | options)
+    world = started(seed, **usual | options)
+    world.run(1000)  # A Sentinel connects to a server only once a second.
+    return world
 
 
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.slow)])

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-from random import Random
 from typing import Any
 
 from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.sentinel import directives
-from cluster.sentinel.effects import Close, Event, Open, Request, RequestKind, SaveConfig
+from cluster.sentinel.effects import Close, Event, Request, RequestKind, SaveConfig
 from cluster.sentinel.engine import SentinelEngine
-from cluster.sentinel.state import Connection, SentinelState
-
-MASTER, HOST, PORT = "mymaster", "10.0.0.1", 6379
-NOW_MS = 1_000_000
+from cluster.sentinel.state import Connection
+from cluster.simulation.machines.server import PORT
+from cluster.simulation.sentinel.machines import MASTER
+from tests.sentinel.stories import HOST, NOW_MS, alone
 
 
 def tell(sentinel: SentinelEngine, run_id: str, port: int, *, epoch: int = 0, master: str = f"{PORT},0") -> list[str]:
@@ -23,18 +22,6 @@ def tell(sentinel: SentinelEngine, run_id: str, port: int, *, epoch: int = 0, ma
     names = [effect.name for effect in effects if isinstance(effect, Event)]
     assert (SaveConfig() in effects) == bool(names)
     return names
-
-
-def alone(*lines: str) -> SentinelEngine:
-    """Return an engine that has connected to the master, and to the instances of these directives."""
-    sentinel = SentinelEngine(SentinelState(), Random(0), NOW_MS)
-    sentinel.ctx.my_port = 26379
-    for line in (f"monitor {MASTER} {HOST} {PORT} 1", *lines):
-        directives.apply(sentinel.ctx, line.split())
-    for effect in sentinel.started(NOW_MS) + sentinel.tick(NOW_MS):
-        if isinstance(effect, Open):
-            sentinel.connected(effect.connection, "10.1.0.1", NOW_MS)
-    return sentinel
 
 
 def test_a_sentinel_that_moves_keeps_its_id() -> None:

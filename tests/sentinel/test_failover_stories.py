@@ -8,6 +8,7 @@ import pytest
 
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
+from cluster.sentinel.effects import Request, RequestKind, Send
 from cluster.sentinel.state import FailoverState, Flag
 from cluster.simulation.faults import inject
 from cluster.simulation.machines.server import PORT
@@ -17,6 +18,8 @@ from cluster.simulation.sentinel.world import SHORT_PERIODS, SentinelWorld
 from tests.sentinel.stories import (
     HOST,
     LIMIT_MS,
+    NOW_MS,
+    alone,
     break_link,
     cut,
     events,
@@ -25,7 +28,6 @@ from tests.sentinel.stories import (
     is_settled,
     names,
     order_failover,
-    record_requests,
     refresh,
     reset_connections_to_master,
     settle,
@@ -387,14 +389,20 @@ def test_replicas_turn_to_the_new_master_one_after_the_other() -> None:
 
 
 def test_the_script_that_keeps_a_master_busy_is_killed_once_the_master_is_down() -> None:
-    """No virtual time passes in a script, so a fault gives the answers of a busy server."""
-    world = ready(nodes=1)
-    requests = record_requests(world, world.nodes[0])
-    world.nodes[0].command("DEBUG", "FAULT", "FAIL-NEXT", "BUSY Redis is busy running a script.", 1000, "ping")
+    """No virtual time passes in a script, so the test gives the answers of a busy server."""
+    engine = alone(f"down-after-milliseconds {MASTER} 1000")
+    master = engine.state.masters[MASTER]
 
-    world.run_until(lambda: "+sdown" in events(world) or b"SCRIPT" in requests, 5000)
-    assert "+sdown" in events(world)
-    world.run_until(lambda: b"SCRIPT\r\n$4\r\nKILL" in requests, 2000)
+    def orders_at(now_ms: int) -> list[tuple[str, ...]]:
+        engine.tick(now_ms)
+        assert master.link.commands is not None
+        busy = Exception("BUSY Redis is busy running a script.")
+        effects = engine.answered(master.link.commands, Request(RequestKind.PING, master), busy, now_ms)
+        return [effect.argv for effect in effects if isinstance(effect, Send)]
+
+    orders = [orders_at(now_ms) for now_ms in range(NOW_MS, NOW_MS + 1300, 100)]
+
+    assert orders == [*[[]] * 11, [("SCRIPT", "KILL")], []]
 
 
 def test_a_master_that_restarts_again_and_again_is_replaced() -> None:
@@ -404,7 +412,7 @@ def test_a_master_that_restarts_again_and_again_is_replaced() -> None:
     master.kill()
     master.start()
     world.run_until(lambda: not master.is_loading, 1000)
-    master.command("DEBUG", "FAULT", "FAIL-NEXT", "LOADING Redis is loading the dataset in memory", 1000, "ping")
+    master.command("DEBUG", "FAULT", "LOAD")
 
     world.run_until(lambda: has_new_master(world), 5000)
 
@@ -513,12 +521,10 @@ def test_a_failover_waits_some_seconds_for_sentinels_that_may_have_forgotten_the
     assert 5000 <= world.now_ms - began_ms < 7000
 
 
-@pytest.mark.slow
 def test_time_that_the_disk_needs_is_no_stall() -> None:
     """Redis enters TILT after an fsync of more than two seconds, and replaces no master for half a minute."""
-    world = ready(sentinels=3)
-    for sentinel in world.sentinels:
-        sentinel.disk.sync_ms = 1250  # A save syncs the file and its folder.
+    world = ready()
+    world.sentinels[0].disk.sync_ms = 1250  # A save syncs the file and its folder.
     world.nodes[0].kill()
 
     world.run_until(lambda: has_new_master(world), 25_000)

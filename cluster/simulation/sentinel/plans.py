@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 SERVERS: Final = (0, 1, 2)
 ROUND_MS: Final = 25_000
 """The time after which a story can begin again: the Sentinels have made the old master a replica."""
+CACHE: Final[Configuration] = {"appendonly": False, "save": "", "repl_diskless_load": "swapdb"}
+"""The settings of a server that has no file, not even its master's snapshot."""
 _ONLY_IN_CLUSTERS: Final = ("move-slot", "open-slot", "bump-epoch", "duplicate", "skew-links")
 
 
@@ -44,7 +46,7 @@ def all_faults(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
 def crashes_with_sentinels(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     """Crash the master, which returns before the Sentinels notice it or after they have replaced it."""
     faults = []
-    for at_ms in range(300, duration_ms, ROUND_MS):
+    for at_ms in range(1000, duration_ms, ROUND_MS):  # A Sentinel connects to a server only once a second.
         faults.append(Fault(at_ms, "crash", SERVERS, rng.choice((100, 200, 2000, 2000))))
         faults.append(Fault(at_ms + CRASH_OUTAGE_MS, "expect-service"))
     return faults
@@ -99,7 +101,7 @@ def empty_master_with_sentinels(rng: Random, cluster: Cluster, duration_ms: int)
 
 def restarts_with_sentinels(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     """Restart the master within down-after-milliseconds. Its last writes have not reached a replica."""
-    killed_ms = rng.randint(500, 1000)
+    killed_ms = rng.randint(1000, 1300)
     back_ms = killed_ms + rng.randint(1000, 2000)
     return [
         *(Fault(killed_ms - 300, "cut-link", (0, index)) for index in (1, 2)),

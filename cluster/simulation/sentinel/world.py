@@ -128,11 +128,10 @@ class SentinelWorld(Simulation[WatchedServer]):
         self.mend_network()
         self.set_timings(**SHORT_PERIODS)
         for machine in self.hosts():
-            machine.process.calls_until_crash = machine.disk.free_bytes = None
-            machine.disk.is_failing, machine.disk.sync_ms = False, 0
+            machine.process.calls_until_crash = None
+            machine.repair_disk()
             machine.resume()
-            if not machine.is_running:
-                machine.start()
+            machine.start_when_down()
 
     def is_discovered(self) -> bool:
         """Return whether all Sentinels know all Sentinels, and have the INFO of all replicas."""
@@ -144,6 +143,8 @@ class SentinelWorld(Simulation[WatchedServer]):
 
     def is_healed(self) -> bool:
         """Return whether all Sentinels agree on one master, and all other servers follow it."""
+        if not all(each.is_running and not each.server.stopping.is_requested for each in self.hosts()):
+            return False
         addresses = {sentinel.master.current_address().ip for sentinel in self.sentinels}
         master = self.server_at(addresses.pop())
         if addresses or master is None or any(sentinel.master.is_down for sentinel in self.sentinels):
