@@ -87,7 +87,7 @@ class SimulatedSentinel(SimulatedServer):
     def send_timings(self) -> None:
         """Send the periods of the simulation with SENTINEL DEBUG. No file keeps them."""
         words = [word for name, value in self.world.timings.items() for word in (name.replace("_", "-"), str(value))]
-        if words:
+        if words and self.is_running:
             self.request([["SENTINEL", "DEBUG", *words]], lambda _replies: None)
 
     def fail_over(self, mode: FailoverMode) -> None:
