@@ -1,4 +1,4 @@
-"""A durable shard for tests of single rules: real engines on a network without faults, delays of chance, or clients.
+"""A durable shard for tests of single rules: real nodes on a network without faults, delays of chance, or clients.
 
     shard = ShardHarness(3)
     master, replica, other = shard.nodes
@@ -8,14 +8,16 @@
     assert reply.has_left
     assert shard.votes(replica, other, term=replica.shard.term + 1)
 
-The nodes are those of the simulator, so ``kill``, ``start``, ``cut_power``, ``fail_over`` and ``disk`` are there.
+The nodes are those of the simulator, so ``kill``, ``start``, ``cut_power``, ``command`` and ``disk`` are there.
+A test may read and change a node's objects directly. Calls that reach sockets, files or clocks need ``node.inside``.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
-from functools import partial
-from typing import Any
+from typing import Any, cast
+from unittest import mock
 
 import attrs
 
@@ -23,17 +25,25 @@ from cluster.durability.identities import KEY_MESSAGE
 from cluster.durability.records import Kind, Note, decode_note, encode_note
 from cluster.durability.shard import MODULE_ID
 from cluster.gossip import outgoing
+from cluster.gossip.bus import ClusterBus
+from cluster.gossip.effects import Send
 from cluster.gossip.messages import Message, MessageType, Module
-from cluster.gossip.nodes import Link
+from cluster.node.cluster_mode import ClusterAdapter
+from cluster.node.durable.adapter import DurableMode
+from cluster.simulation.clients.connection import Word
+from cluster.simulation.clients.keys import entry, log_key
 from cluster.simulation.durable.node import DurableNode
-from cluster.simulation.durable.world import DurableChecker, DurableWorld
-from cluster.simulation.machines.network import Data, Host
-from cluster.simulation.machines.node import SimulatedNode
+from cluster.simulation.durable.world import DurableWorld
+from cluster.simulation.machines.server import DIR, PORT
+from cluster.simulation.system.network import Endpoint
 from tests.support.wire import encode
 
 TIMEOUT_MS = 1000
 SLOT = 0
 """The slot of all writes."""
+IN_MEMORY: dict[str, Any] = {"appendonly": False, "save": "", "rdb_del_sync_files": True}
+"""The settings with which a node starts empty."""
+_ACK = re.compile(rb"DURABLE\r\n\$\d+\r\n[0-9a-f]{40} (\d+) (\d+) ")
 
 
 @attrs.define
@@ -42,21 +52,96 @@ class Reply:
 
     has_left: bool = False
 
-    def leave(self) -> None:
-        self.has_left = True
+
+class _RecordedNode(DurableNode):
+    """A node that keeps each note and acknowledgement that it hands to a link, whether or not the link works."""
+
+    def __init__(self, world: DurableWorld, index: int) -> None:
+        super().__init__(world, index)
+        self.notes: list[Note] = []
+        self.acks: list[tuple[int, int]] = []
+        self._bus: ClusterBus | None = None
+
+    def process_waits(self) -> None:
+        if (bus := self.server.bus) is not None and bus is not self._bus:
+            self._bus, send = bus, bus._send
+
+            def send_and_keep(order: Send) -> None:
+                self._keep(order)
+                send(order)
+
+            bus._send = send_and_keep  # type: ignore[method-assign]
+        super().process_waits()
+
+    def _keep(self, order: Send) -> None:
+        body = order.message.body
+        if self.is_running and isinstance(body, Module) and body.type != KEY_MESSAGE:
+            self.notes.append(decode_note(body.payload))
+            if (peer := order.links[0].node) is not None:
+                self.scheduler.guarded(self.world.checker.on_send, self, self.world.server_at(peer.ip), order.message)
 
 
-class _Recorder(DurableChecker):
-    """A checker that also keeps each note that leaves a node."""
+def adapter_of(node: DurableNode) -> DurableMode:
+    """Return the node's adapter for durable writes, also while they are off."""
+    adapter = cast(ClusterAdapter, node.engine.context.facts).durable
+    assert adapter is not None
+    return adapter
 
-    def __init__(self, world: DurableWorld) -> None:
-        super().__init__(world)
-        self.notes: list[tuple[SimulatedNode, Note]] = []
 
-    def on_send(self, node: SimulatedNode, links: Sequence[Link], message: Message) -> None:
-        super().on_send(node, links, message)
-        if isinstance(message.body, Module) and message.body.type != KEY_MESSAGE:
-            self.notes.append((node, decode_note(message.body.payload)))
+def finish_pass(node: DurableNode) -> None:
+    """Let a node react now to what the test has changed in it."""
+    node.inside(adapter_of(node).wake)
+
+
+def set_mode(node: DurableNode, mode: str) -> None:
+    """Set ``durable-writes``, as a master does whose CONFIG SET has just passed all checks."""
+    node.server.config.note("durable-writes", mode)
+    finish_pass(node)
+
+
+def replicate_no_one(node: DurableNode) -> None:
+    """Give the order of CLUSTER REPLICATE NO ONE, a command that only Valkey's dialect has. Raises CommandError."""
+    bus = node.server.bus
+    assert bus is not None
+    node.inside(lambda: bus.perform(node.engine.operations.replicate_no_one(node.now_ms)))
+
+
+def force_copies(master: DurableNode) -> None:
+    """Let all replicas of a master synchronise in full."""
+    master.request([["DEBUG", "CHANGE-REPL-ID"], ["CLIENT", "KILL", "TYPE", "replica"]], lambda _replies: None)
+    master.world.run(0)
+
+
+def deliver(node: DurableNode, sender: DurableNode, message: Message) -> None:
+    """Give ``node`` a bus message of ``sender``, also through a cut."""
+
+    def receive() -> None:
+        engine, bus = node.engine, node.server.bus
+        assert bus is not None
+        link = node.state.nodes[sender.node_id].inbound_link or engine.link_accepted(sender.ip, node.ip, node.now_ms)
+        bus.perform(engine.on_message(link, message, node.now_ms))
+        bus.before_sleep()
+
+    node.inside(receive)
+
+
+def stream_end(node: DurableNode, peer: DurableNode | None = None) -> Endpoint:
+    """Return a replica's end of its replication link, or with ``peer`` a master's end of the link of that replica."""
+    ends = [end for end in node.endpoints if end.port == PORT and end.is_outbound == (peer is None)]
+    return [end for end in ends if peer is None or (end.peer is not None and end.peer.host is peer)][-1]
+
+
+def edit_log(node: DurableNode, change: Callable[[bytes], bytes]) -> None:
+    """Change the last part of the append-only file of a node that does not run."""
+    files = node.disk.files(DIR)
+    path = max(path for path in files if path.endswith(".incr.aof"))
+    node.disk.write(path, change(files[path]))
+
+
+def _arrive(end: Endpoint, data: bytes) -> None:
+    end.received += data
+    end.notify()
+    end.host.scheduler.run_until(end.host.scheduler.now_ms)
 
 
 class ShardHarness:
@@ -64,12 +149,15 @@ class ShardHarness:
 
     def __init__(self, members: int = 3, *, shards: int = 1, **settings: int | bool | str) -> None:
         self.world = world = DurableWorld(1, 0, **{"cluster_node_timeout": TIMEOUT_MS} | settings)
-        world.checker = self._recorder = _Recorder(world)
-        self._acks: list[tuple[Host, list[bytes]]] = []
+        world.node_class = _RecordedNode
         world.network.delay_ms = (1, 1)
-        world.network.on_send = self._note_ack
-        world.start_cluster(shards, members - 1)
+        self._show, world.network.on_send = world.network.on_send, self._note_acks
         self.nodes = world.durable_nodes
+        if shards == 1:  # A master that hears no other one would wait two seconds before it serves.
+            world.scheduler.after(
+                100, lambda: self.nodes[0].request([["DEBUG", "FAULT", "TRUST"]], lambda _replies: None)
+            )
+        world.start_cluster(shards, members - 1)
         self.settle()
 
     # -- time and network -----------------------------------------------------------------------------
@@ -94,8 +182,8 @@ class ShardHarness:
 
     def elected(self, among: Sequence[DurableNode]) -> DurableNode:
         """Advance the clocks until one of these nodes leads, and return it."""
-        self.until(lambda: any(node.is_running and node.shard.leads for node in among))
-        return next(node for node in among if node.is_running and node.shard.leads)
+        self.until(lambda: any(node.leads for node in among))
+        return next(node for node in among if node.leads)
 
     def cut(self, *side: DurableNode) -> None:
         """Hold back all data between these nodes and the others. The nodes close silent links after a while."""
@@ -114,25 +202,40 @@ class ShardHarness:
         """Let all data pass again."""
         self.world.network.cut.clear()
 
+    def slow_down_loads(self, load_ms: int) -> None:
+        """Let each node take this long to load one key. It answers on the bus meanwhile."""
+        self.world.settings["key_load_delay"] = load_ms * 1000
+        for node in self.nodes:
+            node.command("CONFIG", "SET", "key-load-delay", load_ms * 1000)
+
     # -- clients --------------------------------------------------------------------------------------
 
     def write(self, node: DurableNode, value: int) -> Reply:
-        """Append a value to the list of SLOT, whether or not the node admits clients."""
-        return self._request(node, (b"ADD", b"%d" % SLOT, b"%d" % value))
+        """Append a value to the log of SLOT, whether or not the shard admits clients."""
+        self.world.clients.issued = max(self.world.clients.issued, value)
+        return self._request(node, ["APPEND", log_key(SLOT), entry(value)])
 
     def read(self, node: DurableNode) -> Reply:
-        """Read on a master or a replica, whether or not the node admits clients."""
-        return self._request(node)
+        """Read on a master or a replica, whether or not the shard admits clients."""
+        return self._request(node, ["READONLY"], ["GET", log_key(SLOT)])
 
-    def _request(self, node: DurableNode, *writes: tuple[bytes, ...]) -> Reply:
+    def _request(self, node: DurableNode, *requests: list[Word]) -> Reply:
+        """Send requests past the refusals of the shard, which only spare clients a wait. Any other error fails."""
         reply = Reply()
-        node.answer(reply.leave, *writes)
-        self.run(0)
+
+        def answered(replies: list[object]) -> None:
+            if not isinstance(replies[-1], ConnectionError):
+                assert not isinstance(replies[-1], Exception), replies[-1]
+                reply.has_left = True
+
+        with mock.patch.object(adapter_of(node), "admit", lambda _client: True):
+            node.request(list(requests), answered)
+            self.run(0)
         return reply
 
     def values(self, node: DurableNode) -> list[int]:
-        """Return the list of SLOT in the node's data set."""
-        return node.data.writes.get(SLOT, [])
+        """Return the log of SLOT in the node's data set."""
+        return node.numbers(SLOT)
 
     # -- inputs that the test sends in the name of a peer, also through a cut ---------------------------
 
@@ -142,10 +245,8 @@ class ShardHarness:
         note = Note(kind, theirs.term, theirs.charter, theirs.position, theirs.memory)
         note = note._replace(**{"replid": sender.replication.state.replid} | changes)
         header = outgoing.build_header(sender.engine.context, MessageType.MODULE)
-        link = node.state.nodes[theirs.my_id].inbound_link or node.accepted(sender.ip, node.bus_port)
-        assert link is not None
         before = len(self.notes_of(node))
-        node.on_message(link, Message(header, Module(MODULE_ID, 0, encode_note(note))))
+        deliver(node, sender, Message(header, Module(MODULE_ID, 0, encode_note(note))))
         return self.notes_of(node)[before:]
 
     def votes(self, node: DurableNode, candidate: DurableNode, **changes: Any) -> bool:
@@ -155,45 +256,38 @@ class ShardHarness:
     def mark(self, replica: DurableNode, term: int, index: int, committed: int) -> list[tuple[int, int]]:
         """Add a mark to the stream of a replica that stays cut off. Return the positions that it acknowledges."""
         before = len(self.acks_of(replica))
-        link = replica.replication_adapter.link
-        assert link is not None
-        replica.on_message(link.socket, encode("REPLCONF", "GETACK", f"{term} {index} {committed} {replica.now_ms}"))
-        self.run(0)
+        _arrive(stream_end(replica), encode("REPLCONF", "GETACK", f"{term} {index} {committed} {replica.now_ms}"))
         return self.acks_of(replica)[before:]
 
     def ack(self, master: DurableNode, replica: DurableNode, position: tuple[int, int] | None = None) -> None:
         """Let a replica acknowledge a position; by default that of the master's last mark, which is sent first."""
         commits = master.durability.commits
         if commits.is_mark_due:
-            commits.mark(master.now_ms)
-            master.sleep()
+            master.inside(lambda: commits.mark(master.now_ms))
         term, index = position or master.shard.position
         text = f"{replica.shard.my_id} {term} {index} {commits.marked_ms} 0"
-        connection = next(one for one in master.replica_connections() if one.address.startswith(f"{replica.ip}:"))
-        master.on_message(connection.socket, encode("REPLCONF", "ACK", 0, "DURABLE", text))
-        self.run(0)
+        _arrive(stream_end(master, replica), encode("REPLCONF", "ACK", 0, "DURABLE", text))
 
     def forget(self, node: DurableNode, other: DurableNode) -> None:
         """Send CLUSTER FORGET to ``node``. Raises CommandError."""
-        node.order(partial(node.engine.operations.forget, other.shard.my_id))
+        node.command("CLUSTER", "FORGET", other.node_id)
 
     # -- outputs --------------------------------------------------------------------------------------
 
     def notes_of(self, node: DurableNode) -> list[Note]:
         """Return all notes that a node has sent."""
-        return [note for sender, note in self._recorder.notes if sender is node]
+        return list(cast(_RecordedNode, node).notes)
 
     def acks_of(self, node: DurableNode) -> list[tuple[int, int]]:
         """Return all positions that a node has acknowledged."""
-        return [(int(words[1]), int(words[2])) for sender, words in self._acks if sender is node]
+        return list(cast(_RecordedNode, node).acks)
 
     def logs(self) -> list[str]:
         """Return the log lines of all nodes, in the order of time."""
         lines = [line.replace(" ", f" {node.name} ", 1) for node in self.nodes for line in node.log]
         return [self.world.with_names(line) for line in sorted(lines)]
 
-    def _note_ack(self, source: Host, _target: Host, data: Data) -> None:
-        if isinstance(data, bytes) and b"\r\nDURABLE\r\n" in data:
-            words = data.split(b"\r\n")[-2].split(b" ")
-            if len(words) > 2:  # A greeting is one word.
-                self._acks.append((source, words))
+    def _note_acks(self, end: Endpoint, data: bytes) -> None:
+        self._show(end, data)
+        if end.port == PORT:
+            cast(_RecordedNode, end.host).acks += [(int(term), int(index)) for term, index in _ACK.findall(data)]

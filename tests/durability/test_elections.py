@@ -6,6 +6,7 @@ from functools import partial
 
 import pytest
 
+from cluster.causes import CLUSTER_STOPPER
 from cluster.durability.election import TAKEOVER_TERMS
 from cluster.durability.records import Kind
 from cluster.durability.takeover import HEARING_MS
@@ -14,11 +15,20 @@ from cluster.failover.operations import FailoverMode
 from cluster.gossip import outgoing
 from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
 from cluster.gossip.slot_config import release_slots
-from cluster.simulation.durable.elections import close_client_port
+from cluster.simulation.clients.keys import entry, log_key
 from cluster.simulation.durable.node import DurableNode
 from cluster.simulation.durable.world import DurableWorld
-from cluster.simulation.faults import KINDS
-from tests.durability.harness import TIMEOUT_MS, ShardHarness
+from cluster.simulation.machines.server import PORT
+from tests.durability.harness import (
+    IN_MEMORY,
+    TIMEOUT_MS,
+    ShardHarness,
+    deliver,
+    force_copies,
+    replicate_no_one,
+    set_mode,
+    stream_end,
+)
 
 
 def restart(*nodes: DurableNode) -> None:
@@ -28,8 +38,14 @@ def restart(*nodes: DurableNode) -> None:
         node.start()
 
 
+def take_epoch(node: DurableNode, epoch: int) -> None:
+    node.state.current_epoch = epoch - 1
+    node.inside(node.engine.context.take_next_epoch)
+    assert node.state.myself.config_epoch == epoch
+
+
 def in_memory(members: int = 3) -> ShardHarness:
-    shard = ShardHarness(members, appendonly=False, save="")
+    shard = ShardHarness(members, **IN_MEMORY)
     shard.write(shard.nodes[0], 1)
     shard.settle()
     return shard
@@ -100,6 +116,7 @@ def test_an_empty_replica_does_not_take_over_from_the_only_node_with_data() -> N
     shard = in_memory()
     master, taker, other = shard.nodes
     restart(taker, other)
+    assert not shard.values(taker)
     taker.fail_over(FailoverMode.TAKEOVER)
     shard.run(HEARING_MS + 200)
     shard.settle()
@@ -112,8 +129,8 @@ def test_a_replica_that_lags_does_not_take_over_while_the_other_one_loads_the_la
     shard.cut_between(master, taker)
     reply = shard.write(master, 1)
     shard.until(lambda: reply.has_left)
-    shard.world.load_ms = 2 * HEARING_MS
-    KINDS["new-history"](shard.world, [master], 0)
+    shard.slow_down_loads(2 * HEARING_MS)
+    force_copies(master)
     shard.until(lambda: other.shard.is_loading and not other.shard.has_data)
     master.cut_power()
     taker.fail_over(FailoverMode.TAKEOVER)
@@ -123,11 +140,11 @@ def test_a_replica_that_lags_does_not_take_over_while_the_other_one_loads_the_la
 def test_a_new_replica_takes_over_before_it_is_in_the_shard_only_if_all_members_are_down() -> None:
     shard = ShardHarness(4)
     master, *others, taker = shard.nodes
-    taker.order(partial(taker.engine.operations.reset, False))
+    taker.command("CLUSTER", "RESET")
     shard.world.meet(taker, master)
     shard.until(lambda: master.shard.my_id in taker.state.nodes)
     shard.run(TIMEOUT_MS)
-    taker.order(partial(taker.engine.operations.replicate, master.shard.my_id))
+    taker.replicate(master)
     with pytest.raises(CommandError, match="not yet joined"):
         taker.fail_over(FailoverMode.TAKEOVER)
     for node in (master, others[0]):
@@ -145,11 +162,12 @@ def test_a_node_that_takes_over_alone_deletes_the_keys_of_its_former_shard() -> 
     shard = ShardHarness(shards=2)
     taker = next(node for node in shard.nodes if node.state.myself.master is node.state.owners[0])
     shard.cut(taker)
-    taker.data.writes[16000] = [1]
+    taker.inside(lambda: taker.server.keyspace.databases[0].set_string(log_key(16000), entry(1)))
+    assert taker.numbers(16000)
     taker.replication.state.has_synchronised, taker.state.has_foreign_data = False, True
     taker.fail_over(FailoverMode.TAKEOVER)
     shard.until(lambda: taker.shard.leads)
-    assert 16000 not in taker.data.writes
+    assert not taker.numbers(16000)
 
 
 def test_a_node_takes_over_alone_when_no_majority_answers() -> None:
@@ -182,7 +200,7 @@ def test_the_only_member_does_not_follow_a_greater_config_epoch() -> None:
     shard.cut(taker)
     taker.fail_over(FailoverMode.TAKEOVER)
     shard.elected([taker])
-    master.state.myself.config_epoch = master.state.current_epoch = 50
+    take_epoch(master, 50)
     outgoing.broadcast_pong(master.engine.context)
     shard.mend()
     shard.until(lambda: not taker.state.myself.is_master or taker.state.myself.config_epoch > 50)
@@ -206,7 +224,7 @@ def test_a_shard_commits_nothing_before_all_its_replicas_know_that_it_is_durable
     world.partition([absent])
     world.run(away_ms)
     assert master.durability.absent_replica_id() == (absent.shard.my_id if away_ms else "")
-    master.settings.durable_writes = "yes"
+    set_mode(master, "yes")
     world.run(2 * TIMEOUT_MS)
     assert not master.admits_clients() and master.shard.is_active == (not away_ms)
     world.mend_network()
@@ -218,21 +236,22 @@ def test_a_node_that_has_left_an_ended_shard_begins_its_own_under_a_new_id() -> 
     shard = in_memory(4)
     master, _, second, first = shard.nodes
     shard_id = master.shard.charter.shard_id
-    master.settings.durable_writes = "no"
+    set_mode(master, "no")
     shard.until(lambda: not any(node.shard.is_active for node in shard.nodes))
-    first.order(first.engine.operations.replicate_no_one)
+    replicate_no_one(first)
     shard.run(TIMEOUT_MS)
-    second.order(partial(second.engine.operations.replicate, first.shard.my_id))
+    second.replicate(first)
     shard.run(TIMEOUT_MS)
-    master.settings.durable_writes = "yes"
+    set_mode(master, "yes")
     shard.until(master.admits_clients)
     for node in shard.nodes:
         node.state.assign_slot(0, node.state.nodes[first.shard.my_id])
-    first.settings.durable_writes = "yes"
+    set_mode(first, "yes")
     shard.until(lambda: first.shard.leads)
     assert master.shard.charter.shard_id == shard_id != first.shard.charter.shard_id
 
 
+@pytest.mark.slow
 def test_takeover_replaces_a_master_that_died_before_other_shards_heard_of_the_end() -> None:
     shard = ShardHarness(2, shards=3)
     master, voter = shard.nodes[:2]
@@ -241,7 +260,7 @@ def test_takeover_replaces_a_master_that_died_before_other_shards_heard_of_the_e
     for node in shard.nodes[1:]:
         if node is not replica:
             shard.cut_between(master, node)
-    master.settings.durable_writes = "no"
+    set_mode(master, "no")
     shard.until(lambda: not replica.shard.is_active)
     master.cut_power()
     shard.until(lambda: any("its shard is durable" in line for line in voter.log))
@@ -256,9 +275,7 @@ def test_other_masters_do_not_vote_for_a_replica_of_a_durable_shard() -> None:
     shard.run(TIMEOUT_MS)
     candidate.state.current_epoch += 1
     header = outgoing.build_header(candidate.engine.context, MessageType.FAILOVER_AUTH_REQUEST, MessageFlags.FORCEACK)
-    link = voter.state.nodes[candidate.shard.my_id].inbound_link
-    assert link is not None
-    voter.on_message(link, Message(header, EMPTY))
+    deliver(voter, candidate, Message(header, EMPTY))
     assert voter.state.last_vote_epoch < header.current_epoch
     assert any("its shard is durable" in line for line in voter.log)
 
@@ -269,7 +286,9 @@ def test_other_masters_do_not_vote_for_a_replica_of_a_durable_shard() -> None:
 def test_a_master_whose_replicas_reach_only_its_bus_is_replaced_after_a_node_timeout() -> None:
     shard = ShardHarness()
     master, *replicas = shard.nodes
-    close_client_port(shard.world, [master], 10 * TIMEOUT_MS)
+    shard.world.network.closed_ports.add((master.ip, PORT))
+    for node in replicas:
+        shard.world.network.reset(stream_end(master, node))
     shard.write(master, 1)  # So the master has the greatest position.
     shard.until(lambda: any(node.shard.leads and node.admits_clients() for node in replicas), 2 * TIMEOUT_MS)
     shard.run(3 * TIMEOUT_MS)
@@ -300,9 +319,12 @@ def test_a_forgotten_replica_does_not_keep_its_master_from_resigning() -> None:
 
 
 def test_a_master_does_not_resign_during_a_long_synchronisation() -> None:
-    shard = ShardHarness(2, appendonly=False, save="")
-    shard.world.load_ms = 3 * TIMEOUT_MS
+    shard = in_memory(2)
     master, replica = shard.nodes
+    for number in range(5):  # The replica gives a sign of life between two keys.
+        master.command("SET", f"key{number}", "value")
+    shard.settle()
+    shard.slow_down_loads(TIMEOUT_MS // 2)
     restart(replica)
     shard.until(lambda: master.replication.feed.replicas)
     shard.run(2 * TIMEOUT_MS)
@@ -318,7 +340,7 @@ def test_a_master_outbids_the_config_epoch_of_its_predecessor() -> None:
     shard = ShardHarness(5)
     former, witness, *majority = shard.nodes
     shard.cut(former, witness)
-    former.state.myself.config_epoch = former.state.current_epoch = 50
+    take_epoch(former, 50)
     master = shard.elected(majority)
     shard.run(100)
     assert witness.state.nodes[former.shard.my_id].config_epoch == 50
@@ -336,7 +358,7 @@ def test_the_last_of_two_members_with_data_is_elected_although_it_has_missed_a_c
     shard.cut(master)
     master.engine.context.unassign_slot(100)
     shard.until(lambda: master.shard.charter.position > replica.shard.charter.position)
-    shard.world.network.reset_link(master.replica_connections()[0].socket)  # The stream's end never arrives.
+    shard.world.network.reset(stream_end(master, replica))  # The stream's end never arrives.
     master.cut_power()
     master.start()
     shard.mend()
@@ -347,19 +369,20 @@ def test_the_last_of_two_members_with_data_is_elected_although_it_has_missed_a_c
 def test_a_replica_that_has_changed_its_replication_id_counts_again() -> None:
     shard = in_memory(2)
     master, replica = shard.nodes
-    replica.replication.state.change_replication_id()
-    replica.replication.state.clear_replication_id2()
+    replica.command("DEBUG", "CHANGE-REPL-ID")
     reply = shard.write(master, 2)
     shard.until(lambda: reply.has_left, TIMEOUT_MS)
     assert shard.values(replica) == [1, 2]
 
 
 @pytest.mark.parametrize("ranges", [[], [(0, 8191)]])
+@pytest.mark.slow
 def test_a_master_that_was_reset_begins_no_shard_with_its_former_members(ranges: list[tuple[int, int]]) -> None:
     shard = ShardHarness(shards=2, cluster_require_full_coverage=False, cluster_node_timeout=5 * TIMEOUT_MS)
     master, *others = shard.nodes[::2]
-    master.order(partial(master.engine.operations.reset, False))
-    master.order(partial(master.engine.operations.add_slots, ranges))
+    master.command("CLUSTER", "RESET")
+    for first, last in ranges:
+        master.command("CLUSTER", "ADDSLOTSRANGE", first, last)
     for node in shard.nodes[1:]:
         shard.world.meet(master, node)
     shard.run(12 * TIMEOUT_MS)
@@ -379,12 +402,12 @@ def test_a_master_whose_online_replica_is_silent_sends_a_snapshot_without_delay(
 def test_a_master_that_begins_durable_writes_before_it_hears_of_its_replacement_follows_its_successor() -> None:
     shard = ShardHarness()
     former, successor, _other = shard.nodes
-    former.settings.durable_writes = "no"
+    set_mode(former, "no")
     shard.until(lambda: not any(node.shard.is_active for node in shard.nodes))
     shard.run(TIMEOUT_MS)
     shard.cut(former)
     successor.fail_over(FailoverMode.TAKEOVER)
-    former.settings.durable_writes = "yes"
+    set_mode(former, "yes")
     shard.until(lambda: former.shard.leads)
     shard.mend()
     shard.until(lambda: former.state.myself.is_replica)
@@ -397,8 +420,7 @@ def test_a_master_begins_again_before_its_replicas_have_reported_the_end() -> No
     master = shard.nodes[0]
     shard.cut(master)
     for mode in ("no", "yes"):
-        master.settings.durable_writes = mode
-        master.sleep()
+        set_mode(master, mode)
     assert master.shard.leads
 
 
@@ -406,9 +428,9 @@ def test_a_successor_that_has_missed_the_end_and_a_new_beginning_stays_the_durab
     shard = ShardHarness()
     former, *others = shard.nodes
     shard.cut(former)
-    former.settings.durable_writes = "no"
+    set_mode(former, "no")
     shard.until(lambda: not former.shard.is_active)
-    former.settings.durable_writes = "yes"
+    set_mode(former, "yes")
     shard.until(lambda: former.shard.leads and former.shard.position[1])
     successor = shard.elected(others)
     reply = shard.write(successor, 7)
@@ -438,9 +460,9 @@ def test_a_new_shard_yields_to_a_successor_whose_slots_have_moved_away() -> None
     shard = ShardHarness()
     former, *others = shard.nodes
     shard.cut(former)
-    former.settings.durable_writes = "no"
+    set_mode(former, "no")
     shard.until(lambda: not former.shard.is_active)
-    former.settings.durable_writes = "yes"
+    set_mode(former, "yes")
     shard.until(lambda: former.shard.leads and former.shard.position[1])
     successor, epoch = shard.elected(others), former.state.myself.config_epoch
     release_slots(successor.engine.context, successor.state.myself)
@@ -452,10 +474,10 @@ def test_a_new_shard_yields_to_a_successor_whose_slots_have_moved_away() -> None
 def test_a_new_shard_yields_to_a_successor_also_after_a_restart() -> None:
     shard = ShardHarness(2, appendfsync="always")
     former, successor = shard.nodes
-    former.settings.durable_writes = "no"
+    set_mode(former, "no")
     shard.until(lambda: not any(node.shard.is_active for node in shard.nodes))
     shard.cut(former)
-    former.settings.durable_writes = "yes"
+    set_mode(former, "yes")
     shard.until(lambda: former.shard.leads and former.shard.position[1])
     successor.fail_over(FailoverMode.TAKEOVER)
     former.kill()
@@ -468,8 +490,8 @@ def test_a_new_shard_yields_to_a_successor_also_after_a_restart() -> None:
 
 def _shut_down_together(harness: ShardHarness) -> None:
     for node in harness.nodes:
-        node.stops_with_cluster = True
-        node.save_and_exit(save=True)
+        node.request([["CLIENT", "SETNAME", CLUSTER_STOPPER], ["SHUTDOWN", "SAVE", "NOW"]], lambda _replies: None)
+    harness.until(lambda: not any(node.is_running for node in harness.nodes))
 
 
 def _writes_within_a_second(harness: ShardHarness, node: DurableNode | None = None) -> None:
@@ -490,6 +512,7 @@ def _writes_within_a_second(harness: ShardHarness, node: DurableNode | None = No
         ("everysec", (2, 1, 0), 2500),
     ],
 )
+@pytest.mark.slow
 def test_the_master_is_elected_again_after_a_shutdown_of_the_shard(
     appendfsync: str, order: tuple[int, ...], gap_ms: int
 ) -> None:
@@ -506,7 +529,8 @@ def test_replicas_that_have_stopped_alone_do_not_wait_for_their_master() -> None
     harness = ShardHarness(appendonly=True, appendfsync="always", cluster_node_timeout=2 * TIMEOUT_MS)
     master, *replicas = harness.nodes
     for node in replicas:
-        node.save_and_exit(save=True)
+        node.request([["SHUTDOWN", "SAVE", "NOW"]], lambda _replies: None)
+    harness.until(lambda: not any(node.is_running for node in replicas))
     master.kill()
     harness.run(3 * TIMEOUT_MS)
     for node in replicas:

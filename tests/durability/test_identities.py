@@ -8,7 +8,7 @@ import pytest
 from cluster.durability.identities import Identities
 from cluster.replication.replica import Announcement, Replica
 from cluster.simulation.durable.node import DurableNode
-from tests.durability.harness import ShardHarness
+from tests.durability.harness import ShardHarness, finish_pass
 
 
 def link_of(master: DurableNode, node: DurableNode) -> Replica:
@@ -21,8 +21,8 @@ def counts(shard: ShardHarness, link: Replica, named: DurableNode) -> bool:
     shard.run(10)
     reply = shard.write(master, 1)
     numbers = (*master.shard.position, master.durability.commits.marked_ms)
-    master.on_durable_ack(link, b"%b %d %d %d 0" % (named.shard.my_id.encode(), *numbers))
-    master.sleep()
+    master.durability.identities.on_ack(link, b"%b %d %d %d 0" % (named.node_id.encode(), *numbers), master.now_ms)
+    finish_pass(master)
     shard.run(0)
     return reply.has_left
 
@@ -35,7 +35,7 @@ def test_a_link_needs_the_key_of_the_member_even_at_its_address() -> None:
     assert not counts(shard, link_of(master, other), replica)
     real.key, key = b"key=guess", real.key
     assert not counts(shard, real, replica)
-    master.on_durable_ack(real, key)
+    master.durability.identities.on_ack(real, key, master.now_ms)
     assert counts(shard, real, replica)
 
 

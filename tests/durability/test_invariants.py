@@ -11,10 +11,9 @@ import pytest
 
 from cluster.durability.charters import Charters
 from cluster.durability.engine import HALTED
-from cluster.durability.invariants import InvariantError
 from cluster.durability.records import Kind, Memory
 from cluster.simulation.durable.node import DurableNode
-from tests.durability.harness import ShardHarness
+from tests.durability.harness import ShardHarness, finish_pass
 
 DEFECTS: dict[str, Callable[[DurableNode], None]] = {
     "the term has fallen": lambda node: setattr(node.shard, "term", 0),
@@ -27,7 +26,7 @@ DEFECTS: dict[str, Callable[[DurableNode], None]] = {
 
 
 def log_exceptions(node: DurableNode) -> list[BaseException | None]:
-    """Let a node go on after an unexpected exception, as a real one does. Return the list that collects them."""
+    """Let the simulation go on after an unexpected exception of this node. Return the list that collects them."""
     reported: list[BaseException | None] = []
     node.engine.context.report_exception = lambda: reported.append(sys.exception())
     return reported
@@ -37,14 +36,14 @@ def log_exceptions(node: DurableNode) -> list[BaseException | None]:
 def test_a_false_invariant_ends_a_simulation(defect: str) -> None:
     master = ShardHarness(2).nodes[0]
     DEFECTS[defect](master)
-    with pytest.raises(InvariantError, match=defect):
-        master.sleep()
+    with pytest.raises(AssertionError, match=f"unexpected exception.*{defect}"):
+        finish_pass(master)
 
 
 def test_a_charter_that_changes_two_members_ends_a_simulation(monkeypatch: pytest.MonkeyPatch) -> None:
     shard = ShardHarness()
     monkeypatch.setattr(Charters, "_next_members", lambda *_: (shard.nodes[0].shard.my_id,))
-    with pytest.raises(InvariantError, match="more than one member"):
+    with pytest.raises(AssertionError, match=r"unexpected exception.*more than one member"):
         shard.run(200)
 
 
@@ -90,4 +89,4 @@ def test_no_note_mark_or_acknowledgement_makes_an_invariant_false() -> None:
         kind, memory = rng.choice(list(Kind)), rng.choice(list(Memory))
         shard.hear(node, sender, kind, term=term, charter=charter, position=position, memory=memory)
         shard.run(1)
-    assert not any(node.shard.is_halted for node in shard.nodes)
+    assert not any(node.shard.is_halted or node.server.statistics.internal_errors for node in shard.nodes)

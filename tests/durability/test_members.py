@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 
 import pytest
 
@@ -11,10 +10,9 @@ from cluster.durability.election import COMPLAIN_MS
 from cluster.durability.records import Kind, Slots
 from cluster.errors import CommandError
 from cluster.simulation.durable.node import DurableNode
-from cluster.simulation.machines.data_set import Disk
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import SlotRange
-from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness
+from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness, replicate_no_one
 
 
 def ids(*nodes: DurableNode) -> set[str]:
@@ -29,21 +27,17 @@ def with_spare(size: int) -> tuple[ShardHarness, DurableNode]:
     """Return a shard of ``size`` members, and an empty master that all of them know."""
     shard = ShardHarness(size + 1)
     master, *_, spare = shard.nodes
-    spare.order(spare.engine.operations.replicate_no_one)
+    replicate_no_one(spare)
     shard.until(lambda: len(members(master)) == size)
     shard.run(200)
     return shard, spare
-
-
-def join(node: DurableNode, master: DurableNode) -> None:
-    node.order(partial(node.engine.operations.replicate, master.shard.my_id))
 
 
 def test_a_new_replica_waits_for_a_silent_member_and_then_takes_its_place() -> None:
     shard, spare = with_spare(3)
     master, replica, dead, _ = shard.nodes
     dead.kill()
-    join(spare, master)
+    spare.replicate(master)
     shard.until(lambda: spare.shard.my_id in master.durability.commits.progress)
     shard.run(200)
     assert members(master) == ids(master, replica, dead)
@@ -56,7 +50,7 @@ def test_a_new_replica_joins_at_once_if_the_majority_does_not_grow() -> None:
     shard, spare = with_spare(4)
     master, dead, *_ = shard.nodes
     dead.kill()
-    join(spare, master)
+    spare.replicate(master)
     shard.until(lambda: members(master) == ids(*shard.nodes))
 
 
@@ -85,9 +79,9 @@ def test_a_member_that_has_left_is_removed_only_when_the_others_can_commit_that(
 
 ORDERS: dict[str, Callable[[ShardHarness, DurableNode], object]] = {
     "forget": lambda shard, node: shard.forget(shard.nodes[0], node),
-    "reset": lambda _shard, node: node.order(partial(node.engine.operations.reset, False)),
-    "no one": lambda _shard, node: node.order(node.engine.operations.replicate_no_one),
-    "replicate": lambda shard, node: join(node, shard.nodes[-1]),
+    "reset": lambda _shard, node: node.command("CLUSTER", "RESET"),
+    "no one": lambda _shard, node: replicate_no_one(node),
+    "replicate": lambda shard, node: node.replicate(shard.nodes[-1]),
 }
 
 
@@ -127,7 +121,6 @@ def test_forget_gives_half_of_a_shard_its_majority_back() -> None:
     master, _, *dead = shard.nodes
     for node in dead:
         node.kill()
-        node.disk = Disk()
     shard.run(300)
     reply = shard.write(master, 1)
     shard.forget(master, dead[0])
@@ -144,6 +137,7 @@ def test_forget_gives_half_of_a_shard_its_majority_back() -> None:
         pytest.param(SLOT_COUNT // 2, SLOT_COUNT - 1, False, False, id="its own nodes with other slots"),
     ],
 )
+@pytest.mark.slow
 def test_a_member_follows_its_master_to_another_id_only_if_its_shard_has_ended(
     first: int, last: int, has_stranger: bool, follows: bool
 ) -> None:
@@ -158,6 +152,7 @@ def test_a_member_follows_its_master_to_another_id_only_if_its_shard_has_ended(
     assert (replica.shard.charter == other, replica.shard.has_data) == (follows, not follows)
 
 
+@pytest.mark.slow
 def test_a_member_that_does_not_follow_its_master_advises_a_reset_while_that_master_calls() -> None:
     shard = ShardHarness(3)
     master, replica, _ = shard.nodes

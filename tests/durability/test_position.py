@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 
 import pytest
 
 from cluster.durability.records import Memory
 from cluster.replication.places import WITHOUT_WRITES, Place
 from cluster.simulation.durable.node import DurableNode
-from tests.durability.harness import ShardHarness
+from cluster.simulation.machines.node import NODES_CONF
+from cluster.simulation.machines.server import DIR
+from tests.durability.harness import ShardHarness, edit_log, force_copies, set_mode
 from tests.support.wire import encode
 
 
@@ -25,10 +26,22 @@ def copies(shard: ShardHarness) -> int:
     return sum("Full resync from master" in line for line in shard.logs())
 
 
-def force_copies(master: DurableNode) -> None:
-    master.replication.state.change_replication_id()
-    master.replication.state.clear_replication_id2()
-    master.disconnect_replicas()
+def with_last_bookmark(change: Callable[[bytes], bytes | None]) -> Callable[[bytes], bytes]:
+    """Return a change for ``edit_log`` that replaces the bookmark at the end of the file. None removes it."""
+
+    def edit(log: bytes) -> bytes:
+        start, bookmark = log.rindex(b"*3\r\n$8\r\nREPLCONF"), log.split(b"\r\n")[-2]
+        assert log[start:] == encode("REPLCONF", "GETACK", bookmark)
+        changed = change(bookmark)
+        return log[:start] + (b"" if changed is None else encode("REPLCONF", "GETACK", changed))
+
+    return edit
+
+
+def shut_down(shard: ShardHarness, *nodes: DurableNode) -> None:
+    for node in nodes:
+        node.shut_down()
+    shard.until(lambda: not any(node.is_running for node in nodes))
 
 
 def restart(shard: ShardHarness) -> None:
@@ -41,7 +54,7 @@ def restart(shard: ShardHarness) -> None:
 def test_a_replica_is_elected_with_a_snapshot_whose_master_has_failed_during_the_load() -> None:
     shard = written_shard()
     master, *replicas = shard.nodes
-    shard.world.load_ms = 300
+    shard.slow_down_loads(300)
     force_copies(master)
     shard.until(lambda: any(node.is_loading for node in replicas))
     master.cut_power()
@@ -53,24 +66,23 @@ def test_a_replica_is_elected_with_a_snapshot_whose_master_has_failed_during_the
     assert shard.values(shard.elected(replicas)) == [1]
 
 
-def test_replicas_without_keys_elect_one_after_a_damaged_load_into_an_empty_database() -> None:
+def test_replicas_without_keys_elect_one_after_a_broken_load_into_an_empty_database() -> None:
     shard = ShardHarness(3, repl_diskless_load="on-empty-db")
     master, *replicas = shard.nodes
-    shard.world.load_ms = 300
+    master.child_ms = 300
     force_copies(master)
-    for node in replicas:
-        node.next_snapshot_is_damaged = True
-    shard.until(lambda: all(node.has_load for node in replicas))
-    master.cut_power()
+    shard.until(lambda: any(node.is_loading for node in replicas))
+    assert all(node.is_loading for node in replicas)
+    master.kill()
     shard.until(shard.elected(replicas).admits_clients)
 
 
 def test_replicas_that_have_loaded_a_snapshot_need_no_second_one() -> None:
     shard = written_shard()
     master, *replicas = shard.nodes
-    shard.world.load_ms = 1000
+    shard.slow_down_loads(1000)
     force_copies(master)
-    master.durability.commits.mark(master.now_ms)
+    master.inside(lambda: master.durability.commits.mark(master.now_ms))
     shard.until(lambda: all(node.is_loading for node in replicas))
     master.cut_power()
     before = copies(shard)
@@ -84,12 +96,12 @@ def test_a_member_keeps_its_old_file_until_its_new_data_has_a_position(
 ) -> None:
     shard = written_shard()
     master, *replicas = shard.nodes
-    stale = master.snapshot_bookmark()
+    stale = master.durability.files.snapshot_bookmark()
     shard.write(master, 2)
     shard.settle()
     text = stale if bookmark == "stale" else bookmark.format(id=stale.split(":")[0], charter=stale.split()[1])
-    monkeypatch.setattr(master, "snapshot_bookmark", lambda: text)
-    shard.world.load_ms = 300
+    monkeypatch.setattr(master.durability.files, "snapshot_bookmark", lambda: text)
+    shard.slow_down_loads(300)
     force_copies(master)
     shard.until(lambda: any(node.is_loading for node in replicas))
     replica = next(node for node in replicas if node.is_loading)
@@ -110,21 +122,19 @@ def cut_power_of_all(shard: ShardHarness) -> None:
 
 def stop_one_after_the_other(shard: ShardHarness) -> None:
     master, *replicas = shard.nodes
-    master.shut_down()
+    shut_down(shard, master)
     shard.elected(replicas)
     shard.run(1200)
-    for node in replicas:
-        node.shut_down()
+    shut_down(shard, *replicas)
 
 
 def stop_the_master_for_an_election(shard: ShardHarness) -> None:
-    shard.nodes[0].shut_down()
+    shut_down(shard, shard.nodes[0])
     shard.write(shard.elected(shard.nodes), 2)
 
 
 def stop_the_replicas(shard: ShardHarness) -> None:
-    for node in shard.nodes[1:]:
-        node.shut_down()
+    shut_down(shard, *shard.nodes[1:])
 
 
 @pytest.mark.parametrize(
@@ -136,6 +146,7 @@ def stop_the_replicas(shard: ShardHarness) -> None:
         for has_file in (True, False)
     ],
 )
+@pytest.mark.slow
 def test_restarted_members_continue_the_stream(stop: Callable[[ShardHarness], None], has_file: bool) -> None:
     shard = written_shard(appendonly=has_file)
     before = copies(shard)
@@ -154,7 +165,7 @@ def test_a_former_master_with_an_uncommitted_write_gets_a_copy(is_torn: bool) ->
     shard.write(master, 2)
     master.cut_power()
     if is_torn:
-        assert master.disk.log.pop()[0] == b"BOOKMARK"
+        edit_log(master, with_last_bookmark(lambda _bookmark: None))
     shard.elected(replicas)
     shard.mend()
     restart(shard)
@@ -164,7 +175,7 @@ def test_a_former_master_with_an_uncommitted_write_gets_a_copy(is_torn: bool) ->
 def test_a_copy_does_not_wait_while_the_shard_cannot_serve() -> None:
     shard = written_shard()
     master = shard.nodes[0]
-    master.settings.repl_diskless_sync_delay = 60
+    master.command("CONFIG", "SET", "repl-diskless-sync-delay", 60)
     force_copies(master)
     shard.until(lambda: not master.admits_clients())
     reply = shard.write(master, 2)
@@ -175,12 +186,12 @@ def test_a_copy_does_not_wait_while_the_shard_cannot_serve() -> None:
 def test_a_restored_backup_is_not_intact(has_file: bool) -> None:
     shard = written_shard(appendonly=has_file)
     master, replica, _ = shard.nodes
-    replica.save()
-    backup = replica.disk.copy()
+    replica.command("SAVE")
+    backup = replica.disk.files(DIR)
     shard.write(master, 2)
     shard.settle()
-    replica.shut_down()
-    replica.disk.log, replica.disk.snapshot = backup.log, backup.snapshot
+    shut_down(shard, replica)
+    replica.disk.replace_files(DIR, backup | {NODES_CONF: replica.synced_nodes_conf().encode()})
     shard.cut(replica)
     replica.start()
     shard.until(lambda: replica.shard.has_data)
@@ -191,7 +202,7 @@ def test_a_member_that_was_reset_does_not_name_its_data_by_the_last_write_of_the
     shard = written_shard()
     master, replica, _ = shard.nodes
     assert replica.replication.state.last_write == master.replication.state.last_write
-    replica.order(partial(replica.engine.operations.reset, False))
+    replica.command("CLUSTER", "RESET")
     replica.shard.join(master.shard.charter)
     assert replica.replication.state.last_write != master.replication.state.last_write
 
@@ -201,7 +212,7 @@ def test_the_bookmark_of_an_earlier_release_gives_a_position_but_no_history() ->
     before = copies(shard)
     cut_power_of_all(shard)
     for node in shard.nodes:
-        node.disk.log[-1] = (b"BOOKMARK", b":".join(node.disk.log[-1][1].split(b":")[:4]))
+        edit_log(node, with_last_bookmark(lambda bookmark: b":".join(bookmark.split(b":")[:4])))
     restart(shard)
     assert copies(shard) == before + 2
     assert [shard.values(node) for node in shard.nodes] == [[1]] * 3
@@ -212,9 +223,9 @@ def test_a_replica_continues_in_the_database_that_its_bookmark_names(mode: str) 
     shard = written_shard()
     replica = shard.nodes[1]
     replica.cut_power()
-    head = replica.disk.log[-1][1].rpartition(b":")[0]
-    replica.disk.log[-1] = (b"BOOKMARK", head + b":3")
-    shard.nodes[0].settings.durable_writes = mode
+    head = replica.durability.files.bookmark().encode().rpartition(b":")[0]
+    edit_log(replica, with_last_bookmark(lambda _bookmark: head + b":3"))
+    set_mode(shard.nodes[0], mode)
     shard.run(500)
     replica.start()
     state = replica.replication.state

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.health import REJOIN_DELAY_MS_MAX, REJOIN_DELAY_MS_MIN
 from cluster.gossip.nodes import ClusterHealth
@@ -16,6 +18,7 @@ def _two_shards() -> tuple[ShardHarness, DurableNode, list[DurableNode]]:
     return harness, master, [node for node in harness.nodes if node.shard.my_id not in master.shard.charter.members]
 
 
+@pytest.mark.slow
 def test_a_master_serves_soon_after_the_only_other_master_has_crashed_and_is_replaced() -> None:
     harness, master, (crashed, *replicas) = _two_shards()
     crashed.kill()
@@ -25,6 +28,7 @@ def test_a_master_serves_soon_after_the_only_other_master_has_crashed_and_is_rep
     assert master.state.health is ClusterHealth.OK
 
 
+@pytest.mark.slow
 def test_a_master_serves_soon_after_the_only_other_shard_has_a_master_again() -> None:
     harness, master, others = _two_shards()
     for node in others:
@@ -39,6 +43,7 @@ def test_a_master_serves_soon_after_the_only_other_shard_has_a_master_again() ->
     harness.until(lambda: master.state.health is ClusterHealth.OK, REJOIN_DELAY_MS_MIN + 300)
 
 
+@pytest.mark.slow
 def test_a_master_that_returns_with_its_majority_does_not_serve_while_others_name_a_taker() -> None:
     harness = ShardHarness(shards=3, cluster_node_timeout=2 * TIMEOUT_MS)
     master, replica, taker = [

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 import pytest
 
 from cluster.durability.held import HeldMessages, Publication
@@ -11,10 +9,12 @@ from cluster.durability.records import Kind, Memory, Slots, format_charter, pars
 from cluster.durability.shard import LEASE_MS, PROMISE_MS
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
+from cluster.simulation.clients.keys import entry
 from cluster.simulation.durable.node import DurableNode
 from cluster.simulation.durable.world import DurableWorld
+from cluster.simulation.machines.server import DIR
 from cluster.slots.ranges import SlotRange
-from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness
+from tests.durability.harness import IN_MEMORY, SLOT, TIMEOUT_MS, ShardHarness
 
 ALWAYS: dict[str, int | bool | str] = {"appendonly": True, "appendfsync": "always"}
 
@@ -73,7 +73,8 @@ def test_a_replica_takes_marks_only_from_the_history_that_an_elected_master_has_
     master, replica, _ = shard.nodes
     term, index = replica.shard.position
     shard.hear(replica, master, Kind.LEAD, replid="f" * 40)
-    replica.on_mark(b"%d %d %d 0" % (term, index + 1, index))  # The node has closed the link of the old history.
+    # The node has closed the link of the old history.
+    replica.durability.commits.on_mark(b"%d %d %d 0" % (term, index + 1, index), replica.now_ms)
     assert replica.shard.position == (term, index)
 
 
@@ -227,7 +228,7 @@ def test_a_read_is_held_until_the_writes_before_it_are_committed() -> None:
     master, replica, _ = shard.nodes
     shard.cut_all()
     assert shard.read(master).has_left
-    master.execute((b"DEL", b"1"))  # No reply waits for this write.
+    master.inside(lambda: master.server.passes.replicate([(0, [b"DEL", b"k"])]))  # No reply waits for this write.
     reply = shard.read(master)
     assert not reply.has_left
     shard.ack(master, replica)
@@ -329,7 +330,8 @@ def test_members_change_one_at_a_time_and_only_after_the_previous_charter_is_com
 def test_a_new_replica_counts_after_its_first_complete_synchronisation() -> None:
     shard = ShardHarness()
     master = shard.nodes[0]
-    shard.world.load_ms = 600
+    shard.write(master, 1)
+    shard.slow_down_loads(600)
     node = add_replica(shard, master)
     shard.until(lambda: node.is_loading)
     shard.until(lambda: not node.is_loading)
@@ -359,11 +361,10 @@ def test_a_charter_is_one_word_of_nodes_conf() -> None:
 
 
 def test_a_member_that_has_lost_its_data_acknowledges_nothing_and_is_no_candidate() -> None:
-    shard = ShardHarness(3, appendonly=False)
+    shard = ShardHarness(3, **IN_MEMORY)
     master, empty, other = shard.nodes
     shard.cut(master)
-    other.settings.cluster_replica_no_failover = True
-    other.input(other.engine.on_settings_changed)
+    other.command("CONFIG", "SET", "cluster-replica-no-failover", "yes")
     empty.kill()
     empty.start()
     term, acks = empty.shard.term, shard.acks_of(empty)
@@ -377,14 +378,14 @@ def test_a_member_that_drops_its_data_for_a_synchronisation_still_votes_by_its_p
     shard = without_promises()
     _, voter, candidate = shard.nodes
     term, index = voter.shard.position
-    voter.replication_adapter.perform(voter.replication.attach_to_new_history())
+    voter.inside(lambda: voter.server.replication.perform(voter.replication.attach_to_new_history()))
     assert not voter.shard.has_data
     assert not shard.votes(voter, candidate, term=term + 1, position=(term, index - 1))
     assert shard.votes(voter, candidate, term=term + 1)
 
 
 def test_a_master_that_restarts_serves_only_after_it_is_elected_again() -> None:
-    shard = ShardHarness(3, **ALWAYS)
+    shard = ShardHarness(3, shards=1, cluster_allow_reads_when_down=True, **ALWAYS)
     master, *replicas = shard.nodes
     term = master.shard.term
     shard.cut(master)
@@ -399,23 +400,38 @@ def test_a_master_that_restarts_serves_only_after_it_is_elected_again() -> None:
 def test_with_appendfsync_always_a_member_acknowledges_only_what_is_on_its_disk() -> None:
     shard = ShardHarness(2, **ALWAYS)
     master, replica = shard.nodes
-    replica.set_disk_failing(True)
+    replica.disk.sync_ms = 100
     reply = shard.write(master, 1)
-    shard.run(LEASE_MS)
+    shard.run(100)
     assert shard.values(replica) == [1] and not reply.has_left
-    replica.set_disk_failing(False)
     shard.until(lambda: reply.has_left)
+    assert entry(1) in b"".join(replica.disk.read(path, is_synced=True) or b"" for path in replica.disk.files(DIR))
     replica.cut_power()
-    assert replica.saved_data().writes[SLOT] == [1]
+    shard.cut(replica)
+    replica.start()
+    shard.until(lambda: not replica.is_loading)
+    assert shard.values(replica) == [1]
 
 
-def test_a_master_counts_itself_only_for_what_is_on_its_disk() -> None:
+@pytest.mark.parametrize("index", [0, 1], ids=["master", "replica"])
+def test_a_member_counts_only_for_what_its_file_has(index: int) -> None:
+    shard = ShardHarness(2, appendfsync="everysec")
+    member = shard.nodes[index]
+    member.set_disk_failing(True)
+    reply = shard.write(shard.nodes[0], 1)
+    shard.run(200)
+    assert member.is_running and shard.values(member) == [1] and not reply.has_left
+    member.set_disk_failing(False)
+    shard.until(lambda: reply.has_left)
+
+
+@pytest.mark.parametrize("index", [0, 1], ids=["master", "replica"])
+def test_with_appendfsync_always_a_member_whose_disk_fails_ends_before_it_counts(index: int) -> None:
     shard = ShardHarness(2, **ALWAYS)
-    master = shard.nodes[0]
-    master.set_disk_failing(True)
-    reply = shard.write(master, 1)
+    shard.nodes[index].set_disk_failing(True)
+    reply = shard.write(shard.nodes[0], 1)
     shard.run(LEASE_MS)
-    assert not reply.has_left
+    assert not shard.nodes[index].is_running and not reply.has_left
 
 
 def test_without_a_file_a_member_acknowledges_what_it_has_received() -> None:
@@ -432,8 +448,9 @@ def test_without_a_file_a_member_acknowledges_what_it_has_received() -> None:
 def test_a_new_master_has_the_slots_and_the_open_moves_of_the_charter() -> None:
     shard = ShardHarness(2, shards=2)
     source, target, heir, _ = shard.nodes
-    source.state.set_migrating(SLOT, source.state.nodes[target.shard.my_id])
     shard.write(source, 1)
+    source.state.set_migrating(SLOT, source.state.nodes[target.shard.my_id])
+    shard.write(source, 2)
     shard.settle()
     heir.fail_over(FailoverMode.NORMAL)
     shard.elected([heir])
@@ -459,11 +476,12 @@ def test_a_slot_leaves_a_shard_by_a_charter_that_a_majority_commits() -> None:
     shard = ShardHarness()
     master, replica, _ = shard.nodes
     shard.cut_all()
-    master.order(partial(master.engine.operations.delete_slots, [(SLOT, SLOT)]))
-    reply = shard.read(master)
-    assert master.shard.charter.slots.owned[0].start == SLOT + 1 and not reply.has_left
+    replies: list[object] = []
+    master.request([["CLUSTER", "DELSLOTS", SLOT]], replies.extend)
+    shard.run(0)
+    assert master.shard.charter.slots.owned[0].start == SLOT + 1 and not replies
     shard.ack(master, replica)
-    assert reply.has_left
+    assert replies == [b"OK"]
 
 
 def test_other_shards_see_an_election_as_a_greater_config_epoch() -> None:
@@ -482,14 +500,15 @@ def test_without_durable_writes_the_engine_sends_saves_and_draws_nothing() -> No
     for _ in range(2):
         world.add_node()
     master, replica = world.durable_nodes
-    master.order(partial(master.engine.operations.add_slots, [(0, 16383)]))
+    master.command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
     world.meet(replica, master)
     world.run(500)
     replica.replicate(master)
     world.run(3000)
     assert master.replication.feed.replicas
     for node in world.durable_nodes:
-        assert not node.state.messages_sent[MessageType.MODULE] and "durable" not in node.disk.nodes_conf.lower()
-        chance = node.rng.getstate()
-        node.sleep()
-        assert node.rng.getstate() == chance
+        assert not node.state.messages_sent[MessageType.MODULE] and "durable" not in node.synced_nodes_conf().lower()
+        chance = node.server.rng.getstate()
+        node.durability.before_saving(node.now_ms)
+        node.durability.after_saving(node.now_ms, is_stored=True)
+        assert node.server.rng.getstate() == chance

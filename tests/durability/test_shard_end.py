@@ -9,7 +9,7 @@ from cluster.failover.epochs import resolve_collision
 from cluster.gossip import outgoing
 from cluster.gossip.messages import MessageType
 from cluster.gossip.nodes import ClusterHealth
-from tests.durability.harness import ShardHarness
+from tests.durability.harness import ShardHarness, set_mode
 
 
 def test_a_master_stops_serving_when_it_hears_that_a_successor_has_ended_the_shard() -> None:
@@ -48,7 +48,7 @@ def test_a_replaced_master_does_not_outbid_a_successor_that_has_ended_the_shard_
     harness.cut(master)
     heir = harness.elected(replicas)
     harness.run(300)
-    heir.settings.durable_writes = "no"
+    set_mode(heir, "no")
     harness.until(lambda: not heir.shard.is_active)
     known = master.state.nodes[heir.shard.my_id]
     epoch = master.state.myself.config_epoch = known.config_epoch = heir.state.myself.config_epoch

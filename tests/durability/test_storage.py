@@ -7,14 +7,32 @@ from itertools import pairwise
 import pytest
 
 from cluster.durability.records import Memory
-from tests.durability.harness import ShardHarness
+from cluster.node.durable.adapter import DurableMode
+from cluster.simulation.durable.node import DurableNode
+from tests.durability.harness import Reply, ShardHarness, adapter_of, edit_log
+
+
+def write_that_fails_on(shard: ShardHarness, replica: DurableNode, value: int) -> Reply:
+    """Write to the master, and wait until the command has failed on the replica."""
+    shard.world.misspelled[replica] = b"APPEND"
+    reply = shard.write(shard.nodes[0], value)
+    shard.until(lambda: not replica.shard.has_data)
+    shard.world.spell_right(replica)
+    return reply
+
+
+def restart(shard: ShardHarness, node: DurableNode) -> None:
+    node.kill()
+    node.start()
+    shard.until(lambda: not node.is_loading)
 
 
 def test_members_acknowledge_during_the_first_rewrite_and_promise_nothing_until_it_ends() -> None:
     shard = ShardHarness(appendfsync="always")
     for node in shard.nodes:
-        node.switch_file(is_on=False)
-        node.switch_file(is_on=True, rewrite_ms=500)
+        node.child_ms = 500
+        node.command("CONFIG", "SET", "appendonly", "no")
+        node.command("CONFIG", "SET", "appendonly", "yes")
     reply = shard.write(shard.nodes[0], 1)
     shard.until(lambda: reply.has_left, 100)
     assert {node.shard.storage for node in shard.nodes} == {Memory.LOST}
@@ -24,36 +42,37 @@ def test_members_acknowledge_during_the_first_rewrite_and_promise_nothing_until_
 def test_an_outdated_file_is_not_trusted_after_any_number_of_starts(monkeypatch: pytest.MonkeyPatch) -> None:
     shard = ShardHarness(appendfsync="always")
     replica = shard.nodes[1]
-    replica.switch_file(is_on=False)
+    replica.command("CONFIG", "SET", "appendonly", "no")  # The configuration file still says yes.
     shard.cut(replica)
-    replica.kill()
-    replica.settings.appendonly = True
-    monkeypatch.setattr(replica, "_write_log", lambda: None)  # The process ends before its first write to the file.
-    replica.start()
-    shard.until(lambda: not replica.is_loading)
-    replica.kill()
-    replica.start()
-    shard.until(lambda: not replica.is_loading)
-    assert replica.shard.memory is Memory.LOST
+    write_file = DurableMode._write_file
+    with monkeypatch.context() as patch:  # The process ends before its first write to the file.
+        patch.setattr(
+            DurableMode, "_write_file", lambda self: replica.kill() if self is adapter_of(replica) else write_file(self)
+        )
+        restart(shard, replica)
+    assert not replica.is_running
+    for _ in range(2):
+        restart(shard, replica)
+        shard.run(100)
+        assert replica.shard.has_data and replica.shard.memory is Memory.LOST
 
 
 def test_a_member_promises_nothing_after_a_change_of_dir() -> None:
-    shard = ShardHarness(appendfsync="always")
+    shard = ShardHarness(appendfsync="always", enable_protected_configs=True)
     replica = shard.nodes[1]
+    replica.disk.make_folder("/elsewhere")
     for folder in ("/elsewhere", replica.settings.dir):
-        replica.settings.dir = folder
+        replica.command("CONFIG", "SET", "dir", folder)
         shard.run(300)
         assert replica.shard.storage is Memory.LOST
 
 
 def test_a_replica_that_fails_a_command_acknowledges_nothing_until_a_full_synchronisation() -> None:
     shard = ShardHarness(appendfsync="always")
-    master, replica, other = shard.nodes
+    _, replica, other = shard.nodes
     shard.cut(other)
-    replica.fails_next_command = True
-    reply = shard.write(master, 1)
-    shard.until(lambda: replica.durability.failed_commands.name == "add")
-    assert not replica.admits_clients()
+    reply = write_that_fails_on(shard, replica, 1)
+    assert replica.durability.failed_commands.name == "appen_" and not replica.admits_clients()
     shard.until(lambda: reply.has_left or replica.shard.has_data)
     assert shard.values(replica) == [1]
     shard.mend()
@@ -63,12 +82,10 @@ def test_a_replica_that_fails_a_command_acknowledges_nothing_until_a_full_synchr
 
 def test_the_pause_before_a_full_synchronisation_grows_with_each_failure() -> None:
     shard = ShardHarness()
-    master, replica, _ = shard.nodes
+    replica = shard.nodes[1]
     pauses_ms = []
-    for value in range(3):
-        replica.fails_next_command = True
-        shard.write(master, value)
-        shard.until(lambda: not replica.shard.has_data)
+    for value in (1, 2, 3):
+        write_that_fails_on(shard, replica, value)
         failed_ms = replica.now_ms
         shard.settle()
         pauses_ms.append(replica.now_ms - failed_ms)
@@ -79,28 +96,20 @@ def test_no_history_names_a_data_set_with_a_gap() -> None:
     shard = ShardHarness()
     master, replica, _ = shard.nodes
     stream = replica.replication.state
-    replica.fails_next_command = True
-    shard.write(master, 1)
-    shard.until(lambda: not replica.shard.has_data)
+    write_that_fails_on(shard, replica, 1)
     assert stream.cached_master is None
     assert master.replication.state.replid not in (stream.replid, stream.replid2, stream.last_write.replid)
 
 
-def test_a_truncated_file_counts_as_not_synced(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_truncated_file_counts_as_not_synced() -> None:
     shard = ShardHarness(appendfsync="always")
     replica = shard.nodes[1]
-    begin_to_work = replica.begin_to_work
-
-    def begin_with_truncated_file() -> None:
-        replica.durability.storage.file_truncated()
-        begin_to_work()
-
     shard.cut(replica)
+    restart(shard, replica)
+    memories = [replica.shard.memory]
+    replica.kill()
+    edit_log(replica, lambda log: log + b"*3\r\n$6\r\nAPP")
     for _ in range(2):
-        with monkeypatch.context() as patch:
-            if replica.shard.memory is Memory.INTACT:
-                patch.setattr(replica, "begin_to_work", begin_with_truncated_file)
-            replica.kill()
-            replica.start()
-            shard.until(lambda: not replica.is_loading)
-        assert replica.shard.memory is Memory.WRITTEN
+        restart(shard, replica)
+        memories.append(replica.shard.memory)
+    assert memories == [Memory.INTACT, Memory.WRITTEN, Memory.WRITTEN]

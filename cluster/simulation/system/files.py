@@ -244,6 +244,11 @@ class _RawFile(io.RawIOBase):
         file.position = offset + (0, file.position, len(file.inode.data))[whence]
         return file.position
 
+    def truncate(self, size: int | None = None) -> int:
+        size = self.tell() if size is None else size
+        self._files.ftruncate(self._descriptor, size)
+        return size
+
     def close(self) -> None:
         if not self.closed and self._files.process.is_alive:
             self._files.close(self._descriptor)
