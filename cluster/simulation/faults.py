@@ -389,7 +389,7 @@ KINDS: Final[dict[str, Perform]] = {
     "fill-disk": _fill_disk,
     "repair-disk": _repair_disk,
     "slow-disk": _slow_disk,
-    "save": _order("BGSAVE"),
+    "save-in-background": _order("BGSAVE"),
     "rewrite": _order("BGREWRITEAOF"),
     "set-clock": _set_clock,
     "partition": _partition,

@@ -50,7 +50,8 @@ def test_a_new_cluster_of_equal_epochs_ends_with_different_ones() -> None:
     world = World(seed=3, nodes=5)
     for node in world.nodes[1:]:
         world.meet(node, world.nodes[0])
-    world.run(5000)
+    world.run_until(lambda: len({node.state.myself.config_epoch for node in world.nodes}) == 5, 5000)
+    world.run(1000)
 
     epochs = {node.state.myself.config_epoch for node in world.nodes}
     assert len(epochs) == 5

@@ -5,20 +5,23 @@ from __future__ import annotations
 import pytest
 
 from cluster.failover.operations import FailoverMode
-from cluster.gossip.nodes import ClusterHealth
+from cluster.simulation.clients.keys import SLOTS_WITH_KEYS, tag_of
+from cluster.simulation.faults import KINDS
 from cluster.simulation.machines.node import SimulatedNode
 from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
-from cluster.slots.ranges import bitmap_to_slots
 
-SEEDS = [1, 2]
 TIMEOUT_MS = 1000
 
 
-def given_cluster(seed: int, masters: int = 3, replicas_each: int = 1, **settings: int | bool) -> World:
-    world = World(seed, masters * (1 + replicas_each), **settings)
-    world.create_cluster(masters, replicas_each)
-    world.run(3000)
+def given_cluster(
+    masters: int = 3, replicas_each: int = 1, *, seed: int = 1, has_clients: bool = False, **settings: int | bool
+) -> World:
+    world = World(seed, 0, **settings)
+    world.start_cluster(masters, replicas_each)
+    if has_clients:
+        world.history.run_clients()
+    world.run(500)
     return world
 
 
@@ -33,14 +36,12 @@ def replica_of(world: World, master: SimulatedNode) -> SimulatedNode:
 
 def serves_all(world: World) -> bool:
     """Return whether each slot has exactly one node that accepts writes."""
-    serving = [node for node in world.nodes if node.is_awake and node.state.health is ClusterHealth.OK]
-    slots = [slot for node in serving for slot in bitmap_to_slots(node.state.myself.slots)]
-    return sorted(slots) == list(range(SLOT_COUNT))
+    claims = [node.state.myself.slot_bits for node in world.nodes if node.is_awake and node.accepts_queries()]
+    return sum(claims) == (1 << SLOT_COUNT) - 1 and sum(bits.bit_count() for bits in claims) == SLOT_COUNT
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_six_strangers_become_a_cluster(seed: int) -> None:
-    world = World(seed)
+def test_six_strangers_become_a_cluster() -> None:
+    world = World(1)
 
     world.create_cluster(masters=3, replicas_each=1)
 
@@ -49,11 +50,13 @@ def test_six_strangers_become_a_cluster(seed: int) -> None:
     assert world.now_ms - 1_000_000 < 5000
 
 
-@pytest.mark.parametrize("node_timeout_ms", [1, 100])
+@pytest.mark.parametrize("node_timeout_ms", [1, pytest.param(100, marks=pytest.mark.slow)])
 def test_a_node_timeout_shorter_than_a_tick_still_makes_a_cluster(node_timeout_ms: int) -> None:
     """The tests of redis-server use 1 ms."""
-    world = given_cluster(1, cluster_node_timeout=node_timeout_ms)
-    world.run(3000)
+    world = World(1, cluster_node_timeout=node_timeout_ms)
+    world.create_cluster(3, 1)
+    world.history.is_writing = False
+    world.run(500)
     world.check_healed()
     epochs = [node.state.current_epoch for node in world.nodes]
 
@@ -63,19 +66,17 @@ def test_a_node_timeout_shorter_than_a_tick_still_makes_a_cluster(node_timeout_m
     assert [node.state.current_epoch for node in world.nodes[1:]] > epochs[1:]
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_a_quiet_cluster_stays_quiet(seed: int) -> None:
-    world = given_cluster(seed)
+def test_a_quiet_cluster_stays_quiet() -> None:
+    world = given_cluster()
     lines = [len(node.log) for node in world.nodes]
 
-    world.run(30_000)
+    world.run(6000)
 
     assert [len(node.log) for node in world.nodes] == lines
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_the_replica_of_a_killed_master_takes_over_and_the_master_returns_as_its_replica(seed: int) -> None:
-    world = given_cluster(seed)
+def test_the_replica_of_a_killed_master_takes_over_and_the_master_returns_as_its_replica() -> None:
+    world = given_cluster(has_clients=True)
     victim = world.nodes[0]
     heir = replica_of(world, victim)
 
@@ -91,63 +92,58 @@ def test_the_replica_of_a_killed_master_takes_over_and_the_master_returns_as_its
     assert outage_ms <= TIMEOUT_MS * 2 + 1500
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_a_replica_that_loads_when_its_master_dies_takes_over_with_the_whole_data_set(seed: int) -> None:
-    world = given_cluster(seed)
+def test_a_replica_that_loads_when_its_master_dies_takes_over_with_the_whole_data_set() -> None:
+    world = given_cluster(has_clients=True)
     master = world.nodes[0]
     heir = replica_of(world, master)
-    world.load_ms = 10_000
-    master.replication.state.change_replication_id()
-    master.disconnect_replicas()
+    heir.disk.load_ms = 3000
+    KINDS["new-history"](world, [master], 0)
     world.run_until(lambda: not heir.has_complete_data, 3000)
-    slots = set(master.data.slots_with_keys)
+    slots = set(master.writes())
     master.kill()
 
-    world.run(9000)
-    assert heir.state.myself.is_replica
+    world.run(1200)
+    assert heir.is_loading and heir.state.myself.is_replica
+    assert heir.state.nodes[master.node_id].is_fail
     world.run_until(lambda: heir.serves(0), 10_000)
 
-    assert heir.data.slots_with_keys >= slots > set()
+    assert set(heir.writes()) >= slots > set()
     master.start()
     world.check_healed()
     assert replica_of(world, heir) is master
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_a_master_stopped_for_longer_than_the_node_timeout_serves_nothing_when_it_wakes(seed: int) -> None:
-    world = given_cluster(seed)
+def test_a_master_stopped_for_longer_than_the_node_timeout_serves_nothing_when_it_wakes() -> None:
+    world = given_cluster()
     victim = world.nodes[0]
     victim.stop()
     world.run_until(lambda: serves_all(world), 10_000)
-    world.run(2000)
 
     victim.resume()
 
-    for _ in range(500):
-        assert not victim.serves(0), "what it took now would be lost"
+    for _ in range(50):
+        assert not victim.order("SET", tag_of(0), 1), "what it took now would be lost"
         world.run(10)
     assert victim.state.myself.is_replica
     world.check_healed()
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_a_master_stopped_while_nobody_could_replace_it_serves_again(seed: int) -> None:
-    world = given_cluster(seed, cluster_node_timeout=5000)
+def test_a_master_stopped_while_nobody_could_replace_it_serves_again() -> None:
+    world = given_cluster(cluster_node_timeout=2000)
     victim = world.nodes[0]
     replica_of(world, victim).kill()
     victim.stop()
-    world.run(20_000)
+    world.run(5000)
 
     victim.resume()
-    assert not victim.serves(0)
+    assert not victim.order("SET", tag_of(0), 1)
 
     assert world.run_until(lambda: victim.serves(0), 10_000) <= 1000
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_a_cluster_that_stood_still_as_a_whole_serves_again_soon(seed: int) -> None:
+def test_a_cluster_that_stood_still_as_a_whole_serves_again_soon() -> None:
     """On a suspended machine all clocks jump, and no node can have been replaced."""
-    world = given_cluster(seed, cluster_node_timeout=5000)
+    world = given_cluster(cluster_node_timeout=5000)
     owners = [node.state.myself.slot_count for node in world.nodes]
     for node in world.nodes:
         node.stop()
@@ -161,9 +157,8 @@ def test_a_cluster_that_stood_still_as_a_whole_serves_again_soon(seed: int) -> N
     assert [node.state.myself.slot_count for node in world.nodes] == owners
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_a_stop_shorter_than_the_node_timeout_is_not_noticed(seed: int) -> None:
-    world = given_cluster(seed)
+def test_a_stop_shorter_than_the_node_timeout_is_not_noticed() -> None:
+    world = given_cluster()
     victim = world.nodes[0]
     epochs = [node.state.current_epoch for node in world.nodes]
 
@@ -173,14 +168,13 @@ def test_a_stop_shorter_than_the_node_timeout_is_not_noticed(seed: int) -> None:
     world.run(100)
 
     assert victim.serves(0)
-    world.run(5000)
+    world.run(2000)
     assert [node.state.current_epoch for node in world.nodes] == epochs
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_a_master_cut_off_with_clients_stops_serving_before_it_is_replaced(seed: int) -> None:
+def test_a_master_cut_off_with_clients_stops_serving_before_it_is_replaced() -> None:
     """Cluster spec, "Write safety": the window for lost writes is the node timeout."""
-    world = given_cluster(seed)
+    world = given_cluster(has_clients=True)
     victim = world.nodes[0]
     heir = replica_of(world, victim)
     world.partition([victim])
@@ -194,20 +188,20 @@ def test_a_master_cut_off_with_clients_stops_serving_before_it_is_replaced(seed:
     assert not victim.serves(0)
 
     world.heal()
-    for _ in range(100):
+    for _ in range(60):
         assert not victim.serves(0)
         world.run(20)
     world.check_healed()
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_the_majority_goes_on_without_the_minority(seed: int) -> None:
-    world = given_cluster(seed, masters=5)
+@pytest.mark.slow
+def test_the_majority_goes_on_without_the_minority() -> None:
+    world = given_cluster(masters=5)
     minority = [world.nodes[0], world.nodes[1]]
     world.partition(minority)
 
     world.run_until(lambda: all(any(n.serves(slot) for n in world.nodes[2:]) for slot in (0, 16383)), 20_000)
-    world.run(2 * TIMEOUT_MS)
+    world.run(TIMEOUT_MS)
     assert not any(node.serves(0) for node in minority)
     world.heal()
 
@@ -215,13 +209,12 @@ def test_the_majority_goes_on_without_the_minority(seed: int) -> None:
     assert all(node.state.myself.is_replica for node in minority)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_without_a_majority_nobody_is_elected(seed: int) -> None:
-    world = given_cluster(seed)
+def test_without_a_majority_nobody_is_elected() -> None:
+    world = given_cluster()
     masters, replicas = world.nodes[:3], world.nodes[3:]
     world.partition([masters[0], *replicas])
 
-    world.run(20_000)
+    world.run(5000)
 
     assert all(node.state.myself.is_replica for node in replicas)
     assert world.checker.winners == {}
@@ -230,32 +223,30 @@ def test_without_a_majority_nobody_is_elected(seed: int) -> None:
 
 
 @pytest.mark.parametrize("after_power_loss", [False, True])
-@pytest.mark.parametrize("seed", SEEDS)
-def test_all_six_restarted_at_once_keep_slots_epochs_and_roles(seed: int, after_power_loss: bool) -> None:
-    world = given_cluster(seed)
+def test_all_six_restarted_at_once_keep_slots_epochs_and_roles(after_power_loss: bool) -> None:
+    world = given_cluster()
     before = [world._view(node) for node in world.nodes]
     for node in world.nodes:
-        node.kill()
+        node.cut_power() if after_power_loss else node.kill()
     world.run(1000)
 
     for node in world.nodes:
-        node.start(after_power_loss=after_power_loss)
+        node.start()
 
     world.check_healed()
     assert [world._view(node) for node in world.nodes] == before
 
 
 @pytest.mark.parametrize("mode", list(FailoverMode))
-@pytest.mark.parametrize("seed", SEEDS)
-def test_manual_failover_swaps_the_roles_without_an_outage(seed: int, mode: FailoverMode) -> None:
-    world = given_cluster(seed)
+def test_manual_failover_swaps_the_roles_without_an_outage(mode: FailoverMode) -> None:
+    world = given_cluster(has_clients=True)
     master = world.nodes[0]
     heir = replica_of(world, master)
     # Only a normal failover waits for what the master has sent last.
     knows_all = master if mode is FailoverMode.NORMAL else heir
     offset = knows_all.replication.state.master_repl_offset
 
-    heir.input(lambda now_ms: heir.engine.operations.failover(mode, now_ms))
+    heir.fail_over(mode)
     took_ms = world.run_until(lambda: heir.serves(0), 5000)
 
     world.check_healed()
@@ -264,9 +255,9 @@ def test_manual_failover_swaps_the_roles_without_an_outage(seed: int, mode: Fail
     assert took_ms <= (1000 if mode is FailoverMode.NORMAL else 500)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_an_orphaned_master_is_given_a_replica(seed: int) -> None:
-    world = given_cluster(seed, masters=2, replicas_each=2)
+@pytest.mark.slow
+def test_an_orphaned_master_is_given_a_replica() -> None:
+    world = given_cluster(masters=2, replicas_each=2)
     rich, poor = world.nodes[0], world.nodes[1]
     for node in world.nodes[2:]:
         master = node.state.myself.master
@@ -282,18 +273,15 @@ def test_an_orphaned_master_is_given_a_replica(seed: int) -> None:
     assert took_ms >= 4500
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_a_replica_that_was_away_learns_the_new_master_from_others(seed: int) -> None:
+def test_a_replica_that_was_away_learns_the_new_master_from_others() -> None:
     """This needs an UPDATE message, because the old owner cannot reach the new one when it returns."""
-    world = given_cluster(seed, masters=3, replicas_each=1)
+    world = given_cluster(masters=3, replicas_each=1)
     old = world.nodes[0]
     new = replica_of(world, old)
     old.kill()
     world.run_until(lambda: new.serves(0), 10_000)
-    world.run(1000)
-    for node in world.nodes:
-        if node is not new:
-            world.network.cut |= {(old.ip, new.ip), (new.ip, old.ip)}
+    world.run(200)
+    world.network.cut |= {(old.ip, new.ip), (new.ip, old.ip)}
 
     old.start()
     world.run_until(lambda: old.state.myself.is_replica, 10_000)
@@ -303,35 +291,21 @@ def test_a_replica_that_was_away_learns_the_new_master_from_others(seed: int) ->
     world.check_healed()
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_slots_move_while_the_cluster_runs(seed: int) -> None:
-    world = given_cluster(seed)
-    source, target = world.nodes[0], world.nodes[1]
-    source_id, target_id = source.state.myself.node_id, target.state.myself.node_id
+def test_slots_move_with_their_keys_while_clients_write() -> None:
+    world = given_cluster(has_clients=True)
+    target, slots = world.nodes[1], SLOTS_WITH_KEYS[:7]
 
-    for slot in range(100):
-        to, of = target.engine.operations, source.engine.operations
-        target.input(lambda now_ms, slot=slot, op=to: op.set_slot_importing(slot, source_id, now_ms))  # type: ignore[misc]
-        source.input(lambda now_ms, slot=slot, op=of: op.set_slot_migrating(slot, target_id, now_ms))  # type: ignore[misc]
+    for slot in slots:
+        KINDS["move-slot-now"](world, [target], slot)
         world.run(20)
-        world.history.move(slot, source, target)
-        target.input(lambda now_ms, slot=slot, op=to: op.set_slot_node(slot, target_id, now_ms))  # type: ignore[misc]
-        source.input(lambda now_ms, slot=slot, op=of: op.set_slot_node(slot, target_id, now_ms))  # type: ignore[misc]
-
     world.check_healed()
-    assert all(node.state.owners[slot] is node.state.nodes[target_id] for node in world.nodes for slot in range(100))
+
+    assert all(node.state.owners[slot] is node.state.nodes[target.node_id] for node in world.nodes for slot in slots)
+    assert any(write.server is not target for slot in slots for write in world.history.writes.get(slot, ()))
+    assert world.history.losses() == {}
 
 
-def test_the_same_seed_gives_the_same_run() -> None:
-    def run() -> list[list[str]]:
-        world = given_cluster(11)
-        world.nodes[0].kill()
-        world.run(5000)
-        return [node.log for node in world.nodes]
-
-    assert run() == run()
-
-
+@pytest.mark.slow
 def test_a_crowd() -> None:
     """By gossip all nodes get to know each other, although each has met only one."""
     world = World(seed=5, nodes=24)

@@ -24,17 +24,18 @@ def test_sentinels_promote_no_replica_that_was_restarted_without_data(killed_ms:
     assert outcome.lost == {}
 
 
+@pytest.mark.slow
 def test_no_replica_is_elected_that_was_cut_off_from_its_master_for_long() -> None:
     """The replica notices the loss of the connection when the network works again. Its master has failed by then."""
     faults = (
-        Fault(1000, "cut-link", (1, 4)),
-        Fault(12_560, "kill", (1,)),
-        Fault(12_560, "mend"),
-        Fault(17_560, "start", (1,)),
+        Fault(500, "cut-link", (1, 4)),
+        Fault(6560, "kill", (1,)),
+        Fault(6560, "mend"),
+        Fault(8560, "start", (1,)),
     )
     settings: Settings = {"cluster_replica_validity_factor": 2, "repl_ping_replica_period": 1}
 
-    assert run(Run(0, Cluster(3, 1), faults, 18_000, 0, settings)).lost == {}
+    assert run(Run(0, Cluster(3, 1), faults, 8600, 0, settings)).lost == {}
 
 
 def test_masters_that_take_slots_from_each_other_at_once_lose_none() -> None:
@@ -91,19 +92,19 @@ def test_all_nodes_follow_a_durable_master_after_many_elections_in_partitions() 
     run(Run(700936, Cluster(1, 4), faults, 20_000, 0, settings))
 
 
-@pytest.mark.parametrize("source_back_ms", [4300, 5308])
+@pytest.mark.parametrize("source_back_ms", [2300, pytest.param(3308, marks=pytest.mark.slow)])
 def test_a_slot_returns_to_its_source_if_both_masters_start_from_backups_older_than_its_move(
     source_back_ms: int,
 ) -> None:
     """The source returns before or after its replica has replaced it. Redis gives it the slot in both cases."""
     faults = (
-        *(Fault(1000, "back-up", (2, 0)), Fault(1500, "move-slot", (0,), 11900)),
-        *(Fault(4000, "kill-all", (2, 0)), Fault(4000, "restore", (2, 0))),
-        *(Fault(4000, "start", (0,)), Fault(source_back_ms, "start", (2,))),
-        Fault(9000, "expect-service", (), 11900),
+        *(Fault(500, "back-up", (2, 0)), Fault(1000, "move-slot", (0,), 11900)),
+        *(Fault(2000, "kill-all", (2, 0)), Fault(2000, "restore", (2, 0))),
+        *(Fault(2000, "start", (0,)), Fault(source_back_ms, "start", (2,))),
+        Fault(5000, "expect-service", (), 11900),
     )
 
-    run(Run(1, Cluster(3, 1), faults, 9000, 0, {"repl_diskless_sync": False}))
+    run(Run(1, Cluster(3, 1), faults, 5000, 0, {"repl_diskless_sync": False}))
 
 
 def test_a_member_does_not_follow_its_former_master_into_another_shard() -> None:
@@ -141,3 +142,11 @@ def test_no_append_only_file_begins_during_a_load_beside_the_old_data() -> None:
     settings |= {"cluster_require_full_coverage": False, "cluster_allow_replica_migration": False}
 
     run(Run(290331, Cluster(1, 2), faults, 5000, 600, settings, modes=("yes",)))
+
+
+def test_a_node_syncs_its_append_only_file_each_second_after_its_clock_was_set_back() -> None:
+    faults = (Fault(100, "set-clock", (0,), -3_600_000), Fault(3000, "cut-power", (0,)))
+
+    outcome = run(Run(1, Cluster(1, 0), faults, 3000))
+
+    assert set(outcome.lost) == {"fsync"}

@@ -9,48 +9,31 @@ import pytest
 from cluster.admin.inspection import history_merge
 from cluster.causes import Cause, Loss
 from cluster.failover.operations import FailoverMode
-from cluster.gossip.state import ClusterState
 from cluster.history.events import Event, Kind, decode_all
-from cluster.history.journal import Journal
-from cluster.history.observer import Observer, party_of
+from cluster.history.observer import party_of
 from cluster.simulation.durable.node import DurableNode
 from cluster.simulation.durable.world import DurableWorld
 from cluster.simulation.machines.node import SimulatedNode
-from cluster.simulation.machines.stopping import Shutdown
+from cluster.simulation.machines.server import PORT
 from cluster.simulation.world import World
 
 
 class Observed:
-    """A cluster whose nodes have journals that outlast their processes."""
+    """A cluster, and the journals of its nodes."""
 
     def __init__(self, world: World, masters: int, replicas: int) -> None:
         self.world = world
         world.start_cluster(masters, replicas)
-        self._journals = {node: Journal() for node in world.nodes}
-        self._observers: dict[ClusterState, Observer] = {}
         world.run(500)
-        self._look()
-
-    def _look(self) -> None:
-        for node, journal in self._journals.items():
-            if node.is_awake:
-                if node.state not in self._observers:
-                    shard = node.shard if isinstance(node, DurableNode) else None
-                    self._observers[node.state] = Observer(node.state, journal, shard)
-                self._observers[node.state].look(node.now_ms)
 
     def run_until(self, condition: Callable[[], object]) -> None:
-        def look_and_ask() -> bool:
-            self._look()
-            return bool(condition())
-
-        self.world.run_until(look_and_ask, 30_000)
+        self.world.run_until(lambda: bool(condition()), 30_000)
 
     def events(self, kind: Kind, *, without: SimulatedNode | None = None) -> list[Event]:
         testimonies = [
-            history_merge.Testimony(party_of(node.state.myself), tuple(decode_all(journal.lines())))
-            for node, journal in self._journals.items()
-            if node.is_awake and node is not without
+            history_merge.Testimony(party_of(node.state.myself), tuple(decode_all(log.journal.lines())))
+            for node in self.world.nodes
+            if node.is_awake and (log := node.server.events) is not None and node is not without
         ]
         return [event for event in history_merge.merge(testimonies) if event.kind is kind]
 
@@ -59,6 +42,7 @@ class Observed:
 
     def wait_for_master(self, node: SimulatedNode) -> None:
         self.run_until(lambda: node.state.myself.slot_count and self.world.is_healed())
+        self.world.run(200)  # The nodes look for events with their next tick.
 
 
 def test_each_failover_of_a_shard_is_listed_once_with_its_cause_also_without_the_new_master() -> None:
@@ -68,6 +52,7 @@ def test_each_failover_of_a_shard_is_listed_once_with_its_cause_also_without_the
     first.kill()
     cluster.run_until(lambda: second.state.myself.is_master)
     outage_ms = cluster.world.now_ms - killed_ms
+    cluster.run_until(lambda: cluster.events(Kind.FAILOVER, without=second))
     first.start()
     cluster.wait_for_master(second)
 
@@ -80,10 +65,7 @@ def test_each_failover_of_a_shard_is_listed_once_with_its_cause_also_without_the
         assert event.outage_ms is not None and abs(event.outage_ms - outage_ms) <= 200
     assert [len(cluster.events(kind)) for kind in (Kind.FAILED, Kind.BACK, Kind.SLOTS)] == [1, 1, 0]
 
-    def stop() -> None:
-        Shutdown(first).begin()
-
-    for fault, mend, successor in ((second.stop, second.resume, first), (stop, first.start, second)):
+    for fault, mend, successor in ((second.stop, second.resume, first), (first.shut_down, first.start, second)):
         cluster.run_until(cluster.world.history.copies_are_equal)
         cluster.run_until(successor.engine.context.facts.is_in_sync)
         fault()
@@ -95,7 +77,7 @@ def test_each_failover_of_a_shard_is_listed_once_with_its_cause_also_without_the
     first.fail_over(FailoverMode.TAKEOVER)
     cluster.wait_for_master(first)
     cluster.run_until(second.engine.context.facts.is_in_sync)
-    Shutdown(first, now=True).begin()
+    first.request([["SHUTDOWN", "NOW"]], lambda _replies: None)
     cluster.wait_for_master(second)
     first.start()
     cluster.wait_for_master(second)
@@ -161,10 +143,10 @@ def test_a_durable_shard_tells_silence_from_a_restart_and_from_a_master_without_
     wait_for_successor(restarted)
 
     lonely = master()
-    lonely.replication.refuse_replicas(True, frozenset())  # The members still hear it on the bus.
-    lonely.disconnect_replicas()
+    world.network.closed_ports.add((lonely.ip, PORT))  # The members still hear it on the bus.
+    lonely.command("CLIENT", "KILL", "TYPE", "replica")
     wait_for_successor(lonely)
-    lonely.replication.refuse_replicas(False, frozenset())
+    world.mend_network()
     master()
 
     assert cluster.causes() == [Cause.SILENCE, Cause.RESTART, Cause.NO_MAJORITY]

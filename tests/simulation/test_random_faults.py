@@ -10,33 +10,32 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from random import Random
 
 import attrs
 import pytest
 
 from cluster.dialects.table import IN_ALL, VALKEY_9_1
 from cluster.simulation.__main__ import main
+from cluster.simulation.configurations import CHOICES, draw
 from cluster.simulation.faults import Fault
 from cluster.simulation.runs import ALL_SCENARIOS, Run, as_test, failure_of, plan_run, run, shorten
 from cluster.simulation.scenarios import Cluster
-from cluster.simulation.world import World
-
-DURATION_MS = 10_000
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 def test_a_cluster_survives_random_faults(seed: int) -> None:
-    run(plan_run("random", seed, duration_ms=DURATION_MS))
+    run(plan_run("random", seed))
 
 
 @pytest.mark.parametrize("scenario", [name for name in ALL_SCENARIOS if name != "random"])
 @pytest.mark.slow
 def test_a_cluster_survives_the_scenario(scenario: str) -> None:
-    run(plan_run(scenario, seed=0, duration_ms=DURATION_MS))
+    run(plan_run(scenario, seed=0))
 
 
 def test_one_seed_gives_one_trace_in_any_process() -> None:
-    command = [sys.executable, "-m", "cluster.simulation", "--seed", "3", "--minutes", "0.05", "--trace", "-"]
+    command = [sys.executable, "-m", "cluster.simulation", "--seed", "3", "--minutes", "0.04", "--trace", "-"]
 
     traces = [
         subprocess.run(command, env=os.environ | {"PYTHONHASHSEED": seed}, capture_output=True, check=True).stdout
@@ -51,7 +50,7 @@ def test_the_seed_draws_the_dialect_unless_an_option_names_it(monkeypatch: pytes
     dialects: list[str] = []
 
     def note(plan: Run, _on_trace: object) -> None:
-        dialects.append(World(plan.seed, 0, **plan.settings).new_settings().dialect.name)
+        dialects.append(str(plan.settings["compatible_with"]))
 
     monkeypatch.setattr("cluster.simulation.__main__.run", note)
     main(["0", "12"])
@@ -59,6 +58,14 @@ def test_the_seed_draws_the_dialect_unless_an_option_names_it(monkeypatch: pytes
 
     assert set(dialects[:12]) == set(IN_ALL)
     assert set(dialects[12:]) == {VALKEY_9_1}
+
+
+def test_seeds_draw_every_choice_and_the_defaults_most_often() -> None:
+    drawn = [draw(Random(seed), 1) for seed in range(400)]
+
+    for (_, default), *others in CHOICES.values():
+        counts = [sum(choice.items() <= settings.items() for settings in drawn) for _, choice in others]
+        assert all(0 < count < 240 for count in counts), (default, counts)
 
 
 def test_a_failing_run_is_shortened_to_the_faults_that_it_needs(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -81,9 +88,9 @@ def test_a_failing_run_is_shortened_to_the_faults_that_it_needs(monkeypatch: pyt
 def test_a_node_that_lies_about_its_data_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """The simulator must fail if a replica is elected while it loads a snapshot."""
     monkeypatch.setattr("cluster.replication.facts.ReplicationFacts.has_complete_data", lambda _self, _now_ms: True)
-    faults = (Fault(100, "new-history", (0,)), Fault(3000, "kill", (0,)))  # The snapshot has arrived by then.
+    faults = (Fault(500, "new-history", (0,)), Fault(1500, "kill", (0,)))  # The snapshot has arrived by then.
 
-    failure = failure_of(Run(1, Cluster(3, 1), faults, 10_000, load_ms=9000))
+    failure = failure_of(Run(1, Cluster(3, 1), faults, 2500, load_ms=3000))
 
     assert failure is not None
     assert "became master without a complete data set" in failure

@@ -86,7 +86,7 @@ THEMES: Final[dict[str, list[Row]]] = {
     "copies": [Row("new-history", "master"), Row("damage-snapshot", "replica"), Row("reset-replication", "one")],
     "disks": [Row("break-disk", "one"), Row("fill-disk", "one", (0, 100, 1000)), *[Row("repair-disk", "all")] * 3],
     "slow disks": [Row("slow-disk", "group", (0, 0, 5, 30))],
-    "saves": [Row("save", "group"), Row("rewrite", "group")],
+    "saves": [Row("save-in-background", "group"), Row("rewrite", "group")],
     "failovers": [Row("failover", "replica"), Row("failover-force", "replica"), Row("failover-force", "group")],
     "takeovers": [Row("take-over", "replica"), Row("take-over", "one")],
     "forgetting": [Row("forget", "pair"), Row("meet", "one", (0, 1, 2)), Row("join", "all")],

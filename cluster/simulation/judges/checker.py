@@ -283,7 +283,7 @@ class Checker:
         for slot, former, owner in zip(SLOTS_WITH_KEYS, former_owners, owners, strict=True):
             if owner is None and former is not None:
                 self.fail(f"{node} takes slot {slot} from {former}, and knows no other owner")
-            if former is owner or former is None or owner is None or owner is state.myself:
+            if former is owner or former is None or owner is None or owner is state.myself.shard_master:
                 continue
             if owner.config_epoch <= former.config_epoch and self._still_claims(former, slot):
                 self.fail(f"{node} gives slot {slot} of {former} to {owner}, whose epoch is not greater")

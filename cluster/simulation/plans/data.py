@@ -135,7 +135,7 @@ def disk_full(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
         full = tuple(rng.sample(range(cluster.nodes), rng.randint(1, max(1, cluster.nodes // 3))))
         victim = rng.randrange(cluster.nodes)
         faults.append(Fault(at_ms, rng.choice(("break-disk", "fill-disk")), full, rng.choice((0, 100, 3000))))
-        faults.append(Fault(at_ms + rng.randint(0, 1000), rng.choice(("save", "rewrite")), full))
+        faults.append(Fault(at_ms + rng.randint(0, 1000), rng.choice(("save-in-background", "rewrite")), full))
         faults.append(Fault(at_ms + rng.randint(0, 1500), "kill", (victim,)))
         faults.append(Fault(at_ms + rng.randint(2000, 3500), "repair-disk", full))
         faults.append(Fault(at_ms + rng.randint(3500, 4500), "start", (victim,)))

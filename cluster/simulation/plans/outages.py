@@ -36,7 +36,7 @@ _RANDOM_KINDS: Final[list[tuple[int, str, Callable[[Random], int]]]] = [
     (2, "break-disk", lambda rng: 0),
     (2, "fill-disk", lambda rng: rng.choice((0, 100, 3000))),
     (2, "slow-disk", lambda rng: rng.choice((5, 30, 150))),
-    (3, "save", lambda rng: 0),
+    (3, "save-in-background", lambda rng: 0),
     (3, "rewrite", lambda rng: 0),
     (5, "repair-disk", lambda rng: 0),
     (2, "set-clock", lambda rng: rng.choice((-3_600_000, -500, 500, 3_600_000))),
@@ -47,7 +47,7 @@ _RANDOM_KINDS: Final[list[tuple[int, str, Callable[[Random], int]]]] = [
     (2, "open-slot", lambda rng: rng.choice(SLOTS_WITH_KEYS)),
     (2, "bump-epoch", lambda rng: 0),
 ]
-_EVERY_NODE: Final = frozenset({"start", "repair-disk", "save", "rewrite"})
+_EVERY_NODE: Final = frozenset({"start", "repair-disk", "save-in-background", "rewrite"})
 
 
 def random_faults(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
