@@ -189,7 +189,7 @@ class AppendOnlyFile:
                 return
             policy = self._settings.appendfsync
             if policy == "everysec":
-                if not self.sync_in_progress and clock.unix_ms() // 1000 > self._last_sync_unix_s:
+                if not self.sync_in_progress and clock.unix_ms() // 1000 != self._last_sync_unix_s:
                     self._sync()
             elif policy == "always":  # It was something else when the rest was written.
                 self._sync()
@@ -310,7 +310,7 @@ class AppendOnlyFile:
             self._last_sync_unix_s = clock.unix_ms() // 1000
         elif policy == "everysec":
             unix_s = clock.unix_ms() // 1000
-            if unix_s > self._last_sync_unix_s:
+            if unix_s != self._last_sync_unix_s:  # The clock can be set back.
                 if not self.sync_in_progress:
                     self.sync_in_progress = True
                     self._synced_size = self.incr_size
