@@ -96,10 +96,9 @@ def test_a_replica_that_loads_when_its_master_dies_takes_over_with_the_whole_dat
     world = given_cluster(has_clients=True)
     master = world.nodes[0]
     heir = replica_of(world, master)
-    heir.disk.load_ms = 3000
+    heir.disk.load_ms, slots = 3000, set(master.writes())
     KINDS["new-history"](world, [master], 0)
     world.run_until(lambda: not heir.has_complete_data, 3000)
-    slots = set(master.writes())
     master.kill()
 
     world.run(1200)

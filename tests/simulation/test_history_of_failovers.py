@@ -127,6 +127,7 @@ def test_a_durable_shard_tells_silence_from_a_restart_and_from_a_master_without_
 
     def master() -> DurableNode:
         cluster.run_until(lambda: world.is_healed() and all(node.admits_clients() for node in world.durable_nodes))
+        world.run(1200)  # The account of the last election is in its file by then.
         return next(node for node in world.durable_nodes if node.shard.leads)
 
     def wait_for_successor(former: DurableNode) -> None:
