@@ -62,7 +62,11 @@ class Context:
         return 0 if is_ok else 1
 
     def wait_until(
-        self, condition: Callable[[], bool], timeout_ms: int, poll_ms: int, on_wait: Callable[[int], None]
+        self,
+        condition: Callable[[], bool],
+        timeout_ms: int,
+        poll_ms: int,
+        on_wait: Callable[[int], None] = lambda _waited_ms: None,
     ) -> bool:
         """Poll until ``condition`` is true. Return False if it was not within ``timeout_ms``.
 

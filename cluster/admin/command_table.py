@@ -9,7 +9,7 @@ from __future__ import annotations
 import argparse
 import os
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 PROGRAM = "redis-cluster-cli"
 _CONTACT = "<host:port> or <host> <port>"
@@ -25,29 +25,17 @@ TLS_VALUES = {
 """The options for TLS that take a value, with the value's name and the help. They are those of redis-cli."""
 
 
-class Command:
+class Command(NamedTuple):
     """The syntax and the help of one command. ``cluster.admin.commands`` has the function that runs it."""
 
-    def __init__(
-        self,
-        synopsis: str,
-        summary: str,
-        *,
-        at_least: int = 1,
-        at_most: int | None = None,
-        add_options: Callable[[argparse.ArgumentParser], None] = lambda _parser: None,
-        example: str = "",
-        more: str = "",
-        is_local: bool = False,
-    ) -> None:
-        self.synopsis = synopsis
-        self.summary = summary
-        self.at_least = at_least
-        self.at_most = at_most
-        self.add_options = add_options
-        self.example = example
-        self.more = more
-        self.is_local = is_local  # It is about servers that ``up`` started on this machine.
+    synopsis: str
+    summary: str
+    at_least: int = 1
+    at_most: int | None = None
+    add_options: Callable[[argparse.ArgumentParser], None] = lambda _parser: None
+    example: str = ""
+    more: str = ""
+    is_local: bool = False  # It is about servers that ``up`` started on this machine.
 
 
 # The options of the commands

@@ -184,19 +184,14 @@ def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
 def run_import(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.loading import importing
 
-    contact = parse_contact(arguments.words)
-    if contact is None:
-        raise UsageError(_INVALID_CONTACT)
-    return importing.import_keys(context, contact, importing.parse_options(arguments, context.credentials))
+    return importing.import_keys(context, _contact(arguments), importing.parse_options(arguments, context.credentials))
 
 
 def run_watch(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.watch.live_model import LiveModel
     from cluster.admin.watch.live_sentinels import SentinelModel
 
-    contact = parse_contact(arguments.words)
-    if contact is None:
-        raise UsageError(_INVALID_CONTACT)
+    contact = _contact(arguments)
     model = SentinelModel(contact) if _is_sentinel(context, contact) else LiveModel(contact)
     context.close()  # The view would count this connection as a client.
     try:
@@ -271,10 +266,7 @@ def run_backup(context: Context, arguments: argparse.Namespace) -> bool:
 def run_history(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection.history import show_history
 
-    contact = parse_contact(arguments.words)
-    if contact is None:
-        raise UsageError(_INVALID_CONTACT)
-    return show_history(context, contact, only_failovers=arguments.failovers)
+    return show_history(context, _contact(arguments), only_failovers=arguments.failovers)
 
 
 def run_copy_config(context: Context, arguments: argparse.Namespace) -> bool:
@@ -314,10 +306,14 @@ def run_call(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def _load(context: Context, arguments: argparse.Namespace) -> ClusterView:
+    return load_view(context, _contact(arguments))
+
+
+def _contact(arguments: argparse.Namespace) -> Address:
     contact = parse_contact(arguments.words)
     if contact is None:
         raise UsageError(_INVALID_CONTACT)
-    return load_view(context, contact)
+    return contact
 
 
 def _address(text: str) -> Address:

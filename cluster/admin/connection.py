@@ -342,6 +342,11 @@ def call_text(link: Link, *command: Argument, timeout_s: float = REPLY_TIMEOUT_S
     return reply.decode("utf-8", "replace")
 
 
+def read_info(link: Link, *sections: str) -> dict[str, str]:
+    """Return the fields of a node's INFO."""
+    return info_fields(call_text(link, "INFO", *sections))
+
+
 def call_int(link: Link, *command: Argument) -> int:
     """Send a command whose reply is an integer, and return it."""
     reply = call(link, *command)

@@ -70,6 +70,8 @@ class ReplyError(NodeError):
     def __init__(self, address: Address, text: str) -> None:
         super().__init__(address, f"Node {address} replied with error:\n{text}")
         self.text = text
+        self.reason = text.partition(", with args")[0]
+        """The reply without the arguments that the error for an unknown command repeats. They can be passwords."""
 
 
 class UnexpectedReply(NodeError):

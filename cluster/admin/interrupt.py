@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import signal
 from collections.abc import Iterator
-from types import FrameType, TracebackType
+from types import FrameType
 
 from cluster.admin.console import Console
 
@@ -31,9 +31,7 @@ class StopAtNextStep:
             pass  # Not the main thread. The program that runs the tool there handles signals.
         return self
 
-    def __exit__(
-        self, _kind: type[BaseException] | None, _error: BaseException | None, _traceback: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_exception: object) -> None:
         if self._is_installed:
             signal.signal(signal.SIGINT, self._previous)  # type: ignore[arg-type]  # It was returned by signal().
 

@@ -1,4 +1,4 @@
-"""The replies and messages that wait for a majority of a durable shard. A node and the simulator run the same queues.
+"""The replies and messages that wait for a majority of a durable shard.
 
 Reason      No client may see a write that can still be lost. A message of PUBLISH often announces a write, so it waits
             too before it goes to other nodes.

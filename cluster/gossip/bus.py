@@ -24,7 +24,7 @@ import trio
 
 from cluster import clock
 from cluster.errors import BusError, reason_of
-from cluster.gossip.actions import NodeActions, perform_local
+from cluster.gossip.actions import NodeActions
 from cluster.gossip.checkpoint import Checkpoint, Scope
 from cluster.gossip.effects import (
     NEEDS_DISK,
@@ -87,7 +87,6 @@ class Encryption(Protocol):
 
     def __call__(self, sock: socket.socket, *, is_server: bool) -> Awaitable[socket.socket]:
         """Take over ``sock``; return the non-blocking socket to use instead. Raises OSError."""
-        ...
 
 
 class Connection:
@@ -194,11 +193,11 @@ class ClusterBus:
         """Let the engine notice a stall of the process. Call this before clients are served."""
         effects = self._engine.keep_alive(now_ms)
         if effects:
-            perform_local(self._actions, effects)
+            self._actions.perform(effects)
 
     def perform(self, effects: Iterable[LocalEffect]) -> None:
         """Perform the local effects of an input now. Call ``before_sleep`` before any reply leaves."""
-        perform_local(self._actions, effects)
+        self._actions.perform(effects)
         self.tick_soon()
 
     def before_sleep(self) -> None:
@@ -220,7 +219,7 @@ class ClusterBus:
                 case Send():
                     self._send(effect)
                 case _:
-                    perform_local(self._actions, (effect,))
+                    self._actions.perform((effect,))
         if self._to_write:
             self._flush()
 
@@ -444,7 +443,7 @@ class ClusterBus:
                 sizes[item.type] = sizes.get(item.type, 0) + decoder.packet_bytes
                 effects = attempt(self._actions.report_exception, self._engine.on_message, link, item, now_ms)
                 if effects:
-                    perform_local(self._actions, effects)
+                    self._actions.perform(effects)
                 if not link.is_open:
                     break  # The engine closed the link because of this message, so ignore the rest.
             if decoder.buffered_bytes > MAX_SHORT_PACKET_BYTES and decoder.sender not in self._engine.state.nodes:
@@ -628,6 +627,6 @@ class ClusterBus:
                 connection.note_buffer()
         now_ms = clock.monotonic_ms()
         for effect in self._engine.tick(now_ms, clock.system_unix_ms()):
-            attempt(self._actions.report_exception, perform_local, self._actions, (effect,))
+            attempt(self._actions.report_exception, self._actions.perform, (effect,))
         self.before_sleep()
         self._sync_if_due(now_ms)

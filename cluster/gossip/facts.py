@@ -1,4 +1,4 @@
-"""The questions that the cluster engine asks about its own node. The node answers them, and the simulator in tests.
+"""The questions that the cluster engine asks about its own node. The node answers them.
 
 Every answer is cheap and describes this instant. No question changes anything.
 """
@@ -13,11 +13,9 @@ class NodeFacts(Protocol):
 
     def replication_offset(self) -> int:
         """Return the replication offset in bytes: what a master has produced, or what a replica has processed."""
-        ...
 
     def is_replicating(self) -> bool:
         """Return whether a master's address is set (``masterhost``), even if the link to it is down."""
-        ...
 
     def master_link_age_ms(self, now_ms: int) -> int:
         """Return how old a replica's data may be.
@@ -25,30 +23,24 @@ class NodeFacts(Protocol):
         While the link to the master is up, this is the time since the master's last message, otherwise the time since
         the link went down. It is ``FOREVER_MS`` if there never was a link.
         """
-        ...
 
     def master_link_lost_ms(self) -> int:
         """Return the time at which the link to the master went down; 0 while it is up, and if there never was one."""
-        ...
 
     def replicas_heard_since(self, since_ms: int) -> int:
         """Return the number of replicas that receive the stream and have acknowledged it since this time."""
-        ...
 
     def is_in_sync(self) -> bool:
         """Return whether the link to the present master is up and its first synchronisation is done.
 
         Asked of replicas only.
         """
-        ...
 
     def has_missed_command(self) -> bool:
         """Return whether a command of the master has failed on this data set. Asked of replicas only."""
-        ...
 
     def has_synchronised(self) -> bool:
         """Return whether a synchronisation with the present master has finished, even if the link is down now."""
-        ...
 
     def has_complete_data(self, now_ms: int) -> bool:
         """Return whether the data set is complete. Asked of replicas only.
@@ -56,28 +48,21 @@ class NodeFacts(Protocol):
         It is not complete while a snapshot is loaded, after a load that was broken off, and before the first
         synchronisation of a replica that found no data on its disk.
         """
-        ...
 
     def keys_in_slot(self, slot: int) -> int:
         """Return the number of keys that database 0 holds in ``slot``."""
-        ...
 
     def is_database_empty(self) -> bool:
         """Return whether database 0 holds no key."""
-        ...
 
     def has_visible_keys(self) -> bool:
         """Return whether a key lies outside the slots that a whole move hides. DBSIZE counts only such keys."""
-        ...
 
     def slots_under_way(self) -> int:
         """Return a bit for each slot from which a MIGRATE has sent keys that it has not deleted yet."""
-        ...
 
     def was_flushed(self) -> bool:
         """Return whether FLUSHALL or FLUSHDB has run since the data was loaded."""
-        ...
 
     def populated_slots(self) -> list[int]:
         """Return the slots of database 0 that hold a key, ascending. Asked once, after loading."""
-        ...

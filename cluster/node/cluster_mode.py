@@ -7,10 +7,10 @@ until the data is loaded. Units: monotonic ms unless the name says otherwise.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import product
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, assert_never
 
 import trio
 
@@ -18,8 +18,9 @@ from cluster import clock
 from cluster.durability.engine import Durability
 from cluster.errors import ConfigError
 from cluster.failover.engine import ClusterEngine
+from cluster.gossip import effects as local
 from cluster.gossip.bus import ClusterBus
-from cluster.gossip.effects import LogLevel
+from cluster.gossip.effects import LocalEffect, LogLevel
 from cluster.gossip.nodes import BUS_PORT_INCREMENT
 from cluster.gossip.nodes_conf_file import NodesConfFile
 from cluster.gossip.sockets import listen_everywhere
@@ -81,32 +82,64 @@ class ClusterAdapter(ReplicationFacts):
 
     # Actions ------------------------------------------------------------------------------------------------
 
+    def perform(self, effects: Iterable[LocalEffect]) -> None:
+        server = self._server
+        for effect in effects:
+            match effect:
+                case local.PublishLocal():  # The most frequent effect comes first.
+                    deliver = server.channels.publish_to_shard if effect.is_sharded else server.channels.publish
+                    deliver(effect.channel, effect.payload)
+                case local.Log(level, text):
+                    self.log(level, text)
+                case local.StartReplication(host, port):
+                    self._start_replication(host, port)
+                case local.StopReplication():
+                    self._stop_replication()
+                case local.PauseClients(until_ms):
+                    server.pauses.pause_for_failover(until_ms)
+                case local.UnpauseClients():
+                    server.pauses.pause_for_failover(None)
+                case local.DeleteKeysInSlots(slots):
+                    self._delete_keys_in_slots(slots)
+                case local.DropShardChannels(slots):
+                    server.channels.close_slots(server.moves.spare_subscribers(slots) if server.moves else slots)
+                    server.slot_usage.reset(slots)
+                case local.EmptyDatabase():
+                    self._empty_database()
+                case local.FinishPass():
+                    assert self.durable is not None
+                    self.durable.watch_stream()
+                    self.durable.wake()
+                case local.RefuseReplicas(everyone, addresses):
+                    self.refuse_replicas(everyone, addresses)
+                case local.OrderByCommand(node_id):
+                    assert server.cluster is not None
+                    server.nursery.start_soon(order_if_it_has_keys, server, server.cluster.nodes[node_id])
+                case local.SaveDroppedBackup():
+                    save_replaced_data(server)
+                case _:
+                    assert_never(effect)
+
     def log(self, level: LogLevel, text: str) -> None:
         self._server.log.at_level(level.name.lower(), text)
 
     def report_exception(self) -> None:
         self._server.report_exception()
 
-    def start_replication(self, host: str, port: int) -> None:
+    def _start_replication(self, host: str, port: int) -> None:
         if self._server.moves is not None:
             self._server.moves.role_changes(is_master=False)
         self._server.blocking.redirect(at_once=True)  # Otherwise clients that wait for a key get an error.
         self._server.replication.follow(host, port)
         self._server.conditions.refresh()
 
-    def stop_replication(self) -> None:
+    def _stop_replication(self) -> None:
         self._server.replication.become_master()
         if self._server.moves is not None:
             self._server.moves.role_changes(is_master=True)
         self._server.conditions.refresh()
 
-    def pause_clients(self, until_ms: int) -> None:
-        self._server.pauses.pause_for_failover(until_ms)
-
-    def unpause_clients(self) -> None:
-        self._server.pauses.pause_for_failover(None)
-
-    def delete_keys_in_slots(self, slots: tuple[int, ...]) -> None:
+    def _delete_keys_in_slots(self, slots: tuple[int, ...]) -> None:
         """Delete the keys of slots that another master now owns. Replicas get a DEL for each key (delKeysInSlot)."""
         server = self._server
         if server.moves is not None:
@@ -120,39 +153,17 @@ class ClusterAdapter(ReplicationFacts):
         if server.keyspace.effects:
             server.dispatcher.end_unit()
 
-    def drop_shard_channels(self, slots: tuple[int, ...]) -> None:
-        moves = self._server.moves
-        self._server.channels.close_slots(slots if moves is None else moves.spare_subscribers(slots))
-        self._server.slot_usage.reset(slots)
-
-    def empty_database(self) -> None:
+    def _empty_database(self) -> None:
         """Delete all keys, also from the append-only file. With old keys, the next start would claim their slots."""
         self._server.tracking.all_keys_gone()
         self._server.keyspace.flush_all()
         self._server.ledger_records.shard_left()
         self._server.keyspace.propagate(0, Housekeeping((b"FLUSHALL",)))
 
-    def finish_pass(self) -> None:
-        assert self.durable is not None
-        self.durable.watch_stream()
-        self.durable.wake()
-
     def refuse_replicas(self, everyone: bool, addresses: frozenset[tuple[str, int]]) -> None:
         self._server.replication.engine.refuse_replicas(everyone, addresses)
         if self._server.events is not None:
             self._server.events.look_soon()  # This master has begun or ended to wait for its data.
-
-    def order_by_command(self, node_id: str) -> None:
-        assert self._server.cluster is not None
-        self._server.nursery.start_soon(order_if_it_has_keys, self._server, self._server.cluster.nodes[node_id])
-
-    def save_dropped_backup(self) -> None:
-        save_replaced_data(self._server)
-
-    def publish_local(self, channel: bytes, payload: bytes, *, is_sharded: bool) -> None:
-        channels = self._server.channels
-        deliver = channels.publish_to_shard if is_sharded else channels.publish
-        deliver(channel, payload)
 
 
 async def start_cluster(server: Server, nursery: trio.Nursery) -> None:

@@ -56,7 +56,6 @@ class AppendOnlyFile:
     def __init__(self, keyspace: Keyspace, settings: Settings, saver: SnapshotScheduler, host: AofAdapter) -> None:
         self._keyspace = keyspace
         self._settings = settings
-        self._saver = saver
         self._host = host
         self.folder = AofFolder(settings, host.log)
         self.wants_effects = False

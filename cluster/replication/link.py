@@ -15,6 +15,7 @@ import attrs
 from cluster.errors import YIELDING_MASTER
 from cluster.replication.effects import Log, LogLevel
 from cluster.replication.state import NO_OFFSET, REPLICATION_ID_LENGTH, LinkState
+from cluster.replication.unit_encoding import encode_command
 from cluster.settings import encode_text
 
 REPLY_LINE_MAX_BYTES = 64 * 1024
@@ -131,7 +132,7 @@ class MasterHandshake:
     def connected(self) -> list[Action]:
         """Begin the handshake on a new connection, with a PING."""
         self.state = LinkState.RECEIVE_PING_REPLY
-        return [Log("notice", "Non blocking connect for SYNC fired the event."), Send(encode_command(b"PING"))]
+        return [Log("notice", "Non blocking connect for SYNC fired the event."), Send(encode_command((b"PING",)))]
 
     def receive(self, data: bytes) -> list[Action]:
         """Process bytes from the master, in chunks of any size."""
@@ -196,14 +197,14 @@ class MasterHandshake:
             return
         actions.append(Log("notice", "Master replied to PING, replication can continue..."))
         options = self.options
-        commands: list[bytes] = []
+        commands: list[tuple[bytes, ...]] = []
         if options.password:
             words = (b"AUTH", options.user, options.password) if options.user else (b"AUTH", options.password)
-            commands.append(encode_command(*words))
-        commands += [encode_command(*words) for words in options.address_commands()]
+            commands.append(words)
+        commands += options.address_commands()
         further = [word for name in options.capabilities for word in (b"capa", name)]
-        commands.append(encode_command(b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", *further, *_FORMATS))
-        actions.append(Send(b"".join(commands)))
+        commands.append((b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", *further, *_FORMATS))
+        actions.append(Send(b"".join(map(encode_command, commands))))
         self.state = LinkState.RECEIVE_AUTH_REPLY if options.password else LinkState.RECEIVE_PORT_REPLY
 
     @staticmethod
@@ -227,7 +228,7 @@ class MasterHandshake:
             words = [b"PSYNC", options.replid.encode(), b"%d" % options.next_offset]
         if options.failover:
             words.append(b"FAILOVER")
-        actions.append(Send(encode_command(*words)))
+        actions.append(Send(encode_command(tuple(words))))
         self.state = LinkState.RECEIVE_PSYNC_REPLY
 
     def _psync_reply(self, line: bytes, actions: list[Action]) -> None:
@@ -343,11 +344,6 @@ class MasterHandshake:
             actions.append(Log(level, reason))
         actions.append(GiveUp(retry_at_once))
         self._ended = True
-
-
-def encode_command(*words: bytes) -> bytes:
-    """Encode a command as an array of bulk strings."""
-    return b"*%d\r\n%b" % (len(words), b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words))
 
 
 def _text(line: bytes) -> str:

@@ -1,9 +1,8 @@
 """The replication engine of a server: its state, the stream to its replicas, and changes of its role or master.
 
-Role        Has a method for every input: commands, the end of connections and snapshots, and time. The adapters of the
-            node and of the simulator call these methods. :class:`MasterConnection` adds what happens on the link to
-            the master, and requests.py a replica's PSYNC. The rules are in role.py, feed.py, full_sync.py and
-            coordinated_failover.py.
+Role        Has a method for every input: commands, the end of connections and snapshots, and time. The node's adapter
+            calls these methods. :class:`MasterConnection` adds what happens on the link to the master, and requests.py
+            a replica's PSYNC. The rules are in role.py, feed.py, full_sync.py and coordinated_failover.py.
 Usage       * Every input returns effects. Perform them at once, in order, before the next input.
             * Call ``before_sleep`` after each batch of inputs and writes, before their replies leave the process.
             * Call ``cron`` once a second.

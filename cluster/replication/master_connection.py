@@ -2,8 +2,7 @@
 
 Role        Joins the protocol (:class:`MasterHandshake`) with the server's replication state (:class:`Replication`):
             what to send, whether the next attempt begins at once, and when the data set counts as complete. The node's
-            link (cluster.node.replication.master_link) and the simulator perform the actions of the protocol, and
-            the effects of their outcomes.
+            link (node/replication/master_link.py) performs the protocol's actions, and the effects of their outcomes.
 Border      The performer opens the connection, stores the snapshot, and replaces the data set by it. It reports the
             steps of the load to :class:`Replication`, in this order: ``begin_load``, ``attach_to_new_history`` as soon
             as the old data is given up, and :meth:`MasterConnection.snapshot_loaded`.

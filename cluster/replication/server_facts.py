@@ -1,7 +1,7 @@
 """The server as replication sees it: facts to read, and the connections of replicas.
 
 Role        The engine reads these facts and changes nothing through them. What it wants to be done, it returns as
-            effects (effects.py). cluster.node and the simulator implement the facts, and tests use fakes.
+            effects (effects.py). cluster.node implements the facts, and tests use fakes.
 Invariants  Every call returns at once and describes this instant.
 """
 

@@ -89,7 +89,6 @@ class MasterClient:
 class Transfer:
     """The transfer of a snapshot from the master."""
 
-    started_ms: int
     last_io_ms: int
     total_bytes: int = -1
     """The size of the snapshot. -1: the header has not arrived; 0: a stream of unknown length."""

@@ -14,11 +14,9 @@ class ScriptAdapter(Protocol):
 
     def call(self, argv: list[bytes]) -> bytes:
         """Run a command and return its encoded reply. Raises ScriptFailure if scripts may not run it."""
-        ...
 
     def protocols(self) -> tuple[int, int]:
         """Return the RESP versions of the client and of the script."""
-        ...
 
     def set_protocol(self, version: int) -> None:
         """Set the RESP version of replies to the script."""

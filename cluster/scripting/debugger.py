@@ -93,11 +93,9 @@ class Console(Protocol):
 
     def receive(self) -> bytes:
         """Wait for bytes from the client and return them; empty if the client has disconnected."""
-        ...
 
     def elapsed_ms(self) -> int:
         """Return how long the script has run since it began or last continued."""
-        ...
 
     def resumed(self) -> None:
         """Note that the script continues after a stop."""

@@ -1,4 +1,4 @@
-"""Tests of the addresses and the port on which the cluster bus listens."""
+"""Tests of the addresses and the port on which the cluster bus listens, and of the engine's local effects."""
 
 from __future__ import annotations
 
@@ -8,10 +8,13 @@ from contextlib import contextmanager
 
 import pytest
 
+from cluster import clock
 from cluster.errors import ConfigError
-from cluster.node.cluster_mode import bind_listeners, bus_port
+from cluster.gossip.effects import EmptyDatabase, PauseClients, PublishLocal, UnpauseClients
+from cluster.node.cluster_mode import ClusterAdapter, bind_listeners, bus_port
 from cluster.settings import Settings
 from tests.support.ports import lease_port
+from tests.support.sessions import ServerHarness
 
 
 @contextmanager
@@ -58,3 +61,17 @@ class TestListening:
             port = taken.getsockname()[1]
             with pytest.raises(ConfigError, match=rf"^Failed listening on port {port} \(cluster\), aborting\.$"):
                 bind_listeners(Settings(bind=["127.0.0.1"], cluster_port=port), print)
+
+
+def test_the_adapter_performs_local_effects_in_order(bench: ServerHarness) -> None:
+    adapter, client, subscriber = ClusterAdapter(bench.server), bench.connect(), bench.connect()
+    client.ask("SET", "k", "v")
+    subscriber.ask("SUBSCRIBE", "news")
+
+    adapter.perform([UnpauseClients(), PauseClients(clock.monotonic_ms() + 60_000)])
+    assert bench.server.pauses.holds_writes()
+
+    adapter.perform([UnpauseClients(), EmptyDatabase(), PublishLocal(b"news", b"hello", False)])
+    assert not bench.server.pauses.holds_writes()
+    assert b"hello" in b"".join(subscriber.session.out)
+    assert client.ask("DBSIZE") == b":0\r\n"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -17,6 +17,7 @@ from cluster.gossip.bus import ClusterBus
 from cluster.gossip.effects import (
     Effect,
     LocalEffect,
+    Log,
 )
 from cluster.gossip.messages import EMPTY, Header, Message, MessageType
 from cluster.gossip.nodes import Link, NodeFlags
@@ -135,6 +136,9 @@ class RecordingActions:
 
     def __getattr__(self, name: str) -> Callable[..., None]:
         return lambda *arguments, **named: self.calls.append((name, *arguments, *named.values()))
+
+    def perform(self, effects: Iterable[Effect]) -> None:
+        self.calls += [("log", each.level, each.text) if isinstance(each, Log) else (each,) for each in effects]
 
     def logged(self, text: str) -> bool:
         return any(call[0] == "log" and text in call[2] for call in self.calls)

@@ -11,7 +11,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any, Final
 
 import attrs
@@ -97,14 +97,8 @@ def read_manifest(folder: str | os.PathLike[str]) -> Manifest:
         raise Refused(f"[ERR] {path} is damaged: {error}") from None
 
 
-def verify(
-    folder: str | os.PathLike[str], manifest: Manifest, on_progress: Callable[[int], None] = lambda _done: None
-) -> None:
-    """Compare size and checksum of all files with the manifest. Raises Refused for the first difference.
-
-    ``on_progress`` gets the number of bytes that have been read of all files.
-    """
-    done = 0
+def verify(folder: str | os.PathLike[str], manifest: Manifest) -> None:
+    """Compare size and checksum of all files with the manifest. Raises Refused for the first difference."""
     for expected in manifest.files:
         path = os.path.join(folder, expected.name)
         digest = hashlib.sha256()
@@ -115,8 +109,6 @@ def verify(
             with MACHINE.files.open_file(path, "rb") as file:
                 while chunk := file.read(_READ_BYTES):
                     digest.update(chunk)
-                    done += len(chunk)
-                    on_progress(done)
         except OSError as error:
             raise Refused(f"[ERR] Cannot read {path}: {error.strerror}") from None
         if digest.hexdigest() != expected.sha256:

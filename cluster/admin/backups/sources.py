@@ -14,7 +14,17 @@ from typing import Final
 
 from cluster.admin.backups.plan import MasterState, NoMoment
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import Argument, Connection, ErrorReply, Link, call, call_text, info_fields, raise_error
+from cluster.admin.connection import (
+    Argument,
+    Connection,
+    ErrorReply,
+    Link,
+    call,
+    call_text,
+    info_fields,
+    raise_error,
+    read_info,
+)
 from cluster.admin.errors import ReplyError, UnexpectedReply
 from cluster.admin.nodes.node_table import parse_nodes
 from cluster.admin.nodes.versions import is_hashslot, is_valkey
@@ -122,7 +132,7 @@ class SyncSource(Source):
                     raise
         if self._has_child():
             context.console.line(f"Waiting for the end of a save or rewrite on {self.address}")
-            if not context.wait_until(lambda: not self._has_child(), CHILD_TIMEOUT_MS, 100, lambda _waited_ms: None):
+            if not context.wait_until(lambda: not self._has_child(), CHILD_TIMEOUT_MS, 100):
                 raise ReplyError(self.address, "ERR Background save already in progress")
 
     def _streams_at_once(self) -> bool:
@@ -130,7 +140,7 @@ class SyncSource(Source):
         return bool(self.link.receive() == [b"repl-diskless-sync-delay", b"0"])
 
     def _has_child(self) -> bool:
-        fields = info_fields(call_text(self.link, "INFO", "persistence"))
+        fields = read_info(self.link, "persistence")
         return any(fields.get(f"{name}_in_progress") == "1" for name in ("rdb_bgsave", "aof_rewrite", "module_fork"))
 
     def wanted_pause_ms(self, failures: int) -> int:

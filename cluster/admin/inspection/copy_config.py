@@ -9,9 +9,9 @@ from typing import Final
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
-from cluster.admin.connection import Link, call, call_text, info_field
+from cluster.admin.connection import call
 from cluster.admin.errors import NodeError, Refused, ReplyError, UsageError
-from cluster.admin.nodes.node_config import read_libraries, read_setting, read_users, shell_line
+from cluster.admin.nodes.node_config import read_libraries, read_setting, read_users, save_changes, shell_line
 from cluster.admin.nodes.user_rules import portable_rules
 from cluster.admin.passwords import without_hashes
 
@@ -60,7 +60,7 @@ def copy_config(
             for subject, command in commands.items():
                 call(target, *command)
                 copied.append(subject)
-            is_kept = _keep(target, has_settings=bool(settings), has_users=bool(users))
+            is_kept = save_changes(target, has_settings=bool(settings), has_users=bool(users))
         except NodeError as error:
             reason = f"{address} refuses: {error.text}" if isinstance(error, ReplyError) else str(error)
             # The error for an unknown command repeats the arguments, which can be passwords.
@@ -80,15 +80,3 @@ def _chosen(source: Address, kind: str, names: Sequence[str], values: Mapping[st
         if name not in values:
             raise Refused(f"[ERR] {source} has no {kind} {name}.")
     return [(name, values[name]) for name in names]
-
-
-def _keep(link: Link, *, has_settings: bool, has_users: bool) -> bool:
-    """Write the changes to the node's files. Return False if it has none."""
-    if has_users and read_setting(link, "aclfile"):
-        call(link, "ACL", "SAVE")
-        has_users = False
-    if has_settings or has_users:
-        if not info_field(call_text(link, "INFO", "server"), "config_file"):
-            return False
-        call(link, "CONFIG", "REWRITE")
-    return True

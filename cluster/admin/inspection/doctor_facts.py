@@ -92,7 +92,7 @@ def _facts_of(view: ClusterView, node: ClusterNode) -> Facts:
             return read(node.link)
         except ReplyError as error:
             if release(info_fields(info)) >= since:  # An older server does not refuse the command, but lacks it.
-                refusals[subject] = error.text.partition(", with args")[0]
+                refusals[subject] = error.reason
             return None
 
     settings = ask("settings", read_settings, ()) or {}

@@ -14,7 +14,7 @@ import attrs
 from cluster import clock
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import ErrorReply, call_text, info_fields
+from cluster.admin.connection import ErrorReply, read_info
 from cluster.admin.console import Console
 from cluster.admin.errors import AdminError
 from cluster.admin.inspection.history_merge import Testimony, merge, parse_testimony
@@ -75,7 +75,7 @@ def _ask(node: ClusterNode) -> Testimony | Gap:
             return testimony
         if isinstance(reply, ErrorReply) and str(reply).startswith("NOPERM"):
             return Gap(party, "refuses its events to a user without CLUSTER NODES and CLIENT LIST", is_refusal=True)
-        info = info_fields(call_text(node.link, "INFO", "server"))
+        info = read_info(node.link, "server")
     except AdminError:
         return Gap(party, "does not answer")
     if is_hashslot(info):

@@ -102,7 +102,6 @@ def _views_by_failover(seen: list[_Seen]) -> list[list[_Seen]]:
 
 
 def _failover(views: list[_Seen]) -> Event:
-    """Merge the views of one failover."""
     event = views[0].event if views[0].event.is_account else _from_witnesses(views)
     former_id = event.former.node_id if event.former else ""
     own = next((one.event for one in views if one.witness_id == former_id), None)

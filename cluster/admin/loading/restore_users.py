@@ -12,11 +12,11 @@ import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.backups.manifest import Manifest
-from cluster.admin.connection import Link, call, call_keys, call_text, info_field
+from cluster.admin.connection import call, call_keys
 from cluster.admin.errors import NodeError, ReplyError
 from cluster.admin.loading.key_loader import KeyLoader
 from cluster.admin.nodes.databases import total_keys
-from cluster.admin.nodes.node_config import read_setting
+from cluster.admin.nodes.node_config import save_changes
 from cluster.admin.passwords import without_hashes
 from cluster.admin.printable import printable_name
 
@@ -90,11 +90,12 @@ def create_users(loader: KeyLoader, plan: UserPlan) -> None:
                     created.add(name)
                 except ReplyError as error:
                     failed.add(name)
-                    console.left_out("user", printable_name(name), f"{address} refuses it: {_reason(error)}")
-            if not _save(link):
+                    reason = without_hashes(error.reason)
+                    console.left_out("user", printable_name(name), f"{address} refuses it: {reason}")
+            if not save_changes(link, has_settings=False, has_users=True):
                 unsaved.append(str(address))
         except ReplyError as error:
-            console.left_out("node", str(address), f"It has not saved its new users: {_reason(error)}")
+            console.left_out("node", str(address), f"It has not saved its new users: {without_hashes(error.reason)}")
         except NodeError as error:
             failed.update(names)
             console.left_out("node", str(address), f"It may lack users. {error}")
@@ -104,21 +105,6 @@ def create_users(loader: KeyLoader, plan: UserPlan) -> None:
         console.line(f"Created users: {', '.join(names_of(created))}.")
     if unsaved:
         console.warn(f"*** WARNING: A restart drops the new users of nodes without a file: {', '.join(unsaved)}.")
-
-
-def _save(link: Link) -> bool:
-    """Write the users to the node's ACL file or configuration file. Return False if it has neither."""
-    if read_setting(link, "aclfile"):
-        call(link, "ACL", "SAVE")
-    elif info_field(call_text(link, "INFO", "server"), "config_file"):
-        call(link, "CONFIG", "REWRITE")
-    else:
-        return False
-    return True
-
-
-def _reason(error: ReplyError) -> str:
-    return without_hashes(error.text.partition(", with args")[0])  # The arguments can be passwords.
 
 
 def names_of(names: set[bytes] | Mapping[bytes, object]) -> list[str]:

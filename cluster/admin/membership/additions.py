@@ -12,7 +12,7 @@ from collections.abc import Sequence
 
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import call, call_text, info_fields
+from cluster.admin.connection import call, read_info
 from cluster.admin.errors import CannotConnect, NodeError, Refused, ReplyError
 from cluster.admin.inspection.check import check_cluster
 from cluster.admin.inspection.copy_config import copy_command, copy_config
@@ -81,13 +81,13 @@ def configure_replica(context: Context, node: ClusterNode, master: ClusterNode) 
     def follows() -> bool:
         return read_myself(node.link).master_id == master.node_id
 
-    if not context.wait_until(follows, _ROLE_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None):
+    if not context.wait_until(follows, _ROLE_TIMEOUT_MS, _POLL_MS):
         raise Refused(f"[ERR] {node.address} did not become a replica of {master.address}.")
 
 
 def _wait_for_sync(context: Context, node: ClusterNode) -> bool:
     def in_sync() -> bool:
-        info = _replication(node)
+        info = read_info(node.link, "replication")
         return info.get("master_link_status") == "up" and not failure_of(info)
 
     with context.console.progress("Copying the data", 1) as bar:
@@ -96,16 +96,12 @@ def _wait_for_sync(context: Context, node: ClusterNode) -> bool:
 
 def _why_no_copy(node: ClusterNode, master: ClusterNode) -> str:
     """Return the end of a sentence about a replica that gets no data; nothing if its copy only takes long."""
-    info = _replication(node)
+    info = read_info(node.link, "replication")
     # A replica that is online is another one: the nodes of several machines often have the same port.
-    waiting = [text for text in _replication(master).values() if ",state=online" not in text]
+    waiting = [text for text in read_info(master.link, "replication").values() if ",state=online" not in text]
     is_listed = any(f",port={node.address.port}," in text for text in waiting)
     is_copying = is_listed or info.get("master_sync_in_progress") == "1" or info.get("master_link_status") == "up"
     return failure_of(info) or ("" if is_copying else f"is a replica of {master.address} now, but gets no data from it")
-
-
-def _replication(node: ClusterNode) -> dict[str, str]:
-    return info_fields(call_text(node.link, "INFO", "replication"))
 
 
 def add_node(context: Context, newcomer: Address, contact: Address, as_replica: bool, master_name: str | None) -> bool:

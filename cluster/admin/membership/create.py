@@ -196,7 +196,7 @@ def wait_for_state_ok(context: Context, nodes: Sequence[ClusterNode]) -> bool:
             return states.count("ok") == len(nodes)
 
         try:
-            return context.wait_until(all_serve, _STATE_OK_TIMEOUT_MS, _STATE_POLL_MS, lambda _waited_ms: None)
+            return context.wait_until(all_serve, _STATE_OK_TIMEOUT_MS, _STATE_POLL_MS)
         except NodeError as error:
             context.console.complain(str(error))
             return False

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
-from cluster.admin.connection import call_text, info_fields
+from cluster.admin.connection import read_info
 from cluster.admin.errors import Refused
 from cluster.admin.inspection.check import count_keys
 from cluster.admin.nodes.databases import require_databases, total_keys
@@ -28,7 +28,7 @@ def require_fit(master: ClusterNode, replica: ClusterNode) -> None:
 
 def require_other_copy(view: ClusterView, replica: ClusterNode) -> None:
     """Refuse to empty a replica that may have the only keys of a shard with slots."""
-    if replica.master_id is None or not total_keys(info := _info(replica)):
+    if replica.master_id is None or not total_keys(info := read_info(replica.link)):
         return
     master = view.by_id(replica.master_id)
     if master is not None and info.get("master_link_status") == "up":
@@ -36,7 +36,7 @@ def require_other_copy(view: ClusterView, replica: ClusterNode) -> None:
     if not any(row.slot_ranges for row in read_nodes(replica.link) if row.node_id == replica.master_id):
         return
     shard = [node for node in view.nodes if replica.master_id in (node.node_id, node.master_id)]
-    if not any(total_keys(_info(node)) for node in shard if node.node_id != replica.node_id):
+    if not any(total_keys(read_info(node.link)) for node in shard if node.node_id != replica.node_id):
         name = f"{info.get('master_host')}:{info.get('master_port')}"
         raise Refused(
             f"[ERR] {replica.address} may have the only copy of its shard's keys: its master {name} "
@@ -49,7 +49,7 @@ def require_other_copy(view: ClusterView, replica: ClusterNode) -> None:
 def require_no_import(view: ClusterView, node_id: str) -> None:
     """Refuse to remove the target of an open slot. Clients find the keys that have moved only there."""
     node = view.by_id(node_id)
-    if node is not None and node.is_master and not total_keys(_info(node)):
+    if node is not None and node.is_master and not total_keys(read_info(node.link)):
         return
     slots = {slot for master in view.masters for slot, target in master.migrating.items() if target == node_id}
     slots.update(node.importing if node is not None else ())
@@ -87,7 +87,3 @@ def _possible_outcomes(node: ClusterNode, others: Iterable[ClusterNode]) -> list
     rivals = [other for other in others if other.node_id != node.node_id and not other.slots.isdisjoint(node.slots)]
     pairs = [pair for rival in rivals for pair in ((node, rival), (rival, node))]
     return [(loser, winner) for loser, winner in pairs if loser.config_epoch <= winner.config_epoch]
-
-
-def _info(node: ClusterNode) -> Mapping[str, str]:
-    return info_fields(call_text(node.link, "INFO"))

@@ -18,7 +18,7 @@ import attrs
 
 from cluster.admin.address import parse_address
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import call, call_text, info_field, info_fields
+from cluster.admin.connection import call, call_text, info_field, read_info
 from cluster.admin.errors import Aborted, AdminError, Refused, ReplyError, UsageError
 from cluster.admin.inspection.check import check_cluster
 from cluster.admin.inspection.doctor import node_timeout_ms
@@ -79,7 +79,7 @@ def hand_over(
     for one in work.replacements:
         old, new = work.node(one.old_id), work.node(one.new_id)
         console.line(f"{'M' if old.is_master else 'S'}: {old.address} -> {new.address}")
-        old_info, new_info = _info(old), _info(new)
+        old_info, new_info = read_info(old.link), read_info(new.link)
         if needs_bridge(old_info, new_info):
             raise Refused(
                 f"[ERR] {new.address} ({version_text(new_info)}) cannot replace {old.address} "
@@ -273,11 +273,11 @@ class HandOver:
         with self.context.console.progress("Copying the data", len(replicas)) as bar:
 
             def are_in_sync() -> bool:
-                written_bytes = int(_info(master).get("master_repl_offset", 0))
+                written_bytes = int(read_info(master.link).get("master_repl_offset", 0))
                 now_ms = self.context.now_ms()
                 done = 0
                 for node, watch in zip(replicas, watches, strict=True):
-                    info = _info(node)
+                    info = read_info(node.link)
                     done += watch.is_in_sync(info, now_ms)
                     if watch.has_given_up or info.get("master_sync_in_progress") != "1":  # A new copy may succeed.
                         _require_no_failure(node, info)
@@ -290,7 +290,7 @@ class HandOver:
                 bar.show(done)
                 return done == len(replicas)
 
-            self.context.wait_until(are_in_sync, _SYNC_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None)
+            self.context.wait_until(are_in_sync, _SYNC_TIMEOUT_MS, _POLL_MS)
 
     def _wait_for_voters(self, successor: ClusterNode, master: ClusterNode) -> None:
         """Wait until ``master`` and most voters know the role of ``successor``, or the time is up.
@@ -307,7 +307,7 @@ class HandOver:
         def can_win() -> bool:
             return knows_role(master) and sum(map(knows_role, voters)) > len(voters) // 2
 
-        self.context.wait_until(can_win, _AGREEMENT_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None)
+        self.context.wait_until(can_win, _AGREEMENT_TIMEOUT_MS, _POLL_MS)
 
     def _fail_over(self, successor: ClusterNode, master: ClusterNode) -> None:
         """Make ``successor`` take over the slots of ``master``, which holds back writes meanwhile."""
@@ -322,16 +322,16 @@ class HandOver:
         pause_ms = 2 * (node_timeout_ms(successor) or _NODE_TIMEOUT_MS)
         for attempt in range(1, _FAILOVER_ATTEMPTS + 1):
             epoch = _current_epoch(successor)
-            _require_no_failure(successor, _info(successor))
+            _require_no_failure(successor, read_info(successor.link))
             self.has_ordered_failover = True
             call(successor.link, "CLUSTER", "FAILOVER")
-            if self.context.wait_until(has_taken_over, _FAILOVER_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None):
+            if self.context.wait_until(has_taken_over, _FAILOVER_TIMEOUT_MS, _POLL_MS):
                 return
             if attempt < _FAILOVER_ATTEMPTS and _current_epoch(successor) != epoch:
                 self.context.console.complain(
                     f"*** The votes for {successor.address} were late. Next try in {pause_ms // 1000} seconds."
                 )
-                if self.context.wait_until(has_taken_over, pause_ms, _POLL_MS, lambda _waited_ms: None):
+                if self.context.wait_until(has_taken_over, pause_ms, _POLL_MS):
                     return
         raise Refused(
             f"[ERR] {successor.address} did not take over from {master.address}.",
@@ -349,7 +349,7 @@ class HandOver:
                     return False
                 raise
 
-        if not self.context.wait_until(agree, _AGREEMENT_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None):
+        if not self.context.wait_until(agree, _AGREEMENT_TIMEOUT_MS, _POLL_MS):
             raise Refused("[ERR] The nodes do not agree about the new owner of the slots.")
 
     def _forget_old_nodes(self) -> None:
@@ -411,7 +411,3 @@ def _require_no_failure(node: ClusterNode, info: dict[str, str]) -> None:
 def _current_epoch(node: ClusterNode) -> str | None:
     """Return the epoch of the last election that the node knows of."""
     return info_field(call_text(node.link, "CLUSTER", "INFO"), "cluster_current_epoch")
-
-
-def _info(node: ClusterNode) -> dict[str, str]:
-    return info_fields(call_text(node.link, "INFO"))

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, TypeAlias
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import call_text, info_fields
+from cluster.admin.connection import read_info
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.inspection.copy_config import copy_command
 from cluster.admin.inspection.doctor_differences import SETTINGS, comparable
@@ -82,9 +82,9 @@ def _lost_users(context: Context, old: ClusterNode, new: ClusterNode) -> dict[st
         before, after = read_users(old.link), read_users(new.link)
     except ReplyError as error:
         if error.text.startswith("NOPERM"):
-            return {"": f"may lack users, because {error.address} refuses ACL LIST: {_reason(error)}"}
-        if release(info_fields(call_text(old.link, "INFO", "server"))) >= (6, 0):  # Older servers have no users.
-            context.console.warn(f"   [WARNING] {new.address}: its users are not compared: {_reason(error)}")
+            return {"": f"may lack users, because {error.address} refuses ACL LIST: {error.reason}"}
+        if release(read_info(old.link, "server")) >= (6, 0):  # Older servers have no users.
+            context.console.warn(f"   [WARNING] {new.address}: its users are not compared: {error.reason}")
         return {}
     lost = {name: f"lacks the user {name}" for name in before if name not in after}
     changed = differing_users(old.link, before, new.link, after)
@@ -104,8 +104,8 @@ def _settings_of(context: Context, node: ClusterNode) -> Settings:
     try:
         return read_settings(node.link)
     except ReplyError as error:
-        context.console.warn(f"   [WARNING] {node.address}: most of its settings are not compared: {_reason(error)}")
-    info = info_fields(call_text(node.link, "INFO"))
+        context.console.warn(f"   [WARNING] {node.address}: most of its settings are not compared: {error.reason}")
+    info = read_info(node.link)
     shown = {
         "appendonly": {"0": "no", "1": "yes"}.get(info.get("aof_enabled", "")),
         "maxmemory": info.get("maxmemory"),
@@ -116,11 +116,7 @@ def _settings_of(context: Context, node: ClusterNode) -> Settings:
 
 def _warn_of_unsaved(context: Context, new: ClusterNode) -> None:
     """Warn if the new node is equal to the old one only until its next start. Only Hashslot 0.2 tells that."""
-    info = info_fields(call_text(new.link, "INFO", "unsaved"))
+    info = read_info(new.link, "unsaved")
     names = [name for name in info.get("unsaved_directives", "").split(",") if name in _SAFETY]
     if names := names + ["users"] * (info.get("unsaved_users") == "1"):
         context.console.warn(f"   [WARNING] {new.address}: a restart undoes its changes of {', '.join(names)}")
-
-
-def _reason(error: ReplyError) -> str:
-    return error.text.partition(", with args")[0]

@@ -60,5 +60,5 @@ def _order(context: Context, node: ClusterNode, subcommand: str, argument: str) 
                 raise
         return True
 
-    if not context.wait_until(is_obeyed, _LOADING_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None):
+    if not context.wait_until(is_obeyed, _LOADING_TIMEOUT_MS, _POLL_MS):
         raise AdminError(f"[ERR] {node.address} still loads a snapshot, and has not run CLUSTER {subcommand}.")

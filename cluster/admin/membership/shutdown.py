@@ -16,7 +16,7 @@ from typing import Final
 import attrs
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import call, call_text, info_fields
+from cluster.admin.connection import call, call_text, info_fields, read_info
 from cluster.admin.errors import Aborted, AdminError, CannotConnect, ConnectionLost, NodeError, Refused, ReplyError
 from cluster.admin.interrupt import interrupted_by_signals
 from cluster.admin.membership.shutdown_plan import (
@@ -172,7 +172,7 @@ def _try_saving(context: Context, nodes: Sequence[ClusterNode]) -> None:
 
     def advance() -> bool:
         for node in nodes:  # All of them, so that no connection is closed as idle.
-            info = info_fields(call_text(node.link, "INFO", "persistence"))
+            info = read_info(node.link, "persistence")
             if "1" in (info.get("rdb_bgsave_in_progress"), info.get("aof_rewrite_in_progress")):
                 continue
             if node in saving:
@@ -261,12 +261,12 @@ def _bring_in_step(context: Context, stops: Sequence[_Stop]) -> None:
         ]
         return not behind
 
-    if not context.wait_until(are_in_step, _CATCH_UP_MS, _POLL_MS, lambda _waited_ms: None):
+    if not context.wait_until(are_in_step, _CATCH_UP_MS, _POLL_MS):
         raise _refusal([Obstacle(f"{stop.node.address} does not catch up with its master") for stop in behind])
 
 
 def _offset(node: ClusterNode, field: str) -> int:
-    text = info_fields(call_text(node.link, "INFO", "replication")).get(field, "")
+    text = read_info(node.link, "replication").get(field, "")
     return int(text) if text.isdecimal() else 0
 
 
@@ -293,7 +293,7 @@ def _confirm(context: Context, stop: _Stop) -> None:
     def is_gone() -> bool:
         try:
             with contextlib.closing(context.open_link(stop.node.address, context.credentials)) as link:
-                run_id = info_fields(call_text(link, "INFO", "server")).get("run_id")
+                run_id = read_info(link, "server").get("run_id")
         except NodeError as error:
             stop.state = "unknown"
             reason = error.reason if isinstance(error, (CannotConnect, ConnectionLost)) else ""
@@ -305,7 +305,7 @@ def _confirm(context: Context, stop: _Stop) -> None:
             return True
         return False
 
-    if context.wait_until(is_gone, _EXIT_MS, _POLL_MS, lambda _waited_ms: None):
+    if context.wait_until(is_gone, _EXIT_MS, _POLL_MS):
         stop.state, stop.reason = "down", ""
 
 

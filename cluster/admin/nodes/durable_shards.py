@@ -88,7 +88,7 @@ def turn_on(context: Context, masters: Sequence[ClusterNode]) -> None:
     """Set ``durable-writes yes`` on masters that have it off. Their replicas take it over, and nodes.conf keeps it."""
     for node in masters:
         if _field(node, "writes") is None:
-            if not context.wait_until(partial(_accepts, node), _LINK_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None):
+            if not context.wait_until(partial(_accepts, node), _LINK_TIMEOUT_MS, _POLL_MS):
                 call(node.link, *_TURN_ON)
 
 
@@ -114,7 +114,7 @@ def wait_for_members(context: Context, shards: Sequence[tuple[ClusterNode, int]]
         return all(len(_members(node)) >= size and _field(node, "state") == "ok" for node, size in durable)
 
     has_replicas = all(size > 1 for _, size in durable)
-    if has_replicas and context.wait_until(are_complete, _MEMBERS_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None):
+    if has_replicas and context.wait_until(are_complete, _MEMBERS_TIMEOUT_MS, _POLL_MS):
         return True
     context.console.error("[ERR] A durable shard lacks replicas. Without one, it refuses queries.")
     return False
@@ -142,7 +142,7 @@ def wait_for_change(context: Context, master: ClusterNode, joining: Set[str], le
         members = set(_members(master))
         return joining <= members and not leaving & members and _field(master, "state") == "ok"
 
-    if _members(master) and not context.wait_until(is_done, _MEMBERS_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None):
+    if _members(master) and not context.wait_until(is_done, _MEMBERS_TIMEOUT_MS, _POLL_MS):
         raise Refused(
             f"[ERR] The durable shard of {master.address} did not change its members.",
             hint="It needs a majority for that. CLUSTER INFO shows durable_members and durable_state.",
@@ -159,7 +159,7 @@ def remove_member(context: Context, masters: Sequence[ClusterNode], node_id: str
     except ReplyError as error:
         if not error.text.startswith("ERR Unknown node"):
             raise Refused(f"[ERR] {master.address} refuses: {error.text.removeprefix('ERR ')}.") from None
-    context.wait_until(lambda: node_id not in _members(master), _REMOVAL_TIMEOUT_MS, _POLL_MS, lambda _waited_ms: None)
+    context.wait_until(lambda: node_id not in _members(master), _REMOVAL_TIMEOUT_MS, _POLL_MS)
 
 
 def _silent_member_advice(master: ClusterNode, node_id: str) -> str:

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.admin.address import Address
-from cluster.admin.connection import Link, Reply, call, call_each, call_keys
+from cluster.admin.connection import Link, Reply, call, call_each, call_keys, call_text, info_field
 from cluster.admin.printable import printable_name
 
 _OWN_DIRECTIVES: Final = ("cluster-crash-timeout", "cluster-plain-name", "save-lost-writes")
@@ -50,6 +50,18 @@ def read_libraries(link: Link) -> dict[str, str]:
     reply = call(link, "FUNCTION", "LIST", "WITHCODE")
     libraries = map(_text_pairs, reply if isinstance(reply, list) else ())
     return {library.get("library_name", ""): library.get("library_code", "") for library in libraries}
+
+
+def save_changes(link: Link, *, has_settings: bool, has_users: bool) -> bool:
+    """Write changed settings and users to the node's files. Return False if it has none."""
+    if has_users and read_setting(link, "aclfile"):
+        call(link, "ACL", "SAVE")
+        has_users = False
+    if has_settings or has_users:
+        if not info_field(call_text(link, "INFO", "server"), "config_file"):
+            return False
+        call(link, "CONFIG", "REWRITE")
+    return True
 
 
 def redis_cli(address: Address, *command: str) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from cluster.admin.connection import call_text, info_fields
+from cluster.admin.connection import read_info
 from cluster.admin.errors import Refused
 from cluster.admin.nodes.databases import database_count
 from cluster.admin.nodes.view import PLAIN_PORT_FIELD, ClusterNode, ClusterView
@@ -17,7 +17,7 @@ def has_plain_port(info: Mapping[str, str]) -> bool:
 
 
 def _serves_plain_clients(node: ClusterNode) -> bool:
-    return has_plain_port(info_fields(call_text(node.link, "INFO", "server")))
+    return has_plain_port(read_info(node.link, "server"))
 
 
 def require_can_follow(master: ClusterNode, replica: ClusterNode) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Mapping
 
-from cluster.admin.connection import Link, call_text, info_fields
+from cluster.admin.connection import Link, read_info
 from cluster.admin.errors import ReplyError
 from cluster.admin.nodes.node_config import read_categories
 from cluster.admin.nodes.user_rules import meaning
@@ -18,6 +18,6 @@ def differing_users(link: Link, users: Mapping[str, str], other_link: Link, othe
     categories: Mapping[str, frozenset[str]] = {}
     if names:
         with contextlib.suppress(ReplyError):
-            oldest = min(link, other_link, key=lambda one: release(info_fields(call_text(one, "INFO", "server"))))
+            oldest = min(link, other_link, key=lambda one: release(read_info(one, "server")))
             categories = read_categories(oldest)
     return sorted(name for name in names if meaning(users[name], categories) != meaning(others[name], categories))

@@ -15,7 +15,17 @@ from typing import Final
 import hiredis
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import Argument, ErrorReply, Link, Reply, call, call_text, info_fields, raise_error
+from cluster.admin.connection import (
+    Argument,
+    ErrorReply,
+    Link,
+    Reply,
+    call,
+    call_text,
+    info_fields,
+    raise_error,
+    read_info,
+)
 from cluster.admin.errors import AdminError, UnexpectedReply
 from cluster.admin.recovery.lost_write_groups import CHANGED, Group
 from cluster.lost_writes_file import History, digest_of
@@ -54,7 +64,7 @@ class Successor:
 
     def catch_up(self) -> None:
         """Read the stream up to the master's present offset. Raises Unproven if it is another one, or has a gap."""
-        info = info_fields(call_text(self._link, "INFO", "replication"))
+        info = read_info(self._link, "replication")
         if info.get("role") != "master" or info.get("master_replid") != self._history.replid:
             raise Unproven(_OTHER_HISTORY)
         if self._stream is None:

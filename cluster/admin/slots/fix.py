@@ -12,8 +12,7 @@ Source      The lines are those of clusterManagerFixOpenSlot, clusterManagerFixS
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterable, Sequence
 
 import attrs
 
@@ -133,7 +132,7 @@ def _is_repaired(context: Context, view: ClusterView) -> bool:
         return agree_outside(nodes, slots_in(read_open_moves(nodes)))
 
     with console.progress("Waiting for the nodes to agree", 1):
-        context.wait_until(lambda: agree(view), _SETTLE_TIMEOUT_MS, _SETTLE_POLL_MS, lambda _waited: None)
+        context.wait_until(lambda: agree(view), _SETTLE_TIMEOUT_MS, _SETTLE_POLL_MS)
     fresh = load_view(context, view.contact.address)
     open_slots = sorted({slot for node in fresh.nodes for slot in (*node.migrating, *node.importing)})
     if open_slots:
@@ -184,7 +183,7 @@ class _Fixer:
                 self._refresh(self._node(node))
         if repair.target:
             source = self._node(repair.owner)
-            with self._shown_move(slot, source, owner) as on_keys:
+            with self.mover.shown(slot, source, owner) as on_keys:
                 self.mover.move(slot, source, owner, on_keys)
             self._wait_for_claim(slot, owner)
         # An owner that migrates the slot would answer the keys of the holders with ASK.
@@ -199,7 +198,7 @@ class _Fixer:
     def _wait_for_claim(self, slot: int, target: ClusterNode) -> None:
         """Wait until the target owns the slot. It takes that of a durable source only after the source's commit."""
         if not self.context.wait_until(
-            lambda: slot in read_myself(target.link).slots, _SETTLE_TIMEOUT_MS, _CLAIM_POLL_MS, lambda _waited: None
+            lambda: slot in read_myself(target.link).slots, _SETTLE_TIMEOUT_MS, _CLAIM_POLL_MS
         ):
             raise Refused(f"[ERR] {target.address} has not taken slot {slot} yet.", hint="Run fix again.")
 
@@ -208,7 +207,7 @@ class _Fixer:
         if count_keys(holder, [slot]):
             if slot not in holder.importing:
                 set_slot(holder, slot, "IMPORTING", owner)  # Otherwise MIGRATE gets a redirection.
-            with self._shown_move(slot, holder, owner) as on_keys:
+            with self.mover.shown(slot, holder, owner) as on_keys:
                 left = self.mover.return_keys(slot, holder, owner, on_keys)
             for index, key in left:
                 place = f"{holder.address} (database {index})" if index else holder.address
@@ -255,16 +254,6 @@ class _Fixer:
             console.info(f">>> Case 2: Moving all the {slot} slot keys to its owner {owner}")
         else:
             console.info(f">>> Case 4: Closing slot {slot} on {_addresses(repair.opened)}")
-
-    @contextmanager
-    def _shown_move(self, slot: int, source: ClusterNode, target: ClusterNode) -> Iterator[Callable[[int], None]]:
-        """Print a line that names the move, with a dot for each key."""
-        console = self.context.console
-        console.part(f"Moving slot {slot} from {source.address} to {target.address}: ")
-        try:
-            yield lambda count: console.part("." * count)
-        finally:
-            console.line()
 
     # Nodes
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 
-from cluster.admin.connection import ErrorReply, call_each, call_text, info_fields
+from cluster.admin.connection import ErrorReply, call_each, read_info
 from cluster.admin.errors import Refused
 from cluster.admin.nodes.databases import require_databases, selected, used_databases
 from cluster.admin.nodes.versions import is_hashslot, is_redis_from, is_valkey, release, version_text
@@ -31,7 +31,7 @@ _SCAN_COUNT = 500
 def require_readable(source: ClusterNode, target: ClusterNode, slots: Set[int], *, is_whole: bool) -> None:
     """Raise Refused if ``target`` cannot take the keys of these slots."""
     require_databases(source, target)
-    giver, taker = (info_fields(call_text(node.link, "INFO")) for node in (source, target))
+    giver, taker = (read_info(node.link) for node in (source, target))
     if _product(giver) == _product(taker):
         return
     refusal = _refusal(source, giver, target, taker)
@@ -47,7 +47,7 @@ def require_readable(source: ClusterNode, target: ClusterNode, slots: Set[int], 
 
 def require_known_types(source: ClusterNode, target: ClusterNode, slots: Set[int]) -> None:
     """Raise Refused if these slots have a kind of data that ``target`` cannot hold."""
-    giver, taker = (info_fields(call_text(node.link, "INFO")) for node in (source, target))
+    giver, taker = (read_info(node.link) for node in (source, target))
     if _product(giver) != _product(taker):
         _require_types(source, giver, slots, taker, _refusal(source, giver, target, taker))
 

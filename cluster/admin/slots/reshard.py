@@ -8,7 +8,6 @@ Source      clusterManagerCommandReshard and clusterManagerComputeReshardTable i
 
 from __future__ import annotations
 
-import functools
 import math
 from collections.abc import Iterator, Mapping, Sequence, Set
 from itertools import groupby
@@ -16,7 +15,7 @@ from itertools import groupby
 import attrs
 
 from cluster.admin.cli_context import Context
-from cluster.admin.console import Console, ProgressBar
+from cluster.admin.console import ProgressBar
 from cluster.admin.errors import Aborted, AdminError, Refused, UsageError
 from cluster.admin.inspection.check import check_cluster
 from cluster.admin.interrupt import StopAtNextStep
@@ -344,7 +343,7 @@ class _Work:
         return f"{self.done} of {len(self.plan.moves)} slots were moved. {state} To continue:\n  {command}"
 
     def move_key_by_key(self, route: Route) -> None:
-        console, view, mover = self.transfers.context.console, self.transfers.view, self.mover
+        view, mover = self.transfers.view, self.mover
         source, target, first = route.source.master, route.target.master, self.done
         while following := route.slots[self.done - first : self.done - first + 100]:
             if self.stop.is_requested:
@@ -353,9 +352,11 @@ class _Work:
             self.bar.show(self.done, f"slot {slots[0]}, {self.key_count} keys")
             try:
                 slots = mover.group(following, source, target)
-                if len(slots) == 1:
-                    is_shown = not self.bar.replaces_lines
-                    self.key_count += _move_one(console, mover, slots[0], source, target, is_shown=is_shown)
+                if len(slots) == 1 and self.bar.replaces_lines:
+                    self.key_count += mover.move(slots[0], source, target)
+                elif len(slots) == 1:
+                    with mover.shown(slots[0], source, target) as on_keys:
+                        self.key_count += mover.move(slots[0], source, target, on_keys)
                 else:
                     counts = mover.move_together(slots, source, target)
                     if counts is None:
@@ -379,23 +380,6 @@ class _Work:
 def _ranges_command(view: ClusterView, target_id: str, slots: Set[int]) -> str:
     ranges = ",".join(map(str, compress(slots)))
     return f"redis-cluster-cli reshard {view.contact.address} --to {target_id} --ranges {ranges}"
-
-
-def _move_one(
-    console: Console, mover: SlotMover, slot: int, source: ClusterNode, target: ClusterNode, *, is_shown: bool
-) -> int:
-    """Move a slot, and show each of its keys as a dot. Return their number."""
-    if not is_shown:
-        return mover.move(slot, source, target)
-    console.part(f"Moving slot {slot} from {source.address} to {target.address}: ")
-    try:
-        return mover.move(slot, source, target, functools.partial(_dots, console))
-    finally:
-        console.line()
-
-
-def _dots(console: Console, count: int) -> None:
-    console.part("." * count)
 
 
 def _stopped_early(view: ClusterView, plan: ReshardPlan, done: int) -> Aborted:

@@ -123,6 +123,16 @@ class SlotMover:
             node.importing.pop(slot, None)
         return key_count
 
+    @contextlib.contextmanager
+    def shown(self, slot: int, source: ClusterNode, target: ClusterNode) -> Iterator[Callable[[int], None]]:
+        """Print a line that names a move. Yield an ``on_keys`` that adds a dot for each key."""
+        console = self.context.console
+        console.part(f"Moving slot {slot} from {source.address} to {target.address}: ")
+        try:
+            yield lambda count: console.part("." * count)
+        finally:
+            console.line()
+
     def group(self, slots: Sequence[int], source: ClusterNode, target: ClusterNode) -> list[int]:
         """Return the first slots that should move together: one, or many that have few keys.
 
@@ -330,10 +340,8 @@ class SlotMover:
         self.context.console.complain(f"{error}\n*** Going on without {node.address}: gossip will tell it.")
 
     def _close_quietly(self, node: ClusterNode, slot: int | str) -> None:
-        try:
+        with contextlib.suppress(AdminError):  # The caller reports the first failure.
             call(node.link, "CLUSTER", "SETSLOT", slot, "STABLE")
-        except AdminError:
-            pass  # The caller reports the first failure.
 
     def _migrate_batch(self, source: ClusterNode, target: ClusterNode, keys: Sequence[bytes]) -> Reply:
         """Send MIGRATE for ``keys``, and repeat it after an error that the options allow to resolve."""

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 import attrs
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import call, call_text, info_fields
+from cluster.admin.connection import call, read_info
 from cluster.admin.console import ProgressBar
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.interrupt import StopAtNextStep
@@ -178,14 +178,14 @@ class Transfers:
 
 def _loses_writes(source: ClusterNode) -> bool:
     """Return whether the source leaves MSETEX out of a whole move. Valkey has that command and this fault from 9.1."""
-    info = info_fields(call_text(source.link, "INFO", "server"))
+    info = read_info(source.link, "server")
     return is_valkey(info) and release(info) >= (9, 1)
 
 
 def _has_stray_keys(route: Route) -> bool:
     """Return whether a target of Valkey has keys in the slots. Hashslot would refuse the job by itself."""
     source, target = route.source.master, route.target.master
-    if is_hashslot(info_fields(call_text(target.link, "INFO", "server"))):
+    if is_hashslot(read_info(target.link, "server")):
         return False
     if any(job.is_open for job in read_jobs(source.link) or ()):
         return False  # Valkey counts the keys that it imports.

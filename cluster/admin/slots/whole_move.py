@@ -13,7 +13,7 @@ from collections.abc import Callable, Set
 import attrs
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import call, call_text, info_fields
+from cluster.admin.connection import call, read_info
 from cluster.admin.errors import AdminError, ConnectionLost, NodeError, Refused, ReplyError
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.nodes.node_table import slot_ranges
@@ -89,7 +89,7 @@ class WholeMove:
         def are_found() -> bool:
             return self._find_master(self.target) and self._find_master(self.source)
 
-        self.context.wait_until(are_found, PATIENCE_MS, _POLL_MS, lambda _waited_ms: None)
+        self.context.wait_until(are_found, PATIENCE_MS, _POLL_MS)
 
     def carry_out(self, stop: StopAtNextStep, on_progress: Callable[[Job], None]) -> None:
         """Start the job unless it is open, and wait until all nodes name the new owner. Ctrl-C cancels the job."""
@@ -165,7 +165,7 @@ class WholeMove:
         info: dict[str, str] = {}
         if now_ms - self._granted_ms > _SAVE_MS:
             with contextlib.suppress(NodeError):  # The search for the masters reports a node that is down.
-                info = info_fields(call_text(target.link, "INFO", "persistence"))
+                info = read_info(target.link, "persistence")
         field = "aof_last_write_status" if info.get("aof_enabled") == "1" else "rdb_last_bgsave_status"
         if info.get(field) == "err":
             raise NodeError(
@@ -259,7 +259,7 @@ class WholeMove:
             waiting[:] = [node for node in waiting if self._names_old_owner(node)]
             return not waiting
 
-        if not self.context.wait_until(all_agree, _AGREEMENT_MS, _POLL_MS // 5, lambda _waited_ms: None):
+        if not self.context.wait_until(all_agree, _AGREEMENT_MS, _POLL_MS // 5):
             names = ", ".join(str(node.address) for node in waiting)
             self.context.console.complain(f"*** The slots have moved, but {names} did not hear of it in time.")
 

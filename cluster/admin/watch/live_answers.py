@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 import attrs
 
 from cluster.admin.address import Address
+from cluster.admin.connection import info_fields
 from cluster.admin.inspection.history_merge import Testimony
 from cluster.admin.nodes.node_table import NodeRow, parse_nodes
 from cluster.admin.slots.move_jobs import Job
@@ -72,8 +73,3 @@ class Answer:
         """Return a numeric field of INFO; 0 if it is missing."""
         text = self.info.get(field, "")
         return int(text) if text.isdecimal() and len(text) <= 20 else 0
-
-
-def info_fields(text: str) -> dict[str, str]:
-    """Parse the reply of INFO or CLUSTER INFO."""
-    return dict(line.split(":", 1) for line in text.splitlines() if ":" in line and not line.startswith("#"))

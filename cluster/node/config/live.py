@@ -99,20 +99,10 @@ class Config:
     # --- Loading ------------------------------------------------------------------------------------------------------
 
     @classmethod
-    def load(
-        cls,
-        options: LaunchOptions,
-        *,
-        command_names: Iterable[bytes] | None = None,
-    ) -> Config:
+    def load(cls, options: LaunchOptions, *, command_names: Iterable[bytes] | None = None) -> Config:
         """Load the configuration that a command line asks for. Raises ConfigError, see :meth:`read`."""
         settings = Settings()
-        config = cls(
-            settings,
-            Log(settings),
-            sentinel_mode=options.sentinel_mode,
-            command_names=command_names,
-        )
+        config = cls(settings, Log(settings), sentinel_mode=options.sentinel_mode, command_names=command_names)
         config.read(options.config_path, from_stdin=options.from_stdin, overrides=options.overrides)
         return config
 
@@ -262,11 +252,8 @@ class Config:
     def _offered(self, name: bytes) -> Directive | None:
         """Return the row of a name in lower case that CONFIG SET takes although the dialect lacks it."""
         row = BY_NAME.get(name)
-        return (
-            row
-            if row is not None and row.flags & Flag.SET_FOR_TOOLS and not self.settings.strict_compatibility
-            else None
-        )
+        is_offered = row is not None and row.flags & Flag.SET_FOR_TOOLS and not self.settings.strict_compatibility
+        return row if is_offered else None
 
     def _assign(self, row: Directive, arguments: Sequence[bytes]) -> None:
         """Parse and set a value. Raises ConfigError with the reason, and has then changed nothing."""
