@@ -1,7 +1,7 @@
 """The rule for unexpected exceptions in periodic work: an exception ends the work on one item, not on the others.
 
 Periodic jobs call :func:`attempt` for each client, key, replica or peer. A node reports the exception to its log. Tests
-and the simulator use :func:`reraise` instead, so that the exception ends them.
+use :func:`reraise` instead, so that the exception ends them.
 """
 
 from __future__ import annotations

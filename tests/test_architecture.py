@@ -19,6 +19,7 @@ from tests.laptop.imitation import LINUX_FOLDERS, LINUX_FUNCTIONS, LINUX_ONLY
 PACKAGE = Path(__file__).resolve().parents[1] / "cluster"
 ENGINES = ("durability", "failover", "gossip", "replication", "sentinel", "slots")
 SHELLS = (
+    "gossip/actions.py",  # The interface for performing effects.
     "gossip/bus.py",
     "gossip/nodes_conf_file.py",  # Syncs its file.
     "gossip/sockets.py",

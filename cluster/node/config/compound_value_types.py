@@ -50,10 +50,7 @@ class SavePoints(Kind):
 
     __slots__ = ()
     takes_many = True
-
-    @property
-    def label(self) -> str:
-        return "pairs of seconds and changes"
+    label = "pairs of seconds and changes"
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> list[SavePoint]:
         if len(arguments) == 1 and not c_text(arguments[0]):
@@ -85,10 +82,7 @@ class OutputBufferLimits(Kind):
 
     __slots__ = ()
     takes_many = True
-
-    @property
-    def label(self) -> str:
-        return "class, hard limit, soft limit, seconds"
+    label = "class, hard limit, soft limit, seconds"
 
     def parse(
         self, arguments: Sequence[bytes], settings: Settings, current: dict[str, OutputBufferLimit]
@@ -121,20 +115,12 @@ class OutputBufferLimits(Kind):
     def rewrite(
         self, name: bytes, value: dict[str, OutputBufferLimit], default: dict[str, OutputBufferLimit]
     ) -> list[RewriteLine]:
-        return [
-            (
-                b"%b %b %b %b %d"
-                % (
-                    name,
-                    client_class.encode(),
-                    memory_text(limit.hard_bytes),
-                    memory_text(limit.soft_bytes),
-                    limit.soft_seconds,
-                ),
-                limit != default[client_class],
-            )
-            for client_class, limit in value.items()
-        ]
+        lines = []
+        for client_class, limit in value.items():
+            sizes = memory_text(limit.hard_bytes), memory_text(limit.soft_bytes)
+            line = b"%b %b %b %b %d" % (name, client_class.encode(), *sizes, limit.soft_seconds)
+            lines.append((line, limit != default[client_class]))
+        return lines
 
 
 class OomScores(Kind):
@@ -142,10 +128,7 @@ class OomScores(Kind):
 
     __slots__ = ()
     takes_many = True
-
-    @property
-    def label(self) -> str:
-        return "three integers"
+    label = "three integers"
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> tuple[int, int, int]:
         if len(arguments) != 3:
@@ -171,10 +154,7 @@ class EventClasses(Kind):
     """``notify-keyspace-events <letters>``."""
 
     __slots__ = ()
-
-    @property
-    def label(self) -> str:
-        return "letters of Ag$lshzxeKEtmdn"
+    label = "letters of Ag$lshzxeKEtmdn"
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> int:
         mask = 0
@@ -203,10 +183,7 @@ class Addresses(Kind):
 
     __slots__ = ()
     takes_many = True
-
-    @property
-    def label(self) -> str:
-        return "addresses"
+    label = "addresses"
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> list[str]:
         if len(arguments) > BIND_ADDRESSES_MAX:
@@ -229,10 +206,7 @@ class Master(Kind):
 
     __slots__ = ()
     takes_many = True
-
-    @property
-    def label(self) -> str:
-        return "host and port"
+    label = "host and port"
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> MasterAddress | None:
         if len(arguments) != 2:
@@ -257,10 +231,7 @@ class Percentiles(Kind):
 
     __slots__ = ()
     takes_many = True
-
-    @property
-    def label(self) -> str:
-        return "percentiles"
+    label = "percentiles"
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> tuple[float, ...]:
         if len(arguments) == 1 and not arguments[0]:
@@ -306,10 +277,7 @@ class Directory(Kind):
     """``dir <path>``. Config enters the directory, and refuses the value if that fails."""
 
     __slots__ = ()
-
-    @property
-    def label(self) -> str:
-        return "path"
+    label = "path"
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> str:
         return decode_text(c_text(arguments[0]))

@@ -74,16 +74,9 @@ def _heading(dialect: Dialect) -> str:
     return f"\n*** FATAL CONFIG FILE ERROR ({dialect.word_before_version} {dialect.version}) ***\n"
 
 
-def has_wildcard(path: str) -> bool:
-    """Return whether ``include`` treats the name as a pattern, which may match no file."""
-    return any(character in path for character in "*?[")
-
-
 def expand(path: str) -> list[str]:
-    """Return the files that an ``include`` names, in order: the path itself, or the files that match the pattern."""
-    if not has_wildcard(path):
-        return [path]
-    return sorted(glob.glob(path))
+    """Return the files that an ``include`` names, in order: the path itself, or all that match the pattern."""
+    return sorted(glob.glob(path)) if any(character in path for character in "*?[") else [path]
 
 
 def read(path: str) -> bytes:

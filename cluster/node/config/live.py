@@ -20,6 +20,7 @@ from cluster.machine import MACHINE
 from cluster.node.config import file as config_file
 from cluster.node.config.checks import check_whole
 from cluster.node.config.command_line import LaunchOptions, absolute_path
+from cluster.node.config.compound_value_types import WRONG_NUMBER
 from cluster.node.config.directives import (
     BY_NAME,
     LATER_NAMES,
@@ -44,7 +45,6 @@ INCLUDES_MAX: Final = 1000
 """The most ``include`` lines that are followed. Files that include one another twice would double the work each
 time."""
 BAD_DIRECTIVE: Final = "Bad directive or wrong number of arguments"
-WRONG_NUMBER: Final = "wrong number of arguments"
 
 Listener = Callable[[], None]
 """A function that is called after a directive has changed. It may refuse by raising ConfigError, and must then have

@@ -121,14 +121,11 @@ class Switch(Kind):
     """A choice of yes or no."""
 
     __slots__ = ("cannot_enable",)
+    label = "yes, no"
 
     def __init__(self, cannot_enable: str = "") -> None:
         self.cannot_enable = cannot_enable
         """The reason for refusing ``yes``; empty if it is accepted."""
-
-    @property
-    def label(self) -> str:
-        return "yes, no"
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> bool:
         word = c_text(arguments[0]).lower()
@@ -299,10 +296,7 @@ class Text(Kind):
     binary: bool = False
     """True if NUL bytes are kept; otherwise the text ends at the first."""
     check: Callable[[str, Settings], None] = _anything
-
-    @property
-    def label(self) -> str:
-        return "text"
+    label = "text"
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> str:
         value = decode_text(arguments[0] if self.binary else c_text(arguments[0]))
