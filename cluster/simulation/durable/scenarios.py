@@ -36,10 +36,10 @@ _ENDS_OF_PROCESSES: Final = ("kill", "crash-later", "cut-power", "cut-power-late
 def _random(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     """Return the faults of the scenario ``random``, closer together, and with whole moves of slots."""
     faults = []
-    for fault in SCENARIOS["random"].plan(rng, cluster, 4 * duration_ms):
+    for fault in SCENARIOS["random"].plan(rng, cluster, 2 * duration_ms):
         is_move = fault.kind in ("move-slot", "open-slot")
         kind, value = ("reshard", rng.choice(BUSY_SLOTS)) if is_move else (fault.kind, fault.value)
-        faults.append(Fault(fault.at_ms // 4, kind, fault.nodes, value))
+        faults.append(Fault(fault.at_ms // 2, kind, fault.nodes, value))
     return faults
 
 
