@@ -380,7 +380,8 @@ class DurableMode(ShardHooks):
 
     def process_ends(self, *, has_saved: bool, with_cluster: bool) -> None:
         stream, bus, aof = self._server.replication.state, self._server.bus, self._server.aof
-        assert bus is not None
+        if bus is None or not self._is_loaded:
+            return  # The files are as the previous process has left them.
         if aof.state is AofState.ON:
             self._write_file()
             aof.make_durable()
