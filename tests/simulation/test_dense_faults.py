@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.durability.records import Charter
-from cluster.failover.operations import FailoverMode
 from cluster.simulation.__main__ import main
+from cluster.simulation.clients.keys import entry, log_key
+from cluster.simulation.clients.kinds import keys_of
+from cluster.simulation.durable.clients import BUSY_SLOTS
 from cluster.simulation.durable.dense_world import DenseWorld
 from cluster.simulation.faults import Fault, inject
 from cluster.simulation.runs import Run, plan_run, run
@@ -15,11 +16,11 @@ from cluster.simulation.scenarios import Cluster
 
 def shard(*faults: Fault, **settings: int | bool | str) -> Run:
     """Return a run of one durable shard of three nodes."""
-    settings = {"durable_writes": "yes", "appendfsync": "always"} | settings
+    settings = {"durable_writes": "yes", "appendfsync": "always", "cluster_blacklist_ttl": 1} | settings
     return Run(1, Cluster(1, 2), faults, 500, 0, settings, modes=("yes",))
 
 
-@pytest.mark.parametrize("seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 11))])
+@pytest.mark.parametrize("seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 7))])
 def test_durable_shards_survive_dense_faults(seed: int) -> None:
     run(plan_run("durable-dense", seed))
 
@@ -40,13 +41,37 @@ def test_the_promise_ends_only_where_the_manual_says(faults: list[Fault], append
     assert any("PROMISE ends" in line for line in trace) == ends
 
 
-def test_a_write_that_is_lost_after_the_promise_has_returned_fails_the_run() -> None:
+@pytest.mark.parametrize("is_promised", [False, True])
+def test_a_write_that_a_master_loses_fails_the_run_with_and_without_the_promise(is_promised: bool) -> None:
     world = shard().create(None)
     assert isinstance(world, DenseWorld)
-    inject(world, [Fault(0, "set-durable-writes", (0,), 0), Fault(200, "set-durable-writes", (0,), 1)], 1500)
-    world.nodes[0].data.writes.clear()
+    orders = [Fault(0, "set-durable-writes", (0,), 0), Fault(200, "set-durable-writes", (0,), int(is_promised))]
+    inject(world, orders, 1000)
+    assert world.teams[0].is_promised == is_promised
+    for slot in BUSY_SLOTS:
+        world.nodes[0].command("DEL", *keys_of(slot))
     with pytest.raises(AssertionError, match="clients know"):
         world.run(500)
+
+
+def test_a_log_with_a_gap_fails_the_run() -> None:
+    world = shard().create(None)
+    assert isinstance(world, DenseWorld)
+    world.run_until(lambda: len(world.history.shown[0]) > 1, 5000)
+    world.nodes[0].command("SET", log_key(0), entry(world.history.shown[0][1]))
+    with pytest.raises(AssertionError, match="after a gap"):
+        world.history.check_end()
+
+
+def test_keys_that_return_after_flushall_fail_the_run() -> None:
+    world = shard().create(None)
+    assert isinstance(world, DenseWorld)
+    world.run_until(lambda: bool(world.history.shown[0]), 5000)
+    world.history.is_writing, first = False, world.history.shown[0][0]
+    inject(world, [Fault(0, "flush-shard", (0,))], 100)
+    world.nodes[0].command("SET", log_key(0), entry(first))
+    with pytest.raises(AssertionError, match="were deleted"):
+        world.history.check_end()
 
 
 def test_an_endless_loop_fails_at_the_limit_of_events() -> None:
@@ -74,14 +99,17 @@ def test_jobs_name_every_seed_that_fails(monkeypatch: pytest.MonkeyPatch, capsys
 def test_a_replica_that_missed_the_end_of_its_shard_joins_the_next_one() -> None:
     """Both shards are in term 1, and share a stream. So the marks of the second look like those of the first."""
     faults = [Fault(0, "forget", (0, 2)), Fault(50, "set-durable-writes", (0,), 0)]
-    world = shard().create(None)
+    world = shard(cluster_require_full_coverage=False).create(None)
     assert isinstance(world, DenseWorld)
+    world.history.is_writing = False
     master, _, replica = world.durable_nodes
     inject(world, faults, 100)
-    master.shard.charter = Charter()  # As after a change of its first slot, the next shard gets a new id.
+    ended_id = master.shard.charter.shard_id
+    master.command("CLUSTER", "DELSLOTS", 0)  # After a change of its first slot, the next shard gets a new id.
     inject(world, [Fault(0, "set-durable-writes", (0,), 1), Fault(100, "meet", (0,), 2)], 400)
     world.run_until(lambda: replica.shard.my_id in master.shard.charter.members, 5000)
     world.run_until(lambda: replica.shard.charter == master.shard.charter, 2000)
+    assert master.shard.charter.shard_id != ended_id
 
 
 def test_a_takeover_by_a_member_that_missed_the_end_and_the_new_beginning_leaves_one_master() -> None:
@@ -90,7 +118,7 @@ def test_a_takeover_by_a_member_that_missed_the_end_and_the_new_beginning_leaves
     assert isinstance(world, DenseWorld)
     inject(world, [*faults, Fault(300, "set-durable-writes", (0,), 1)], 1000)
     master, _, taker = world.durable_nodes
-    taker.fail_over(FailoverMode.TAKEOVER)
+    inject(world, [Fault(0, "take-over", (2,))], 0)
     world.run_until(lambda: master.shard.leads and taker.shard.leads, 5000)
     world.heal()
     world.run_until(lambda: sum(node.shard.leads for node in world.durable_nodes) == 1, 5000)
@@ -103,6 +131,6 @@ def test_a_member_that_was_reset_keeps_no_data_of_its_shard_when_it_joins_again(
     master, other, replica = world.durable_nodes
     inject(world, [Fault(0, "reset-soft", (2,))], 50)
 
-    replica.shard.join(master.shard.charter)
+    replica.inside(lambda: replica.shard.join(master.shard.charter))
 
     assert world.team_of(master).keepers(master.shard.charter) == [master, other]

@@ -2,24 +2,23 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 import pytest
 
 from cluster.durability.election import REPEAT_MS
+from cluster.durability.records import Memory
 from cluster.durability.shard import PROMISE_MS
-from cluster.errors import ConfigError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
 from cluster.simulation.durable.world import DurableWorld
-from cluster.simulation.machines.data_set import Disk
+from cluster.simulation.machines.node import NODES_CONF
+from cluster.simulation.machines.server import DIR
 
 
 def started(masters: int = 1, replicas: int = 2, **settings: int | bool | str) -> DurableWorld:
     world = DurableWorld(1, 0, **settings)
     world.start_cluster(masters, replicas)
     world.history.run_clients()
-    world.run(500)
+    world.run(300)
     return world
 
 
@@ -38,12 +37,12 @@ def test_a_manual_failover_answers_every_write_and_needs_no_snapshot() -> None:
     world.check_healed()
     world.history.is_writing = False
     world.run(100)
-    assert sum(map(len, world.history.writes.values())) == world.history.issued
+    assert sum(map(len, world.history.writes.values())) == world.clients.issued
     assert heir.replication.full_sync.count == 0
 
 
 @pytest.mark.parametrize("mode", [FailoverMode.NORMAL, FailoverMode.FORCE])
-@pytest.mark.parametrize("replicas", [3, 4])
+@pytest.mark.parametrize("replicas", [3, pytest.param(4, marks=pytest.mark.slow)])
 def test_the_operator_chooses_the_next_master_of_a_large_shard(replicas: int, mode: FailoverMode) -> None:
     world = started(replicas=replicas)
     world.history.is_writing = mode is FailoverMode.NORMAL  # FORCE needs a replica that lacks nothing.
@@ -86,10 +85,11 @@ def test_concurrent_writes_share_a_mark_if_that_costs_little_time(delay_ms: int,
     world.run(1000)
     world.run_until(lambda: commits.committed == commits.needed_index(), 1000)
     index, answered = master.shard.position[1], list[int]()
-    for number in range(10):
-        master.answer(partial(answered.append, number), (b"DEL", b"1"))
+    for _ in range(10):
+        world.clients.write(master, 0, lambda number, _length: answered.append(number))
+        master.process.run_now()
     world.run(round_trips * 2 * delay_ms)
-    assert answered == list(range(10))
+    assert len(answered) == 10 and answered == sorted(answered)
     assert master.shard.position[1] == index + marks
 
 
@@ -97,7 +97,7 @@ def test_replicas_do_not_copy_an_empty_server_at_the_address_of_their_master() -
     world = started(cluster_node_timeout=3000)
     master, *replicas = world.durable_nodes
     master.kill()
-    master.disk = Disk()
+    master.disk.replace_files(DIR, {})
     master.start()
     world.run_until(lambda: any(node.serves(0) for node in replicas), 5000)
     world.history.check_end()
@@ -111,9 +111,8 @@ def test_a_shard_waits_for_an_operator_after_a_majority_has_lost_its_data() -> N
     for node in forgetful:
         node.kill()
         node.start()
-    world.run(12_000)
+    world.run_until(lambda: any("CLUSTER FAILOVER TAKEOVER" in line for line in survivor.log), 12_000)
     assert not any(node.shard.leads for node in world.durable_nodes)
-    assert any("CLUSTER FAILOVER TAKEOVER" in line for line in survivor.log)
     survivor.fail_over(FailoverMode.TAKEOVER)
     world.check_healed()
 
@@ -132,7 +131,7 @@ def test_unsynced_files_count_only_when_all_members_are_back() -> None:
 
 def test_a_replica_changes_its_shard() -> None:
     world = started(masters=2)
-    world.replicate(world.nodes[2], world.nodes[1])
+    world.nodes[2].replicate(world.nodes[1])
     world.check_healed()
     assert [len(node.shard.charter.members) for node in world.durable_nodes] == [2, 4, 4, 4, 2, 4]
 
@@ -141,9 +140,9 @@ def test_a_successor_keeps_the_mode_of_the_shard() -> None:
     world = started()
     master, *replicas = world.durable_nodes
     for node in replicas:
-        node.settings.durable_writes = "no"
+        node.command("CONFIG", "SET", "durable-writes", "no")
     master.kill()
-    world.run(3000)
+    world.run_until(lambda: any(node.leads and node.admits_clients() for node in replicas), 3000)
     assert [node.shard.charter.mode for node in replicas if node.shard.leads] == ["yes"]
 
 
@@ -151,19 +150,34 @@ def test_a_member_that_was_away_hears_that_durable_writes_have_ended() -> None:
     world = started()
     master, _, absent = world.durable_nodes
     absent.kill()
-    master.settings.durable_writes = "no"
-    world.run(500)
+    assert master.command("CONFIG", "SET", "durable-writes", "no", wait_ms=500) == b"OK"
     absent.start()
-    world.run(3000)
-    assert not any(node.durability.is_wanted for node in world.durable_nodes)
+    world.run_until(lambda: not any(node.durability.is_wanted for node in world.durable_nodes), 3000)
     world.history.is_writing = False
-    world.run(100)  # The last write reaches the replicas.
-    assert world.history.copies_are_equal()
+    world.run_until(world.history.copies_are_equal, 1000)
 
 
 def test_a_damaged_record_stops_the_start() -> None:
     node = started().nodes[0]
     node.kill()
-    node.disk.nodes_conf = node.disk.nodes_conf.replace("/yes/", "/")
-    with pytest.raises(ConfigError, match="durableShard"):
+    node.disk.write(NODES_CONF, node.synced_nodes_conf().replace("/yes/", "/").encode())
+    with pytest.raises(AssertionError, match=r"(?s)has exited with 1.*durableShard"):
         node.start()
+        node.world.run(10)
+
+
+def test_a_member_that_is_stopped_during_its_start_ends_in_order_and_keeps_its_position() -> None:
+    world = started(appendfsync="always")
+    member = world.durable_nodes[1]
+    member.kill()
+    world.load_ms = 300
+    member.start()
+    world.run(50)
+    assert member.is_starting
+    member.shut_down()
+    world.run_until(lambda: not member.is_running, 1000)
+    assert member.process.exit_code == 0
+    world.partition([member])
+    member.start()
+    world.run_until(lambda: not member.is_starting, 2000)
+    assert member.shard.has_data and member.shard.memory is Memory.INTACT
