@@ -287,7 +287,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
     "replica-loading": Scenario(
         "a master fails while its replicas load a snapshot",
         data_plans.replica_loading,
-        load_ms=(500, 2000, 3000),
+        load_ms=(1000, 4000, 4000),
         duration_ms=4000,
     ),
     "late-replica": Scenario(

@@ -88,9 +88,9 @@ def test_a_failing_run_is_shortened_to_the_faults_that_it_needs(monkeypatch: pyt
 def test_a_node_that_lies_about_its_data_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """The simulator must fail if a replica is elected while it loads a snapshot."""
     monkeypatch.setattr("cluster.replication.facts.ReplicationFacts.has_complete_data", lambda _self, _now_ms: True)
-    faults = (Fault(500, "new-history", (0,)), Fault(1500, "kill", (0,)))  # The snapshot has arrived by then.
+    faults = (Fault(1500, "new-history", (0,)), Fault(2600, "kill", (0,)))  # The snapshot has arrived by then.
 
-    failure = failure_of(Run(1, Cluster(3, 1), faults, 2500, load_ms=3000))
+    failure = failure_of(Run(1, Cluster(3, 1), faults, 4500, load_ms=4000))
 
     assert failure is not None
     assert "became master without a complete data set" in failure

@@ -157,17 +157,17 @@ def late_replica(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]
 def replica_loading(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     """Let the replicas of a master load its data set again, and let the master fail before, during or after that."""
     faults: list[Fault] = []
-    for at_ms in range(500, duration_ms, 8000):
+    for at_ms in range(1200, duration_ms, 8000):
         master = rng.randrange(cluster.masters)
         shard = (master, *cluster.replicas_of(master))
         faults.append(Fault(at_ms, "new-history", shard))
-        faults.append(Fault(at_ms + rng.randint(200, 1200), "failover-force", shard[1:]))  # Refused while they load.
-        fails_ms, back_ms = at_ms + rng.randint(0, 1500), at_ms + rng.randint(3000, 4500)
+        faults.append(Fault(at_ms + rng.randint(200, 2000), "failover-force", shard[1:]))  # Refused while they load.
+        fails_ms, back_ms = at_ms + rng.randint(700, 1500), at_ms + rng.randint(3000, 4000)
         if rng.random() < 0.5:
             # The load fails at its end, and there is no master then from which the replica could load again.
             faults.append(Fault(at_ms, "damage-snapshot", shard[1:]))
-            faults.append(Fault(at_ms + 4400, "failover-force", shard[1:2]))
-            fails_ms, back_ms = at_ms + rng.randint(800, 1500), at_ms + 5000
+            faults.append(Fault(at_ms + 4000, "failover-force", shard[1:2]))
+            fails_ms, back_ms = at_ms + rng.randint(1100, 1500), at_ms + 4500
         faults.append(Fault(fails_ms, rng.choice(("kill", "cut-power", "partition")), shard[:1]))
         if rng.random() < 0.5:
             some = tuple(rng.sample(shard[1:], rng.randint(1, len(shard) - 1)))
