@@ -86,7 +86,9 @@ def _parser() -> argparse.ArgumentParser:
         help="the number of Sentinels in their scenarios (3 to 9)",
     )
     parser.add_argument("--compatible-with", choices=IN_ALL, help="the dialect; without it, each seed draws one")
-    parser.add_argument("--minutes", type=float, help="virtual minutes with faults (default: a third, or less)")
+    parser.add_argument(
+        "--minutes", type=float, help="virtual minutes with faults (default: a tenth, or as the story needs)"
+    )
     parser.add_argument("--scenario", help="the kind of faults, or a pattern such as `durable*`; `list` prints all")
     parser.add_argument(
         "--trace", metavar="FILE", help="write all events of the run to this file, or to - (the screen)"

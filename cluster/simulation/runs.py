@@ -1,4 +1,3 @@
-# ruff: noqa
 """Runs: a seed and a scenario, the simulation of them, and the shortest list of faults that still fails.
 
 Use         ``run(plan_run("rack-loss", seed=7))``. A :class:`Run` is a value: its repr is the code that makes it again.
@@ -19,18 +18,15 @@ from cluster.simulation.durable.dense_world import DenseWorld
 from cluster.simulation.durable.scenarios import DURABLE_SCENARIOS, SHAPES
 from cluster.simulation.durable.world import DurableWorld
 from cluster.simulation.faults import Fault, inject
-
 from cluster.simulation.moves.scenarios import MOVE_SCENARIOS, plan_moves
 from cluster.simulation.moves.world import MoveWorld
 from cluster.simulation.operators.promises import Promises
 from cluster.simulation.operators.restarts import RESTARTS
 from cluster.simulation.operators.routines import PERSISTENCE, ROUTINES, SENTINEL_SERVERS, random_persistence
 from cluster.simulation.scenarios import SCENARIOS, Cluster, Scenario, Settings
-
 from cluster.simulation.sentinel import plans as sentinel_plans
 from cluster.simulation.sentinel.world import DOWN_AFTER_MS, SentinelWorld
 from cluster.simulation.world import World
-
 
 ALL_SCENARIOS: Final = SCENARIOS | ROUTINES | RESTARTS | DURABLE_SCENARIOS | MOVE_SCENARIOS
 DURATION_MS: Final = 20_000

@@ -41,6 +41,7 @@ _SILENT: Final = ("*** NODE ", "FAIL message received from ")
 _CRASHED: Final = ": it refuses connections"
 _ELECTION: Final = "Starting a failover election for epoch "
 _VOTE: Final = re.compile(r"Failover auth granted to (\w+) .*for epoch (\d+)")
+_REPLICA_PANIC: Final = "Replica was unable to write command to disk"
 _VARS: Final = re.compile(r"vars currentEpoch (\d+) lastVoteEpoch (\d+)")
 _HEADER: Final = struct.Struct(f">16xQQ8x40s{BITMAP_BYTES}s40s")
 """The current epoch, the config epoch, the sender, its slots and its master in a packet."""
@@ -90,6 +91,9 @@ class Checker:
         """Check a process that has ended by itself, and not in order. ``output`` has its warnings."""
         if server.has_had_bad_disk and (not server.has_started or server.settings.appendfsync == "always"):
             return  # As Redis, it cannot start, or cannot keep the promise of ``always``.
+        if server.bad_disk_ms and _REPLICA_PANIC in output:  # See replica-ignore-disk-write-errors.
+            self.world.scheduler.after(100, server.start_when_down)  # The last error can outlast the disk's repair.
+            return
         self.fail(f"{server} has exited with {server.process.exit_code}: {output[-300:]}")
 
     def note_working_masters(self, nodes: Sequence[SimulatedNode]) -> None:

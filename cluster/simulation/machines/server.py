@@ -83,7 +83,9 @@ class SimulatedServer(Host):
         self.has_complete_data = True
         """The truth about the data set, with which the judges compare the node's opinion. False for a replica that has
         started without keys or has dropped them, until its next synchronisation."""
-        self._slowest_sync_ms = self._bad_disk_ms = 0
+        self.bad_disk_ms = 0
+        """The last time at which the disk was seen with little room or failing; 0: never."""
+        self._slowest_sync_ms = 0
         self.expected_errors = 0
         """The number of internal errors that faults have caused in the latest process on purpose."""
         self.backup: dict[str, bytes] | None = None
@@ -248,7 +250,7 @@ class SimulatedServer(Host):
 
     def repair_disk(self) -> None:
         """End a failure of the disk, its lack of room and its slowness."""
-        self._bad_disk_ms = self.world.now_ms if self.has_had_bad_disk else 0
+        self.bad_disk_ms = self.world.now_ms if self.has_had_bad_disk else self.bad_disk_ms
         self.disk.is_failing, self.disk.free_bytes, self.disk.sync_ms = False, None, 0
 
     def back_up(self) -> None:
@@ -286,8 +288,8 @@ class SimulatedServer(Host):
     def has_had_bad_disk(self) -> bool:
         """True if the disk has little room or fails, or has done so a moment ago."""
         if self.disk.is_failing or self.disk.free_bytes is not None:
-            self._bad_disk_ms = self.world.now_ms
-        return self.world.now_ms - self._bad_disk_ms <= _RETRY_MS
+            self.bad_disk_ms = self.world.now_ms
+        return self.world.now_ms - self.bad_disk_ms <= _RETRY_MS
 
     @property
     def saves_nothing(self) -> bool:
