@@ -123,19 +123,10 @@ def cluster_myshardid(client: Session, argv: list[bytes]) -> bytes:
     return bulk(cluster_state(client).myself.shard_id.encode())
 
 
+@command("cluster|slaves")  # the former name
 @command("cluster|replicas")
 def cluster_replicas(client: Session, argv: list[bytes]) -> bytes:
     """Handle CLUSTER REPLICAS <node-id>: reply with a line of CLUSTER NODES for each replica."""
-    return _replicas(client, argv)
-
-
-@command("cluster|slaves")
-def cluster_slaves(client: Session, argv: list[bytes]) -> bytes:
-    """Handle CLUSTER SLAVES, the former name of CLUSTER REPLICAS."""
-    return _replicas(client, argv)
-
-
-def _replicas(client: Session, argv: list[bytes]) -> bytes:
     state = cluster_state(client)
     node = _node(state, argv[2])
     if node.is_replica:

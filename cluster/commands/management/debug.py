@@ -168,11 +168,6 @@ def _error(client: Session, arguments: list[bytes]) -> bytes:
     return error(arguments[0])
 
 
-@subcommand(b"leak", 1)
-def _leak(client: Session, arguments: list[bytes]) -> bytes:
-    return OK
-
-
 # Switches -------------------------------------------------------------------------------------------------------
 
 
@@ -188,11 +183,12 @@ def _pause_cron(client: Session, arguments: list[bytes]) -> bytes:
     return OK
 
 
+@subcommand(b"leak", 1)
 @subcommand(b"quicklist-packed-threshold", 1)
 @subcommand(b"client-eviction", 0)
 @subcommand(b"dict-resizing", 1, known=IN_NEWER)
 def _accepted(client: Session, arguments: list[bytes]) -> bytes:
-    """Accept a switch for a part of Redis that does not exist here."""
+    """Accept a subcommand for a part of Redis that does not exist here."""
     return OK
 
 

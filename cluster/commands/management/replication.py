@@ -43,19 +43,10 @@ _PORT_MAX = 65535
 # --- for operators ---------------------------------------------------------------------------------------------------
 
 
+@command("slaveof")  # the former name
 @command("replicaof")
 def replicaof(client: Session, argv: list[bytes]) -> bytes:
     """Handle REPLICAOF host port | NO ONE."""
-    return _replicaof(client, argv)
-
-
-@command("slaveof")
-def slaveof(client: Session, argv: list[bytes]) -> bytes:
-    """Handle SLAVEOF, the former name of REPLICAOF."""
-    return _replicaof(client, argv)
-
-
-def _replicaof(client: Session, argv: list[bytes]) -> bytes:
     server = client.server
     replication = server.replication.engine
     is_no_one = argv[1].lower() == b"no" and argv[2].lower() == b"one"
