@@ -154,7 +154,7 @@ class Promises(History):
         self._impaired_ms = self.world.now_ms
         if server is shard.master:
             shard.came_back_empty = not server.writes()
-        if server is shard.master and shard.came_back_empty:
+        if server is shard.master and shard.came_back_empty and shard.windows:
             copies = [_in_memory(each) for each in shard.servers if _is_there(each) and each.has_complete_data]
             best = max(copies, key=len, default=set())
             if not server.settings.cluster_enabled:
