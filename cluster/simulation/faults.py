@@ -25,6 +25,7 @@ from cluster.simulation.machines.server import PORT, SimulatedServer
 from cluster.simulation.moves.faults import MOVE_FAULTS
 from cluster.simulation.operators.key_by_key import KeyByKeyMove
 from cluster.simulation.operators.steps import OPERATOR_STEPS
+from cluster.simulation.operators.tool_world import TOOL_STEPS
 from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -425,6 +426,7 @@ KINDS: Final[dict[str, Perform]] = {
     **DENSE_ORDERS,
     **MOVE_FAULTS,
     **OPERATOR_STEPS,
+    **TOOL_STEPS,
     "await-service": _await_service,
     "drop-master-link": _order("CLIENT", "KILL", "TYPE", "master"),
 }

@@ -69,6 +69,12 @@ class Tool(Host):
         """Drop all packets between this machine and a server, until the network is mended."""
         self.network.cut |= {(self.ip, server.ip), (server.ip, self.ip)}
 
+    def reset(self, server: Host) -> None:
+        """Break the connections to a server."""
+        for end in list(self.endpoints):
+            if end.peer is not None and end.peer.host is server:
+                self.network.reset(end)
+
     def process_ends(self) -> None:
         super().process_ends()
         self.world.trace(self.name, f"exit status {self.process.exit_code}")
