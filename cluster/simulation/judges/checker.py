@@ -282,13 +282,15 @@ class Checker:
             return
         owners = [state.owners[slot] for slot in SLOTS_WITH_KEYS]
         self._owners[node.index] = version, owners
-        if known[0] != node.incarnation:
+        if known[0] != node.incarnation or len(state.nodes) == 1:  # CLUSTER RESET leaves a node alone.
             return
         for slot, former, owner in zip(SLOTS_WITH_KEYS, former_owners, owners, strict=True):
             if owner is None and former is not None:
                 self.fail(f"{node} takes slot {slot} from {former}, and knows no other owner")
             if former is owner or former is None or owner is None or owner is state.myself.shard_master:
                 continue
+            if owner is state.myself.master and slot in self.world.clients.split_slots:
+                continue  # The stream brings SETSLOT NODE before the bus brings the master's new epoch.
             if owner.config_epoch <= former.config_epoch and self._still_claims(former, slot):
                 self.fail(f"{node} gives slot {slot} of {former} to {owner}, whose epoch is not greater")
 

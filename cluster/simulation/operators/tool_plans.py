@@ -64,16 +64,10 @@ def _plan(rng: Random, cluster: Cluster, _duration_ms: int) -> list[Fault]:
             steps += [*_job(rng, cluster, kind), wait(100)]
     if rng.random() < 0.3 and not any("tool-del-node" in task for task in tasks):
         node = rng.randrange(cluster.nodes)
-        copy, put_back = rng.choice(((("save", "back-up"), "restore"), (("copy-data",), "put-data-back")))
+        copy, put_back = rng.choice(((("copy-data", "back-up"), "restore"), (("copy-data",), "put-data-back")))
         stop = step(rng.choice(("sigterm", "shutdown-now", "kill-all")), node)
-        steps = [
-            *(step(kind, node) for kind in copy),
-            *steps,
-            stop,
-            step(put_back, node),
-            step("start", node),
-            wait(500),
-        ]
+        steps = [*(step(kind, node) for kind in copy), *steps, stop, step(put_back, node), step("start", node)]
+        steps += [wait(300), step("fix-after-start")]
     return [wait(700), *steps]
 
 

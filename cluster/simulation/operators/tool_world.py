@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from cluster.simulation.base import AnySimulation
     from cluster.simulation.faults import Perform
 
-CALM_MS_MAX: Final = 60_000
+CALM_MS_MAX: Final = 20_000
+SPREAD_MS: Final = 1500
 
 
 class ToolHistory(History):
@@ -76,10 +77,9 @@ class ToolWorld(World):
     def lost_writes(self) -> list[Write]:
         return [write for write in self.all_writes() if write.window]
 
-    def _is_calm(self) -> bool:
-        """Start the nodes that are down. Return whether the members agree on the masters, and replicas follow them."""
+    def _is_quiet(self) -> bool:
+        """Start the nodes that are down. Return whether all members work, and no role or slot is changing."""
         self.heal()
-        views = []
         for node in self.members():
             stream, peers = node.replication.state, node.state.nodes.values()
             if node.is_loading or node.server.stopping.in_progress or node.state.manual.end_ms:
@@ -88,6 +88,15 @@ class ToolWorld(World):
                 return False
             if node.state.moves.moving or any(peer.is_fail or peer.is_pfail for peer in peers):
                 return False
+        return True
+
+    def _is_calm(self) -> bool:
+        """Return whether the cluster is quiet, and its members serve and agree."""
+        if not self._is_quiet():
+            return False
+        views = []
+        for node in self.members():
+            peers = node.state.nodes.values()
             known = [peer for peer in peers if self.outsider is None or peer.ip != self.outsider.ip or peer.slot_count]
             views.append({peer.node_id: self._view_of(peer) for peer in known})
         return all(view == views[0] for view in views) and all(
@@ -97,6 +106,20 @@ class ToolWorld(World):
     def calm_down(self) -> None:
         """End all faults, and wait until the cluster is calm."""
         self.run_until(self._is_calm, CALM_MS_MAX)
+        for node in self.members():
+            self._delete_stray_keys(node)
+
+    def _delete_stray_keys(self, node: SimulatedNode) -> None:
+        """Delete the keys of slots that have left key by key. A start from files can bring them back, as in Redis."""
+        state = node.state
+        for slot in sorted(self.clients.split_slots) if state.myself.is_master and node.incarnation > 1 else ():
+            owner = state.owners[slot]
+            if owner is not None and owner is not state.myself and not self.open_slots():
+                if keys := node.command("CLUSTER", "GETKEYSINSLOT", slot, 1000):
+                    node.order("CLUSTER", "SETSLOT", slot, "IMPORTING", owner.node_id)
+                    node.request([["ASKING"], ["DEL", *keys]], lambda _replies: None)
+                    node.process.run_now()
+                    node.order("CLUSTER", "SETSLOT", slot, "STABLE")
 
     # -- the operator ---------------------------------------------------------------------------------
 
@@ -105,6 +128,19 @@ class ToolWorld(World):
         if self.tool.call("fix", contact(self.members()[0])):
             self.checker.fail(f"fix fails without a fault: {self.tool.lines[-3:]}")
         self.calm_down()
+
+    def fix_after_start(self) -> None:
+        """Run ``fix`` if the nodes do not come to agree. An older nodes.conf lacks the slots that have come since."""
+        self.run_until(self._is_quiet, CALM_MS_MAX)
+        end_ms = self.now_ms + 2 * self.node_timeout_ms + SPREAD_MS
+        self.run_until(lambda: self._is_calm() or self.now_ms >= end_ms, CALM_MS_MAX)
+        if not self._is_calm():
+            self.fix()
+
+    def _lift_memory_limit(self) -> None:
+        self.settings.pop("maxmemory", None)
+        for node in self.copies():
+            node.order("CONFIG", "SET", "maxmemory", 0)
 
     def begin(self, job: jobs.Job) -> None:
         """Start the first run of a job."""
@@ -118,8 +154,10 @@ class ToolWorld(World):
         if job is None:
             return
         if self._end_run(job) or job.is_undone():
-            if not is_troubled:
+            is_full = "maxmemory" in self.settings and any("maxmemory" in line for line in self.tool.lines)
+            if not is_troubled and not is_full:
                 self.checker.fail(f"the tool fails without a fault: {self.tool.lines[-3:]}")
+            self._lift_memory_limit()
             job.failed()
             self.calm_down()
             incarnation = self.tool.incarnation
@@ -144,6 +182,7 @@ class ToolWorld(World):
         self.finish(is_troubled=True)
         self.begin(jobs.AddNode(self, self.nodes[0], 0))
         self.finish(is_troubled=False)
+        self.calm_down()
         return super().check_healed(limit_ms)
 
 
@@ -172,6 +211,7 @@ TOOL_STEPS: Final[dict[str, Perform]] = {
     "tool-backup": _job(jobs.Backup),
     "tool-restore": _job(jobs.Restore),
     "tool-finish": _step(lambda world, _node, value: world.finish(is_troubled=bool(value))),
+    "fix-after-start": _step(lambda world, _node, _value: world.fix_after_start()),
     "half-move": _step(jobs.open_slot, is_first=True),
     "kill-tool": _step(lambda world, _node, value: world.tool.crash_later(value)),
     "cut-tool": _step(lambda world, node, _value: world.tool.cut_off(node)),

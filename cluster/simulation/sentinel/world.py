@@ -156,7 +156,11 @@ class SentinelWorld(Simulation[WatchedServer]):
         """Wait until all agree, then check the copies. Return the milliseconds until they agreed."""
         took_ms = self.run_until(self.is_healed, limit_ms)
         self.history.is_writing = False
-        self.run_until(self.history.copies_are_equal, limit_ms)
+
+        def is_in_step() -> bool:
+            return self.history.copies_are_equal() and self.is_healed()  # A master may yield to a replica meanwhile.
+
+        self.run_until(is_in_step, limit_ms)
         self.history.check_end()
         self.history.is_writing = True
         return took_ms
