@@ -23,15 +23,14 @@ from cluster.simulation.moves.world import MoveWorld
 from cluster.simulation.operators.promises import Promises
 from cluster.simulation.operators.restarts import RESTARTS
 from cluster.simulation.operators.routines import PERSISTENCE, ROUTINES, SENTINEL_SERVERS, random_persistence
-from cluster.simulation.operators.tool_plans import TOOL
+from cluster.simulation.operators.tool_plans import TOOL_SCENARIOS
 from cluster.simulation.operators.tool_world import TOOL_STEPS, ToolWorld
 from cluster.simulation.scenarios import SCENARIOS, Cluster, Scenario, Settings
 from cluster.simulation.sentinel import plans as sentinel_plans
 from cluster.simulation.sentinel.world import DOWN_AFTER_MS, SentinelWorld
 from cluster.simulation.world import World
 
-
-ALL_SCENARIOS: Final = SCENARIOS | ROUTINES | RESTARTS | {"tool": TOOL} | DURABLE_SCENARIOS | MOVE_SCENARIOS
+ALL_SCENARIOS: Final = SCENARIOS | ROUTINES | RESTARTS | TOOL_SCENARIOS | DURABLE_SCENARIOS | MOVE_SCENARIOS
 DURATION_MS: Final = 20_000
 HEAL_MS: Final = 90_000
 SENTINELS: Final = 3
@@ -163,7 +162,7 @@ def plan_run(
         cluster = row.cluster
     elif scenario == "random" and seed % 10 == 9:
         cluster = Cluster(1, 2)  # Only a single shard has a plain port.
-    if scenario in SCENARIOS or row is TOOL:
+    if scenario in SCENARIOS or scenario in TOOL_SCENARIOS:
         settings = draw(rng, cluster.masters, without=row.undrawn) | settings
     faults = row.plan(rng, cluster, duration_ms)
     if takeover and scenario not in DURABLE_SCENARIOS:

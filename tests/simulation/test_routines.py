@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import attrs
 import pytest
 
+from cluster.node.persistence.snapshots import Snapshots
 from cluster.simulation.faults import Fault
 from cluster.simulation.operators.routines import ROUTINES, step, wait
 from cluster.simulation.runs import Run, failure_of, plan_run, run
@@ -13,13 +15,13 @@ from cluster.simulation.scenarios import Cluster
 def in_cluster(masters: str, replicas: str, *steps: Fault) -> Run:
     """Return a routine for six nodes with default timeouts, and with this persistence for each role."""
     persistence = (masters,) * 3 + (replicas,) * 3
-    return Run(1, Cluster(3, 1), (wait(1000), *steps, wait(3000)), 0, 0, ROUTINES["operator"].settings, 0, persistence)
+    return Run(1, Cluster(3, 1), (wait(500), *steps, wait(1000)), 0, 0, ROUTINES["operator"].settings, 0, persistence)
 
 
 def under_sentinels(persistence: str, *steps: Fault) -> Run:
     """Return a routine for three servers with Sentinels and default timeouts."""
     settings = ROUTINES["operator-sentinels"].settings
-    return Run(1, Cluster(1, 2), (wait(1000), *steps, wait(3000)), 0, 0, settings, 3, (persistence,) * 3)
+    return Run(1, Cluster(1, 2), (wait(500), *steps, wait(1000)), 0, 0, settings, 3, (persistence,) * 3)
 
 
 def restart(stop: str, pause_ms: int) -> tuple[Fault, ...]:
@@ -31,9 +33,9 @@ STOP_ALL = (*(step("shutdown", node) for node in range(6)), step("start", *range
 RESTORE = (step("copy-data", 0), wait(500), step("flush", 0), step("shutdown", 0), step("put-data-back", 0))
 SAFE = {
     "only masters save, and all nodes restart": in_cluster("aof", "none", *STOP_ALL),
-    "the link is down at a stop": in_cluster("aof", "aof", step("link-down", 3), wait(2000), *restart("sigterm", 1000)),
+    "the link is down at a stop": in_cluster("aof", "aof", step("link-down", 3), wait(1500), *restart("sigterm", 1000)),
     "the link is down at a kill": in_cluster(
-        "aof", "aof", step("link-down", 3), wait(2000), *restart("kill-all", 1000)
+        "aof", "aof", step("link-down", 3), wait(1500), *restart("kill-all", 1000)
     ),
     "a master returns empty": in_cluster("none", "none", *restart("kill-all", 100)),
     "a master restarts under Sentinels": under_sentinels("aof", *restart("sigterm", 1000)),
@@ -42,7 +44,10 @@ SAFE = {
 }
 
 
-@pytest.mark.parametrize("name", SAFE)
+QUICK = ("only masters save, and all nodes restart", "a master returns empty under Sentinels", "a backup is restored")
+
+
+@pytest.mark.parametrize("name", [pytest.param(name, marks=() if name in QUICK else pytest.mark.slow) for name in SAFE])
 def test_a_routine_keeps_the_data(name: str) -> None:
     assert set(run(SAFE[name]).lost) <= {"operator", "empty master"}
 
@@ -54,18 +59,20 @@ def test_writes_that_no_disk_has_may_be_lost() -> None:
 
 
 def test_a_stale_replica_may_win_after_the_node_timeout() -> None:
-    routine = in_cluster("aof", "aof", step("link-down", 3), wait(2000), *restart("kill-all", 19_000))
+    routine = in_cluster("aof", "aof", step("link-down", 3), wait(1500), *restart("kill-all", 4000))
 
-    assert set(run(routine).lost) == {"timeout"}
+    assert set(run(attrs.evolve(routine, settings=routine.settings | {"cluster_node_timeout": 2000})).lost) == {
+        "timeout"
+    }
 
 
 def test_a_shutdown_that_does_not_save_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.simulation.machines.server.SimulatedServer.save", lambda _self: None)
+    monkeypatch.setattr(Snapshots, "save", lambda *_: True)
 
     failure = failure_of(in_cluster("rdb", "rdb", *STOP_ALL))
 
     assert failure is not None
-    assert "writes that the routine must keep" in failure
+    assert "was stopped in order, and starts with other data" in failure
 
 
 @pytest.mark.parametrize("scenario", ROUTINES)

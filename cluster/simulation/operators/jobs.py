@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from cluster.simulation.machines.node import SimulatedNode
     from cluster.simulation.operators.tool_world import ToolWorld
 
-BURST_MS: Final = 300
-BURST_STEP_MS: Final = 3
+BURST_MS: Final = 600
+BURST_STEP_MS: Final = 4
 """Clients write so often at the beginning of a backup, so that snapshots of different moments show."""
 QUIET_MS: Final = 250
 """The clients' last blocking command ends within this time."""
@@ -155,7 +155,14 @@ class AddNode(Job):
         return True
 
     def start(self) -> None:
-        self.world.tool.start("add-node", contact(self.node), self.contact, "--slave")
+        """Start ``add-node``, or ``replicate`` if the node has joined. As redis-cli, the tool adds no node twice."""
+        world = self.world
+        if len(self.node.state.nodes) == 1:
+            world.tool.start("add-node", contact(self.node), self.contact, "--slave")
+            return
+        world.outsider = None
+        world.calm_down()
+        world.tool.start("replicate", contact(self.node), world.owner(0).node_id)
 
     def problem(self) -> str:
         self.world.outsider = None

@@ -1,13 +1,15 @@
-"""The scenario ``tool``: an operator's tasks for the real tool, most of them with one fault while the tool works."""
+"""The scenarios ``tool*``: an operator's tasks for the real tool, most of them with one fault while it works."""
 
 from __future__ import annotations
 
 from random import Random
 from typing import Final
 
+import attrs
+
 from cluster.simulation.faults import Fault
 from cluster.simulation.operators.routines import step, wait
-from cluster.simulation.scenarios import Cluster, Scenario
+from cluster.simulation.scenarios import Cluster, Scenario, Settings
 
 TASKS: Final = (
     ("tool-reshard",),
@@ -71,7 +73,7 @@ def _plan(rng: Random, cluster: Cluster, _duration_ms: int) -> list[Fault]:
     return [wait(700), *steps]
 
 
-TOOL: Final = Scenario(
+_RANDOM: Final = Scenario(
     "an operator uses the real redis-cluster-cli during faults, and restarts nodes from older files",
     _plan,
     load_ms=(0, 0, 200),
@@ -79,3 +81,24 @@ TOOL: Final = Scenario(
     duration_ms=0,
     undrawn=(),
 )
+_FINISH: Final = step("tool-finish")
+
+
+def _story(text: str, settings: Settings, *steps: Fault) -> Scenario:
+    return attrs.evolve(_RANDOM, text=text, plan=lambda *_: [wait(500), *steps], settings=settings, load_ms=(0,))
+
+
+TOOL_SCENARIOS: Final[dict[str, Scenario]] = {
+    "tool": _RANDOM,
+    "tool-cache": _story(
+        "a cache keeps its data over shutdown, and a later crash of a shard brings no old data back",
+        {"appendonly": False, "save": ""},
+        *(step("tool-shutdown"), _FINISH, wait(700), step("kill-all", 0, 3), step("start", 0), step("expect-empty", 0)),
+    ),
+    "tool-far-backup": _story(
+        "the masters get the orders of a backup at different times",
+        {},
+        *(step("tool-backup"), Fault(0, "slow-down", (), 25), wait(700), Fault(0, "tool-finish", (), 1)),
+        *(step("tool-restore"), _FINISH),
+    ),
+}

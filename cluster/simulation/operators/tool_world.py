@@ -111,10 +111,10 @@ class ToolWorld(World):
 
     def _delete_stray_keys(self, node: SimulatedNode) -> None:
         """Delete the keys of slots that have left key by key. A start from files can bring them back, as in Redis."""
-        state = node.state
-        for slot in sorted(self.clients.split_slots) if state.myself.is_master and node.incarnation > 1 else ():
-            owner = state.owners[slot]
-            if owner is not None and owner is not state.myself and not self.open_slots():
+        for slot in sorted(self.clients.split_slots) if node.state.myself.is_master and node.incarnation > 1 else ():
+            owner, writes = self.owner_of(slot), self.history.writes.get(slot, ())
+            is_needed = any(write.keeper is node and not write.window for write in writes)
+            if owner is not None and owner is not node and slot not in owner.state.migrating and not is_needed:
                 if keys := node.command("CLUSTER", "GETKEYSINSLOT", slot, 1000):
                     node.order("CLUSTER", "SETSLOT", slot, "IMPORTING", owner.node_id)
                     node.request([["ASKING"], ["DEL", *keys]], lambda _replies: None)
@@ -168,6 +168,9 @@ class ToolWorld(World):
             self.checker.fail(f"the tool has exited with 0, but {problem}")
 
     def _end_run(self, job: jobs.Job) -> int:
+        for node in self.nodes:
+            if not node.is_powered:
+                self.tool.reset(node)  # Otherwise the tool would wait for its timeout, which costs much to simulate.
         if isinstance(job, jobs.Shutdown):
             self.mend_network()
         else:
@@ -197,6 +200,11 @@ def _step(act: Callable[[ToolWorld, SimulatedNode, int], None], *, is_first: boo
     return perform
 
 
+def _expect_empty(world: ToolWorld, node: SimulatedNode, _value: int) -> None:
+    if node.writes():
+        world.checker.fail(f"{node} saves nothing, and has started with old data")
+
+
 def _job(kind: type[jobs.Job]) -> Perform:
     return _step(lambda world, node, value: world.begin(kind(world, node, value)), is_first=True)
 
@@ -212,6 +220,7 @@ TOOL_STEPS: Final[dict[str, Perform]] = {
     "tool-restore": _job(jobs.Restore),
     "tool-finish": _step(lambda world, _node, value: world.finish(is_troubled=bool(value))),
     "fix-after-start": _step(lambda world, _node, _value: world.fix_after_start()),
+    "expect-empty": _step(_expect_empty),
     "half-move": _step(jobs.open_slot, is_first=True),
     "kill-tool": _step(lambda world, _node, value: world.tool.crash_later(value)),
     "cut-tool": _step(lambda world, node, _value: world.tool.cut_off(node)),
