@@ -143,10 +143,14 @@ class SlotOwners:
     def departed(self) -> int:
         return self._ctx.state.departed
 
-    def note_departed(self, slots: int) -> None:
-        """Record in nodes.conf that whole moves have taken these slots away."""
-        if slots != self._ctx.state.departed:
-            self._ctx.state.departed = slots
+    def grants(self) -> str:
+        return self._ctx.state.grants
+
+    def note_departed(self, slots: int, grants: str) -> None:
+        """Record in nodes.conf that whole moves have taken these slots away, and which moves await their answer."""
+        state = self._ctx.state
+        if (slots, grants) != (state.departed, state.grants):
+            state.departed, state.grants = slots, grants
             self._ctx.todo(Todo.SAVE_CONFIG)
 
     def last_slot_may_be_gone(self, peer: Peer) -> None:

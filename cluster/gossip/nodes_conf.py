@@ -128,6 +128,8 @@ def format_nodes_conf(state: ClusterState, settings: Settings | None = None) -> 
         epochs = f"vars foreignData 1\n{epochs}"
     if state.departed:
         epochs = f"vars movedSlots {','.join(map(str, bits_to_ranges(state.departed)))}\n{epochs}"
+    if state.grants:
+        epochs = f"vars grantedMoves {state.grants}\n{epochs}"
     return "".join(lines) + _shard_variable(state, settings) + epochs
 
 
@@ -176,7 +178,7 @@ def persistent_fields(state: ClusterState, settings: Settings | None = None) -> 
         tuple((slot, peer.node_id) for slot, peer in table.items()) for table in (state.migrating, state.importing)
     )
     records = (state.durable_record, state.lender_id, state.stop_record, state.has_foreign_data, state.departed)
-    return nodes, moving_slots, state.myself.shard_id, state.current_epoch, state.last_vote_epoch, *records
+    return nodes, moving_slots, state.myself.shard_id, state.current_epoch, state.last_vote_epoch, state.grants, records
 
 
 @functools.lru_cache(maxsize=4096)  # Each save needs the addresses of all nodes.

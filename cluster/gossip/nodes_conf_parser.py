@@ -111,6 +111,8 @@ class _Reader:
                 self.variables["stop_record"] = value
             elif name.lower() == "foreigndata":
                 self.variables["has_foreign_data"] = value == "1"
+            elif name.lower() == "grantedmoves":
+                self.variables["grants"] = value
             elif name.lower() == "movedslots":
                 self.variables["departed"] = ranges_to_bits(map(parse_range, value.split(",")))
             else:

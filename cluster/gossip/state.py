@@ -158,6 +158,8 @@ class ClusterState:
     """Bit set of the importing slots that this node takes as soon as their durable source gives them up."""
     departed: int = attrs.field(default=0, repr=False)
     """Bit set of the slots that whole moves have taken from this node's shard (slots/old_files.py). It is saved."""
+    grants: str = ""
+    """The moves that this node's shard has granted and not yet released, as one word of that module. It is saved."""
     possible_successor: Node | None = attrs.field(default=None, repr=False)
     """A master that has taken all slots of this node's shard, until succession.py has judged whether to follow it."""
     current_epoch: int = 0

@@ -109,7 +109,7 @@ class Moves:
     def _restrict(self, *, leads: bool) -> None:
         ctx, ledger = self._ctx, self._ctx.ledger
         mine = ctx.owners.mine() if ledger.open else 0
-        hidden = ledger.slots_in(*_HIDDEN) | ledger.slots_in(Phase.COMPLETE) & ~mine | self._old_files.outdated
+        hidden = ledger.slots_in(*_HIDDEN) | ledger.slots_in(Phase.COMPLETE) & ~mine | self._old_files.slots
         paused = closed = doomed = 0
         if ctx.owners.is_master():
             closed = hidden & mine
@@ -126,7 +126,7 @@ class Moves:
 
     def _note_moves(self) -> None:
         granted, released = self.ledger.slots_in(Phase.GRANTED), self.ledger.slots_in(Phase.RELEASED)
-        self._ctx.owners.note_moves(granted, released, self.ledger.slots_in() | self._old_files.outdated)
+        self._ctx.owners.note_moves(granted, released, self.ledger.slots_in() | self._old_files.slots)
 
     def _on_promotion(self) -> None:
         """Give up the slots that a former master has granted, before this node claims those of its shard."""
@@ -294,13 +294,13 @@ class Moves:
         """
         self._old_files.files_loaded(may_delete)
         self._note_moves()
-        return bool(self._old_files.outdated)
+        return bool(self._old_files.slots)
 
     def data_replaced(self, entries: Iterable[Entry]) -> None:
         """Take the ledger of a snapshot that has replaced the data set. No entries: the data set was dropped."""
         self._drop_jobs()
         self._ctx.ledger = ledger = Ledger()
-        self._old_files.outdated = 0
+        self._old_files.outdated, self._old_files.grants = 0, []
         for entry in entries:
             ledger.put(entry)
         self._note_moves()

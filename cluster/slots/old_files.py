@@ -4,6 +4,8 @@ Evidence    nodes.conf repeats which slots the ledger has released. If the ledge
             release, the files are older than the move, and their keys of these slots are outdated.
 Steps       Every node hides these keys. A master adds an entry RELEASED, which deletes them on its replicas too.
             A replica gets the true entry from its master's stream, or other data.
+Grants      nodes.conf also repeats each grant whose slots are given away, until its release. If the files lack it,
+            their keys are hidden too, and a master adds the entry again. The target's answer then decides about them.
 Invariants  Other keys in foreign slots stay, as in Redis: they may be the only copy. So do the keys of slots that no
             other master claims. nodes.conf keeps a release until the ledger has it again, so a second start from the
             same files ends the same way.
@@ -13,8 +15,11 @@ Units       Sets of slots are numbers with one bit for each slot.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import reduce
+from operator import or_
+from urllib.parse import quote, unquote
 
-from cluster.slots.ledger import Entry, Phase
+from cluster.slots.ledger import Entry, Phase, format_entry, parse_entry
 from cluster.slots.move_context import MoveContext
 from cluster.slots.move_effects import Log, Record
 
@@ -26,31 +31,57 @@ class OldFiles:
         self._ctx = ctx
         self.outdated = 0
         """The slots whose keys are outdated, until the ledger has their release."""
+        self.grants: list[Entry] = []
+        """The grants that only nodes.conf has."""
         self._has_files = False
+
+    @property
+    def slots(self) -> int:
+        """The slots whose keys must be hidden, although the ledger does not say so."""
+        return reduce(or_, [entry.slots for entry in self.grants], self.outdated)
 
     @property
     def has_work(self) -> bool:
         """True while :meth:`advance` has something to do."""
-        return self._has_files and bool(self.outdated or self._ctx.ledger.departed != self._ctx.owners.departed())
+        owners = self._ctx.owners
+        return self._has_files and bool(
+            self.outdated or owners.grants() or self._ctx.ledger.departed != owners.departed()
+        )
 
     def files_loaded(self, may_delete: Callable[[], bool]) -> None:
         """Compare the ledger of the loaded files with nodes.conf."""
         ctx = self._ctx
         missed = ctx.owners.departed() & ~ctx.ledger.departed
         slots = ctx.owners.claimed(missed) & ~ctx.owners.importing() if missed else 0
-        self.outdated = slots if slots and ctx.data.size_of(slots).keys and may_delete() else 0
+        self.outdated = slots if slots and ctx.data.size_of(slots).keys else 0
+        grants = filter(self._is_missed, _parse_grants(ctx.owners.grants()))
+        self.grants = [entry for entry in grants if ctx.data.size_of(entry.slots).keys]
+        if self.slots and not may_delete():
+            self.outdated, self.grants = 0, []
         self._has_files = True
 
     def advance(self, *, may_record: bool) -> None:
         """Release the outdated keys if this master may add an entry, and keep the record in nodes.conf current."""
         ctx = self._ctx
-        if not self.has_work or ctx.data.is_loading():
+        if not self._has_files or ctx.data.is_loading():
             return
+        self.grants = list(filter(self._is_missed, self.grants))
+        while self.grants and may_record:
+            self._add(self.grants.pop(), "Asking the target whether it has the keys.")
         self.outdated &= ~(ctx.ledger.departed | ctx.owners.mine())
         if self.outdated and may_record:
             self._release(ctx.owners.claimed(self.outdated) & ~ctx.ledger.slots_in())
             self.outdated = 0
-        ctx.owners.note_departed(ctx.ledger.departed | self.outdated)
+        granted = (entry for entry in ctx.ledger.open.values() if entry.phase is Phase.GRANTED)
+        given = [format_entry(entry) for entry in (*granted, *self.grants) if not entry.slots & ctx.owners.mine()]
+        ctx.owners.note_departed(ctx.ledger.departed | self.outdated, quote("\n".join(given)))
+
+    def _is_missed(self, grant: Entry) -> bool:
+        """Return whether the ledger is from before a grant, and nothing else has happened to its slots."""
+        ctx, known = self._ctx, self._ctx.ledger.find(grant.name)
+        others = ctx.ledger.slots_in() & ~(0 if known is None else known.slots)
+        is_older = known is None or known.phase is Phase.EXPORTING
+        return is_older and not grant.slots & (others | ctx.owners.mine() | ctx.owners.importing())
 
     def _release(self, slots: int) -> None:
         ctx = self._ctx
@@ -59,6 +90,15 @@ class OldFiles:
         name, keys = f"{ctx.rng.getrandbits(160):040x}", ctx.data.size_of(slots).keys
         peer, epoch = ctx.owners.owner_of_first(slots), ctx.owners.my_epoch()
         entry = Entry(name, True, Phase.RELEASED, slots, peer, ctx.data.unix_s(), name, epoch=epoch)
-        ctx.ledger.put(entry)
-        text = f"My data files are older than a slot migration. Deleting {keys} keys of slots that have moved away."
-        ctx.effects += [Record(entry), Log("warning", text)]
+        self._add(entry, f"Deleting {keys} keys of slots that have moved away.")
+
+    def _add(self, entry: Entry, text: str) -> None:
+        self._ctx.ledger.put(entry)
+        self._ctx.effects += [Record(entry), Log("warning", f"My data files are older than a slot migration. {text}")]
+
+
+def _parse_grants(word: str) -> list[Entry]:
+    try:
+        return [parse_entry(line) for line in unquote(word).splitlines()]
+    except ValueError:
+        return []

@@ -31,6 +31,7 @@ class Owners:
         self.master: Master | None = Master(PEER.node_id, is_working=True, is_hashslot=True, rules=ORDINARY)
         self.is_replica = False
         self.epoch = self.under_way = self.recorded = self.open = 0
+        self.recorded_grants = ""
 
     def slots_under_way(self) -> int:
         return self.under_way
@@ -77,8 +78,11 @@ class Owners:
     def departed(self) -> int:
         return self.recorded
 
-    def note_departed(self, slots: int) -> None:
-        self.recorded = slots
+    def grants(self) -> str:
+        return self.recorded_grants
+
+    def note_departed(self, slots: int, grants: str) -> None:
+        self.recorded, self.recorded_grants = slots, grants
 
     def importing(self) -> int:
         return self.open

@@ -71,3 +71,30 @@ def test_the_record_has_no_release_that_a_snapshot_would_lack() -> None:
         assert ledger.departed == SLOTS
         ledger.put(entry._replace(name=f"{number:040}", phase=Phase.CANCELLED))
     assert ledger.departed == 0
+
+
+def restarted_after_a_grant(*phases: Phase) -> Bench:
+    """Return a source whose nodes.conf has a grant, and whose files have the keys and these phases."""
+    before, bench = Bench(0, Phase.GRANTED, is_export=True), Bench(0, *phases, is_export=True)
+    before.engine.files_loaded()
+    before.run()
+    bench.owners.recorded_grants, bench.keys = before.owners.recorded_grants, 5
+    return bench
+
+
+@pytest.mark.parametrize("phases", [(), (Phase.EXPORTING,)])
+def test_a_master_keeps_the_keys_of_a_grant_that_its_files_lack_until_the_answer(phases: tuple[Phase, ...]) -> None:
+    bench = restarted_after_a_grant(*phases)
+    assert bench.engine.files_loaded()
+    bench.run()
+    assert (bench.engine.ledger.open[NAME].phase, bench.engine.restriction.hidden) == (Phase.GRANTED, SLOTS)
+    assert (bench.engine.restriction.doomed, bool(bench.owners.recorded_grants)) == (0, True)
+
+
+def test_a_grant_in_nodes_conf_is_dropped_if_it_is_damaged_or_its_slots_are_back() -> None:
+    damaged, back = restarted_after_a_grant(), restarted_after_a_grant()
+    damaged.owners.recorded_grants, back.owners.own = "nonsense", SLOTS
+    for bench in (damaged, back):
+        assert not bench.engine.files_loaded()
+        bench.run()
+        assert (bench.stream, bench.owners.recorded_grants, bench.engine.is_busy) == ([], "", False)
