@@ -1,7 +1,7 @@
 """The checks at the two steps at which a whole move hands slots over.
 
-Grant       The target has exactly the source's keys of the slots. It has each library of the source, and has kept its
-            own code of each library that it had.
+Grant       The target has exactly the source's keys of the slots, with their expiry times. It has each library of the
+            source, and has kept its own code of each library that it had.
 Release     Every working replica of an ordinary target has the keys. If the target's master saves anything, it has
             them after its next start too. Only a power cut with ``appendfsync no`` may take them.
 """
@@ -67,8 +67,8 @@ class Handovers:
             return
         fail = self._world.checker.fail
         for slot in busy_slots_in(entry.slots):
-            if differing := sorted(_keys_of(source, slot) ^ _keys_of(target, slot)):
-                fail(f"{source} grants slot {slot}, and only it or {target} has the keys {differing}")
+            if differing := sorted({key for key, _ in _keys_of(source, slot) ^ _keys_of(target, slot)}):
+                fail(f"{source} grants slot {slot}, and {target} differs in the keys {differing} or their expiry")
             if source.numbers(slot) != target.numbers(slot):
                 fail(f"{source} grants slot {slot}, of which {target} has other writes")
         libraries = _libraries_of(target)
@@ -108,8 +108,9 @@ def busy_slots_in(slots: int) -> list[int]:
     return [slot for slot in BUSY_SLOTS if slots >> slot & 1]
 
 
-def _keys_of(node: DurableNode, slot: int) -> set[bytes]:
-    return set(node.server.keyspace.databases[0].table.slot_keys(slot, -1))
+def _keys_of(node: DurableNode, slot: int) -> set[tuple[bytes, int | None]]:
+    table = node.server.keyspace.databases[0].table
+    return {(key, table.expire_at(key)) for key in table.slot_keys(slot, -1)}
 
 
 def _libraries_of(node: DurableNode) -> dict[bytes, bytes]:

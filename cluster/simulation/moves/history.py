@@ -10,6 +10,7 @@ Again       The slot settles when all nodes name one owner and no move is open. 
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from cluster.simulation.durable.clients import BUSY_SLOTS, common_prefix
@@ -17,7 +18,7 @@ from cluster.simulation.durable.dense_history import DenseHistory
 from cluster.simulation.durable.dense_world import Team
 from cluster.simulation.durable.node import DurableNode
 from cluster.simulation.machines.server import SimulatedServer
-from cluster.simulation.moves.handovers import Handovers
+from cluster.simulation.moves.handovers import Handovers, busy_slots_in
 
 if TYPE_CHECKING:
     from cluster.simulation.moves.world import MoveWorld
@@ -36,6 +37,8 @@ class MoveHistory(DenseHistory):
         """The writes that every master shows of each slot that is not settled."""
         self._reigns: dict[int, int] = {}
         """The incarnation of each node at the last look, by its index. 0 for a node that was no master."""
+        self._states: dict[tuple[int, str], object] = {}
+        """The state of each job at the last look, by the index of its node and the name of its move."""
         self.last_move: tuple[int, SimulatedServer] | None = None
         """The slots of the last move that has begun, and a node of its target."""
 
@@ -89,6 +92,7 @@ class MoveHistory(DenseHistory):
         if not isinstance(server, DurableNode) or server.is_starting or not world.is_built:
             return
         self.handovers.look(server)
+        self._disturb(server)
         world.follow_replica(server)
         is_master = server.state.myself.is_master and not server.state.lacks_data
         reign, former = server.incarnation * is_master, self._reigns.get(server.index)
@@ -99,6 +103,20 @@ class MoveHistory(DenseHistory):
         # A replaced master that starts again asks the others before it serves.
         if master is not None and not (is_master and former and master is not server):
             self._shake(team, server if is_master else master)
+
+    def _disturb(self, node: DurableNode) -> None:
+        """Let clients use a moving slot just after each step of its move. Most steps are too short for chance."""
+        for name, job in node.moves.engine.jobs.items():
+            if self._states.get((node.index, name)) is not job.state:
+                self._states[node.index, name] = job.state
+                for slot in busy_slots_in(job.entry.slots)[:1]:
+                    self.world.scheduler.after(self.world.rng.randrange(4), partial(self._use, slot))
+
+    def _use(self, slot: int) -> None:
+        for node in self._move_world.members() if self.is_writing else ():
+            if node.is_running and node.state.myself.owns(slot):
+                self.write(node, slot)
+                self.read(node, slot)
 
     def _shake(self, team: Team, master: DurableNode) -> None:
         """Excuse the writes that a shard loses with its new master."""
@@ -144,6 +162,10 @@ class MoveHistory(DenseHistory):
     def restored(self, server: SimulatedServer) -> None:
         self.forget_files(server)
         self.handovers.forget_files(server)
+
+    def ended(self, server: SimulatedServer) -> None:
+        if isinstance(server, DurableNode):
+            super().ended(server)
 
     def restarted(self, server: SimulatedServer) -> None:
         if isinstance(server, DurableNode):

@@ -10,14 +10,27 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.simulation.durable.clients import BUSY_SLOTS
-from cluster.simulation.durable.dense_world import DenseWorld, Team
+from cluster.simulation.durable.dense_world import DenseChecker, DenseWorld, Team
 from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.machines.server import SimulatedServer
 from cluster.simulation.moves.history import MoveHistory
 
 WORKING_MS: Final = 3000
 """A replica that has been in touch with its master for this long must count as working."""
 FIRST_WRITES: Final = 7
 """The writes that each slot gets before the faults."""
+
+
+class MoveChecker(DenseChecker):
+    """The checker of a cluster that can have followers outside it."""
+
+    def on_log(self, node: SimulatedServer, text: str) -> None:
+        if isinstance(node, DurableNode):
+            super().on_log(node, text)
+
+    def after_input(self, node: SimulatedServer) -> None:
+        if isinstance(node, DurableNode):
+            super().after_input(node)
 
 
 class MoveWorld(DenseWorld):
@@ -28,6 +41,7 @@ class MoveWorld(DenseWorld):
         self._troubled_ms: dict[int, int] = {}
         """The last time at which each node was away or out of touch, by its index."""
         super().__init__(seed, modes, nodes, **settings)
+        self.checker = MoveChecker(self)
         self.history: MoveHistory = MoveHistory(self)
         self.has_moved_slots = True
         for index, own in self.own_settings.items():
