@@ -26,6 +26,7 @@ from cluster.simulation.moves.faults import MOVE_FAULTS
 from cluster.simulation.operators.key_by_key import KeyByKeyMove
 from cluster.simulation.operators.steps import OPERATOR_STEPS
 from cluster.simulation.operators.tool_world import TOOL_STEPS
+from cluster.simulation.storage.steps import STORAGE_STEPS
 from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -54,7 +55,8 @@ def inject(world: AnySimulation, faults: Iterable[Fault], duration_ms: int) -> N
     """Let the faults happen, each at its time, and go on until ``duration_ms`` have passed."""
     start_ms, hosts = world.now_ms, world.hosts()
     for fault in sorted(faults, key=lambda fault: fault.at_ms):
-        world.run(max(0, start_ms + fault.at_ms - world.now_ms))
+        if fault.at_ms >= 0:  # Otherwise no event may come between this fault and the one before it.
+            world.run(max(0, start_ms + fault.at_ms - world.now_ms))
         machines = [hosts[index % len(hosts)] for index in fault.nodes]
         world.trace(
             "world",
@@ -429,5 +431,6 @@ KINDS: Final[dict[str, Perform]] = {
     **TOOL_STEPS,
     "await-service": _await_service,
     "drop-master-link": _order("CLIENT", "KILL", "TYPE", "master"),
+    **STORAGE_STEPS,
 }
 """The function for each kind of fault. It gets the simulation, the machines and the value of the fault."""

@@ -28,9 +28,13 @@ from cluster.simulation.operators.tool_world import TOOL_STEPS, ToolWorld
 from cluster.simulation.scenarios import SCENARIOS, Cluster, Scenario, Settings
 from cluster.simulation.sentinel import plans as sentinel_plans
 from cluster.simulation.sentinel.world import DOWN_AFTER_MS, SentinelWorld
+from cluster.simulation.storage import plans as storage
 from cluster.simulation.world import World
 
-ALL_SCENARIOS: Final = SCENARIOS | ROUTINES | RESTARTS | TOOL_SCENARIOS | DURABLE_SCENARIOS | MOVE_SCENARIOS
+ALL_SCENARIOS: Final = (
+    SCENARIOS | ROUTINES | RESTARTS | TOOL_SCENARIOS | DURABLE_SCENARIOS | MOVE_SCENARIOS | storage.SCENARIOS
+)
+
 DURATION_MS: Final = 20_000
 HEAL_MS: Final = 90_000
 SENTINELS: Final = 3
@@ -68,6 +72,8 @@ class Run:
     """The value of ``durable-writes`` in each shard. With it, an operator takes part, and dense_world.py judges."""
     has_moves: bool = False
     """True if moves/world.py judges instead."""
+    storage_world: str = ""
+    """The name of a world of storage/plans.py, which judges the files of each server."""
 
     @property
     def events_max(self) -> int:
@@ -101,6 +107,8 @@ class Run:
     def _new_world(self) -> World:
         if any(fault.kind in TOOL_STEPS for fault in self.faults):
             return ToolWorld(self.seed, **self.settings)
+        if self.storage_world:
+            return storage.WORLDS[self.storage_world](self.seed, **self.settings)
         if self.modes:
             return (MoveWorld if self.has_moves else DenseWorld)(
                 self.seed, self.modes, self.cluster.nodes, **self.settings
@@ -146,6 +154,10 @@ def plan_run(
     duration_ms = row.duration_ms if duration_ms is None else duration_ms
     if scenario == "durable-dense":
         return _plan_dense(row, rng, seed, duration_ms)
+    if scenario in storage.SCENARIOS:
+        plan = storage.search(rng) if scenario == "storage" else storage.story(seed)
+        shard = Cluster(1, plan.nodes - 1)
+        return Run(seed, shard, plan.faults, 0, plan.load_ms, plan.settings, storage_world=plan.world)
     if scenario in MOVE_SCENARIOS:
         return _plan_moves(scenario, rng, seed, duration_ms)
     if row.has_operator:
@@ -263,5 +275,5 @@ def as_test(plan: Run) -> str:
         f"def test_seed_{plan.seed}() -> None:\n"
         f"    faults = (\n{faults}    )\n"
         f"    run(Run({plan.seed}, {plan.cluster}, faults, {plan.duration_ms}, {plan.load_ms}, {plan.settings}, "
-        f"{plan.sentinels}, {plan.persistence}, {plan.modes}, {plan.has_moves}))\n"
+        f"{plan.sentinels}, {plan.persistence}, {plan.modes}, {plan.has_moves}, {plan.storage_world!r}))\n"
     )

@@ -2,7 +2,8 @@
 
 Power cut   A file keeps its synced content. Of bytes that were appended later it keeps none, all, or a first part. Of
             the changes of names since the last sync of their folder, a first part lasts, as in a journal. A file that
-            is renamed over another one has its content on disk first, as with ext4 and btrfs.
+            is renamed over another one has its content on disk first, as with ext4 and btrfs, unless
+            ``flushes_at_rename`` is off.
 """
 
 from __future__ import annotations
@@ -61,6 +62,8 @@ class Disk:
         """The changes of names that are not on disk yet. Those of one inner list last together."""
         self.is_failing = False
         """True while every change and every sync fails with EIO."""
+        self.flushes_at_rename = True
+        """False for a file system such as XFS, where a rename can reach the disk before the content does."""
         self.free_bytes: int | None = None
         """The room for files to grow; None for no limit."""
         self.sync_ms = 0

@@ -177,7 +177,7 @@ class SimulatedFiles(Files):
     def rename(self, source: Path, target: Path) -> None:
         def move() -> None:
             inode, (folder, name) = self._find(source), self._place(target)
-            if name in folder.names:
+            if name in folder.names and self._disk.flushes_at_rename:
                 inode.synced_data = bytes(inode.data)
             self._disk.change_names([(*self._place(source), None), (folder, name, inode)])
 

@@ -50,6 +50,8 @@ class SimulatedLoop(Loop, trio.abc.Clock, trio.abc.Instrument):
         self._calls: list[Callable[[], object]] = []
         self._deadline: float | None = None
         """The time until which trio has nothing to do; None while it has tasks to run."""
+        self.is_idle = False
+        """True while the loop waits between two passes. Otherwise the process may be in the middle of a command."""
         self._reached = 0.0
         """The last deadline that has come. A time in milliseconds can be a rounding error short of it."""
 
@@ -156,7 +158,9 @@ class SimulatedLoop(Loop, trio.abc.Clock, trio.abc.Instrument):
         else:
             due_ms = NEVER_MS if deadline == math.inf else math.ceil(deadline * 1000 - 0.001)
             if due_ms > host.now_ms:
+                self.is_idle = True
                 process.pause(host.world_time_of(due_ms))
+                self.is_idle = False
             else:
                 process.spin()
             if due_ms <= host.now_ms:

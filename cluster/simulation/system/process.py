@@ -61,7 +61,7 @@ class SimulatedProcess(Process):
         self.steps: list[tuple[int, Callable[[], object]]] | None = None
         """In a forked child: the effects that follow later, each with a delay of its own."""
         self._handlers: dict[int, Handler] = {}
-        self._children: dict[int, SimulatedProcess] = {}
+        self.children: dict[int, SimulatedProcess] = {}
         self._spins = 0
 
     # -- the simulator's side ---------------------------------------------------------------------------
@@ -92,7 +92,7 @@ class SimulatedProcess(Process):
         if not self.is_alive:
             return
         self.is_alive, self.is_stopped, self.exit_code = False, False, code
-        for child in self._children.values():
+        for child in self.children.values():
             child.end()
         self.host.scheduler.guarded(self.on_end)
         for fd in list(self.descriptors):
@@ -241,7 +241,7 @@ class SimulatedProcess(Process):
         for fd in keep:
             child.descriptors[fd] = self.get(fd)
             child.descriptors[fd].users += 1
-        self._children[child.pid()] = child
+        self.children[child.pid()] = child
         before = swap_machine(child.parts)
         try:
             code = run()
@@ -253,17 +253,17 @@ class SimulatedProcess(Process):
 
     def wait(self, pid: int, *, blocks: bool) -> int | None:
         self.check_alive()
-        if pid not in self._children:
+        if pid not in self.children:
             raise os_error(errno.ECHILD)
-        while blocks and self._children[pid].is_alive:
+        while blocks and self.children[pid].is_alive:
             self.sleep(0.001)
-        return None if self._children[pid].is_alive else self._children.pop(pid).exit_code
+        return None if self.children[pid].is_alive else self.children.pop(pid).exit_code
 
     def kill(self, pid: int, number: int) -> None:
         self.before_effect()
-        if pid not in self._children:
+        if pid not in self.children:
             raise os_error(errno.ESRCH)
-        self._children[pid].send_signal(number)
+        self.children[pid].send_signal(number)
 
     def usage(self, who: int) -> resource.struct_rusage:
         return resource.struct_rusage((0.0, 0.0, *[0] * 14))

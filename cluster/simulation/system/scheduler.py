@@ -29,10 +29,12 @@ class Scheduler:
         self._issued += 1
         heapq.heappush(self._queue, (self.now_ms + delay_ms, self._issued, action))
 
-    def run_until(self, end_ms: int) -> None:
-        """Run all actions until ``end_ms``, and advance the clock to that time. No simulated process may call this."""
+    def run_until(self, end_ms: int, is_done: Callable[[], object] = bool) -> None:
+        """Run all actions until ``end_ms``, or until ``is_done`` between two. No simulated process may call this."""
         self.raise_failure()
         while self._queue and self._queue[0][0] <= end_ms:
+            if is_done():
+                return
             self.now_ms, _, action = heapq.heappop(self._queue)
             action()
             self.raise_failure()

@@ -28,7 +28,7 @@ def find(mutation: Mutation, seconds: float) -> tuple[str, float]:
         shutil.copytree(ROOT / "cluster", Path(folder, "cluster"))  # With its bytecode, which saves seconds.
         mutation.apply(Path(folder))
         began_s = _child_seconds()
-        failure = _simulate(folder, seconds * FIRST_SHARE, "--scenario", mutation.scenario)
+        failure = _simulate(folder, seconds * FIRST_SHARE, "--scenario", mutation.scenario, str(mutation.seed))
         failure = failure or _simulate(folder, seconds * (1 - FIRST_SHARE))
         return failure, _child_seconds() - began_s
 

@@ -16,6 +16,8 @@ class Mutation:
     breaks: str
     scenario: str = "random"
     """The scenario that is tried first. All others follow."""
+    seed: int = 0
+    """The first seed of that scenario. Name one that finds the error; if it stops doing so, later ones follow."""
 
     def apply(self, root: Path) -> None:
         """Change the file below ``root``. Raises ValueError if the source has changed so that the row fits no more."""
