@@ -105,7 +105,9 @@ class AofRewriting:
             self.last_ok = False
             return False
         self._aof.forget_selected_database()
-        if self._aof.descriptor >= 0:
+        if self._settings.appendfsync == "everysec":
+            self._aof.make_durable()  # A power cut must not keep the next file and lose the end of this one.
+        elif self._aof.descriptor >= 0:
             self._aof.flush(force=True)
         if not self._open_next_incr():
             self.last_ok = False
@@ -145,6 +147,7 @@ class AofRewriting:
         manifest = folder.manifest
         if self._aof.state is AofState.WAIT_REWRITE:
             name = temporary_incr_name(self._settings.appendfilename)
+            self._remove_in_background([folder.path(name)])  # A power cut could bring truncated content back.
         else:
             manifest = manifest.with_incr(self._settings.appendfilename)
             name = manifest.incrs[-1].name

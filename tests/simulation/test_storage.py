@@ -17,3 +17,11 @@ def test_a_seed_of_the_search_passes(seed: int) -> None:
 @pytest.mark.parametrize("seed", range(len(STORIES)), ids=list(STORIES))
 def test_a_story_passes(seed: int) -> None:
     assert run(plan_run("storage-stories", seed)).writes
+
+
+def test_a_power_cut_at_the_start_of_a_rewrite_leaves_no_gap_between_the_files() -> None:
+    run(plan_run("storage-stories", 50))
+
+
+def test_a_power_cut_brings_back_no_write_of_a_rewrite_that_was_given_up() -> None:
+    run(plan_run("storage-stories", 25))

@@ -361,4 +361,22 @@ MUTATIONS = [
         "storage",
         0,
     ),
+    Mutation(
+        "old-increment-synced-late",
+        _REWRITE,
+        "self._aof.make_durable()  # A power",
+        "self._aof.flush(force=True)  # A power",
+        "a power cut leaves a gap between two incr files",
+        "storage-stories",
+        50,
+    ),
+    Mutation(
+        "old-temporary-file-reused",
+        _REWRITE,
+        "self._remove_in_background([folder.path(name)])  # A power",
+        "pass  # A power",
+        "a power cut brings back the writes of a rewrite that was given up",
+        "storage-stories",
+        25,
+    ),
 ]
