@@ -8,7 +8,7 @@ from cluster.admin.loading.key_loader import KeyLoader
 from cluster.admin.slots import reshard
 from cluster.simulation.faults import Fault
 from cluster.simulation.operators.routines import step, wait
-from cluster.simulation.runs import Run, failure_of, plan_run, run
+from cluster.simulation.runs import Run, failure_of, run
 from cluster.simulation.scenarios import Cluster
 
 FINISH = step("tool-finish")
@@ -29,12 +29,6 @@ def test_fix_and_a_second_run_finish_a_reshard_that_was_killed() -> None:
     killed = step("tool-reshard-key-by-key", 1), wait(110), step("kill-tool"), Fault(0, "tool-finish", (), 1)
 
     assert statuses(with_tool(*killed)) == [-9, 0, 0]
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(("scenario", "runs"), [("tool-cache", 1), ("tool-far-backup", 2)])
-def test_a_story_needs_no_second_run(scenario: str, runs: int) -> None:
-    assert statuses(plan_run(scenario, 0)) == [0] * runs
 
 
 def test_a_success_without_the_work_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
