@@ -23,6 +23,7 @@ from cluster.simulation.moves.world import MoveWorld
 from cluster.simulation.operators.promises import Promises
 from cluster.simulation.operators.restarts import RESTARTS
 from cluster.simulation.operators.routines import PERSISTENCE, ROUTINES, SENTINEL_SERVERS, random_persistence
+from cluster.simulation.operators.steps import OPERATOR_STEPS
 from cluster.simulation.operators.tool_plans import TOOL_SCENARIOS
 from cluster.simulation.operators.tool_world import TOOL_STEPS, ToolWorld
 from cluster.simulation.scenarios import SCENARIOS, Cluster, Scenario, Settings
@@ -224,6 +225,7 @@ def run(plan: Run, on_trace: Callable[[str], None] | None = None) -> Outcome:
     inject(world, plan.faults, plan.duration_ms)
     world.trace("world", "END OF FAULTS")
     world.heal()
+    OPERATOR_STEPS["link-up"](world, [node for node in world.nodes if plan.persistence and node.settings.masterauth], 0)
     if plan.modes:
         repair(world, world.now_ms)
     healed_ms = world.check_healed(HEAL_MS)
