@@ -169,7 +169,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
     "frozen-master": Scenario(
         "a master's process stands still for some seconds, and goes on",
         outage_plans.frozen_master,
-        duration_ms=6000,
+        duration_ms=5200,
         undrawn=(),
     ),
     "half-the-masters": Scenario(

@@ -246,6 +246,9 @@ class History:
         theirs, mine = self.seen(owner), self.seen(server)
         if owner is server or (is_new and slot not in theirs.slots):
             return owner is not server
+        target = server.server.cluster and server.server.cluster.migrating.get(slot)
+        if target and target.ip == owner.ip and not is_new:
+            return False  # The source of a move has got a new epoch before its last SETSLOT.
         has_moved = is_new and any(write.keeper is server and not write.window for write in self.writes.get(slot, ()))
         return has_moved or mine.rank > theirs.rank
 

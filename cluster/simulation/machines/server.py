@@ -252,6 +252,18 @@ class SimulatedServer(Host):
         """End a failure of the disk, its lack of room and its slowness."""
         self.bad_disk_ms = self.world.now_ms if self.has_had_bad_disk else self.bad_disk_ms
         self.disk.is_failing, self.disk.free_bytes, self.disk.sync_ms = False, None, 0
+        if self.bad_disk_ms:
+            self._save_again()
+
+    def _save_again(self) -> None:
+        """Order BGSAVE soon if the last one has failed. As in Redis, MISCONF lasts until a snapshot succeeds."""
+
+        def look() -> None:
+            is_sound = not self.disk.is_failing and self.disk.free_bytes is None
+            if is_sound and self.is_running and not self.server.saving.saver.last_bgsave_ok:
+                self.request([["BGSAVE"]], lambda _replies: self._save_again())
+
+        self.scheduler.after(self.child_ms + 100, look)
 
     def back_up(self) -> None:
         """Copy the server's files."""

@@ -77,13 +77,13 @@ def rack_loss(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
 def switch_failure(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     faults, racks = [], cluster.racks()
     for at_ms in range(500, duration_ms, 7000):
-        rack, mended_ms = rng.choice(racks), at_ms + rng.randint(1000, 3500)
+        rack, mended_ms = rng.choice(racks), at_ms + rng.choice((rng.randint(1000, 4000), 4000))
         faults += [Fault(at_ms, "partition", rack), Fault(mended_ms, "mend")]
         if rng.random() < 0.5:
             # The old master reaches all nodes but its successor. The others have to tell it.
             master = min(rack)  # The first nodes are the masters.
             faults.append(Fault(mended_ms, "cut-link", (master, cluster.replicas_of(master)[0])))
-            faults.append(Fault(mended_ms + 2500, "mend"))
+            faults.append(Fault(mended_ms + 2300, "mend"))
     return faults
 
 
@@ -101,8 +101,8 @@ def frozen_master(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault
     """Stop one master after the other, mostly for longer than an election takes."""
     masters = rng.sample(range(cluster.masters), cluster.masters)
     return [
-        Fault(at_ms, "stop", (masters[number % len(masters)],), rng.choice((800, 1500, 2500, 2500)))
-        for number, at_ms in enumerate(range(500, duration_ms - 2000, 3000))
+        Fault(at_ms, "stop", (masters[number % len(masters)],), rng.choice((800, 2500, 4500, 4500)))
+        for number, at_ms in enumerate(range(500, duration_ms - 2000, 5000))
     ]
 
 

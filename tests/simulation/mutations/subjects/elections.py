@@ -120,9 +120,10 @@ MUTATIONS = [
     # Votes
     Mutation(
         "vote-before-disk",
-        "cluster/gossip/engine.py",
-        "        effects: list[Effect] = [*ctx.take_local()]",
-        "        effects: list[Effect] = [*ctx.take_local(), *ctx.take_bus()]",
+        "cluster/gossip/bus.py",
+        "        is_saved = True\n",
+        "        effects = [one for one in effects if not isinstance(one, Send) or self._send(one) or self._flush()]\n"
+        "        is_saved = True\n",
         "a vote is sent before it is on disk",
         "half-the-masters",
     ),
