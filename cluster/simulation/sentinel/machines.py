@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.node.monitoring.log import NOTICE
+from cluster.node.sentinel.adapter import SentinelAdapter
 from cluster.sentinel.engine import SentinelEngine
 from cluster.sentinel.state import Master
 from cluster.simulation.machines.server import CONFIG_PATH, PORT, SimulatedServer, address_of, config_text
@@ -61,8 +62,9 @@ class SimulatedSentinel(SimulatedServer):
 
     @property
     def engine(self) -> SentinelEngine:
-        assert self.server.sentinel is not None
-        return self.server.sentinel.engine
+        adapter = self.server.sentinel
+        assert isinstance(adapter, SentinelAdapter)
+        return adapter.engine
 
     @property
     def master(self) -> Master:
