@@ -5,26 +5,58 @@ from __future__ import annotations
 import attrs
 import pytest
 
-from cluster.simulation.moves.stories import STORIES
-from cluster.simulation.runs import plan_run, run
+from cluster.simulation.faults import Fault
+from cluster.simulation.moves.faults import STATES
+from cluster.simulation.moves.stories import STORIES, SYNCED
+from cluster.simulation.runs import Run, plan_run, run
+from cluster.simulation.scenarios import Cluster
+from cluster.slots.exports import State as Export
+from cluster.slots.imports import State as Import
+
+QUICK = "the source returns from its old snapshot before the target has answered"
 
 
-@pytest.mark.parametrize("seed", range(len(STORIES)), ids=list(STORIES))
-@pytest.mark.slow
-def test_a_move_keeps_its_keys_in_the_story(seed: int) -> None:
-    run(plan_run("moves-stories", seed))
+def story(name: str) -> Run:
+    return plan_run("moves-stories", list(STORIES).index(name))
+
+
+@pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.slow] * (name != QUICK)) for name in STORIES])
+def test_a_move_keeps_its_keys_in_the_story(name: str) -> None:
+    run(story(name))
 
 
 def test_a_shard_stays_together_when_both_of_its_masters_take_a_new_epoch() -> None:
-    story = plan_run("moves-stories", list(STORIES).index("the target is replaced just before its claim"))
-    run(attrs.evolve(story, seed=64, load_ms=plan_run("moves-stories", 64).load_ms))
+    run(attrs.evolve(story("the target is replaced just before its claim"), seed=64))
+
+
+def test_seeds_of_moves_draw_the_defaults_most_often() -> None:
+    drawn = [plan_run("moves-plain", seed).settings for seed in range(200)]
+    for name in ("save", "cluster_require_full_coverage", "cluster_allow_replica_migration", "maxmemory", "followers"):
+        assert 0 < sum(name in settings for settings in drawn) < len(drawn) / 2, name
+    assert sum(not settings["appendonly"] for settings in drawn) > len(drawn) / 2
 
 
 @pytest.mark.slow
 def test_a_successor_claims_no_slots_of_its_former_master_while_their_epochs_are_equal() -> None:
-    run(plan_run("moves-plain", 11431))
+    faults = (
+        Fault(0, "skew-links", (), 300),
+        Fault(0, "reshard", (2,), 5600),
+        Fault(0, "await-target", (), STATES.index(Export.GRANTED)),
+        *(Fault(0, kind, (0,)) for kind in ("cut-power", "start")),
+        Fault(0, "await-source", (), STATES.index(Import.CATCHING_UP)),
+        Fault(0, "partition", (0,)),
+        Fault(669, "reshard", (1,), 2800),
+    )
+    run(Run(11431, Cluster(3, 1), faults, 2000, 200, SYNCED, modes=("no", "no", "no"), has_moves=True))
 
 
 @pytest.mark.slow
 def test_a_replaced_durable_source_takes_no_epoch_on_late_acknowledgements() -> None:
-    run(plan_run("moves-once", 12452))
+    faults = (
+        Fault(0, "reshard", (2,), 2800),
+        Fault(0, "await-source", (), STATES.index(Export.PAUSED)),
+        Fault(0, "partition", (0,)),
+        Fault(2500, "mend"),
+        Fault(2500, "expect-moved", (), 8000),
+    )
+    run(Run(12452, Cluster(3, 2), faults, 0, 0, SYNCED, modes=("yes", "no", "no"), has_moves=True))

@@ -67,7 +67,7 @@ _SOURCES: Final = (0, 3)
 
 STORIES: Final = {
     "the target's replicas lag": Story(ORDINARY, [_target(Import.RECEIVING), ("lag-replicas", (0,), 800)]),
-    "the source dies while it copies": Story(ORDINARY, [_source(Export.REPLICATING), _KILL, _wait(1500)]),
+    "the source dies while it copies": Story(ORDINARY, [_source(Export.REPLICATING), _KILL, _MOVED]),
     "the source dies with a grant that no replica has": Story(
         MAJORITIES, [_source(Export.PAUSED), *_CUT_REPLICAS, _wait(700), _KILL, _wait(2000)]
     ),
@@ -93,7 +93,7 @@ STORIES: Final = {
         MAJORITIES,
         [_target(Export.RECORDING_GRANT), _STALL_LINK, _wait(500), _source(Export.GRANTED), _RESET_LINK, _wait(1500)],
     ),
-    "the pause is long": Story(MAJORITIES, [_target(Export.PAUSED), _STALL_LINK, _wait(1500)]),
+    "the pause is long": Story(MAJORITIES, [_target(Export.PAUSED), _STALL_LINK, _MOVED]),
     "the target is flushed before the grant arrives": Story(
         MAJORITIES, [_source(Export.RECORDING_GRANT), _STALL_LINK, _wait(50), _target(Import.REQUESTED), _FLUSH]
     ),

@@ -52,7 +52,7 @@ class MoveWorld(DenseWorld):
         """Start the cluster, give each slot keys, and let the nodes with save points write a snapshot."""
         super().start_cluster(masters, replicas_each)
         self.is_built = True
-        for slot in [*BUSY_SLOTS] * FIRST_WRITES:
+        for slot in sorted([*BUSY_SLOTS] * FIRST_WRITES):
             if (owner := self.owner_of(slot)) is not None:
                 self.history.write(owner, slot)
         self.run(30)
