@@ -58,6 +58,7 @@ def test_writes_that_no_disk_has_may_be_lost() -> None:
     assert set(run(routine).lost) == {"unsaved"}
 
 
+@pytest.mark.slow
 def test_a_stale_replica_may_win_after_the_node_timeout() -> None:
     routine = in_cluster("aof", "aof", step("link-down", 3), wait(1500), *restart("kill-all", 4000))
 

@@ -91,6 +91,7 @@ OPERATOR_STEPS: Final[dict[str, Perform]] = {
     "shutdown-save": _stop("SHUTDOWN", "SAVE"),
     "shutdown-nosave": _stop("SHUTDOWN", "NOSAVE"),
     "shutdown-now": _stop("SHUTDOWN", "NOW"),
+    "save": _send("SAVE"),
     "flush": _flush,
     "copy-data": _copy_data,
     "put-data-back": _put_data_back,
@@ -98,4 +99,4 @@ OPERATOR_STEPS: Final[dict[str, Perform]] = {
     "link-down": _send("CONFIG SET masterauth wrong", "CONFIG REWRITE", "CLIENT KILL TYPE master"),
     "link-up": _send("CONFIG SET masterauth ", "CONFIG REWRITE"),
 }
-"""The function for each step. ``kill-all``, ``start`` and ``save`` of faults.py are steps too."""
+"""The function for each step. ``kill-all`` and ``start`` of faults.py are steps too."""
