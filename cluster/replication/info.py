@@ -77,6 +77,8 @@ def _as_replica(state: ReplicationState, settings: Settings, now_ms: int) -> lis
         ("slave_read_only", int(settings.replica_read_only)),
         ("replica_announced", int(settings.replica_announced)),
     ]
+    if state.has_yielded:
+        fields.append(("replica_without_data", 1))
     if state.failed_command:
         fields.append(("replica_failed_command", _in_one_line(state.failed_command.decode("latin-1").lower())))
     if state.failed_snapshot and not state.link_up:

@@ -58,6 +58,7 @@ class Role:
         synchronisation would be necessary.
         """
         state = self.state
+        state.has_yielded |= state.is_yielding
         state.started_empty = state.is_yielding = False
         state.accepts_empty_master = True
         state.connects_after_ms = 0
@@ -113,7 +114,7 @@ class Role:
         self.feed.keep_from(state.second_repl_offset, now_ms + SUCCESSION_MS)
         # repl-backlog-ttl counts from now, not from the time of the last replica.
         self.feed.no_replicas_since_ms = now_ms
-        state.down_since_ms = None
+        state.down_since_ms, state.has_yielded = None, False
         self.feed.role_changed()
         self._effects.append(RoleChanged())
 
@@ -271,7 +272,7 @@ class Role:
         """Finish a full synchronisation after the snapshot was loaded. If the master has changed, connect to it."""
         state = self.state
         has_moved = state.transfer is not None and state.transfer.master != (state.master_host, state.master_port)
-        state.failed_snapshot = ""
+        state.failed_snapshot, state.has_yielded = "", False
         state.adopt_full_sync(replid, offset, database, now_ms)
         # The backlog is needed even without replicas: after a promotion, other replicas will continue from it.
         self.feed.create_backlog()

@@ -131,6 +131,8 @@ class ReplicationState:
     """True for a master that may have lost its data in its restart. See empty_master.py, also for the next fields."""
     is_yielding: bool = False
     """True while such a master refuses writes, so that Sentinels promote a replica."""
+    has_yielded: bool = False
+    """True from then until it has the new master's data. Its few keys must not count as a copy."""
     master_is_empty: bool = False
     """True for a replica that such a master has refused."""
     accepts_empty_master: bool = False

@@ -72,6 +72,25 @@ def test_a_replica_that_has_copied_the_empty_master_is_not_promoted() -> None:
     assert is_master(keeper)
 
 
+def test_a_master_that_has_yielded_is_not_promoted_before_it_has_the_data() -> None:
+    world = cache(down_after_milliseconds=1000, failover_timeout=30_000)
+    master, replica = world.nodes
+    cut(world, master, replica)
+    restart(world, 0)
+    master.command("SET", "accepted", "value")
+    replica.child_ms = 60_000  # Its snapshot does not arrive.
+    world.mend_network()
+    world.run_until(lambda: not is_master(master), 15_000)
+    world.run(1500)
+
+    replica.stop()
+    world.run(4000)
+
+    assert not is_master(master) and "+odown" in events(world.sentinels[0], since_ms=world.now_ms - 4000)
+    replica.resume()
+    assert have_data(world) == [False, True]
+
+
 def test_a_master_that_no_sentinel_replaces_serves_again() -> None:
     world = without_failovers()
     restart(world, 0)
