@@ -67,7 +67,9 @@ class Handovers:
             return
         fail = self._world.checker.fail
         for slot in busy_slots_in(entry.slots):
-            if differing := sorted({key for key, _ in _keys_of(source, slot) ^ _keys_of(target, slot)}):
+            own, copied = _keys_of(source, slot), _keys_of(target, slot)
+            lasting = {(key, at_ms) for key, at_ms in copied if at_ms is None}  # Others can expire in the pause.
+            if differing := sorted({key for key, _ in (own - copied) | (lasting - own)}):
                 fail(f"{source} grants slot {slot}, and {target} differs in the keys {differing} or their expiry")
             if source.numbers(slot) != target.numbers(slot):
                 fail(f"{source} grants slot {slot}, of which {target} has other writes")

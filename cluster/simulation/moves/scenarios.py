@@ -67,7 +67,7 @@ def _blow(rng: Random, cluster: Cluster) -> list[Step]:
             [("new-history", master, 0)],
             [("bump-epoch", master, 0)],
             [("rewrite", master, 0), ("wait", (), rng.choice((0, 250))), ("crash", master, 1)],
-            [("save", master, 0), ("wait", (), rng.choice((0, 250))), ("crash", master, 1)],
+            [("save-in-background", master, 0), ("wait", (), rng.choice((0, 250))), ("crash", master, 1)],
             [("cancel-moves", (), 0)],
         ]
     )

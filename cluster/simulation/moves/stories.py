@@ -178,7 +178,7 @@ STORIES: Final = {
     "the shards have different libraries": Story(ORDINARY, [_MOVED], SAVE_POINTS, (("load-libraries", (), 0),)),
     "the source returns from a snapshot that has the grant": Story(
         ORDINARY,
-        [_source(Export.GRANTED), ("save", (0,), 0), _MOVED, ("crash", (0,), 1), _wait(1000)],
+        [_source(Export.GRANTED), ("save-in-background", (0,), 0), _MOVED, ("crash", (0,), 1), _wait(1000)],
         SAVE_POINTS,
     ),
     "the target rewrites its file while it imports, and restarts": Story(
