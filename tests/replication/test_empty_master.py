@@ -14,7 +14,7 @@ from cluster.simulation.machines.server import DIR, PORT
 from cluster.simulation.sentinel.machines import WatchedServer
 from cluster.simulation.sentinel.plans import CACHE
 from cluster.simulation.sentinel.world import SentinelWorld
-from tests.sentinel.stories import HOST, LIMIT_MS, cut, events, is_master, settle, started, write
+from tests.sentinel.stories import HOST, LIMIT_MS, cut, events, is_master, names, settle, started, write
 from tests.support.replication import follow, in_step
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually
@@ -86,7 +86,7 @@ def test_a_master_that_has_yielded_is_not_promoted_before_it_has_the_data() -> N
     replica.stop()
     world.run(4000)
 
-    assert not is_master(master) and "+odown" in events(world.sentinels[0], since_ms=world.now_ms - 4000)
+    assert not is_master(master) and "+odown" in names(world.sentinels[0], since_ms=world.now_ms - 4000)
     replica.resume()
     assert have_data(world) == [False, True]
 
