@@ -107,7 +107,7 @@ class Run:
 
     def _new_world(self) -> World:
         if any(fault.kind in TOOL_STEPS for fault in self.faults):
-            return ToolWorld(self.seed, **self.settings)
+            return ToolWorld(self.seed, 0, **self.settings)
         if self.storage_world:
             return storage.WORLDS[self.storage_world](self.seed, **self.settings)
         if self.modes:
@@ -226,7 +226,7 @@ def run(plan: Run, on_trace: Callable[[str], None] | None = None) -> Outcome:
     world.trace("world", "END OF FAULTS")
     world.heal()
     OPERATOR_STEPS["link-up"](world, [node for node in world.nodes if plan.persistence and node.settings.masterauth], 0)
-    if plan.modes:
+    if isinstance(world, DenseWorld):
         repair(world, world.now_ms)
     healed_ms = world.check_healed(HEAL_MS)
     world.clients.compare_all()

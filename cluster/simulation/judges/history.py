@@ -274,7 +274,8 @@ class History:
         if self.seen(server).is_heir and any(slot in self.writes for slot in used) and not self._is_forced(server):
             if not server.has_complete_data:
                 world.checker.check_all_data_is_lost(server, owned)
-            theirs = server.writes()
+            had = self.seen(server).had  # A new master deletes foreign keys at once.
+            theirs = [slot for slot, writes in self.writes.items() if any(write.number in had for write in writes)]
             if theirs and owned.isdisjoint(theirs) and not self._are_from(self.seen(server).master, theirs):
                 world.checker.fail(f"{server} became master with the data of another shard")
         for slot in used:

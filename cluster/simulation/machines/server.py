@@ -58,7 +58,7 @@ def config_text(configuration: Configuration) -> str:
     """Return the lines of a redis.conf."""
     words = {True: "yes", False: "no", "": '""'}
     return "".join(
-        f"{name.replace('_', '-')} {value if type(value) is int else words.get(value, value)}\n"  # type: ignore[call-overload]
+        f"{name.replace('_', '-')} {value if type(value) is int else words.get(value, value)}\n"
         for name, value in configuration.items()
     )
 

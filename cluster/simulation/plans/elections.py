@@ -30,7 +30,7 @@ def moved_replica(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault
         shard = (master, *cluster.replicas_of(master))
         faults.append(Fault(at_ms, "kill-all", shard[1:]))
         faults.append(Fault(at_ms + 500, "replicate", (cluster.replicas_of(other)[0], master)))
-        faults.append(Fault(at_ms + 500 + rng.randint(50, 1000), "kill-all", shard[:1]))
+        faults.append(Fault(at_ms + 500 + rng.randint(50, 500), "kill-all", shard[:1]))
         faults.append(Fault(at_ms + 4000, "start", shard))
     return faults
 

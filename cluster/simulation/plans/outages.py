@@ -99,11 +99,14 @@ def restart_without_network(rng: Random, cluster: Cluster, duration_ms: int) -> 
 
 def frozen_master(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     """Stop one master after the other, mostly for longer than an election takes."""
-    masters = rng.sample(range(cluster.masters), cluster.masters)
-    return [
-        Fault(at_ms, "stop", (masters[number % len(masters)],), rng.choice((800, 2500, 4500, 4500)))
-        for number, at_ms in enumerate(range(500, duration_ms - 2000, 5000))
-    ]
+    faults, masters = [], rng.sample(range(cluster.masters), cluster.masters)
+    for number, at_ms in enumerate(range(500, duration_ms - 2000, 5000)):
+        master, stop_ms = masters[number % len(masters)], rng.choice((800, 2500, 3000, 4500))
+        faults.append(Fault(at_ms, "stop", (master,), stop_ms))
+        if rng.random() < 0.7:
+            # Its clients reach it before the news of its successor does.
+            faults += [Fault(at_ms, "partition", (master,)), Fault(at_ms + stop_ms + 200, "mend")]
+    return faults
 
 
 def flapping_link(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
