@@ -4,6 +4,7 @@ Always      The log of a slot (clients/keys.py) has no write twice, and none tha
             same predecessor wherever it appears, so no copy has a gap.
 Promised    The history is linearizable if all shown logs are prefixes of one log, and if each has all that was shown
             before its request began. A replica may show an older prefix. No log returns after its deletion.
+            A majority has each write at the moment of its reply.
 Otherwise   Replies promise nothing new. A master still shows what ``shown`` has, which dense_history.py decides.
 In the end  The owner of a slot has all of ``shown``.
 """
@@ -33,6 +34,10 @@ def common_prefix(one: list[int], other: list[int]) -> list[int]:
     """Return the writes with which both logs begin."""
     size = min(len(one), len(other))
     return one[: next((place for place in range(size) if one[place] != other[place]), size)]
+
+
+def _may_have_lost_data(node: DurableNode) -> bool:
+    return node.incarnation > 1 or not node.shard.has_data
 
 
 class DurableHistory(History):
@@ -101,6 +106,7 @@ class DurableHistory(History):
             logs = (node.numbers(slot)[:length] for node in (server, *self._world.nodes))
             numbers = next((log for log in logs if len(log) == length and log[-1] == number), None)
             if numbers is not None:
+                self._check_copies(server, slot, number, era)
                 self.on_reply(server, slot, numbers, known + 1, era)
             elif era == self._eras[slot] and self.is_promised(slot) and not self._deletions[slot]:
                 self.world.checker.fail(f"{server} acknowledges write {number}, which no node has in its place")
@@ -160,6 +166,18 @@ class DurableHistory(History):
             self.world.checker.fail(f"{node} shows keys of slot {slot} that were deleted")
         if self.is_promised(slot):
             self.extend(slot, numbers)
+
+    def _check_copies(self, master: SimulatedServer, slot: int, number: int, era: int) -> None:
+        """Check that a majority has an acknowledged write, unless a member may have lost its data in the meantime."""
+        assert isinstance(master, DurableNode)
+        charter = master.shard.charter
+        if not master.leads or charter.mode != "yes" or era != self._eras[slot] or slot in self._deleted:
+            return
+        members = [node for node in self._world.durable_nodes if node.node_id in charter.members]
+        is_settled = master.durability.commits.committed >= charter.position[1]
+        if is_settled and len(members) == len(charter.members) and master.numbers(slot):
+            if sum(number in node.numbers(slot) or _may_have_lost_data(node) for node in members) < charter.quorum:
+                self.world.checker.fail(f"{master} acknowledges write {number}, which no majority has")
 
     @staticmethod
     def _is_member(node: SimulatedServer) -> bool:

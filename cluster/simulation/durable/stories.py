@@ -20,12 +20,12 @@ _SETTINGS: Final[Settings] = {
     "appendfsync": "always",
     "cluster_node_timeout": 1000,
     "cluster_blacklist_ttl": 3,
+    "repl_diskless_sync": True,
     "repl_diskless_load": "disabled",
 }
 _ALL: Final = (0, 1, 2)
 _FIRST_SLOT: Final = SLOT_COUNT // 3
 """The first slot of the second of three shards. It has no keys."""
-_SHORT_HEARING: Final = Fault(0, "set-failover-timeout", _ALL, 600)
 
 # -- takeovers ------------------------------------------------------------------------------------------
 
@@ -53,37 +53,34 @@ def _stopped_taker(rng: Random) -> list[Fault]:
 def _voting_taker(_rng: Random) -> list[Fault]:
     """A taker asks the members also while it waits for the outcome of a vote."""
     return [
-        _SHORT_HEARING,
         Fault(0, "only-read", _ALL),
         Fault(400, "failover-force", (2,)),
         Fault(400, "cut-off-heir", (2,)),
         Fault(400, "failover-takeover", (1,)),
-        Fault(2000, "expect-no-takeover", _ALL),
+        Fault(3000, "expect-no-takeover", _ALL),
     ]
 
 
 def _loading_rival(_rng: Random) -> list[Fault]:
     """A member that loads a snapshot answers a taker as a node with data."""
     return [
-        _SHORT_HEARING,
         Fault(0, "cut-link", (0, 1)),
         Fault(300, "new-history", (0,)),
         Fault(300, "await-load", (2,)),
         Fault(300, "cut-power", (0,)),
         Fault(300, "failover-takeover", (1,)),
-        Fault(3500, "expect-no-takeover", _ALL),
+        Fault(4000, "expect-no-takeover", _ALL),
     ]
 
 
 def _loading_taker(_rng: Random) -> list[Fault]:
     """A node does not take over during a load."""
     return [
-        _SHORT_HEARING,
         Fault(0, "new-history", (0,)),
         Fault(0, "await-load", (1,)),
         Fault(0, "partition", (1,)),
         Fault(0, "failover-takeover", (1,)),
-        Fault(3000, "expect-no-takeover", _ALL),
+        Fault(4000, "expect-no-takeover", _ALL),
     ]
 
 
@@ -92,22 +89,21 @@ def _two_takers(rng: Random) -> list[Fault]:
     return [
         Fault(0, "only-read", _ALL),
         Fault(300, "cut-power", (0,)),
-        Fault(300, "partition", (1,)),
+        Fault(300, "reject", (1,)),  # After a partition, TCP would deliver the takers' old notes.
         Fault(rng.randrange(300, 600), "failover-takeover", (1, 2)),
         Fault(3000, "mend"),
-        Fault(6000, "expect-one-master"),
+        Fault(5000, "expect-one-master"),
     ]
 
 
 def _empty_only_member(_rng: Random) -> list[Fault]:
     """The only member does not elect itself after a start without its data."""
     return [
-        _SHORT_HEARING,
         Fault(0, "only-read", _ALL),
         Fault(300, "partition", (1,)),
         Fault(300, "failover-takeover", (1,)),
-        *[Fault(1000, kind, (1,)) for kind in ("kill-all", "back-up", "remove-files", "start")],
-        *[Fault(3000, kind, (1,)) for kind in ("expect-not-elected", "kill-all", "restore")],
+        *[Fault(2600, kind, (1,)) for kind in ("kill-all", "back-up", "remove-files", "start")],
+        *[Fault(4000, kind, (1,)) for kind in ("expect-not-elected", "kill-all", "restore")],
     ]
 
 
@@ -366,7 +362,7 @@ STORIES: Final = {
         "TAKEOVER reaches a node that lags, loads, votes or stands still",
         [_lagging_taker, _stopped_taker, _voting_taker, _loading_rival, _loading_taker, _early_taker],
         Cluster(1, 2),
-        1000,
+        3000,  # A load outlasts the hearing.
         cluster_node_timeout=15_000,
     ),
     "durable-splits": _scenario(
