@@ -122,7 +122,7 @@ def _plan(scenario: str, seed: int, options: argparse.Namespace) -> Run:
     except ValueError as problem:
         sys.exit(f"--nodes: {problem}")
     dialect = options.compatible_with or Random(f"dialect {seed}").choice(IN_ALL)
-    return attrs.evolve(plan, settings=plan.settings | {"compatible_with": dialect})
+    return attrs.evolve(plan, settings={"compatible_with": dialect} | plan.settings)
 
 
 def _try(scenario: str, plan: Run, options: argparse.Namespace) -> bool:

@@ -205,6 +205,9 @@ class DurableHistory(History):
 
     # -- events: no loss gets a window --------------------------------------------------------------------
 
+    def move_begun(self, slots: int, target: SimulatedServer) -> None:
+        """Note that a whole move of these slots has begun, to the shard of ``target``."""
+
     def restarted(self, server: SimulatedServer) -> None:
         """Check the logs that a process has loaded."""
         for slot in BUSY_SLOTS:

@@ -39,7 +39,7 @@ class DenseHistory(DurableHistory):
             for slot in team.busy_slots:
                 self.extend(slot, reduce(common_prefix, [node.numbers(slot) for node in team.nodes]))
 
-    def excuse(self, team: Team, node: DurableNode) -> None:
+    def lower_to(self, team: Team, node: DurableNode) -> None:
         """Demand of a shard without a promise only the writes that ``node`` has."""
         for slot in () if team.is_promised else team.busy_slots:
             self.cut(slot, node.numbers(slot))
@@ -68,4 +68,4 @@ class DenseHistory(DurableHistory):
                 self.world.checker.fail(f"{server} had complete files, and has lost writes of slot {slot} in a restart")
         for team in self._dense_world.teams:
             if server in team.nodes:
-                self.excuse(team, server)
+                self.lower_to(team, server)

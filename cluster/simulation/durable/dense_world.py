@@ -124,7 +124,7 @@ class DenseChecker(DurableChecker):
         if is_master and is_ordinary and (node.state.myself.slot_count or node.state.myself.replicas):
             self.world.end_promise(team, "durable-writes no")
         if is_master and (node.forced_failover_ms > node.started_ms or not node.state.myself.slot_count):
-            self.world.history.excuse(team, node)
+            self.world.history.lower_to(team, node)
 
     def on_log(self, node: SimulatedServer, text: str) -> None:
         super().on_log(node, text)
@@ -213,7 +213,7 @@ class DenseWorld(DurableWorld):
             self.trace("world", f"PROMISE ends for {_names(team)}: {reason}")
             team.is_promised = False
             for node in team.nodes:
-                self.history.excuse(team, node)
+                self.history.lower_to(team, node)
 
     def _is_healthy(self, team: Team) -> bool:
         network, leader = self.network, team.leader()

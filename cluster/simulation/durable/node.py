@@ -6,6 +6,7 @@ from typing import cast
 
 from cluster.durability.engine import Durability
 from cluster.durability.shard import Shard
+from cluster.failover.operations import FailoverMode
 from cluster.node.cluster_mode import ClusterAdapter
 from cluster.node.moves.adapter import MoveAdapter
 from cluster.simulation.machines.node import SimulatedNode
@@ -40,6 +41,13 @@ class DurableNode(SimulatedNode):
         """True if the append-only file is complete, and all of it is on disk."""
         aof = self.server.aof
         return aof.last_write_ok and aof.has_synced(aof.position)
+
+    def fail_over(self, mode: FailoverMode) -> None:
+        """Order a failover. A member may accept that without complete data, because the votes decide."""
+        if self.shard.is_active:
+            self.command("CLUSTER", "FAILOVER", *[] if mode is FailoverMode.NORMAL else [mode.name])
+        else:
+            super().fail_over(mode)
 
     def admits_clients(self) -> bool:
         """Return whether a durable shard lets a command use data on this node now."""

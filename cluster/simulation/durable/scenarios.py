@@ -93,7 +93,7 @@ def _bad_storage(rng: Random, nodes: list[int]) -> list[Fault]:
     stories = [
         [Fault(50, "appendonly-no", (witness,)), Fault(400, "appendonly-yes", (witness,), rng.choice((20, 1000)))],
         [Fault(50, "appendfsync", (witness,), 1), Fault(3400, "appendfsync", (witness,), 0)],
-        [Fault(300, "fail-command", (witness,), 100)],
+        [Fault(200, "fail-command", (witness,), 200)],
     ]
     return [
         Fault(0, "cut-link", (master, lagging)),
@@ -185,7 +185,7 @@ def _lonely_order(rng: Random, nodes: list[int]) -> list[Fault]:
     """Order the end of durable writes on a master that has not yet noticed that it is cut off."""
     return [
         Fault(0, "partition", (nodes[0],)),
-        Fault(rng.randrange(50, 500), "end-durable-writes", (nodes[0],)),
+        Fault(rng.randrange(20, 280), "end-durable-writes", (nodes[0],)),
         Fault(3400, "expect-durable", (nodes[0],)),
     ]
 

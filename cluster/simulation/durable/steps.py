@@ -29,6 +29,7 @@ GroupStep: TypeAlias = Callable[[DurableWorld, list[DurableNode], int], object]
 
 LOAD_WAIT_MS: Final = 5000
 ELECTION_WAIT_MS: Final = 2000
+MEET_MS: Final = 120
 FORGE_MS: Final = 20
 """The time between two forged acknowledgements."""
 _OTHER_DIR: Final = "/elsewhere"
@@ -227,7 +228,10 @@ def _take_epochs(world: DurableWorld, nodes: list[DurableNode], value: int) -> N
     """Let these nodes outbid each other ``value`` times with CLUSTER BUMPEPOCH. The first has the last word."""
     for node in nodes[::-1] * value:
         node.order("CLUSTER", "BUMPEPOCH")
-        world.run(10)
+        for other in nodes:
+            if other is not node:
+                world.meet(node, other)  # Its message carries the epoch.
+        world.run(MEET_MS)
 
 
 DURABLE_STEPS: Final[dict[str, Perform]] = {

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Final, TypeAlias
 
+from cluster.dialects.table import VALKEY_9_1
 from cluster.simulation.faults import Fault
 from cluster.simulation.scenarios import Cluster, Scenario, Settings
 from cluster.slots.hashing import SLOT_COUNT
@@ -26,6 +27,7 @@ _SETTINGS: Final[Settings] = {
 _ALL: Final = (0, 1, 2)
 _FIRST_SLOT: Final = SLOT_COUNT // 3
 """The first slot of the second of three shards. It has no keys."""
+_SHORT_HEARING: Final = Fault(0, "set-failover-timeout", _ALL, 600)
 
 # -- takeovers ------------------------------------------------------------------------------------------
 
@@ -53,6 +55,7 @@ def _stopped_taker(rng: Random) -> list[Fault]:
 def _voting_taker(_rng: Random) -> list[Fault]:
     """A taker asks the members also while it waits for the outcome of a vote."""
     return [
+        _SHORT_HEARING,
         Fault(0, "only-read", _ALL),
         Fault(400, "failover-force", (2,)),
         Fault(400, "cut-off-heir", (2,)),
@@ -64,23 +67,25 @@ def _voting_taker(_rng: Random) -> list[Fault]:
 def _loading_rival(_rng: Random) -> list[Fault]:
     """A member that loads a snapshot answers a taker as a node with data."""
     return [
+        _SHORT_HEARING,
         Fault(0, "cut-link", (0, 1)),
         Fault(300, "new-history", (0,)),
         Fault(300, "await-load", (2,)),
         Fault(300, "cut-power", (0,)),
         Fault(300, "failover-takeover", (1,)),
-        Fault(4000, "expect-no-takeover", _ALL),
+        Fault(3000, "expect-no-takeover", _ALL),
     ]
 
 
 def _loading_taker(_rng: Random) -> list[Fault]:
     """A node does not take over during a load."""
     return [
+        _SHORT_HEARING,
         Fault(0, "new-history", (0,)),
         Fault(0, "await-load", (1,)),
         Fault(0, "partition", (1,)),
         Fault(0, "failover-takeover", (1,)),
-        Fault(4000, "expect-no-takeover", _ALL),
+        Fault(3000, "expect-no-takeover", _ALL),
     ]
 
 
@@ -342,14 +347,19 @@ def _unheard_epoch(rng: Random) -> list[Fault]:
     """A master outbids the config epoch of its predecessor, of which its voters had not heard."""
     return [
         Fault(0, "partition", (0, 1)),
-        Fault(0, "take-epochs", (0, 1), 3),
-        Fault(rng.randrange(70, 150), "failover-force", (2,)),
-        Fault(rng.randrange(600, 1500), "mend"),
+        Fault(0, "take-epochs", (0, 1), 2),
+        Fault(rng.randrange(500, 600), "failover-force", (2,)),
+        Fault(rng.randrange(1200, 2000), "mend"),
     ]
 
 
 def _scenario(
-    text: str, stories: list[Story], cluster: Cluster, load_ms: int = 0, duration_ms: int = 3000, **settings: int | bool
+    text: str,
+    stories: list[Story],
+    cluster: Cluster,
+    load_ms: int = 0,
+    duration_ms: int = 3000,
+    **settings: int | bool | str,
 ) -> Scenario:
     def plan(rng: Random, _cluster: Cluster, _duration_ms: int) -> list[Fault]:
         return rng.choice(stories)(rng)
@@ -362,7 +372,8 @@ STORIES: Final = {
         "TAKEOVER reaches a node that lags, loads, votes or stands still",
         [_lagging_taker, _stopped_taker, _voting_taker, _loading_rival, _loading_taker, _early_taker],
         Cluster(1, 2),
-        3000,  # A load outlasts the hearing.
+        1500,  # A load and a ballot outlast the hearing, which only Valkey's dialect can shorten.
+        compatible_with=VALKEY_9_1,
         cluster_node_timeout=15_000,
     ),
     "durable-splits": _scenario(

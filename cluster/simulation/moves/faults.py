@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.clients.kinds import keys_of
-from cluster.simulation.durable.dense_world import DenseWorld
 from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.durable.world import DurableWorld
 from cluster.simulation.machines.node import NODES_CONF
 from cluster.simulation.machines.server import PORT, SimulatedServer
 from cluster.simulation.moves.handovers import busy_slots_in
@@ -52,8 +52,8 @@ def _once(order: Callable[[MoveWorld, int], None]) -> Perform:
     return perform
 
 
-def _masters(world: DenseWorld) -> list[DurableNode]:
-    nodes = [node for team in world.teams for node in team.nodes]
+def _masters(world: DurableWorld) -> list[DurableNode]:
+    nodes = world.durable_nodes
     return [node for node in nodes if node.is_awake and not node.is_loading and node.state.myself.is_master]
 
 
@@ -65,7 +65,7 @@ def _migrate(world: AnySimulation, slot: int, slots: int, target: SimulatedServe
 
     It moves those of ``slots`` that it has, to the shard of ``target``; if that is its own, to the next node's shard.
     """
-    assert isinstance(world, DenseWorld)
+    assert isinstance(world, DurableWorld)
     sources = [node for node in _masters(world) if node.state.myself.owns(slot)]
     if not sources:
         return

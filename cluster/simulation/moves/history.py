@@ -150,7 +150,7 @@ class MoveHistory(DenseHistory):
     def settle(self, team: Team) -> None:
         """Do nothing, because :meth:`settle_slots` decides for each slot."""
 
-    def excuse(self, team: Team, node: DurableNode) -> None:
+    def lower_to(self, team: Team, node: DurableNode) -> None:
         """Do nothing, because :meth:`look` finds each new master."""
 
     # -- files and the end --------------------------------------------------------------------------------
