@@ -10,6 +10,7 @@ Floors      That state is not older than the floor of the files that it loads. A
 from __future__ import annotations
 
 from collections import deque
+from fnmatch import fnmatch
 from typing import Final, TypeAlias
 
 from cluster.keyspace.digest import EMPTY_DIGEST
@@ -17,7 +18,7 @@ from cluster.keyspace.values import mix_value
 from cluster.persistence.aof_adapter import AofState
 from cluster.simulation.clients.keys import SLOTS_WITH_KEYS, log_key, tag_of
 from cluster.simulation.judges.persistence import FSYNC_MS
-from cluster.simulation.machines.server import SimulatedServer
+from cluster.simulation.machines.server import DIR, SimulatedServer
 
 SLOTS: Final = SLOTS_WITH_KEYS[::6]
 OTHER_DATABASE: Final = 3
@@ -64,8 +65,8 @@ class Diary:
         """Each state, and whether commands have led to it. Otherwise a load has, and no state lies on the way."""
         self.floors: dict[str, Floor] = dict.fromkeys(("written", "synced", "snapshot"), (0, EMPTY))
         self._is_replaced = True
-        self._has_received = False
-        """True if the snapshot file may be the master's."""
+        self._received: set[bytes] = set()
+        """The snapshots that have arrived from a master, and that the server has not loaded completely."""
         self._unsynced: deque[tuple[int, int, Floor]] = deque()
         """The states in the append-only file, each with its position there, and the time at which it must be synced."""
         self._begun: dict[int, Floor] = {}
@@ -82,7 +83,7 @@ class Diary:
         for name in names:
             self.floors[name] = max(self.floors[name], floor)
 
-    def has_had(self, state: State, floor: Floor = (0, EMPTY)) -> bool:
+    def _has_had(self, state: State, floor: Floor = (0, EMPTY)) -> bool:
         """Return whether the server has had this state, not earlier than ``floor``."""
         index, before = floor
         for after, is_gradual in self._states[index:]:
@@ -99,7 +100,9 @@ class Diary:
         """Note the state of a running server, and the promises that it has made. Called after each of its steps."""
         server, node = self._server, self._server.server
         transfer, saver = server.replication.state.transfer, node.saving.saver
-        self._has_received |= transfer is not None and transfer.is_received
+        if transfer is not None and transfer.is_received:
+            files = server.disk.find(DIR).names.items()
+            self._received.update(bytes(file.data) for name, file in files if fnmatch(name, "temp-*.*.rdb"))
         if server.is_loading or node.aof.failed_command:
             return
         floor = self._sample()
@@ -145,6 +148,7 @@ class Diary:
             self._is_replaced = False
             if self._server.settings.repl_diskless_load == "disabled":
                 self._promise(self._sample(), "snapshot")
+                self._received.clear()
 
     def ended(self) -> None:
         """Note the end of a process."""
@@ -183,13 +187,13 @@ class Diary:
 
     # -- the check --------------------------------------------------------------------------------------
 
-    def restarted(self, others: list[Diary]) -> None:
+    def restarted(self) -> None:
         """Check the data with which a process starts."""
         server, fail = self._server, self._server.world.checker.fail
         state, has_log = state_of(server), server.settings.appendonly
-        is_masters = self._has_received and not has_log and any(other.has_had(state) for other in others)
-        if not self.has_had(state, self.floors["written" if has_log else "snapshot"]) and not is_masters:
-            what = "is older than its files have promised" if self.has_had(state) else "it has never had"
+        is_masters = not has_log and server.disk.read(server.server.saving.path()) in self._received
+        if not self._has_had(state, self.floors["written" if has_log else "snapshot"]) and not is_masters:
+            what = "is older than its files have promised" if self._has_had(state) else "it has never had"
             fail(f"{server} starts with a state that {what}")
         if self._last is not None and self._last[0] == has_log:
             changed = self._last[2].items() ^ contents_of(server).items()

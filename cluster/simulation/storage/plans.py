@@ -39,6 +39,7 @@ _MOMENTS: Final = (
     "until-fsync",
     "bgsave until-child",
     "bgsave until-child-end",
+    "bgsave flush-all until-no-child",
     "rewrite",
     "rewrite until-child",
     "rewrite until-child-end",
@@ -50,7 +51,7 @@ _REPLICA_MOMENTS: Final = (
     "resynchronise until-received",
     "resynchronise until-loading",
     "resynchronise until-in-step",
-    "bgsave resynchronise until-in-step",
+    "bgsave resynchronise until-in-step until-no-child",
     "rewrite resynchronise until-in-step until-child-end",
     "promote pass=100 demote until-loading",
 )
@@ -61,7 +62,7 @@ _HITS: Final = (
 )
 _PAUSES: Final = ("", "", "pass={pause}", "until-no-child pass={pause}", "until-loaded until-no-child")
 _ENDS: Final = (
-    *("kill-all", "cut-power", "cut-power", "shut-down until-exit", "shut-down until-exit cut-power"),
+    *("kill-all", "cut-power", "cut-power", "shut-down until-exit", "shut-down until-exit unplug"),
     *("crash-later={calls} until-exit", "cut-power-later={calls} until-exit", "cut-power-later={calls} until-exit"),
 )
 
@@ -98,11 +99,14 @@ def search(rng: Random) -> Plan:
         victim = rng.randrange(nodes)
         moment = rng.choice(_MOMENTS + _REPLICA_MOMENTS * 2 * bool(victim))
         hits = rng.choices(_HITS, k=rng.choice((0, 1, 1, 2)))
-        episode = ["slow-child={child}", "pass=200", moment, *hits, rng.choice(_PAUSES), rng.choice(_ENDS), "heal"]
+        episode = ["slow-child={child}", "pass=200", moment, *hits, rng.choice(_PAUSES), rng.choice(_ENDS)]
         values = {"room": rng.randrange(300), "pause": rng.randrange(300), "calls": rng.randrange(16)}
         for word in " ".join(episode).format(child=rng.choice((20, 100, 400)), **values).split():
             kind, equals, value = word.partition("=")
             words.append(f"{kind}@{victim}{equals}{value}")
+        if world != "durable" and rng.random() < 0.4:  # A durable shard without its majority may need an operator.
+            words.append(f"{rng.choice(('kill-all', 'unplug'))}@{everyone}")
+        words.append("heal@0")
     return Plan(world, nodes, settings, " ".join(words), rng.choice((0, 200)))
 
 
@@ -111,15 +115,15 @@ STORIES: Final = {
         "chain",
         3,
         _NO_LOG,
-        "pass=600 stop@2=1500 pass=100 shut-down resynchronise until-exit=3000 edit-appendonly=0",
+        "pass=600 save-now stop@2=1500 pass=300 shut-down resynchronise until-exit=3000",
         400,
     ),
     "a scheduled rewrite meets a load": Plan(
         "chain",
         2,
-        _NO_LOG,
-        "pass=600 slow-child=300 bgsave rewrite resynchronise until-loading until-loaded "
-        f"until-child until-no-child edit-appendonly=1 {_RESTART}",
+        _LOG,
+        "pass=600 switch-appendonly slow-child=300 bgsave rewrite resynchronise until-loading until-loaded "
+        f"until-child until-no-child {_RESTART}",
         400,
     ),
     "a file begins while a received snapshot is synced": Plan(

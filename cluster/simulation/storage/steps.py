@@ -120,6 +120,7 @@ _STEPS: Final[dict[str, Step]] = {
     ),
     "edit-appendonly": lambda node, is_on: _edit(node, "appendonly", bool(is_on)),
     "edit-databases": lambda node, count: _edit(node, "databases", count),
+    "unplug": lambda node, _value: node.cut_power(),  # Also after the end of its process.
     "tear-file": _tear_file,
     "slow-child": lambda node, duration_ms: setattr(node, "child_ms", duration_ms),
     "strict-disk": lambda node, _value: setattr(node.disk, "flushes_at_rename", False),

@@ -10,6 +10,7 @@ import functools
 from collections import Counter
 from typing import cast
 
+from cluster.simulation.clients.connection import Word
 from cluster.simulation.clients.keys import ENTRY_BYTES, entry
 from cluster.simulation.judges.history import WRITE_MS, History, Write
 from cluster.simulation.machines.node import SimulatedNode
@@ -37,12 +38,14 @@ class StorageHistory(History):
         masters = [node for node in servers if not node.replication.state.is_replica]
         if masters and self.is_writing:
             master = rng.choice(masters)
-            self.write(master, slot)
+            if world.now_ms % 500 < 150 and len(master.server.keyspace.databases) > OTHER_DATABASE:
+                world.clients.issued += 1
+                append: list[Word] = ["APPEND", OTHER_LOG, entry(world.clients.issued)]
+                master.request([["SELECT", OTHER_DATABASE], append, ["SELECT", 0]], lambda _replies: None)
+            else:
+                self.write(master, slot)
             if chance < 4:
                 self.read(rng.choice(servers), slot)
-            elif chance < 8 and len(master.server.keyspace.databases) > OTHER_DATABASE:
-                append = ["APPEND", OTHER_LOG, entry(world.clients.issued)]
-                master.request([["SELECT", OTHER_DATABASE], [*append], ["SELECT", 0]], lambda _replies: None)
             elif chance == 8:
                 master.request([["FUNCTION", "LOAD", "REPLACE", _LIBRARY % world.now_ms]], lambda _replies: None)
         world.scheduler.after(WRITE_MS, self.run_clients)
@@ -77,7 +80,7 @@ class StorageHistory(History):
 
     def restarted(self, server: SimulatedServer) -> None:
         if not server.expected_errors:  # A wrong setting has made commands of its file fail.
-            self.diary(server).restarted([self.diary(node) for node in self.world.nodes if node is not server])
+            self.diary(server).restarted()
 
     def check_end(self) -> None:
         master, *replicas = self.world.nodes

@@ -116,7 +116,7 @@ MUTATIONS = [
         "                pass\n",
         "appendfsync always acknowledges writes that are not on disk",
         "storage",
-        0,
+        22,
     ),
     Mutation(
         "everysec-does-not-sync",
@@ -125,7 +125,7 @@ MUTATIONS = [
         "pass",
         "the thread of appendfsync everysec syncs nothing",
         "storage",
-        0,
+        2115,
     ),
     Mutation(
         "reply-before-file",
@@ -134,7 +134,7 @@ MUTATIONS = [
         "        elif self._aof.buffer_bytes > 300:\n            self._aof.flush()\n        effects",
         "a reply leaves before the append-only file has the write",
         "storage",
-        0,
+        1930,
     ),
     Mutation(
         "shutdown-does-not-sync",
@@ -143,7 +143,7 @@ MUTATIONS = [
         "            aof.flush(force=True)\n",
         "a power cut after an orderly stop loses the end of the append-only file",
         "storage",
-        0,
+        2440,
     ),
     Mutation(
         "short-write-stays",
@@ -152,7 +152,7 @@ MUTATIONS = [
         "pass",
         "half a command stays in the file after a full disk, and is written again",
         "storage",
-        0,
+        328,
     ),
     Mutation(
         "failed-write-dropped",
@@ -161,7 +161,7 @@ MUTATIONS = [
         'self._buffer[:] = [b""]',
         "the commands of a failed write never reach the file",
         "storage",
-        0,
+        328,
     ),
     Mutation(
         "torn-transaction-loaded",
@@ -170,7 +170,7 @@ MUTATIONS = [
         "                self._run(row, argv)\n",
         "a load runs the first commands of a transaction whose end is missing",
         "storage",
-        0,
+        20684,
     ),
     Mutation(
         "torn-end-stays",
@@ -179,7 +179,7 @@ MUTATIONS = [
         "pass",
         "new commands follow half a command in the append-only file",
         "storage",
-        0,
+        4177,
     ),
     Mutation(
         "new-file-without-select",
@@ -188,7 +188,7 @@ MUTATIONS = [
         "",
         "a new incr file begins in the wrong database",
         "storage",
-        0,
+        921,
     ),
     Mutation(
         "file-forgets-database",
@@ -197,7 +197,7 @@ MUTATIONS = [
         "            self._selected_database = 0\n",
         "writes to database 0 are logged under another database",
         "storage",
-        0,
+        1,
     ),
     Mutation(
         "rewrite-drops-increment",
@@ -206,7 +206,7 @@ MUTATIONS = [
         "keep_last=False",
         "a rewrite deletes the writes that have come since its fork",
         "storage",
-        0,
+        921,
     ),
     Mutation(
         "first-rewrite-logs-nothing",
@@ -215,7 +215,7 @@ MUTATIONS = [
         "",
         "the writes during the first rewrite reach no file",
         "storage",
-        0,
+        3065,
     ),
     Mutation(
         "old-files-removed-early",
@@ -224,7 +224,7 @@ MUTATIONS = [
         "self._aof.descriptor >= 0)\n        [_unlink(folder.path(old.name)) for old in manifest.history]\n",
         "a rewrite deletes the old files while the manifest still lists them",
         "storage",
-        0,
+        2532,
     ),
     Mutation(
         "file-not-synced",
@@ -233,7 +233,7 @@ MUTATIONS = [
         "",
         "a base, a manifest or a snapshot gets its name before its content is on disk",
         "storage",
-        0,
+        52,
     ),
     Mutation(
         "folder-not-synced",
@@ -242,7 +242,7 @@ MUTATIONS = [
         "",
         "a power cut brings back the former manifest or snapshot",
         "storage",
-        0,
+        5,
     ),
     Mutation(
         "received-file-not-synced",
@@ -251,7 +251,7 @@ MUTATIONS = [
         "await in_thread(lambda: None)",
         "a received snapshot gets its name before its content is on disk",
         "storage",
-        0,
+        11918,
     ),
     Mutation(
         "received-name-not-synced",
@@ -260,7 +260,7 @@ MUTATIONS = [
         "",
         "a power cut brings back the snapshot that a received one has replaced",
         "storage",
-        0,
+        2004,
     ),
     Mutation(
         "sync-spares-child",
@@ -269,7 +269,7 @@ MUTATIONS = [
         "",
         "a child replaces the received snapshot by one of the old data",
         "storage",
-        0,
+        19093,
     ),
     Mutation(
         "sync-keeps-old-file",
@@ -278,16 +278,16 @@ MUTATIONS = [
         "",
         "a replica appends the new stream to the file of its old data",
         "storage",
-        0,
+        869,
     ),
     Mutation(
         "flushall-spares-child",
         "cluster/node/persistence/snapshots.py",
-        "        saver = self.saver\n        if saver.rdb_child_is_running:\n",
-        "        saver = self.saver\n        if saver.rdb_child_is_running:\n            return\n        if False:\n",
+        "            saver.kill_child()\n",
+        "            return\n",
         "a child saves the keys that FLUSHALL has deleted, and FLUSHALL saves nothing",
         "storage",
-        0,
+        10282,
     ),
     Mutation(
         "bgsave-forgets-changes",
@@ -296,7 +296,7 @@ MUTATIONS = [
         "self.keyspace.dirty = 0",
         "no save point saves the writes that came during a BGSAVE",
         "storage",
-        0,
+        6149,
     ),
     Mutation(
         "shutdown-does-not-save",
@@ -305,7 +305,7 @@ MUTATIONS = [
         "if save:",
         "a node with save points stops without a snapshot",
         "storage",
-        0,
+        9918,
     ),
     Mutation(
         "snapshot-offset-too-low",
@@ -323,16 +323,16 @@ MUTATIONS = [
         "        pass\n",
         "a snapshot lacks the function libraries",
         "storage",
-        0,
+        55,
     ),
     Mutation(
         "snapshot-without-expiry",
-        "cluster/persistence/rdb_writer.py",
-        "rdb_runs(values, expires, CHUNK_BYTES",
-        "rdb_runs(values, {}, CHUNK_BYTES",
-        "a snapshot lacks the expiry times of strings",
+        _SNAPSHOT,
+        "writer.table(values, expires)",
+        "writer.table(values, {})",
+        "a snapshot lacks the expiry times",
         "storage",
-        0,
+        55,
     ),
     Mutation(
         "base-without-first-member",
@@ -341,7 +341,7 @@ MUTATIONS = [
         "    for portion in _portions(list(value)[1:]):\n",
         "a base of commands lacks the first element of each list",
         "storage",
-        0,
+        2635,
     ),
     Mutation(
         "eviction-not-propagated",
@@ -350,7 +350,7 @@ MUTATIONS = [
         "pass",
         "replicas and the append-only file keep evicted keys",
         "storage",
-        0,
+        3,
     ),
     Mutation(
         "expiry-not-propagated",
@@ -359,7 +359,7 @@ MUTATIONS = [
         "pass",
         "replicas and the append-only file keep expired keys",
         "storage",
-        0,
+        3,
     ),
     Mutation(
         "old-increment-synced-late",
