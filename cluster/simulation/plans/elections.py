@@ -62,7 +62,7 @@ def half_the_masters(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fa
 def late_votes(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     """Delay votes until their voter has failed too, or until the candidate follows another master.
 
-    The replica of the failed master requests votes 1000 to 1300 ms after the failure, and again 4000 ms later.
+    The replica of the failed master requests votes 600 ms after the failure, and again 4000 to 4600 ms later.
     """
     faults: list[Fault] = []
     for at_ms in range(300, duration_ms, 10_000):
@@ -71,8 +71,8 @@ def late_votes(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
         if rng.random() < 0.6:
             # The votes for the first election arrive during the second one.
             end_ms = at_ms + 6500
-            faults.append(Fault(at_ms, "delay-votes", (), 4800))
-            faults.append(Fault(at_ms + rng.randint(1500, 2700), "kill", (voter,)))
+            faults.append(Fault(at_ms, "delay-votes", (), 4800 if rng.random() < 0.5 else 5100))
+            faults.append(Fault(at_ms + rng.randint(700, 1000), "stop", (voter,), 5500))
         else:
             # The votes arrive while the replica is to replace its next master.
             replica, end_ms = cluster.replicas_of(master)[0], at_ms + 4000
