@@ -349,6 +349,17 @@ class History:
     def on_log(self, server: SimulatedServer, text: str) -> None:
         """Note a line of a server's log."""
         self.seen(server).files.on_log(text)
+        if text.startswith("Successful partial resynchronization with master"):
+            self._check_continued(server, self.world.server_at(server.replication.state.master_host))
+
+    def _check_continued(self, replica: SimulatedServer, master: SimulatedServer | None) -> None:
+        """Check that a replica continues no stream if it has writes that a failover has lost."""
+        for slot, (owner, since_ms) in self.owners.items():
+            if owner is master and owner.is_running and owner.started_ms <= since_ms and not owner.is_loading:
+                extra = set(replica.numbers(slot)).difference(owner.numbers(slot))
+                for write in self.writes.get(slot, ()) if extra else ():
+                    if write.number in extra and write.window in ("partition", "old master"):
+                        self.world.checker.fail(f"{replica} continues the stream of {owner}, with write {write.number}")
 
     def ended(self, server: SimulatedServer) -> None:
         """Note the end of a process, whose memory is still as it was."""
