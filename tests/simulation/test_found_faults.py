@@ -102,7 +102,7 @@ def test_a_slot_returns_to_its_source_if_both_masters_start_from_backups_older_t
         *(Fault(500, "back-up", (2, 0)), Fault(1000, "move-slot", (0,), 11900)),
         *(Fault(2000, "kill-all", (2, 0)), Fault(2000, "restore", (2, 0))),
         *(Fault(2000, "start", (0,)), Fault(source_back_ms, "start", (2,))),
-        Fault(5000, "expect-service", (), 11900),
+        Fault(source_back_ms + 3700, "expect-service", (), 11900),
     )
 
     run(Run(1, Cluster(3, 1), faults, 5000, 0, {"repl_diskless_sync": False}))
