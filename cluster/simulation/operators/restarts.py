@@ -76,4 +76,9 @@ RESTARTS: Final[dict[str, Scenario]] = {
         "a master returns empty, and its replica hangs for a moment",
         *("none", "none", step("shutdown-now", MASTER), *_RETURN, _freeze(REPLICA, 2500)),
     ),
+    "restart-empty-no-votes": _story(
+        "a master returns empty, and its replica reaches no other master for a moment",
+        *("none", "none", step("cut-link", REPLICA, 1), step("cut-link", REPLICA, 2), step("shutdown-now", MASTER)),
+        *(step("start", MASTER), wait(1500), step("mend")),
+    ),
 }

@@ -73,7 +73,7 @@ MUTATIONS = [
         "    if state.refuses_replicas or address in state.refused_replicas:",
         "    if False:",
         "replicas copy a master that has lost its data",
-        "restart-empty",
+        "restart-empty-no-votes",
     ),
     Mutation(
         "lender-is-wiped",
