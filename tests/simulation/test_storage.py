@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.runs import plan_run, run
-from cluster.simulation.storage.plans import STORIES
+from cluster.simulation.runs import Run, plan_run, run
+from cluster.simulation.scenarios import Cluster
+from cluster.simulation.storage.plans import STORIES, Plan
 
 
 @pytest.mark.parametrize("seed", [1, 4, 9])
@@ -25,3 +26,8 @@ def test_a_power_cut_at_the_start_of_a_rewrite_leaves_no_gap_between_the_files()
 
 def test_a_power_cut_brings_back_no_write_of_a_rewrite_that_was_given_up() -> None:
     run(plan_run("storage-stories", 25))
+
+
+def test_a_flushall_in_the_append_only_file_does_not_replace_a_later_snapshot() -> None:
+    words = "flush-all@0 pass=400 save-now@0 kill-all@0 start@0 until-loaded@0 kill-all@0 edit-appendonly@0=0"
+    run(Run(0, Cluster(1, 1), Plan("chain", 2, {}, words).faults, 0, storage_world="chain"))

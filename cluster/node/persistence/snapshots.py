@@ -59,7 +59,7 @@ class Snapshots:
         saver = self.saver
         if saver.rdb_child_is_running:
             saver.kill_child()
-        if self._server.settings.save:
+        if self._server.settings.save and not self._server.loader.is_loading:  # A logged FLUSHALL is in the past.
             if self.disk_snapshot_is_running():
                 self.kill_child()  # Waits for the child's end, so that its file cannot replace the new one.
             # The stream does not have the FLUSHALL yet, and a durable shard may never commit it.

@@ -103,7 +103,7 @@ class Diary:
         if transfer is not None and transfer.is_received:
             files = server.disk.find(DIR).names.items()
             self._received.update(bytes(file.data) for name, file in files if fnmatch(name, "temp-*.*.rdb"))
-        if server.is_loading or node.aof.failed_command:
+        if server.is_loading or node.aof.failed_command or (self._is_replaced and node.exit_requested.is_set()):
             return
         floor = self._sample()
         self._begun.setdefault(saver.files_begun, floor)

@@ -311,10 +311,10 @@ MUTATIONS = [
         "snapshot-offset-too-low",
         _SNAPSHOT,
         'b"%d" % place.offset',
-        'b"%d" % max(place.offset - 200, 0)',
+        'b"0"',
         "a replica that starts from its snapshot runs writes twice",
         "storage",
-        0,
+        1515,
     ),
     Mutation(
         "snapshot-without-functions",
