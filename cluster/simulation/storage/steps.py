@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.node import NODES_CONF
 from cluster.simulation.machines.server import DIR, SimulatedServer
-from cluster.simulation.storage.world import StorageHistory
+from cluster.simulation.storage.world import ChainWorld, StorageHistory, StorageWorld
 
 if TYPE_CHECKING:
     from cluster.simulation.faults import Perform
@@ -97,6 +97,7 @@ def _tear_file(node: SimulatedServer, count: int) -> None:
 
 
 def _heal(node: SimulatedServer, _value: int) -> None:
+    assert isinstance(node.world, StorageWorld)
     node.world.check_healed()
     node.world.clients.compare_all()
 
@@ -108,7 +109,7 @@ _STEPS: Final[dict[str, Step]] = {
     "heal": _heal,
     "resynchronise": _resynchronise,
     "promote": _promote,
-    "demote": lambda node, _value: node.settings.cluster_enabled or node.world.is_healed(),
+    "demote": lambda node, _value: isinstance(node.world, ChainWorld) and node.world.is_healed(),
     "flush-all": _flush,
     "bgsave": lambda node, _value: node.order("BGSAVE"),
     "save-now": lambda node, _value: node.order("SAVE"),
