@@ -105,7 +105,7 @@ class AofRewriting:
             self.last_ok = False
             return False
         self._aof.forget_selected_database()
-        if self._settings.appendfsync == "everysec":
+        if self._settings.appendfsync != "always":
             self._aof.make_durable()  # A power cut must not keep the next file and lose the end of this one.
         elif self._aof.descriptor >= 0:
             self._aof.flush(force=True)
