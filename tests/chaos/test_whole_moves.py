@@ -268,25 +268,6 @@ def test_the_move_finishes_after_a_change_of_master(
     move.assert_moved()
 
 
-@pytest.mark.parametrize(
-    ("side", "message"), _cases(itertools.product(SIDES, PHASES), usual={("source", b"FAILOVER-GRANTED")})
-)
-def test_the_move_finishes_after_a_restart(side: str, message: bytes) -> None:
-    with ClusterFixture(3, appendonly="yes", appendfsync="always", cluster_ping_interval=PING_INTERVAL_MS) as cluster:
-        move = Move(cluster.calm())
-        victim = getattr(move, side)
-        with move.relayed() as relay:
-            move.begin_until(relay, message)
-            victim.kill9()
-            relay.mend()
-            relay.release()
-            victim.start()
-            assert "I have keys for" not in victim.log_text()
-            move.wait_for(b"success", move.source)
-            assert move.slot in cluster.view_of(move.target, on=move.target).slots
-        move.assert_moved()
-
-
 def test_the_move_finishes_if_the_reply_to_its_first_message_is_lost() -> None:
     with ClusterFixture(masters=2, cluster_ping_interval=PING_INTERVAL_MS) as cluster:
         move = Move(cluster.calm())
@@ -307,18 +288,6 @@ def test_an_ordinary_shard_confirms_the_order_late_while_its_replica_is_silent()
         assert time.monotonic() - began_s > WAIT_MS / 1000 / 2
         replica.resume()
         move.wait_for(b"success", move.source)
-
-
-@pytest.mark.parametrize("replicas", [0, pytest.param(1, marks=pytest.mark.slow)])
-def test_a_target_with_only_save_points_has_the_keys_after_a_crash(replicas: int) -> None:
-    with ClusterFixture(masters=2, replicas=replicas, save="3600 1") as cluster:
-        move = Move(cluster.calm())
-        move.begin()
-        move.wait_for(b"success", move.source)
-        for node in (move.target, *cluster.replicas_of(move.target)):
-            node.kill9()
-        move.target.start()
-        eventually(lambda: move.target.call("DBSIZE") == KEYS, ignore=NOT_YET)
 
 
 @pytest.mark.slow

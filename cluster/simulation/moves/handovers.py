@@ -2,8 +2,8 @@
 
 Grant       The target has exactly the source's keys of the slots, with their expiry times. It has each library of the
             source, and has kept its own code of each library that it had.
-Release     Every working replica of an ordinary target has the keys. If the target's master saves anything, it has
-            them after its next start too. Only a power cut with ``appendfsync no`` may take them.
+Release     An ordinary target has finished, and each of its working replicas has the keys. If its master saves
+            anything, it has them after its next start too, except after a power cut with ``appendfsync no``.
 """
 
 from __future__ import annotations
@@ -85,7 +85,11 @@ class Handovers:
             world.history.released(source, slot)
             granted = self._granted.pop((entry.attempt, slot), None)
             masters = [] if granted is None else world.masters_of(team := self._target_of(entry))
-            if granted is None or len(masters) != 1 or team.mode != "no" or not masters[0].state.myself.owns(slot):
+            if granted is None or len(masters) != 1 or team.mode != "no":
+                continue
+            if world.history.is_promised(slot) and entry.attempt in masters[0].moves.engine.ledger.open:
+                world.checker.fail(f"{source} deletes slot {slot} before {masters[0]} has finished its import")
+            if not masters[0].state.myself.owns(slot):
                 continue
             numbers = common_prefix(granted, masters[0].numbers(slot))
             for node in team.nodes:

@@ -178,6 +178,8 @@ class MoveHistory(DenseHistory):
             self.world.checker.fail(f"slots {list(self._floors)} do not settle")
         super().check_end()
         for node in self._move_world.nodes:
+            if node.state.importing:
+                self.world.checker.fail(f"{node} takes a whole move for one key by key: {list(node.state.importing)}")
             master = node.state.myself.shard_master
             if strays := [slot for slot in node.writes() if master is None or not master.owns(slot)]:
                 self.world.checker.fail(f"{node} holds keys of slots that are another's: {strays}")

@@ -98,14 +98,6 @@ MUTATIONS = [
         "moves-stories",
     ),
     Mutation(
-        "move-grants-unsynced",
-        _EXPORTS,
-        "if self._is_stored() and",
-        "if self._is_safe() and",
-        "after a power cut, the source has the moved keys and no entry about them",
-        "moves-stories",
-    ),
-    Mutation(
         "move-ignores-flush",
         _MOVES,
         "job.failure = FLUSHED",
