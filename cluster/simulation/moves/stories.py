@@ -67,7 +67,9 @@ _SOURCES: Final = (0, 3)
 
 STORIES: Final = {
     "the target's replicas lag": Story(ORDINARY, [_target(Import.RECEIVING), ("lag-replicas", (0,), 800)]),
-    "the source dies while it copies": Story(ORDINARY, [_source(Export.REPLICATING), _KILL, _MOVED]),
+    "the source dies while it copies": Story(
+        ORDINARY, [_source(Export.REPLICATING), _KILL, _wait(1200), ("start", (0,), 0), _MOVED]
+    ),
     "the source dies with a grant that no replica has": Story(
         MAJORITIES, [_source(Export.PAUSED), *_CUT_REPLICAS, _wait(700), _KILL, _wait(2000)]
     ),
