@@ -56,10 +56,10 @@ pytest_plugins = ["tests.support.tiers", "tests.support.order"]
 collect_ignore = ["clients"]  # make test-clients installs the libraries that these tests need, and runs them.
 
 # Hypothesis uses constants of the imported modules as values. Import all modules now, so that the examples do not
-# depend on the tests that ran before.  NOT PORTED: the simulator is left out.
+# depend on the tests that ran before.
 for _package in (cluster, hashslot):
     for _module in pkgutil.walk_packages(_package.__path__, f"{_package.__name__}."):
-        if not _module.name.endswith(".__main__") and ".simulation." not in _module.name:
+        if not _module.name.endswith(".__main__"):
             importlib.import_module(_module.name)
 
 
