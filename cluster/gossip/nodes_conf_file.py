@@ -64,7 +64,8 @@ class NodesConfFile:
             else:
                 MACHINE.files.close(fd)  # Another node replaced the file between the open and the flock.
         # Otherwise a forked child would keep the lock after this process is killed, and the node could not restart.
-        os.register_at_fork(after_in_child=functools.partial(_close_after_fork, weakref.ref(self)))
+        if MACHINE.process.owns_interpreter:
+            os.register_at_fork(after_in_child=functools.partial(_close_after_fork, weakref.ref(self)))
 
     def _is_current(self, fd: int) -> bool:
         try:

@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import multiprocessing
-from concurrent.futures import ProcessPoolExecutor
-from functools import partial
-
 import pytest
 
 from cluster.simulation.__main__ import main
@@ -94,9 +90,6 @@ def test_jobs_name_every_seed_that_fails(monkeypatch: pytest.MonkeyPatch, capsys
         return shard(*[Fault(0, "kill-all", (0, 1, 2)), Fault(0, "expect-service")] * (seed != 1))
 
     monkeypatch.setattr("cluster.simulation.__main__.plan_run", plan)
-    # The command forks before its first simulation. This process has run others, and its forked workers would die.
-    pool = partial(ProcessPoolExecutor, mp_context=multiprocessing.get_context("spawn"))
-    monkeypatch.setattr("cluster.simulation.__main__.ProcessPoolExecutor", pool)
     assert main(["0", "3", "--jobs", "1"]) == 1
     *failures, summary = capsys.readouterr().out.splitlines()
     assert [line.partition(",")[0] for line in failures] == ["seed 0", "seed 2"]

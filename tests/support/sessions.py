@@ -101,6 +101,7 @@ class ServerHarness:
         directory = os.getcwd()
         self.server = Server(Config(values, Log(values)), Log(values))
         assert os.getcwd() == directory
+        values.dir = settings.get("dir", directory)  # Config has set the working directory, which all tests share.
         SettingsListeners(self.server).register()
         self._clients: list[BenchClient] = []
 

@@ -36,7 +36,8 @@ class Connection:
         """Send a pipeline. ``on_replies`` gets one reply for each request, and must not let time pass."""
         self._waiting.append((len(requests), on_replies))
         if self.is_open:
-            self._end.write(b"".join([hiredis.pack_command(tuple(words)) for words in requests]))
+            packed = [hiredis.pack_command(tuple(words)) for words in requests]  # type: ignore[arg-type]
+            self._end.write(b"".join(packed))
         else:
             self._read()
 

@@ -136,10 +136,10 @@ class SimulatedNetwork(Network):
         self._process = process
         self.receive, self.send = process.files.read, process.files.write  # type: ignore[assignment]
 
-    def send_reply(self, fd: int, replies: list[bytes]) -> int:  # type: ignore[override]
+    def send_reply(self, fd: int, replies: list[bytes]) -> int:
         return self._process.files.write(fd, replies.pop())
 
-    def ready_sockets(self, epoll: system.Epoll, timeout_s: float, limit: int) -> list[tuple[int, int]]:  # type: ignore[override]
+    def ready_sockets(self, epoll: system.Epoll, timeout_s: float, limit: int) -> list[tuple[int, int]]:
         return epoll.poll(timeout_s, limit)
 
     def _socket_for(self, end: Endpoint) -> Socket:
