@@ -401,6 +401,8 @@ class AppendOnlyFile:
         if not folder.save(manifest):
             raise ConfigError("The manifest of the append only file could not be written")
         self.incr_size = self._synced_size = folder.size(name)
+        if self.incr_size:
+            self.make_durable()  # A process that was killed may have left the end of the file unsynced.
         verb = "Opening" if has_incrs else "Creating"
         self._host.log("notice", f"{verb} AOF incr file {name} on server start")
 

@@ -167,6 +167,18 @@ def test_a_new_file_has_a_base_and_an_incr_part(tmp_path: Path) -> None:
     assert bench.text() == b""
 
 
+def test_a_start_syncs_the_file_that_a_killed_process_has_left(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    killed = opened(tmp_path)
+    killed.feed(("SET", "a", "1"))
+    killed.aof.flush()
+    syncs: list[int] = []
+    monkeypatch.setattr(system, "sync_data", syncs.append)
+
+    bench = opened(tmp_path)
+
+    assert syncs == [bench.aof.descriptor]
+
+
 def test_units_are_framed_for_who_reads_them_back(tmp_path: Path) -> None:
     bench = opened(tmp_path)
     bench.feed(("SET", "a", "1"))

@@ -54,9 +54,7 @@ class DenseHistory(DurableHistory):
         assert isinstance(server, DurableNode)
         settings = server.settings
         has_saved = server.process.exit_code == 0 and bool(settings.save)
-        # As in Redis, an ordinary node syncs the file that it has loaded only with its next write.
-        is_on_disk = server.is_powered or server.shard.is_active or server.server.aof.position > 0
-        is_complete = server.has_synced_file and is_on_disk if settings.appendonly else has_saved
+        is_complete = server.has_synced_file if settings.appendonly else has_saved
         if is_complete and settings.appendonly == self.world.settings["appendonly"] and not server.is_loading:
             self._saved[server.index] = {
                 slot: common_prefix(shown, server.numbers(slot)) for slot, shown in self.shown.items()
