@@ -135,8 +135,7 @@ class NodesConfFile:
             if self._lock_fd >= 0:
                 MACHINE.files.lock(fd)
             write_all(fd, content)
-            if fsync:
-                MACHINE.files.fsync(fd)
+            MACHINE.files.fsync(fd)  # Otherwise a power cut can keep the new name without the content.
             MACHINE.files.rename(temporary, self.path)
         except BaseException:
             MACHINE.files.close(fd)

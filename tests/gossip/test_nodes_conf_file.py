@@ -263,7 +263,7 @@ def test_fsync_comes_before_the_new_file_has_the_name(path: Path, monkeypatch: p
     assert calls == ["write", "fsync", "rename", "fsync"]  # The last one is the directory's.
     calls.clear()
     NodesConfFile(path).save("x\n", fsync=False)
-    assert calls == ["write", "rename"]
+    assert calls == ["write", "fsync", "rename"]  # A power cut may keep the old file, but never an empty one.
 
 
 def test_a_symbolic_link_is_followed_and_stays(path: Path, tmp_path: Path) -> None:
