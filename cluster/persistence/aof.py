@@ -47,6 +47,8 @@ POSTPONE_S: Final = 2
 """The longest time for which a write waits for a running fsync (everysec)."""
 REPAIR_INTERVAL_S_MAX: Final = 60
 """The longest pause between attempts to repair the file by a rewrite. The pauses are 1, 2, 4 … seconds."""
+SYNC_AHEAD_BYTES: Final = 4 << 20
+"""A rewrite syncs this much unsynced data in the background first, because clients wait for the sync at its start."""
 _OPEN_FLAGS: Final = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
 
 
@@ -83,6 +85,9 @@ class AppendOnlyFile:
         self._syncing_position = 0
         """The position that is on the disk when all running fsyncs have ended, also those of earlier files."""
         self._running_syncs = 0
+        self._is_syncing_ahead = False
+        self._ahead_bytes = 0
+        """The size of the latest fsync of :meth:`syncs_ahead`; 0 while no rewrite waits."""
         self._last_sync_unix_s = clock.unix_ms() // 1000
         self._postponed_since_unix_s = 0
         self.delayed_syncs = 0
@@ -478,6 +483,23 @@ class AppendOnlyFile:
             self._last_sync_unix_s = clock.unix_ms() // 1000
             self._synced_size = self.incr_size
             self._advance_synced_position()
+
+    def syncs_ahead(self) -> bool:
+        """Prepare a rewrite by background fsyncs, as long as each halves the rest. Return True until it may start."""
+        if self._is_syncing_ahead:
+            return True
+        rest = self.incr_size - self._synced_size
+        if rest < SYNC_AHEAD_BYTES or 0 < self._ahead_bytes < 2 * rest:
+            self._ahead_bytes = 0
+            return False
+        descriptor = MACHINE.files.dup(self.descriptor)
+        self._is_syncing_ahead, self._ahead_bytes, self._synced_size = True, rest, self.incr_size
+        self._sync_in_background(descriptor, self._synced_ahead)
+        return True
+
+    def _synced_ahead(self, file_number: int, problem: int) -> None:
+        self._is_syncing_ahead = False
+        self._note_sync(file_number, problem)
 
     def go_on_in(self, descriptor: int) -> None:
         """Continue in another, empty file."""

@@ -287,7 +287,7 @@ class AofRewriting:
         ):
             return False
         growth = self._aof.current_size * 100 // (self._aof.rewrite_base_size or 1) - 100
-        if growth < percentage or self._is_limited():
+        if growth < percentage or self._aof.syncs_ahead() or self._is_limited():
             return False
         self._host.log("notice", f"Starting automatic rewriting of AOF on {growth}% growth")
         return True
@@ -301,7 +301,7 @@ class AofRewriting:
         if self._host.child_is_active():
             return
         if self.scheduled:
-            if not self._is_limited():
+            if not self._aof.syncs_ahead() and not self._is_limited():
                 self.start()
         elif self._growth_is_due():
             self.start()

@@ -16,7 +16,7 @@ from cluster import clock, system
 from cluster.errors import ConfigError
 from cluster.keyspace.effects import ReplicasOnly
 from cluster.keyspace.keyspace import Keyspace
-from cluster.persistence.aof import AppendOnlyFile
+from cluster.persistence.aof import SYNC_AHEAD_BYTES, AppendOnlyFile
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.child import ChildExit, ChildKind, ChildProcess
 from cluster.persistence.saver import SnapshotScheduler
@@ -499,6 +499,27 @@ def test_growth_starts_a_rewrite(tmp_path: Path) -> None:
     bench.aof.flush()
     bench.aof.cron()
     assert bench.host.said("Starting automatic rewriting of AOF on")
+    assert bench.finish_rewrite().success
+
+
+@pytest.mark.parametrize("is_scheduled", [False, True])
+@pytest.mark.parametrize("sizes", [(4, 1, 0), (1, 1)], ids=["the rest is small", "the disk does not catch up"])
+def test_a_due_rewrite_syncs_much_data_in_the_background_first(
+    tmp_path: Path, sizes: tuple[int, ...], is_scheduled: bool
+) -> None:
+    bench = opened(tmp_path, appendfsync="no", auto_aof_rewrite_min_size=1 << 40 if is_scheduled else 0)
+    bench.aof.rewrites.scheduled = is_scheduled
+
+    for size in sizes:
+        assert bench.saver.child is None
+        bench.feed(("SET", "a", "x" * size * SYNC_AHEAD_BYTES))
+        bench.aof.flush()
+        if bench.host.syncs:
+            bench.aof.cron()
+            assert bench.saver.child is None
+            bench.host.syncs.pop()(0)
+        bench.aof.cron()
+
     assert bench.finish_rewrite().success
 
 
