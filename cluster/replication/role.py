@@ -290,6 +290,7 @@ class Role:
             self._log("warning", f"Master replication ID changed to {new_replid}")
             self.feed.disconnect_replicas()
         state.resurrect_cached_master(now_ms)
+        state.has_yielded = False
         self.feed.keep_no_more()
         # After a restart from a snapshot there is a history but no backlog.
         self.feed.create_backlog()
