@@ -161,6 +161,8 @@ class World(Simulation[SimulatedNode]):
         for node in self.copies():
             node.process.calls_until_crash = None
             node.repair_disk()
+            if node.is_stopped:
+                self.scheduler.after(10, node.start_when_down)  # A SIGTERM may wait for it.
             node.resume()
             node.start_when_down()
 

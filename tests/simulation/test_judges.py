@@ -83,3 +83,14 @@ def test_keys_that_return_after_their_deletion_are_found(world: World) -> None:
     with pytest.raises(AssertionError, match="has lost the deletion of write"):
         node.start()
         world.check_healed()
+
+
+def test_healing_restarts_a_stopped_node_that_ends_by_a_waiting_signal(world: World) -> None:
+    node = world.nodes[0]
+    node.stop()
+    node.shut_down()
+
+    world.heal()
+    world.run(1000)
+
+    assert node.is_running
