@@ -31,3 +31,8 @@ def test_a_power_cut_brings_back_no_write_of_a_rewrite_that_was_given_up() -> No
 def test_a_flushall_in_the_append_only_file_does_not_replace_a_later_snapshot() -> None:
     words = "flush-all@0 pass=400 save-now@0 kill-all@0 start@0 until-loaded@0 kill-all@0 edit-appendonly@0=0"
     run(Run(0, Cluster(1, 1), Plan("chain", 2, {}, words).faults, 0, storage_world="chain"))
+
+
+def test_a_replica_that_has_missed_a_flushall_does_not_continue_with_the_empty_snapshot() -> None:
+    plan = Plan("chain", 2, {"appendonly": False}, "pass=210 flush-all@0 cut-power@0")
+    run(Run(0, Cluster(1, 1), plan.faults, 0, settings=plan.settings, storage_world="chain"))

@@ -40,8 +40,6 @@ def _ordered_modes(argv: list[bytes]) -> list[str]:
 class DurableMode(ShardHooks):
     """The adapter of one node in cluster mode."""
 
-    places_unstreamed_writes = False
-
     def __init__(self, server: Server, engine: Durability) -> None:
         self._server = server
         self.engine = engine

@@ -13,9 +13,6 @@ if TYPE_CHECKING:
 class ShardHooks:
     """The hooks of an ordinary shard, and of a server without cluster mode."""
 
-    places_unstreamed_writes = True
-    """True if a snapshot may name its place in the stream although it has writes that the stream lacks."""
-
     def info(self) -> str:
         """Return the lines for CLUSTER INFO."""
         return ""

@@ -62,17 +62,16 @@ class Snapshots:
         if self._server.settings.save and not self._server.loader.is_loading:  # A logged FLUSHALL is in the past.
             if self.disk_snapshot_is_running():
                 self.kill_child()  # Waits for the child's end, so that its file cannot replace the new one.
-            # The stream does not have the FLUSHALL yet, and a durable shard may never commit it.
-            saver.save(has_place=self._server.shard.places_unstreamed_writes)
+            saver.save(has_place=False)  # The stream lacks the FLUSHALL, and a crash may keep it from the replicas.
 
     # SAVE and BGSAVE ----------------------------------------------------------------------------------------
 
     def save(self, *, is_in_transaction: bool = False) -> bool:
         """Write the snapshot file within this call, while no client is served; return whether that succeeded.
 
-        The stream lacks the writes of a running transaction, so a durable shard has no position for that data set.
+        The stream lacks the writes of a running transaction, so the snapshot then names no position in it.
         """
-        saved = self.saver.save(has_place=not is_in_transaction or self._server.shard.places_unstreamed_writes)
+        saved = self.saver.save(has_place=not is_in_transaction)
         self._server.conditions.refresh()
         return saved
 

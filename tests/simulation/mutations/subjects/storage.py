@@ -103,7 +103,7 @@ MUTATIONS = [
     Mutation(
         "flushall-snapshot-has-place",
         "cluster/node/persistence/snapshots.py",
-        "saver.save(has_place=self._server.shard.places_unstreamed_writes)",
+        "saver.save(has_place=False)",
         "saver.save()",
         "the empty snapshot of an uncommitted FLUSHALL continues the stream",
         "storage-stories",
