@@ -35,6 +35,8 @@ from tests.sentinel.stories import (
     write,
 )
 
+pytestmark = pytest.mark.slow
+
 
 def ready(**options: Any) -> SentinelWorld:
     """Return the smallest set: a master, a replica and a Sentinel."""
@@ -77,7 +79,6 @@ def test_a_master_that_refuses_connections_is_replaced_after_down_after_millisec
         assert 2700 <= world.run_until(lambda world=world: has_new_master(world), LIMIT_MS) <= 3300
 
 
-@pytest.mark.slow
 def test_a_new_master_is_not_taken_for_the_dead_one() -> None:
     """The Sentinel connects to the new master at once, and forgets the reports about the old one."""
     for seed in range(2):
@@ -118,7 +119,6 @@ def test_a_connection_that_is_lost_for_a_moment_is_no_silence() -> None:
     assert "+sdown" not in events(world)
 
 
-@pytest.mark.slow
 def test_split_votes_cost_a_second_election_and_no_more() -> None:
     """With slow messages, several Sentinels ask for votes at the same time, and none wins."""
     for seed in range(8):
@@ -133,7 +133,6 @@ def test_split_votes_cost_a_second_election_and_no_more() -> None:
     pytest.fail("no votes were split")
 
 
-@pytest.mark.slow
 def test_a_dead_master_stays_down_while_the_sentinel_tries_to_connect() -> None:
     """A leader that takes the master for up ends its failover, and the next one waits for twice failover-timeout."""
     world = ready(seed=4, sentinels=5)
@@ -188,7 +187,7 @@ def test_a_sentinel_that_stood_still_holds_nobody_for_down(stall_ms: int) -> Non
     assert ("+tilt" in names(sentinel)) == ("-tilt" in names(sentinel)) == (stall_ms > 2000)
 
 
-@pytest.mark.parametrize("stall_ms", [2500, pytest.param(12_000, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("stall_ms", [2500, 12_000])
 def test_a_leader_that_stood_still_does_not_go_on_with_old_votes(stall_ms: int) -> None:
     """The Sentinel stops between its election and the choice of a replica. Meanwhile the master comes back."""
     world = ready(down_after_milliseconds=200, tilt_period=2000, election_timeout=2000)
@@ -305,7 +304,6 @@ def cache_without_master(caches: tuple[int, ...] = (0, 1), **options: Any) -> Se
     return world
 
 
-@pytest.mark.slow
 def test_a_replica_without_data_is_promoted_when_the_master_has_been_down_for_failover_timeout() -> None:
     world = cache_without_master(sentinels=3)
 
@@ -316,7 +314,7 @@ def test_a_replica_without_data_is_promoted_when_the_master_has_been_down_for_fa
     assert sum(names(sentinel).count("+try-failover") for sentinel in world.sentinels) <= 4
 
 
-@pytest.mark.parametrize("away_ms", [pytest.param(2500, marks=pytest.mark.slow), 4500])
+@pytest.mark.parametrize("away_ms", [2500, 4500])
 def test_a_master_that_returns_with_its_data_in_time_stays_the_master(away_ms: int) -> None:
     world = cache_without_master(caches=(1,))
     world.run(away_ms)
@@ -362,7 +360,6 @@ def test_no_order_replaces_a_living_master_by_a_replica_without_data() -> None:
     assert not order_failover(world.sentinels[0])
 
 
-@pytest.mark.slow
 def test_replicas_turn_to_the_new_master_one_after_the_other() -> None:
     """A replica that does not obey delays the others for slave-reconf-timeout at most."""
     lines = [f"parallel-syncs {MASTER} 1"]
@@ -434,7 +431,6 @@ def test_a_sentinel_that_only_watches_holds_no_master_for_down() -> None:
     assert sentinel.command(*question)[0] == 0
 
 
-@pytest.mark.slow
 def test_two_operators_who_replace_a_master_at_once_leave_one_master() -> None:
     """The two Sentinels promote different replicas in the same epoch."""
     world = ready(nodes=3, sentinels=2, **SHORT_PERIODS)
@@ -532,7 +528,6 @@ def test_time_that_the_disk_needs_is_no_stall() -> None:
     assert "+tilt" not in events(world)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_whatever_fails_there_is_one_master_in_the_end(seed: int) -> None:
     plan = plan_run("sentinels", seed, sentinels=3 if seed % 2 else 5)

@@ -8,6 +8,8 @@ from cluster.gossip.messages import MessageType
 from cluster.simulation.machines.server import DIR
 from tests.simulation.test_cluster_stories import TIMEOUT_MS, given_cluster, replica_of
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("bus_delay_ms", [0, 700])
 def test_a_master_at_whose_address_a_new_node_starts_is_replaced_by_its_replica(bus_delay_ms: int) -> None:

@@ -11,6 +11,8 @@ from cluster.simulation.machines.node import SimulatedNode
 from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT_MS = 1000
 
 
@@ -50,7 +52,7 @@ def test_six_strangers_become_a_cluster() -> None:
     assert world.now_ms - 1_000_000 < 5000
 
 
-@pytest.mark.parametrize("node_timeout_ms", [1, pytest.param(100, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("node_timeout_ms", [1, 100])
 def test_a_node_timeout_shorter_than_a_tick_still_makes_a_cluster(node_timeout_ms: int) -> None:
     """The tests of redis-server use 1 ms."""
     world = World(1, cluster_node_timeout=node_timeout_ms)
@@ -193,7 +195,6 @@ def test_a_master_cut_off_with_clients_stops_serving_before_it_is_replaced() -> 
     world.check_healed()
 
 
-@pytest.mark.slow
 def test_the_majority_goes_on_without_the_minority() -> None:
     world = given_cluster(masters=5)
     minority = [world.nodes[0], world.nodes[1]]
@@ -254,7 +255,6 @@ def test_manual_failover_swaps_the_roles_without_an_outage(mode: FailoverMode) -
     assert took_ms <= (1000 if mode is FailoverMode.NORMAL else 500)
 
 
-@pytest.mark.slow
 def test_an_orphaned_master_is_given_a_replica() -> None:
     world = given_cluster(masters=2, replicas_each=2)
     rich, poor = world.nodes[0], world.nodes[1]
@@ -304,7 +304,7 @@ def test_slots_move_with_their_keys_while_clients_write() -> None:
     assert world.history.losses() == {}
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_crowd() -> None:
     """By gossip all nodes get to know each other, although each has met only one."""
     world = World(seed=5, nodes=24)

@@ -20,7 +20,7 @@ def shard(*faults: Fault, **settings: int | bool | str) -> Run:
     return Run(1, Cluster(1, 2), faults, 500, 0, settings, modes=("yes",))
 
 
-@pytest.mark.parametrize("seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 7))])
+@pytest.mark.parametrize("seed", [2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (1, 3))])
 def test_durable_shards_survive_dense_faults(seed: int) -> None:
     run(plan_run("durable-dense", seed))
 

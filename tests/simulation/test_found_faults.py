@@ -8,6 +8,8 @@ from cluster.simulation.faults import Fault
 from cluster.simulation.runs import Run, run
 from cluster.simulation.scenarios import Cluster, Settings
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("killed_ms", [1500, 1800])
 def test_sentinels_promote_no_replica_that_was_restarted_without_data(killed_ms: int) -> None:
@@ -24,7 +26,6 @@ def test_sentinels_promote_no_replica_that_was_restarted_without_data(killed_ms:
     assert outcome.lost == {}
 
 
-@pytest.mark.slow
 def test_no_replica_is_elected_that_was_cut_off_from_its_master_for_long() -> None:
     """The replica notices the loss of the connection when the network works again. Its master has failed by then."""
     faults = (
@@ -58,7 +59,6 @@ def test_the_final_check_waits_for_a_failover_that_was_ordered_during_the_faults
     assert run(Run(8, Cluster(1, 2), faults, 1600, 0, {"durable_writes": "yes"})).lost == {}
 
 
-@pytest.mark.slow
 def test_all_nodes_follow_a_durable_master_after_many_elections_in_partitions() -> None:
     """With another order of messages, such faults can leave a master with a smaller epoch than its predecessor's."""
     faults = (
@@ -93,7 +93,7 @@ def test_all_nodes_follow_a_durable_master_after_many_elections_in_partitions() 
     run(Run(700936, Cluster(1, 4), faults, 20_000, 0, settings))
 
 
-@pytest.mark.parametrize("source_back_ms", [2300, pytest.param(3308, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("source_back_ms", [2300, 3308])
 def test_a_slot_returns_to_its_source_if_both_masters_start_from_backups_older_than_its_move(
     source_back_ms: int,
 ) -> None:

@@ -17,6 +17,8 @@ from cluster.simulation.machines.node import SimulatedNode
 from cluster.simulation.machines.server import PORT
 from cluster.simulation.world import World
 
+pytestmark = pytest.mark.slow
+
 
 class Observed:
     """A cluster, and the journals of its nodes."""

@@ -22,18 +22,23 @@ from cluster.simulation.faults import Fault
 from cluster.simulation.runs import ALL_SCENARIOS, Run, as_test, failure_of, plan_run, run, shorten
 from cluster.simulation.scenarios import Cluster
 
-
-@pytest.mark.parametrize("seed", range(2))
-def test_a_cluster_survives_random_faults(seed: int) -> None:
-    run(plan_run("random", seed))
+BROAD = ("random", "sentinels", "operator", "operator-sentinels", "tool", "durable", "moves-mixed", "moves-plain")
+"""The scenarios that mix many faults. Dense faults, files and the fixed stories have test files of their own."""
 
 
-@pytest.mark.parametrize("scenario", [name for name in ALL_SCENARIOS if name != "random"])
-@pytest.mark.slow
+def test_a_cluster_survives_random_faults() -> None:
+    run(plan_run("random", 1))
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [pytest.param(name, marks=pytest.mark.slow if name in BROAD else pytest.mark.release) for name in ALL_SCENARIOS],
+)
 def test_a_cluster_survives_the_scenario(scenario: str) -> None:
     run(plan_run(scenario, seed=0))
 
 
+@pytest.mark.slow
 def test_one_seed_gives_one_trace_in_any_process() -> None:
     command = [sys.executable, "-m", "cluster.simulation", "--seed", "3", "--minutes", "0.04", "--trace", "-"]
 

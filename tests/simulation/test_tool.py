@@ -11,6 +11,8 @@ from cluster.simulation.operators.routines import step, wait
 from cluster.simulation.runs import Run, failure_of, run
 from cluster.simulation.scenarios import Cluster
 
+pytestmark = pytest.mark.slow
+
 FINISH = step("tool-finish")
 
 
