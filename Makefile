@@ -103,7 +103,7 @@ test-plain: test-python-build # Its name in version 0.1.
 test-upgrade: $(VENV)/.development  ## upgrade running clusters from the last release, node by node, under checked clients
 	$(BIN)/python -m checks.upgrade
 
-test-packaging: $(VENV)/.development  ## the wheel, and what pip installs with and without a compiler
+test-packaging: $(VENV)/.development  ## the tier `release`: the wheel, what pip installs with and without a compiler, and one seed of every scenario
 	$(PYTEST) --tier release $(PYTEST_ARGS)
 
 test-clients: $(VENV)/.development  ## valkey-py, valkey-glide, ioredis and node-redis with our nodes
