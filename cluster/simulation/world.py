@@ -188,6 +188,7 @@ class World(Simulation[SimulatedNode]):
         self.checker.check_agreement()
         self.history.is_writing = False
         self.run_until(self.history.copies_are_equal, limit_ms)
+        self.history.check_copies()
         self.history.check_end()
         self.history.is_writing = True
         return took_ms

@@ -53,7 +53,7 @@ class Clients:
         number = self.issued
 
         def answered(replies: list[Reply]) -> None:
-            if results := self._results(server, replies[-1]):
+            if results := self._results(server, replies[last]):
                 on_reply(number, results[0] // ENTRY_BYTES)
 
         kind = kind_of(number, self._kinds)
@@ -61,6 +61,9 @@ class Clients:
         if kind is not None:
             others = [request(line, slot, number) for line in kind.writes]
             requests = _as_script(slot, number, others) if number % 5 == 0 else _as_transaction(requests + others)
+        last = len(requests) - 1
+        if number % 8 == 2 and not port:
+            requests.append(["PING"])  # A reply without data must not release the replies before it.
         if kind is JOBS:
             server.request([request(TAKE_JOB, slot)], lambda _replies: None, port)
         server.request(

@@ -429,6 +429,15 @@ class History:
                 return False
         return True
 
+    def check_copies(self) -> None:
+        """Check that replicas that are in step have their masters' values, also those that no log describes."""
+        for server in self.world.copies():
+            master = self.world.server_at(server.replication.state.master_host)
+            if master is not None and master.process.loop.is_idle and server.process.loop.is_idle:
+                changed = master.contents().items() ^ server.contents().items()
+                if keys := sorted({key for key, (_, expiry) in changed if expiry is None}):
+                    self.world.checker.fail(f"{master} and {server} are in step, and differ in {keys[:3]}")
+
     def check_end(self) -> None:
         """Check that every acknowledged write is kept, or has a window."""
         for slot, writes in self.writes.items():

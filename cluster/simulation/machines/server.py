@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
+from cluster.keyspace.digest import EMPTY_DIGEST
+from cluster.keyspace.values import mix_value
 from cluster.node.monitoring.log import NOTICE
 from cluster.node.process.start import run_process
 from cluster.node.server import Server
@@ -319,3 +321,13 @@ class SimulatedServer(Host):
     def writes(self) -> dict[int, list[int]]:
         """Return :meth:`numbers` for each slot that has any."""
         return {slot: numbers for slot in SLOTS_WITH_KEYS if (numbers := self.numbers(slot))}
+
+    def contents(self) -> dict[tuple[int, bytes], tuple[bytes, int | None]]:
+        """Return the digest and the expiry time of each key, by database and name. Database -1 has the functions."""
+        keys = {
+            (database.index, key): (mix_value(EMPTY_DIGEST, value, expires=False), expiries.get(key))
+            for database in self.server.keyspace.databases
+            for values, expiries in database.parts()
+            for key, value in values.items()
+        }
+        return keys | {(-1, source): (b"", None) for source in self.server.scripting.functions.sources()}

@@ -161,6 +161,7 @@ class SentinelWorld(Simulation[WatchedServer]):
             return self.history.copies_are_equal() and self.is_healed()  # A master may yield to a replica meanwhile.
 
         self.run_until(is_in_step, limit_ms)
+        self.history.check_copies()
         self.history.check_end()
         self.history.is_writing = True
         return took_ms

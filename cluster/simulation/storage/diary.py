@@ -13,8 +13,6 @@ from collections import deque
 from fnmatch import fnmatch
 from typing import Final, TypeAlias
 
-from cluster.keyspace.digest import EMPTY_DIGEST
-from cluster.keyspace.values import mix_value
 from cluster.persistence.aof_adapter import AofState
 from cluster.simulation.clients.keys import SLOTS_WITH_KEYS, log_key, tag_of
 from cluster.simulation.judges.persistence import FSYNC_MS
@@ -38,17 +36,6 @@ def state_of(server: SimulatedServer) -> State:
     logs = [databases[0].peek(log_key(slot)) for slot in SLOTS]
     logs.append(databases[OTHER_DATABASE].peek(OTHER_LOG) if len(databases) > OTHER_DATABASE else None)
     return tuple(bytes(log) if isinstance(log, bytes | bytearray) else b"" for log in logs)
-
-
-def contents_of(server: SimulatedServer) -> dict[tuple[int, bytes], tuple[bytes, int | None]]:
-    """Return the digest and the expiry time of each key, by database and name. Database -1 has the functions."""
-    keys = {
-        (database.index, key): (mix_value(EMPTY_DIGEST, value, expires=False), expiries.get(key))
-        for database in server.server.keyspace.databases
-        for values, expiries in database.parts()
-        for key, value in values.items()
-    }
-    return keys | {(-1, source): (b"", None) for source in server.server.scripting.functions.sources()}
 
 
 def leads_to(earlier: State, later: State) -> bool:
@@ -166,11 +153,11 @@ class Diary:
             if order is not None and is_orderly and (server.settings.save if order.save is None else order.save):
                 if node.stopping.has_saved or not server.has_had_bad_disk:
                     self._promise(floor, "snapshot")
-                    self._last = False, True, contents_of(server)
+                    self._last = False, True, server.contents()
             is_written = is_orderly or (server.process.loop.is_idle and not aof.buffer_bytes)
             if aof.state is AofState.ON and is_written and not server.has_had_bad_disk and aof.last_write_ok:
                 self._promise(floor, "written", *["synced"] * is_orderly)
-                self._last = True, is_orderly, contents_of(server)
+                self._last = True, is_orderly, server.contents()
         if not server.is_powered:
             self.lost_power()
 
@@ -196,7 +183,7 @@ class Diary:
             what = "is older than its files have promised" if self._has_had(state) else "it has never had"
             fail(f"{server} starts with a state that {what}")
         if self._last is not None and self._last[0] == has_log:
-            changed = self._last[2].items() ^ contents_of(server).items()
+            changed = self._last[2].items() ^ server.contents().items()
             now_ms = server.unix_ns() // 1_000_000
             if keys := sorted({key for key, (_, expiry) in changed if has_log or expiry is None or expiry > now_ms}):
                 fail(f"{server} had complete files, and starts with other keys: {keys[:3]}")

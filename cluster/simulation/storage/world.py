@@ -15,7 +15,7 @@ from cluster.simulation.clients.keys import ENTRY_BYTES, entry
 from cluster.simulation.judges.history import WRITE_MS, History, Write
 from cluster.simulation.machines.node import SimulatedNode
 from cluster.simulation.machines.server import PORT, SimulatedServer, address_of
-from cluster.simulation.storage.diary import OTHER_DATABASE, OTHER_LOG, SLOTS, Diary, contents_of, state_of
+from cluster.simulation.storage.diary import OTHER_DATABASE, OTHER_LOG, SLOTS, Diary, state_of
 from cluster.simulation.world import World
 
 _LIBRARY = "#!lua name=library\nredis.register_function('number', function() return %d end)"
@@ -86,9 +86,9 @@ class StorageHistory(History):
         master, *replicas = self.world.nodes
         for numbers in master.writes().values():
             self.check_numbers(master, numbers)
-        contents = contents_of(master).items()
+        contents = master.contents().items()
         for other in replicas:
-            if keys := sorted({key for key, _ in contents ^ contents_of(other).items()}):
+            if keys := sorted({key for key, _ in contents ^ other.contents().items()}):
                 self.world.checker.fail(f"{master} and {other} are in step, and differ in {keys[:3]}")
 
     def losses(self) -> dict[str, int]:

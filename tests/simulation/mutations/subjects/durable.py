@@ -247,4 +247,13 @@ MUTATIONS = [
         "a slot returns to a master with a greater epoch",
         "durable-epochs",
     ),
+    Mutation(
+        "pipeline-frees-held-reply",
+        "cluster/node/execution/dispatch.py",
+        "if client.shows_data and not client.out and client.reply_mode",
+        "if client.shows_data and client.reply_mode",
+        "a PING behind a write releases the write's reply before a majority has the write",
+        "durable-dense",
+        500001,
+    ),
 ]

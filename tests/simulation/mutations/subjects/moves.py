@@ -313,4 +313,13 @@ MUTATIONS = [
         "moved keys never expire",
         "moves-stories",
     ),
+    Mutation(
+        "move-misses-batches",
+        "cluster/node/passes.py",
+        "            self.export_writes(requests)\n",
+        "            pass\n",
+        "simple writes during a move do not reach the target",
+        "moves-drain",
+        500000,
+    ),
 ]

@@ -110,4 +110,13 @@ MUTATIONS = [
         "a replica counts as synchronised with a new master before it is",
         "moved-replica",
     ),
+    Mutation(
+        "woken-pop-not-propagated",
+        "cluster/sessions/blocking.py",
+        "        db.keyspace.propagate(db.index, taken[1])\n",
+        "",
+        "replicas keep the elements that a blocked client has taken",
+        "random",
+        500000,
+    ),
 ]

@@ -379,4 +379,22 @@ MUTATIONS = [
         "storage-stories",
         25,
     ),
+    Mutation(
+        "start-opens-first-increment",
+        _AOF,
+        "name = manifest.incrs[-1].name",
+        "name = manifest.incrs[0].name",
+        "after a crash in a rewrite, new commands go into the older incr file",
+        "storage",
+        500035,
+    ),
+    Mutation(
+        "writes-after-last-save",
+        _SHUTDOWN,
+        "        self._server.pauses.pause_until_exit()\n",
+        "",
+        "a node accepts writes between its last save and its exit",
+        "storage",
+        500002,
+    ),
 ]
