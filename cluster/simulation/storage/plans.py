@@ -65,6 +65,13 @@ _ENDS: Final = (
     *("kill-all", "cut-power", "cut-power", "shut-down until-exit", "shut-down until-exit unplug"),
     *("crash-later={calls} until-exit", "cut-power-later={calls} until-exit", "cut-power-later={calls} until-exit"),
 )
+_QUIET_ENDS: Final = (
+    "",
+    "rest@=800 pass@=60 rest@=3100 cut-power@",
+    "slow-child@=3000 bgsave@ slow-child@=20 pass@=60 shut-down@ until-exit@ pass@=700",
+    "pass@=200 stop@=300 flush-all@ resynchronise@ until-loading@ until-in-step@",
+)
+"""The last episode: the clients rest, a child outlasts its parent, or a replica misses a FLUSHALL."""
 
 
 @attrs.frozen
@@ -107,7 +114,9 @@ def search(rng: Random) -> Plan:
         if world != "durable" and rng.random() < 0.4:  # A durable shard without its majority may need an operator.
             words.append(f"{rng.choice(('kill-all', 'unplug'))}@{everyone}")
         words.append("heal@0")
-    return Plan(world, nodes, settings, " ".join(words), rng.choice((0, 200)))
+    load_ms, victim = rng.choice((0, 200)), rng.randrange(nodes)
+    words += [word.replace("@", f"@{victim}") for word in rng.choice(_QUIET_ENDS).split()]
+    return Plan(world, nodes, settings, " ".join(words), load_ms)
 
 
 STORIES: Final = {

@@ -96,6 +96,12 @@ def _tear_file(node: SimulatedServer, count: int) -> None:
         node.world.history.diary(node).cut_off()
 
 
+def _rest(node: SimulatedServer, duration_ms: int) -> None:
+    node.world.history.is_writing = False
+    node.world.run(duration_ms)
+    node.world.history.is_writing = True
+
+
 def _heal(node: SimulatedServer, _value: int) -> None:
     assert isinstance(node.world, StorageWorld)
     node.world.check_healed()
@@ -106,6 +112,7 @@ _STEPS: Final[dict[str, Step]] = {
     **{f"until-{name}": _await(moment) for name, moment in MOMENTS.items()},
     "until-nodes-conf": _await_nodes_conf,
     "pass": lambda node, duration_ms: node.world.run(duration_ms),
+    "rest": _rest,
     "heal": _heal,
     "resynchronise": _resynchronise,
     "promote": _promote,

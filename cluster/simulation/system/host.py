@@ -44,6 +44,7 @@ class Host:
         """The open ends of the connections with other machines, oldest first."""
         self.is_powered = True
         """False after a power cut: the machine does not even refuse connections."""
+        self.power_cuts = 0
         self.process = SimulatedProcess(self)
         """The latest process, which may have ended."""
         self.process.end()
@@ -126,7 +127,7 @@ class Host:
 
     def cut_power(self) -> None:
         """Switch the machine off. Its connections are not closed, and what was not synced may be lost."""
-        self.is_powered = False
+        self.is_powered, self.power_cuts = False, self.power_cuts + 1
         for end in self.endpoints:
             end.fail(0)
         self.kill()

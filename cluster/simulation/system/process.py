@@ -1,8 +1,8 @@
 """A simulated process: descriptors, threads, signals, forked children, and its end at any system call.
 
 Forks       A child does its work at once, so it sees the memory at the time of the fork. Whatever others could notice
-            (data for its parent, a rename, its end) follows step by step within ``Host.child_ms``. It dies with its
-            parent. Its writes never wait for room.
+            (data for its parent, a rename, its end) follows step by step within ``Host.child_ms``. It dies with a
+            parent that is killed, and outlasts one that exits. Its writes never wait for room.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class SimulatedProcess(Process):
         """In a forked child: the effects that follow later, each with a delay of its own."""
         self._handlers: dict[int, Handler] = {}
         self.children: dict[int, SimulatedProcess] = {}
-        self._spins = 0
+        self._spins, self._power_cuts = 0, host.power_cuts
 
     # -- the simulator's side ---------------------------------------------------------------------------
 
@@ -92,7 +92,7 @@ class SimulatedProcess(Process):
         if not self.is_alive:
             return
         self.is_alive, self.is_stopped, self.exit_code = False, False, code
-        for child in self.children.values():
+        for child in self.children.values() if code < 0 else ():
             child.end()
         self.host.scheduler.guarded(self.on_end)
         for fd in list(self.descriptors):
@@ -198,6 +198,9 @@ class SimulatedProcess(Process):
     def _take_steps(self, code: int, pace_ms: int) -> None:
         """Take a child's next step, and plan the one after it."""
         if not self.is_alive:
+            return
+        if self.host.power_cuts != self._power_cuts:
+            self.end()
             return
         if not self.steps:
             self.end(code)
