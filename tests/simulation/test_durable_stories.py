@@ -13,6 +13,8 @@ from cluster.simulation.durable.world import DurableWorld
 from cluster.simulation.machines.node import NODES_CONF
 from cluster.simulation.machines.server import DIR
 
+pytestmark = pytest.mark.slow
+
 
 def started(masters: int = 1, replicas: int = 2, **settings: int | bool | str) -> DurableWorld:
     world = DurableWorld(1, 0, **settings)
@@ -42,7 +44,7 @@ def test_a_manual_failover_answers_every_write_and_needs_no_snapshot() -> None:
 
 
 @pytest.mark.parametrize("mode", [FailoverMode.NORMAL, FailoverMode.FORCE])
-@pytest.mark.parametrize("replicas", [3, pytest.param(4, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("replicas", [3, 4])
 def test_the_operator_chooses_the_next_master_of_a_large_shard(replicas: int, mode: FailoverMode) -> None:
     world = started(replicas=replicas)
     world.history.is_writing = mode is FailoverMode.NORMAL  # FORCE needs a replica that lacks nothing.

@@ -11,6 +11,8 @@ from cluster.simulation.operators.routines import ROUTINES, step, wait
 from cluster.simulation.runs import Run, failure_of, plan_run, run
 from cluster.simulation.scenarios import Cluster
 
+pytestmark = pytest.mark.slow
+
 
 def in_cluster(masters: str, replicas: str, *steps: Fault) -> Run:
     """Return a routine for six nodes with default timeouts, and with this persistence for each role."""
@@ -44,10 +46,7 @@ SAFE = {
 }
 
 
-QUICK = ("only masters save, and all nodes restart", "a master returns empty under Sentinels", "a backup is restored")
-
-
-@pytest.mark.parametrize("name", [pytest.param(name, marks=() if name in QUICK else pytest.mark.slow) for name in SAFE])
+@pytest.mark.parametrize("name", SAFE)
 def test_a_routine_keeps_the_data(name: str) -> None:
     assert set(run(SAFE[name]).lost) <= {"operator", "empty master"}
 
@@ -58,7 +57,6 @@ def test_writes_that_no_disk_has_may_be_lost() -> None:
     assert set(run(routine).lost) == {"unsaved"}
 
 
-@pytest.mark.slow
 def test_a_stale_replica_may_win_after_the_node_timeout() -> None:
     routine = in_cluster("aof", "aof", step("link-down", 3), wait(1500), *restart("kill-all", 4000))
 

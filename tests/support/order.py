@@ -21,8 +21,6 @@ LONG_FILES: Final = (
     "tests/persistence/test_hostile_bytes.py",
     "tests/sentinel/test_failover_stories.py",
     "tests/simulation/test_cluster_stories.py",
-    "tests/simulation/test_found_faults.py",
-    "tests/simulation/test_random_faults.py",
     "tests/simulation/test_whole_moves.py",
 )
 """The files that take half a minute or more, and that the alphabet puts near the end."""
