@@ -238,6 +238,7 @@ def test_a_shard_returns_from_the_snapshots_of_its_shutdown() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.release  # In CI, the simulator checks this.
 def test_the_snapshot_of_an_uncommitted_flushall_does_not_continue_the_stream() -> None:
     with DurableCluster(save="3600 1") as cluster:
         master, *replicas = cluster.nodes

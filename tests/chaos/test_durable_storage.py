@@ -65,6 +65,7 @@ def test_files_and_commands_that_fail_cost_no_write() -> None:
         assert "durable_failed_command" not in first.cluster_info()
 
 
+@pytest.mark.release  # In CI, the simulator checks this.
 def test_a_start_with_a_wrong_setting_leaves_the_position_in_the_file() -> None:
     directives = {"appendonly": "yes", "appendfsync": "always", "compatible_with": "valkey-9.1"}
     with DurableCluster(1, 1, cluster_databases=2, **directives) as cluster:

@@ -104,6 +104,7 @@ def given_a_life(node: OurNode, writers: list[Writer], rng: random.Random) -> No
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.release  # In CI, the simulator checks this.
 def test_no_acknowledged_write_is_lost(seed: int) -> None:
     rng = random.Random(seed)
     preamble = rng.choice(("yes", "no"))
@@ -128,6 +129,7 @@ def test_no_acknowledged_write_is_lost(seed: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("policy", ["everysec", "no"])
+@pytest.mark.release  # In CI, the simulator checks this.
 def test_other_policies_keep_a_prefix(policy: str) -> None:
     """A killed process does not lose data that it has written to the file. The stored keys are the first ones."""
     rng = random.Random(policy)

@@ -529,6 +529,7 @@ def test_time_that_the_disk_needs_is_no_stall() -> None:
 
 
 @pytest.mark.parametrize("seed", range(2))
+@pytest.mark.release
 def test_whatever_fails_there_is_one_master_in_the_end(seed: int) -> None:
     plan = plan_run("sentinels", seed, sentinels=3 if seed % 2 else 5)
     world = plan.create(None)

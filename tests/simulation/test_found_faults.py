@@ -59,6 +59,7 @@ def test_the_final_check_waits_for_a_failover_that_was_ordered_during_the_faults
     assert run(Run(8, Cluster(1, 2), faults, 1600, 0, {"durable_writes": "yes"})).lost == {}
 
 
+@pytest.mark.release
 def test_all_nodes_follow_a_durable_master_after_many_elections_in_partitions() -> None:
     """With another order of messages, such faults can leave a master with a smaller epoch than its predecessor's."""
     faults = (

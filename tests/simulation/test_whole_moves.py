@@ -36,7 +36,7 @@ def test_seeds_of_moves_draw_the_defaults_most_often() -> None:
     assert sum(not settings["appendonly"] for settings in drawn) > len(drawn) / 2
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_successor_claims_no_slots_of_its_former_master_while_their_epochs_are_equal() -> None:
     faults = (
         Fault(0, "skew-links", (), 300),
@@ -50,7 +50,7 @@ def test_a_successor_claims_no_slots_of_its_former_master_while_their_epochs_are
     run(Run(11431, Cluster(3, 1), faults, 2000, 200, SYNCED, modes=("no", "no", "no"), has_moves=True))
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_replaced_durable_source_takes_no_epoch_on_late_acknowledgements() -> None:
     faults = (
         Fault(0, "reshard", (2,), 2800),
