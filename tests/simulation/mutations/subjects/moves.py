@@ -24,6 +24,7 @@ MUTATIONS = [
         "return True",
         "a move goes on after entries that no majority has",
         "moves-stories",
+        2,
     ),
     Mutation(
         "move-grants-uncommitted",
@@ -32,6 +33,7 @@ MUTATIONS = [
         "if True:\n            self._ctx.owners.give(",
         "the grant leaves before the source's successors know it",
         "moves-stories",
+        2,
     ),
     Mutation(
         "move-without-pause",
@@ -40,6 +42,7 @@ MUTATIONS = [
         "return 0",
         "the source accepts writes that the target does not get",
         "moves-stories",
+        8,
     ),
     Mutation(
         "move-needs-no-answer",
@@ -56,6 +59,7 @@ MUTATIONS = [
         '            self._take_back("")',
         "the source takes the slots back when the link is lost",
         "moves-stories",
+        7,
     ),
     Mutation(
         "move-ignores-denial",
@@ -64,6 +68,7 @@ MUTATIONS = [
         "elif False:",
         "slots that the target has denied stay without an owner",
         "moves-stories",
+        9,
     ),
     Mutation(
         "move-successor-forgets-grant",
@@ -72,6 +77,7 @@ MUTATIONS = [
         "        elif entry.phase is not Phase.RELEASED:\n            ctx.owners.take(entry.slots, None)\n",
         "the source's successor takes granted slots back",
         "moves-stories",
+        4,
     ),
     Mutation(
         "move-reuses-name",
@@ -80,6 +86,7 @@ MUTATIONS = [
         "phase=Phase.EXPORTING",
         "the next attempt has the name of one that has failed",
         "moves-stories",
+        11,
     ),
     Mutation(
         "move-ignores-resume",
@@ -88,6 +95,7 @@ MUTATIONS = [
         "elif ",
         "a target in doubt does not take the slots when the source asks",
         "moves-stories",
+        37,
     ),
     Mutation(
         "move-done-before-sync",
@@ -96,6 +104,7 @@ MUTATIONS = [
         "lambda: True",
         "the source deletes keys that are on no disk of the target",
         "moves-stories",
+        12,
     ),
     Mutation(
         "move-ignores-flush",
@@ -104,6 +113,7 @@ MUTATIONS = [
         "pass",
         "a move goes on with a copy that FLUSHALL has made wrong",
         "moves-stories",
+        9,
     ),
     Mutation(
         "move-keeps-discarded-keys",
@@ -112,6 +122,7 @@ MUTATIONS = [
         "if True:",
         "the keys of a failed attempt stay at the target",
         "moves-stories",
+        11,
     ),
     Mutation(
         "move-keeps-released-keys",
@@ -136,6 +147,7 @@ MUTATIONS = [
         "if True:",
         "a former master does not follow a successor that has other slots",
         "moves-stories",
+        13,
     ),
     Mutation(
         "move-leaves-slots-with-former-master",
@@ -144,6 +156,7 @@ MUTATIONS = [
         "False",
         "a target that was replaced during its claim stays a second master of its shard",
         "moves-stories",
+        78,
     ),
     Mutation(
         "move-charter-stores-grant",
@@ -152,6 +165,7 @@ MUTATIONS = [
         "return shard.ctx.state.myself.slot_bits",
         "a charter without the slots outlives their uncommitted grant",
         "moves-stories",
+        17,
     ),
     Mutation(
         "move-waits-for-ever",
@@ -160,6 +174,7 @@ MUTATIONS = [
         "awaited += 1",
         "a replica that never catches up keeps granted slots down",
         "moves-stories",
+        18,
     ),
     Mutation(
         "move-trusts-old-files",
@@ -168,6 +183,7 @@ MUTATIONS = [
         "missed = 0",
         "files from before a move bring the keys of its slots back",
         "moves-stories",
+        19,
     ),
     Mutation(
         "move-trusts-old-snapshot",
@@ -176,6 +192,7 @@ MUTATIONS = [
         "files_loaded(lambda: False)",
         "deleted keys return when the source starts from its old snapshot",
         "moves-stories",
+        20,
     ),
     Mutation(
         "move-forgets-grant-at-start",
@@ -184,6 +201,7 @@ MUTATIONS = [
         "()",
         "deleted keys return when the source crashes before the target's answer",
         "moves-stories",
+        21,
     ),
     Mutation(
         "move-counts-any-follower",
@@ -192,6 +210,7 @@ MUTATIONS = [
         "return max(map(_offset_of, self._replication.feed.replicas))",
         "a follower outside the cluster stands in for a stalled replica",
         "moves-stories",
+        25,
     ),
     Mutation(
         "move-replica-spares-save",
@@ -200,6 +219,7 @@ MUTATIONS = [
         "or not server.settings.save or server.replication.feed.replicas or",
         "a target with a replica skips its save",
         "moves-stories",
+        23,
     ),
     Mutation(
         "move-takes-earlier-save",
@@ -208,6 +228,7 @@ MUTATIONS = [
         "wanted = saver.files_begun",
         "a snapshot from before the move counts as the target's save",
         "moves-stories",
+        23,
     ),
     Mutation(
         "move-skips-sync",
@@ -216,6 +237,7 @@ MUTATIONS = [
         "is_put_off or True:",
         "a move goes on before the append-only file is synced",
         "moves-stories",
+        12,
     ),
     Mutation(
         "move-pauses-no-client",
@@ -224,6 +246,7 @@ MUTATIONS = [
         "pause_slots(0, 0)",
         "the source takes writes during the switch",
         "moves-stories",
+        8,
     ),
     Mutation(
         "move-refuses-full-cache",
@@ -232,6 +255,7 @@ MUTATIONS = [
         "if False else free_bytes",
         "a full cache refuses a slot at once",
         "moves-stories",
+        26,
     ),
     Mutation(
         "move-evicts-nothing",
@@ -240,6 +264,7 @@ MUTATIONS = [
         "server.memory_limit.free_bytes() < needed_bytes",
         "a full cache makes no room for a slot",
         "moves-stories",
+        26,
     ),
     Mutation(
         "move-replaces-library",
@@ -248,6 +273,7 @@ MUTATIONS = [
         'True:\n            self._take_command([b"FUNCTION", b"LOAD", b"REPLACE", code]',
         "a move rolls the target's library back",
         "moves-stories",
+        27,
     ),
     Mutation(
         "move-sends-no-library",
@@ -256,6 +282,7 @@ MUTATIONS = [
         "pass",
         "the target lacks the source's libraries",
         "moves-stories",
+        27,
     ),
     Mutation(
         "move-drops-waiting-writes",
@@ -264,6 +291,7 @@ MUTATIONS = [
         "self._behind_snapshot.clear()",
         "the writes during the snapshot do not reach the target",
         "moves-stories",
+        27,
     ),
     Mutation(
         "move-keeps-entries-local",
@@ -272,6 +300,7 @@ MUTATIONS = [
         "pass",
         "replicas and the append-only file get no entry of a move",
         "moves-stories",
+        1,
     ),
     Mutation(
         "move-trims-silently",
@@ -280,6 +309,7 @@ MUTATIONS = [
         "if False:",
         "the source's replicas keep the moved keys",
         "moves-stories",
+        27,
     ),
     Mutation(
         "move-snapshot-lacks-ledger",
@@ -288,6 +318,7 @@ MUTATIONS = [
         "if False:",
         "a snapshot has the keys of an import without its entry",
         "moves-stories",
+        30,
     ),
     Mutation(
         "move-rewrite-lacks-ledger",
@@ -296,6 +327,7 @@ MUTATIONS = [
         "for entry in ():",
         "a rewritten file has the keys of an import without its entry",
         "moves-stories",
+        29,
     ),
     Mutation(
         "move-sync-drops-ledger",
@@ -304,6 +336,7 @@ MUTATIONS = [
         "pass",
         "a replica that loads a snapshot knows no open move",
         "moves-stories",
+        30,
     ),
     Mutation(
         "move-loses-expiry",
@@ -312,6 +345,7 @@ MUTATIONS = [
         "write_table(values, {}, write,",
         "moved keys never expire",
         "moves-stories",
+        26,
     ),
     Mutation(
         "move-misses-batches",
