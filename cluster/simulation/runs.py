@@ -11,6 +11,7 @@ from typing import Final
 
 import attrs
 
+from cluster.dialects.table import VALKEY_9_1
 from cluster.simulation.configurations import draw
 from cluster.simulation.durable import dense
 from cluster.simulation.durable.dense_orders import repair
@@ -178,6 +179,8 @@ def plan_run(
     if scenario in SCENARIOS or scenario in TOOL_SCENARIOS:
         settings = draw(rng, cluster.masters, without=row.undrawn) | settings
     faults = row.plan(rng, cluster, duration_ms)
+    if any(fault.kind == "leave-shard" for fault in faults):
+        settings = settings | {"compatible_with": VALKEY_9_1}  # The others lack CLUSTER REPLICATE NO ONE.
     if takeover and scenario not in DURABLE_SCENARIOS:
         faults = [
             attrs.evolve(fault, kind="failover-takeover") if fault.kind == "failover-force" else fault

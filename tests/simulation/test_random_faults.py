@@ -15,7 +15,7 @@ from random import Random
 import attrs
 import pytest
 
-from cluster.dialects.table import IN_ALL, VALKEY_9_1
+from cluster.dialects.table import IN_ALL, REDIS_7_0, VALKEY_9_1
 from cluster.simulation.__main__ import main
 from cluster.simulation.configurations import CHOICES, draw
 from cluster.simulation.faults import Fault
@@ -63,6 +63,14 @@ def test_the_seed_draws_the_dialect_unless_an_option_names_it(monkeypatch: pytes
 
     assert set(dialects[:12]) == set(IN_ALL)
     assert set(dialects[12:]) == {VALKEY_9_1}
+
+
+@pytest.mark.slow
+def test_a_replica_leaves_its_shard_whichever_dialect_the_option_names(capsys: pytest.CaptureFixture[str]) -> None:
+    main(["--scenario", "durable-replacements", "--seed", "200088", "--compatible-with", REDIS_7_0, "--trace", "-"])
+
+    trace = capsys.readouterr().out
+    assert "FAULT leave-shard" in trace and "wrong number of arguments" not in trace
 
 
 def test_seeds_draw_every_choice_and_the_defaults_most_often() -> None:
