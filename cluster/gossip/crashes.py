@@ -77,6 +77,13 @@ def note_sign_of_life(ctx: Context, node: Node) -> None:
         ctx.todo(SAVE_UPDATE)
 
 
+def note_stop(ctx: Context, node: Node) -> None:
+    """Take back the report of a crash of ``node``. A refusal can arrive before the message that announces a stop."""
+    if node is ctx.state.myself.master and ctx.state.in_step_ms:
+        ctx.state.in_step_ms = 0
+        ctx.todo(Todo.ANNOUNCE)
+
+
 def note_offset(ctx: Context, master: Node, offset: int) -> None:
     """Keep the last offset of this node's master if it is old enough, before ``offset`` replaces it."""
     is_old = ctx.age_ms(master.repl_offset_ms) >= IN_STEP_MS

@@ -180,6 +180,8 @@ class GossipEngine:
         sender.health = header.state
         sender.has_no_data = MessageFlags.NO_DATA in header.mflags
         sender.is_stopping = MessageFlags.STOPPING in header.mflags
+        if sender.is_stopping:
+            crashes.note_stop(ctx, sender)
         sender.risk, sender.condition, sender.lender = header.risk, header.condition, header.lender
         if sender is state.myself.master:
             crashes.note_offset(ctx, sender, header.repl_offset)

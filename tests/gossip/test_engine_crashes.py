@@ -184,6 +184,24 @@ def test_only_a_replica_that_was_in_step_reports_it_and_requests_votes_before_th
     assert waited_ms >= NODE_TIMEOUT_MS - CRASH_TIMEOUT_MS if flaw else waited_ms == 0
 
 
+@pytest.mark.slow
+def test_a_replica_takes_its_report_back_when_it_hears_of_the_stop_after_a_refusal() -> None:
+    cluster = Cluster()
+    bench, master = cluster.bench, cluster.a
+    bench.state.hand_over_slots(bench.myself, cluster.replicas[0])
+    bench.replicate(master)
+    bench.data.link_lost_ms, bench.data.is_link_up, bench.data.is_synchronised = bench.now_ms, False, True
+    effects = cluster.crash(master, hangs_up=False, is_in_step=False) + cluster.run(100)
+    assert Condition.WAS_IN_STEP in sent(effects, MessageType.PONG)[-1].header.condition
+
+    effects = bench.hear(master, MessageType.PONG, mflags=MessageFlags.STOPPING) + cluster.run(500)
+    bench.hear(cluster.b, MessageType.FAIL, Fail(master.node_id))
+    waited_ms = cluster.until(lambda: bench.state.election.is_requested, 2 * NODE_TIMEOUT_MS)
+
+    assert Condition.WAS_IN_STEP not in sent(effects, MessageType.PONG)[-1].header.condition
+    assert waited_ms >= NODE_TIMEOUT_MS - 2 * CRASH_TIMEOUT_MS
+
+
 def test_a_report_of_an_earlier_crash_does_not_count() -> None:
     cluster = Cluster()
     cluster.bench.report(cluster.b, cluster.a, FAILING)
