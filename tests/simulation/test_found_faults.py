@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.simulation.faults import Fault
-from cluster.simulation.runs import Run, run
+from cluster.simulation.runs import Run, plan_run, run
 from cluster.simulation.scenarios import Cluster, Settings
 
 pytestmark = pytest.mark.slow
@@ -152,3 +152,13 @@ def test_a_node_syncs_its_append_only_file_each_second_after_its_clock_was_set_b
     outcome = run(Run(1, Cluster(1, 0), faults, 3000))
 
     assert set(outcome.lost) == {"fsync"}
+
+
+def test_a_master_is_not_replaced_whose_port_refuses_before_its_replica_hears_of_the_stop() -> None:
+    """The master returns with a backup, which an early successor would overwrite."""
+    assert set(run(plan_run("restart-backup-now", 200164)).lost) == {"operator"}
+
+
+def test_a_master_may_send_two_votes_after_one_save() -> None:
+    """The requests of two epochs arrive together when a link works again."""
+    assert run(plan_run("restart-empty-no-votes", 200069)).lost == {}

@@ -234,7 +234,9 @@ class Checker:
             self._check_saved(node, header.current_epoch)
             self._requests[header.sender, header.current_epoch] = header
         if header.type is MessageType.FAILOVER_AUTH_ACK:
-            if saved["lastVoteEpoch"] != header.current_epoch:
+            # One save can cover several votes, which then leave in the order of their epochs.
+            last = saved["lastVoteEpoch"]
+            if last < header.current_epoch or (last > header.current_epoch and (header.sender, last) in self.votes):
                 self.fail(f"{node} votes in epoch {header.current_epoch}, {saved} is on disk")
             vote = (header.sender, header.current_epoch)
             self.votes[vote] = self.votes.get(vote, 0) + 1
