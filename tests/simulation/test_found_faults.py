@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 
 from cluster.simulation.faults import Fault
+from cluster.simulation.machines.node import NODES_CONF
 from cluster.simulation.runs import Run, plan_run, run
 from cluster.simulation.scenarios import Cluster, Settings
+from cluster.simulation.world import World
 
 pytestmark = pytest.mark.slow
 
@@ -162,3 +164,19 @@ def test_a_master_is_not_replaced_whose_port_refuses_before_its_replica_hears_of
 def test_a_master_may_send_two_votes_after_one_save() -> None:
     """The requests of two epochs arrive together when a link works again."""
     assert run(plan_run("restart-empty-no-votes", 200069)).lost == {}
+
+
+def test_a_node_syncs_the_nodes_conf_that_a_killed_process_has_left() -> None:
+    """The node would send an epoch that a power cut can still take back."""
+    world = World(1, 0)
+    world.start_cluster(1, 0)
+    node = world.nodes[0]
+    node.kill()
+    file = node.disk.find(NODES_CONF)
+    file.data = bytearray(file.data.replace(b"currentEpoch 1 ", b"currentEpoch 7 "))
+    assert "currentEpoch 7 " not in node.synced_nodes_conf()
+
+    node.start()
+    world.run_until(lambda: not node.is_starting, 1000)
+
+    assert "currentEpoch 7 " in node.synced_nodes_conf()
