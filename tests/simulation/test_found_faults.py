@@ -180,3 +180,8 @@ def test_a_node_syncs_the_nodes_conf_that_a_killed_process_has_left() -> None:
     world.run_until(lambda: not node.is_starting, 1000)
 
     assert "currentEpoch 7 " in node.synced_nodes_conf()
+
+
+def test_a_follower_without_cluster_mode_passes_over_the_cluster_commands_in_its_stream() -> None:
+    """A master with Valkey's dialect sends CLUSTER SETSLOT to its replicas. A logged error would fail the run."""
+    run(plan_run("reshard-during-failover", 200328))

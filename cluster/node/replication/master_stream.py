@@ -174,6 +174,9 @@ class MasterStream:
 
         The replica's data differs from the master's then, or the replica does not know the command.
         """
+        is_about_roles = b" ".join(argv[:2]).lower() in _ONLY_ABOUT_ROLES
+        if is_about_roles and self._server.cluster is None:
+            return  # A follower without cluster mode has no roles to change.
         name = argv[0].decode("utf-8", "backslashreplace")
         text = reply[1:].split(b"\r\n", 1)[0].decode("utf-8", "backslashreplace")
         self._server.log.warning(
@@ -187,7 +190,7 @@ class MasterStream:
             # The operator prefers no replica to one whose data differs.
             text = f"This replica panicked sending an error to its master after processing the command '{name}'"
             panic(self._server.log, text)
-        if b" ".join(argv[:2]).lower() not in _ONLY_ABOUT_ROLES:
+        if not is_about_roles:
             self._note_gap(argv[0])
 
     def _note_gap(self, name: bytes) -> None:
