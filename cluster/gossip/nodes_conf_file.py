@@ -9,7 +9,6 @@ damage it, but the node goes on.
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import functools
 import os
@@ -75,7 +74,7 @@ class NodesConfFile:
             return False
 
     def load(self, now_ms: int) -> LoadedConfig | None:
-        """Read the file, and put it on disk. Return None if it is missing or empty. Raises ConfigError."""
+        """Read the file. Return None if it is missing or empty. Raises ConfigError."""
         try:
             with MACHINE.files.open_file(self.path, "rb") as file:
                 content = file.read()
@@ -84,9 +83,6 @@ class NodesConfFile:
         except OSError as error:
             reason = os.strerror(error.errno or 0)
             raise ConfigError(f"Loading the cluster node config from {self.name}: {reason}") from error
-        if content:
-            with contextlib.suppress(OSError):  # The next save reports a disk that fails.
-                self.sync()  # A process that was killed may have left its last save unsynced.
         return parse(normalized_text(content).decode("latin-1"), now_ms) if content else None
 
     def save(self, text: str, *, fsync: bool) -> None:

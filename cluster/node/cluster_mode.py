@@ -6,6 +6,7 @@ until the data is loaded. Units: monotonic ms unless the name says otherwise.
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -197,6 +198,9 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
             server.bus.save_config(fsync=True)
         except OSError as failure:
             raise ConfigError(f"Fatal: can't update cluster config file: {failure.strerror}") from None
+    else:
+        with contextlib.suppress(OSError):  # The next save reports a disk that fails.
+            nodes_conf.sync()  # A process that was killed may have left its last save unsynced.
     server.events = EventLog(server, host.durable.engine.shard, MACHINE.files.abspath(path), is_new_node=loaded is None)
     server.bus.on_save = server.events.look_soon
     server.events.start(nursery)
