@@ -76,11 +76,13 @@ class Role:
         if was_master:
             # An empty master may have lost its data in a restart.
             state.has_complete_data = state.has_complete_data or self._facts.has_keys()
+            # A replica of a cluster starts as a master, with the position and the database of its snapshot.
+            database = 0 if state.cached_master is None else state.cached_master.database
             self._discard_cached_master()
             # Bytes that are not in the backlog yet belong to the history that this server will claim to have.
             self.feed.settle()
             state.has_own_writes = state.master_repl_offset > self.feed.confirmed_offset
-            self.cache_myself(now_ms)
+            self.cache_myself(now_ms, database)
             self.feed.role_changed()
         state.link = LinkState.CONNECT
         self._effects.append(RoleChanged())
@@ -125,7 +127,7 @@ class Role:
         self.feed.role_changed()
         self._effects.append(RoleChanged())
 
-    def cache_myself(self, now_ms: int, database: int = 0) -> None:
+    def cache_myself(self, now_ms: int, database: int) -> None:
         """Keep this server's own position in its history, to ask the master for the rest."""
         self._log(
             "notice",

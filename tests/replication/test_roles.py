@@ -291,6 +291,16 @@ def test_a_restarted_replica_asks_to_go_on_from_its_snapshot() -> None:
     assert ConnectToMaster("10.0.0.1", 7000) in world.effects
 
 
+def test_a_restarted_replica_of_a_cluster_goes_on_in_the_database_of_its_snapshot() -> None:
+    """It gets the address of its master only after the load. The rest of the stream need not begin with SELECT."""
+    world = World()
+    world.input(world.replication.restore_history, MASTER_ID, 700, 2, as_replica=True)
+    world.input(world.replication.set_master, "10.0.0.1", 7000)
+    cached = world.replication.state.cached_master
+    assert cached is not None
+    assert (cached.replid, cached.applied_offset, cached.database) == (MASTER_ID, 700, 2)
+
+
 def test_a_restarted_master_lets_replicas_go_on_that_have_no_more_than_its_snapshot() -> None:
     world = World()
     world.input(world.replication.restore_history, MASTER_ID, 700, 0)
