@@ -188,12 +188,16 @@ def _close_client_port(world: DurableWorld, node: DurableNode, value: int) -> No
 
 
 def _forge_acks(world: DurableWorld, nodes: list[DurableNode], value: int) -> None:
-    """For ``value`` milliseconds, let the second node's link acknowledge the first node's marks for all members."""
+    """For ``value`` milliseconds, let the second node's link acknowledge the first node's marks for the others.
+
+    The link does not lie in its own name, because a master must believe that.
+    """
     master, impostor = nodes
 
     def forge() -> None:
         numbers = (*master.shard.position, master.durability.commits.marked_ms)
-        texts = [b"%b %d %d %d 0" % (node_id.encode(), *numbers) for node_id in master.shard.charter.members[1:]]
+        others = [node_id for node_id in master.shard.charter.members[1:] if node_id != impostor.node_id]
+        texts = [b"%b %d %d %d 0" % (node_id.encode(), *numbers) for node_id in others]
         for end in _streams(impostor, is_outbound=True):
             if end.peer is not None and end.peer.host is master:
                 offset = impostor.replication.state.master_repl_offset
