@@ -17,6 +17,8 @@ ANSWER_MS: Final = 600
 """A working master gets acknowledgements at least this often."""
 RECENT_MS: Final = 1500
 """An election that has begun within this time may still be going on."""
+POLL_MS: Final = 500
+"""An election begins within this time after the master has been silent for the node timeout."""
 
 
 def _each(holds: Callable[[DurableNode], bool], complaint: str) -> Perform:
@@ -42,12 +44,15 @@ def _commit(nodes: list[DurableNode]) -> bool:
 
 
 def _elect(nodes: list[DurableNode]) -> bool:
-    """Return False if two of three members have complete data, but neither a master nor a recent election."""
+    """Return False if two of three members have complete data, and an election is overdue."""
     are_complete = all(
         node.is_awake and node.has_complete_data and len(node.shard.charter.members) == 3 for node in nodes
     )
     return not are_complete or any(
-        node.leads or node.now_ms - max(node.shard.term_began_ms, node.shard.heard_ms) < RECENT_MS for node in nodes
+        node.leads
+        or node.now_ms - node.shard.term_began_ms < RECENT_MS
+        or node.now_ms - node.shard.heard_ms < node.settings.cluster_node_timeout + POLL_MS
+        for node in nodes
     )
 
 
