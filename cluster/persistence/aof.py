@@ -135,10 +135,16 @@ class AppendOnlyFile:
     @property
     def is_settled(self) -> bool:
         """True if all effects are on the disk and no rewrite waits, so that :meth:`cron` has nothing to do."""
-        if self.rewrites.scheduled or self._state is AofState.OFF:
-            return not self.rewrites.scheduled
+        is_due = self.rewrites.scheduled or self.rewrites.is_preparing
+        if is_due or self._state is AofState.OFF:
+            return not is_due
         is_written = not self._buffer and self._synced_size == self.incr_size
         return is_written and self._state is AofState.ON and self.last_write_ok
+
+    @property
+    def has_much_to_sync(self) -> bool:
+        """True if clients would wait long for a sync in the main thread."""
+        return self._is_syncing_ahead or self.buffer_bytes + self.incr_size - self._synced_size >= SYNC_AHEAD_BYTES
 
     def has_synced(self, position: int) -> bool:
         """Return whether a restart after a power failure finds all effects up to this position."""

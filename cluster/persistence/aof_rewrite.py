@@ -50,6 +50,8 @@ class AofRewriting:
         self._as_rdb = True
         """True if the current or last child writes the base as an RDB file, false for commands."""
         self.scheduled = False
+        self.is_preparing = False
+        """True while a rewrite that BGREWRITEAOF has started syncs the old file in the background."""
         self.started_unix_s = -1
         self.last_duration_s = -1
         self.last_ok = True
@@ -63,6 +65,11 @@ class AofRewriting:
         """True while a child process rewrites the file."""
         child = self._saver.child
         return child is not None and child.kind is ChildKind.AOF
+
+    @property
+    def is_in_progress(self) -> bool:
+        """True while clients see a rewrite, which can be before its child exists."""
+        return self.is_preparing or self.is_running
 
     def write_base(
         self,
@@ -92,10 +99,16 @@ class AofRewriting:
             progress=progress,
         )
 
+    def order(self) -> bool:
+        """Start a rewrite for BGREWRITEAOF; return False on an error. With much to sync, :meth:`cron` forks later."""
+        self.is_preparing, self.started_unix_s = self._aof.has_much_to_sync, clock.unix_ms() // 1000
+        return self.is_preparing or self.start()
+
     def start(self) -> bool:
         """Fork a child that writes a new base, and open a new incr file. On an error, log it and return False."""
         if self._host.child_is_active():
             return False
+        self.is_preparing = False
         folder = self._aof.folder
         try:
             folder.create()
@@ -267,6 +280,7 @@ class AofRewriting:
 
     def kill(self) -> None:
         """Kill the child, whose file is not needed any more, and wait for its end."""
+        self.is_preparing = False
         child = self._saver.child
         if child is None or child.kind is not ChildKind.AOF:
             return
@@ -298,12 +312,12 @@ class AofRewriting:
 
     def cron(self) -> None:
         """Start the rewrite that is due. Call this ten times a second."""
-        if self._host.child_is_active():
-            return
-        if self.scheduled:
-            if not self._aof.syncs_ahead() and not self._is_limited():
+        may_fork = not self._host.child_is_active()
+        if self.scheduled or self.is_preparing:
+            # The syncs go on beside another child, so that little is left at its end.
+            if not self._aof.syncs_ahead() and may_fork and (self.is_preparing or not self._is_limited()):
                 self.start()
-        elif self._growth_is_due():
+        elif may_fork and self._growth_is_due():
             self.start()
 
     def _is_limited(self) -> bool:

@@ -64,7 +64,7 @@ def _cancel_bgsave(client: Session) -> bytes:
 @command("bgrewriteaof")
 def bgrewriteaof(client: Session, argv: list[bytes]) -> bytes:
     aof = client.server.aof
-    if aof.rewrites.is_running:
+    if aof.rewrites.is_in_progress:
         raise CommandError(b"ERR Background append only file rewriting already in progress")
     if client.server.shard.keeps_old_file():
         raise CommandError(b"ERR This member of a durable shard keeps its append only file until it has synchronized")
@@ -72,7 +72,7 @@ def bgrewriteaof(client: Session, argv: list[bytes]) -> bytes:
         aof.rewrites.scheduled = True
         aof.rewrites.consecutive_failures = 0  # After a manual request, the delay that follows failures does not apply.
         return simple(b"Background append only file rewriting scheduled")
-    if not aof.rewrites.start():
+    if not aof.rewrites.order():
         raise CommandError(
             b"ERR Can't execute an AOF background rewriting. Please check the server logs for more information."
         )

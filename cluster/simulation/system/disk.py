@@ -68,6 +68,8 @@ class Disk:
         """The room for files to grow; None for no limit."""
         self.sync_ms = 0
         """The time that a sync takes."""
+        self.sync_ms_per_mb = 0
+        """The further time for each megabyte by which the file has grown since its last sync."""
         self.load_ms = 0
         """The time that reading a data file takes."""
 

@@ -153,7 +153,8 @@ class SimulatedFiles(Files):
 
     def fsync(self, descriptor: int) -> None:
         inode = self.file(descriptor).inode
-        self.process.sleep(self._disk.sync_ms / 1000)
+        megabytes = max(len(inode.data) - len(inode.synced_data), 0) >> 20
+        self.process.sleep((self._disk.sync_ms + megabytes * self._disk.sync_ms_per_mb) / 1000)
         self._change(lambda: self._disk.sync(inode), is_seen=inode.is_folder)
 
     def sync_data(self, descriptor: int) -> None:
