@@ -19,6 +19,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 import warnings
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -290,14 +291,33 @@ def _replication_roles(servers: ServerSet) -> dict[int, dict[str, Any]]:
 
 def _end_unless_released() -> None:
     """End the keeper if its standard input closes without a further line."""
-    if not os.read(0, 1):
+    if os.read(0, 1):
+        return
+    while True:  # Python drops an exception that a signal raises in a finalizer.
         signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+        time.sleep(1)
+
+
+def _exit_once(*_: object) -> None:
+    """Exit, unless an earlier signal's exit is still stopping the servers."""
+    handled = sys.exception()
+    while handled is not None and not isinstance(handled, SystemExit):
+        handled = handled.__context__
+    if handled is None:
+        sys.exit(0)
 
 
 def main() -> None:
     """Start the set that standard input describes, write its status to standard output, and keep it."""
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+    signal.signal(signal.SIGTERM, _exit_once)
     signal.signal(signal.SIGINT, signal.SIG_IGN)
+    try:
+        _keep()
+    finally:
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)  # The fork server is stopped at the exit.
+
+
+def _keep() -> None:
     replies = os.fdopen(os.dup(1), "wb")
     os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
     request = json.loads(sys.stdin.buffer.readline())

@@ -227,6 +227,38 @@ def test_the_servers_end_with_run(number: int, status: int) -> None:
         eventually(lambda: not lives(pid), 60)
 
 
+_KEEPER_IN_A_FINALIZER = """
+import sys, time
+from hashslot import background
+
+class Slow:
+    def __del__(self):
+        print("finalizing", file=sys.stderr)
+        time.sleep(600)
+
+def start(**request):
+    Slow()
+    time.sleep(600)
+
+background.Keeper = start
+background.main()
+"""
+
+
+def test_a_keeper_ends_with_its_starter_also_if_python_drops_the_first_exit() -> None:
+    command = [sys.executable, "-c", _KEEPER_IN_A_FINALIZER]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as keeper:
+        try:
+            keeper.stdin.write("{}\n")
+            keeper.stdin.flush()
+            assert keeper.stderr.readline() == "finalizing\n"
+            keeper.stdin.close()
+
+            assert keeper.wait(60) == 0
+        finally:
+            keeper.kill()
+
+
 def test_ctrl_c_during_up_leaves_nothing(tmp_path: Path) -> None:
     server, note = tmp_path / "never-ready", tmp_path / "pid"
     server.write_text(f"#!/bin/sh\necho $$ > {note}.part; mv {note}.part {note}; exec sleep 600\n")
