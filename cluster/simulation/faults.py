@@ -323,6 +323,15 @@ def _await_service(world: AnySimulation, _machines: list[SimulatedServer], value
     world.run_until(has_master, value)
 
 
+def _await_successor(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
+    """Wait until another node than this one serves a slot."""
+
+    def has_successor() -> bool:
+        return world.owner_of(value) not in (None, machines[0])
+
+    world.run_until(has_successor, 60_000)
+
+
 def _expect_owner(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
     """Fail unless this node serves a slot."""
     if world.owner_of(value) is not machines[0]:
@@ -430,6 +439,7 @@ KINDS: Final[dict[str, Perform]] = {
     **OPERATOR_STEPS,
     **TOOL_STEPS,
     "await-service": _await_service,
+    "await-successor": _await_successor,
     "drop-master-link": _order("CLIENT", "KILL", "TYPE", "master"),
     **STORAGE_STEPS,
 }

@@ -149,8 +149,10 @@ class Checker:
             votes = len(self._voters.get((winner, epoch), ()))
             if votes < node.state.quorum:
                 self.fail(f"{node} was elected in epoch {epoch} with {votes} votes")
-            if self.winners.setdefault(epoch, winner) != winner and not self.had_takeover:
-                self.fail(f"epoch {epoch} was won by {self.winners[epoch]} and by {winner}")
+            # As in Redis, the first winner may vote for another shard in that epoch. The collision is resolved later.
+            first = self.winners.setdefault(epoch, winner)
+            if first != winner and first not in self._voters[winner, epoch] and not self.had_takeover:
+                self.fail(f"epoch {epoch} was won by {first} and by {winner}")
             if not is_ordered:
                 self._check_master_is_gone(node)
             if not _common(node.state.myself.slots, self._requests[winner, epoch].slots):
@@ -327,8 +329,16 @@ class Checker:
             if node.state.myself.is_master and node.state.myself.slot_count:
                 owned = {slot for slot, owner in enumerate(node.state.owners) if owner is node.state.myself}
                 stray = node.writes().keys() - owned
-                if stray:
+                if stray and not self._has_replaced_backup(node):
                     self.fail(f"{node} holds keys of slots that are another's: {sorted(stray)}")
+
+    def _has_replaced_backup(self, master: SimulatedNode) -> bool:
+        """Return whether its predecessor has started from a backup. That one can give up a slot without its keys."""
+        return any(
+            self.world.history.seen(node).files.is_restored and node.state.myself.master.node_id == master.node_id
+            for node in self.world.nodes
+            if node.state.myself.master is not None
+        )
 
     def _check_records(self, node: SimulatedNode) -> None:
         problem = inconsistency(node.state)

@@ -72,7 +72,7 @@ def old_backups(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
 
     The target returns first, with its old epoch and without the slot. The source returns within the crash timeout,
     and gets the slot back. Or the target fails again before it hears of its newer epoch, and its replica, which knows
-    of the move, takes over.
+    of the move, takes over. If it returned before that, the source would have come first, which needs an operator.
     """
     target = rng.randrange(cluster.masters - 1)  # The last master has the greatest epoch, and would keep it.
     source = rng.choice([master for master in range(cluster.masters) if master != target])
@@ -85,6 +85,7 @@ def old_backups(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     ]
     if rng.random() < 0.5:
         faults += [Fault(1900, "delay-updates", (), 1000), Fault(2900, "kill-all", (target,)), Fault(2900, "mend")]
+        faults.append(Fault(2900, "await-successor", (target,), target * SLOT_COUNT // cluster.masters + 1))
     return faults
 
 
