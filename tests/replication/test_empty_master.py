@@ -38,7 +38,7 @@ def restart(world: SentinelWorld, *indexes: int) -> None:
         world.nodes[index].start()
 
 
-def skip(server: WatchedServer, duration_ms: int) -> None:
+def let_pass(server: WatchedServer, duration_ms: int) -> None:
     """Let time pass for one server alone. That is cheaper than to simulate it."""
     server.clock_offset_ms += duration_ms
     server.process.run_now()
@@ -95,7 +95,7 @@ def test_a_master_that_no_sentinel_replaces_serves_again() -> None:
     world = without_failovers()
     restart(world, 0)
     world.run_until(lambda: world.nodes[0].replication.state.is_yielding, 3000)
-    skip(world.nodes[0], YIELD_MS - 2000)
+    let_pass(world.nodes[0], YIELD_MS - 2000)
     world.run(2000)
     with pytest.raises(CommandError, match="READONLY"):
         world.nodes[0].command("DEL", "key")
@@ -146,13 +146,13 @@ def test_a_master_that_has_served_clients_for_a_while_keeps_its_role() -> None:
     world.network.rejected[replica.ip, master.ip] = True
     restart(world, 0)
     write(world, master)
-    skip(master, YOUNG_MS)
+    let_pass(master, YOUNG_MS)
     world.mend_network()
 
     world.run_until(world.history.copies_are_equal, 10_000)
 
     assert is_master(master) and master.replication.state.started_empty
-    skip(master, PROTECTION_MS)
+    let_pass(master, PROTECTION_MS)
     world.run_until(lambda: not master.replication.state.started_empty, 2000)
 
 
