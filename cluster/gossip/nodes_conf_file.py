@@ -97,13 +97,15 @@ class NodesConfFile:
         )
         if not can_overwrite or not self._overwrite(content, fsync=fsync):
             try:
-                self._replace(content, fsync=fsync)
+                self._replace(content)
             except OSError as failure:
                 can_overwrite = may_write_in_place(failure) and self._lock_fd >= 0 and self._is_current(self._lock_fd)
                 if not can_overwrite or not self._overwrite(content, fsync=fsync):
                     self._length = -1
                     raise
         self._length = len(content)
+        if fsync:
+            self._sync_name()
 
     def sync(self) -> None:
         """Put content on disk that was saved without ``fsync``. Raises OSError."""
@@ -111,9 +113,7 @@ class NodesConfFile:
             return
         try:
             MACHINE.files.fsync(self._lock_fd)
-            if not self._is_name_durable:
-                sync_folder(os.path.dirname(self.path))
-                self._is_name_durable = True
+            self._sync_name()
         except OSError:
             self._length = -1  # Another fsync can succeed although pages are lost, so the next save writes a new file.
             raise
@@ -126,7 +126,7 @@ class NodesConfFile:
             return False
         return True
 
-    def _replace(self, content: bytes, *, fsync: bool) -> None:
+    def _replace(self, content: bytes) -> None:
         """Write a new file, lock it, and put it in place of the old one."""
         # Only the holder of the lock writes here, so the name of the new file may be the same each time.
         temporary = f"{self.path}.tmp"
@@ -147,7 +147,10 @@ class NodesConfFile:
         else:
             MACHINE.files.close(fd)
         self._is_name_durable = False
-        if fsync:
+
+    def _sync_name(self) -> None:
+        """Make the file's name outlast a power cut. Until then, the file that it has replaced can return."""
+        if not self._is_name_durable:
             sync_folder(os.path.dirname(self.path))
             self._is_name_durable = True
 

@@ -185,3 +185,20 @@ def test_a_node_syncs_the_nodes_conf_that_a_killed_process_has_left() -> None:
 def test_a_follower_without_cluster_mode_passes_over_the_cluster_commands_in_its_stream() -> None:
     """A master with Valkey's dialect sends CLUSTER SETSLOT to its replicas. A logged error would fail the run."""
     run(plan_run("reshard-during-failover", 200328))
+
+
+def test_a_full_disk_gets_the_name_of_a_nodes_conf_that_is_written_in_place() -> None:
+    """A save without fsync has replaced the file. A power cut would bring the old file back, without the new epoch."""
+    world = World(1, 0)
+    world.start_cluster(1, 0)
+    node = world.nodes[0]
+    bus = node.server.bus
+    assert bus is not None
+    node.disk.write(NODES_CONF, b"old")  # The next save cannot overwrite the file that it has locked.
+    node.inside(lambda: bus.save_config(fsync=False))
+    assert node.synced_nodes_conf() == "old"
+    node.disk.free_bytes = 0
+
+    node.command("CLUSTER", "SAVECONFIG")
+
+    assert "currentEpoch 1 " in node.synced_nodes_conf()
