@@ -304,7 +304,7 @@ class GossipEngine:
         if header.config_epoch < sender.config_epoch:
             slot_config.remind_of_epoch(ctx, sender, header)
         link.config_epoch = max(link.config_epoch, header.config_epoch)
-        if link.config_epoch < sender.config_epoch:
+        if link.config_epoch < sender.config_epoch or slot_config.names_former_successor(ctx, sender, header):
             slot_config.correct_stale_claims(ctx, sender, header.config_epoch, header.slots)
             links.renew_if_behind(ctx, sender)
             return

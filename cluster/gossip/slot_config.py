@@ -293,6 +293,17 @@ def release_slots(ctx: Context, node: Node) -> None:
         ctx.unassign_slot(slot)
 
 
+def names_former_successor(ctx: Context, node: Node, header: Header) -> bool:
+    """Return whether ``node`` says that its slots have passed to a successor, under an outdated epoch of that one.
+
+    The slots have returned or passed on since then. They stay with ``node`` until a newer message names their owner.
+    """
+    successor = ctx.state.find(header.master_id) if header.master_id and node.slot_count else None
+    if successor is None or successor.is_myself or header.config_epoch >= successor.config_epoch:
+        return False
+    return bool(node.slot_bits & int.from_bytes(header.slots, "little"))
+
+
 def learn_role(ctx: Context, node: Node, header: Header) -> None:
     """Store the role that ``node`` has according to its message: a master, or a replica of another node.
 

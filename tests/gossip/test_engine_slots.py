@@ -494,6 +494,17 @@ def test_an_older_message_on_the_other_link_does_not_make_a_replaced_master_one_
     assert a.master is r
 
 
+def test_slots_keep_their_owner_if_it_names_a_successor_that_was_replaced_since() -> None:
+    """A stopped node has missed two failovers, and reads the messages of the second one first."""
+    bench, a, r = given_failover()
+    bench.hear(r, MessageType.PONG, master_id=a.node_id, flags=NodeFlags.SLAVE, config_epoch=4, slots=[5, 6])
+
+    bench.hear(a, MessageType.PONG, master_id=r.node_id, flags=NodeFlags.SLAVE, config_epoch=3, slots=[5, 6])
+
+    assert owners(bench, 5, 6) == [a, a]
+    assert a.is_master and r.master is a
+
+
 def test_a_master_that_gave_up_its_slots_can_follow_a_master_with_a_smaller_epoch() -> None:
     bench, a, r = given_failover()
     bench.answer(r, master_id=None, flags=NodeFlags.MASTER, config_epoch=3, slots=[])
