@@ -69,7 +69,8 @@ def advance(ctx: Context) -> None:
     """Do the next step of this replica's election, if there is a reason for an election."""
     ctx.state.todo &= ~Todo.HANDLE_FAILOVER
     election, master = ctx.state.election, ctx.state.myself.master
-    is_manual = bool(ctx.state.manual.end_ms) and ctx.state.manual.can_start
+    # After a stall, votes can be read before a tick ends the manual failover. The master accepts writes again by then.
+    is_manual = ctx.now_ms <= ctx.state.manual.end_ms and ctx.state.manual.can_start
     problem = _problem_with_data(ctx, is_manual)
     if not _has_reason(ctx, master, is_manual):
         election.cant_failover = CantFailover.NONE

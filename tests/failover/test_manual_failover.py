@@ -154,6 +154,20 @@ def test_an_offset_of_a_master_that_has_not_paused_is_not_the_one() -> None:
     assert bench.state.manual.master_offset == -1
 
 
+def test_votes_that_are_read_after_its_timeout_do_not_complete_it() -> None:
+    """The replica has stalled, and its master accepts writes again."""
+    bench = given_replica()
+    bench.settings.cluster_manual_failover_timeout = 200
+    order(bench, NORMAL)
+    bench.hear(bench.find("a"), MessageType.PING, mflags=MessageFlags.PAUSED, repl_offset=100)
+    bench.now_ms += 201
+
+    for letter in "bc":
+        bench.hear(bench.find(letter), MessageType.FAILOVER_AUTH_ACK, EMPTY)
+
+    assert bench.myself.is_replica
+
+
 def test_a_majority_of_votes_completes_it() -> None:
     bench = given_replica()
     order(bench, NORMAL)
