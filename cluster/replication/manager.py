@@ -178,7 +178,7 @@ class Replication:
         that has no more than the snapshot can continue with it.
         """
         state = self.state
-        state.has_complete_data = True
+        state.has_complete_data = self.facts.has_keys()  # A new shard's first snapshot is empty, and stays for long.
         if state.is_replica if as_replica is None else as_replica:
             state.replid = replid
             state.master_repl_offset = offset

@@ -240,11 +240,13 @@ def test_a_master_without_keys_may_have_lost_them(keys_exist: bool) -> None:
     assert world.replication.state.has_complete_data is keys_exist
 
 
-def test_a_snapshot_found_on_disk_is_a_whole_data_set() -> None:
+@pytest.mark.parametrize("keys_exist", [True, False])
+def test_a_snapshot_found_on_disk_is_a_whole_data_set_unless_it_is_empty(keys_exist: bool) -> None:
     world = World()
+    world.facts.keys_exist = keys_exist
     world.input(world.replication.restore_history, MASTER_ID, 700, 0, as_replica=True)
     world.input(world.replication.set_master, "10.0.0.1", 7000)
-    assert world.replication.state.has_complete_data
+    assert world.replication.state.has_complete_data is keys_exist
 
 
 def test_a_snapshot_that_has_arrived_is_loaded_before_the_next_master_is_followed() -> None:
