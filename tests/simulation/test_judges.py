@@ -94,3 +94,14 @@ def test_healing_restarts_a_stopped_node_that_ends_by_a_waiting_signal(world: Wo
     world.run(1000)
 
     assert node.is_running
+
+
+def test_the_checker_sees_bus_messages_that_leave_in_pieces() -> None:
+    """No connection has room for a whole packet."""
+    world = World(1, 0, network_buffer_bytes=2000)
+    world.start_cluster(3, 1)
+
+    world.nodes[0].kill()
+
+    world.run_until(lambda: bool(world.checker.winners), 5000)
+    assert len(world.checker.votes) == 2

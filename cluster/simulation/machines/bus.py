@@ -27,6 +27,8 @@ class Bus:
         """The greatest additional delay of a link. Each direction of each link has its own: see :meth:`skew`."""
         self.damages_snapshot_to: set[str] = set()
         """The addresses of the replicas whose next snapshot gets a wrong byte."""
+        self._unfinished: dict[Endpoint, bytes] = {}
+        """The first part of a packet for whose rest the connection has had no room."""
         world.network.on_send, world.network.tamper = self._show, self._tamper
 
     def skew(self, late_ms_max: int) -> None:
@@ -42,7 +44,9 @@ class Bus:
 
     def _show(self, end: Endpoint, data: bytes) -> None:
         checker = self._world.checker
-        for kind, packet in _packets(end, data):
+        for kind, packet in _packets(end, self._unfinished.pop(end, b"") + data):
+            if kind < 0 and end.port == BUS_PORT:
+                self._unfinished[end] = packet
             if kind < 0 or end.peer is None or not isinstance(end.host, SimulatedNode):
                 continue
             checker.on_packet(end.host, packet)
