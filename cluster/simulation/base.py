@@ -94,7 +94,7 @@ class Simulation(Generic[ServerT]):
         """Return the longest time for which a master may accept writes after it was cut off or replaced."""
         raise NotImplementedError
 
-    def check_old_master(self, server: ServerT, replaced_ms: int) -> None:
+    def check_old_master(self, server: ServerT, successor: SimulatedServer, replaced_ms: int) -> None:
         """Fail if ``server``, which accepts a write, should know that it was replaced at this time."""
 
     def is_known_as_master(self, _server: ServerT) -> bool:

@@ -45,14 +45,17 @@ class World(Simulation[SimulatedNode]):
         """Return one and a half node timeouts: a ping leaves within half of one, and is unanswered for a whole one."""
         return self.node_timeout_ms * 3 // 2 + self.slack_ms
 
-    def check_old_master(self, server: SimulatedNode, replaced_ms: int) -> None:
+    def check_old_master(self, server: SimulatedNode, successor: SimulatedServer, replaced_ms: int) -> None:
         """Fail if ``server`` was replaced because it refused connections, and has had the time to notice that.
 
-        Such an election comes sooner than a node timeout after the server was cut off.
+        Such an election comes sooner than a node timeout after the server was cut off. So can one that an operator
+        orders, or one that began before the cut. Only ``write_limit_ms`` holds for those.
         """
         isolated_ms = self.isolated_ms(server)
-        if isolated_ms is None or self.checker.had_takeover:
+        if isolated_ms is None or self.checker.had_takeover or self.history.is_forced(successor):
             return
+        if self.checker.crashed_ms.get(server, 0) <= server.started_ms + self.news_ms:
+            return  # No node has taken this process for crashed.
         late_ms = self.now_ms - max(replaced_ms, server.resumed_ms)
         if replaced_ms - (self.now_ms - isolated_ms) < self.node_timeout_ms // 2 and late_ms > self.slack_ms:
             self.checker.fail(f"{server} refuses connections, was replaced, and accepts a write {late_ms} ms later")

@@ -64,6 +64,8 @@ class Checker:
         """For the id of each node: the nodes that have found it silent, and whether they were masters then."""
         self._silent_ms: dict[str, int] = {}
         """The last time at which a node has found another one silent, by the id of that one."""
+        self.crashed_ms: dict[SimulatedServer, int] = {}
+        """The last time at which a node has taken each server for crashed."""
         self._requests: dict[tuple[str, int], Header] = {}
         """The header of the request for votes, for each (candidate, epoch)."""
         self._voters: dict[tuple[str, int], set[str]] = {}
@@ -171,9 +173,11 @@ class Checker:
     def _check_crash(self, reporter: SimulatedNode, crashed: str) -> None:
         """Check that a process that ``reporter`` takes for crashed is gone, or has been until a moment ago."""
         node = self.world.server_at(reporter.state.nodes[crashed].ip)
-        if node is None or node.has_lost_proxy or reporter.has_lost_proxy:
+        if node is None:
             return
-        now_ms = self.world.now_ms
+        now_ms = self.crashed_ms[node] = self.world.now_ms
+        if node.has_lost_proxy or reporter.has_lost_proxy:
+            return
         if node.is_running and now_ms - node.started_ms > self.world.news_ms:
             self.fail(f"{reporter} takes {node} for crashed, which is running")
         gone_ms = (node.started_ms if node.is_running else now_ms) - node.ended_ms
@@ -236,9 +240,7 @@ class Checker:
             self._check_saved(node, header.current_epoch)
             self._requests[header.sender, header.current_epoch] = header
         if header.type is MessageType.FAILOVER_AUTH_ACK:
-            # One save can cover several votes, which then leave in the order of their epochs.
-            last = saved["lastVoteEpoch"]
-            if last < header.current_epoch or (last > header.current_epoch and (header.sender, last) in self.votes):
+            if saved["lastVoteEpoch"] < header.current_epoch:  # Later votes can leave first, on other links.
                 self.fail(f"{node} votes in epoch {header.current_epoch}, {saved} is on disk")
             vote = (header.sender, header.current_epoch)
             self.votes[vote] = self.votes.get(vote, 0) + 1
@@ -249,7 +251,9 @@ class Checker:
                     self._voters.setdefault((candidate.node_id, header.current_epoch), set()).add(header.sender)
 
     def _check_vote(self, voter: SimulatedNode, candidate: Node, epoch: int) -> None:
-        """Check a vote against the request for it, and against the voter's knowledge of the cluster."""
+        """Check a vote against the voter's earlier votes, the request for it, and the voter's view of the cluster."""
+        if epoch <= (last := self._saved_epochs(voter)["lastVoteEpoch"]):
+            self.fail(f"{voter} grants a vote in epoch {epoch}, and has one of epoch {last} on disk")
         request = self._requests.get((candidate.node_id, epoch))
         if request is None:
             self.fail(f"{voter} votes for {candidate.node_id} in epoch {epoch}, without a request for that")
@@ -293,10 +297,18 @@ class Checker:
                 self.fail(f"{node} takes slot {slot} from {former}, and knows no other owner")
             if former is owner or former is None or owner is None or owner is state.myself.shard_master:
                 continue
-            if owner is state.myself.master and slot in self.world.clients.split_slots:
-                continue  # The stream brings SETSLOT NODE before the bus brings the master's new epoch.
+            if slot in self.world.clients.split_slots and (owner is state.myself.master or self._outbids(owner, slot)):
+                continue  # SETSLOT NODE comes from the stream or the operator before the bus brings the new epoch.
             if owner.config_epoch <= former.config_epoch and self._still_claims(former, slot):
                 self.fail(f"{node} gives slot {slot} of {former} to {owner}, whose epoch is not greater")
+
+    def _outbids(self, owner: Node, slot: int) -> bool:
+        """Return whether a master has taken ``slot`` under a greater epoch than ``owner``, a peer's record, shows."""
+        return any(
+            node.state.owners[slot] is node.state.myself and node.state.myself.config_epoch > owner.config_epoch
+            for node in self.world.nodes
+            if node.server.engine and node.node_id == owner.node_id
+        )
 
     def _still_claims(self, owner: Node, slot: int) -> bool:
         """Return whether a master has claimed ``slot`` ever since it got its epoch, and has not given the slot up.

@@ -176,7 +176,7 @@ class History:
             if write.isolated_ms is None and late_ms > limit_ms:
                 world.checker.fail(f"{server} accepts a write {late_ms} ms after {owner} took over")
             if write.at_ms == world.now_ms:
-                world.check_old_master(server, since_ms)
+                world.check_old_master(server, owner, since_ms)
             write.window = "old master" if write.isolated_ms is None else "partition"
 
     def _check_kept(self, server: SimulatedServer, slot: int) -> None:
@@ -271,7 +271,7 @@ class History:
         """Make ``server`` the rightful owner of ``slots``, and name the reason for each write that it does not have."""
         world, owned = self.world, set(slots)
         used = [slot for slot in SLOTS_WITH_KEYS if slot in owned]
-        if self.seen(server).is_heir and any(slot in self.writes for slot in used) and not self._is_forced(server):
+        if self.seen(server).is_heir and any(slot in self.writes for slot in used) and not self.is_forced(server):
             if not server.has_complete_data:
                 world.checker.check_all_data_is_lost(server, owned)
             had = self.seen(server).had  # A new master deletes foreign keys at once.
@@ -301,7 +301,8 @@ class History:
             if write.keeper is not server:
                 write.keeper, write.kept_since_ms = server, self.world.now_ms
 
-    def _is_forced(self, server: SimulatedServer) -> bool:
+    def is_forced(self, server: SimulatedServer) -> bool:
+        """Return whether an operator has just forced a failover on ``server``."""
         return bool(server.forced_failover_ms) and self.world.now_ms - server.forced_failover_ms <= ORDER_MS
 
     def explain(self, write: Write, successor: SimulatedServer) -> str:
@@ -309,7 +310,7 @@ class History:
         world, keeper, seen = self.world, write.keeper, self.seen(successor)
         age_ms = world.now_ms - write.kept_since_ms
         what = f"{'the deletion of ' * write.is_deleted}write {write.number}, which {keeper} has had for {age_ms} ms"
-        if self._is_forced(successor) or seen.files.is_restored or self.seen(keeper).files.is_restored:
+        if self.is_forced(successor) or seen.files.is_restored or self.seen(keeper).files.is_restored:
             return "operator"
         if write.isolated_ms is not None and write.number not in seen.had:
             return "partition"
@@ -327,7 +328,7 @@ class History:
             return "memory"
         is_ordered = successor.ordered_failover_ms and world.now_ms - successor.ordered_failover_ms <= ORDER_MS
         if is_ordered and keeper is seen.master and keeper.is_awake and world.network.is_reachable(keeper, successor):
-            if keeper.started_ms < successor.ordered_failover_ms:
+            if max(keeper.started_ms, successor.started_ms) < successor.ordered_failover_ms:
                 world.checker.fail(f"{successor} lost {what}, in a manual failover")
         if 0 < world.data_age_ms_max(successor) < age_ms:
             world.checker.fail(f"{successor} became master without {what}. Its data is too old")
