@@ -91,11 +91,11 @@ class Checker:
 
     def on_exit(self, server: SimulatedServer, output: str) -> None:
         """Check a process that has ended by itself, and not in order. ``output`` has its warnings."""
-        if server.has_had_bad_disk and (not server.has_started or server.settings.appendfsync == "always"):
-            return  # As Redis, it cannot start, or cannot keep the promise of ``always``.
         if server.bad_disk_ms and _REPLICA_PANIC in output:  # See replica-ignore-disk-write-errors.
             self.world.scheduler.after(100, server.start_when_down)  # The last error can outlast the disk's repair.
             return
+        if server.has_had_bad_disk and (not server.has_started or server.settings.appendfsync == "always"):
+            return  # As Redis, it cannot start, or cannot keep the promise of ``always``.
         self.fail(f"{server} has exited with {server.process.exit_code}: {output[-300:]}")
 
     def note_working_masters(self, nodes: Sequence[SimulatedNode]) -> None:
