@@ -72,10 +72,11 @@ class MoveHistory(DenseHistory):
     # -- holders ----------------------------------------------------------------------------------------
 
     def granted(self, source: DurableNode, slot: int, target: Team) -> None:
-        """Note the grant of a slot."""
+        """Note the grant of a slot. A durable source may lose it, together with the writes that await their replies."""
         world = self._move_world
+        own = world.team_of(source)
         self.holders[slot] = [*(team for team in self.holders[slot] if team is not target), target]
-        if world.masters_of(world.team_of(source)) == [source]:
+        if world.masters_of(own) == [source] and not own.is_promised:
             self.extend(slot, source.numbers(slot))
         if len(world.masters_of(target)) > 1 or not (target.is_promised or target.mode == "no"):
             self.unsettle(slot, self.shown[slot])
