@@ -219,7 +219,8 @@ def _focus(world: MoveWorld, member: DurableNode) -> None:
 def _expect_moved(world: MoveWorld, value: int) -> None:
     """Wait up to ``value`` milliseconds until the last move has taken its slots from their first shard.
 
-    A shard that does not sync each write can lose the order in a restart. The operator then repeats it.
+    A shard that does not sync each write can lose the order in a restart. The operator then repeats it, also
+    while the target still waits for the outcome of the lost move.
     """
     if world.history.last_move is None:
         world.checker.fail("no move has begun")
@@ -227,15 +228,20 @@ def _expect_moved(world: MoveWorld, value: int) -> None:
     slot = busy_slots_in(slots)[0]
 
     def has_moved() -> bool:
-        owner = world.agreed_owner(slot)
-        if owner is not None and world.team_of(owner) is world.team_of_slot(slot):
-            is_synced = owner.settings.appendonly and owner.settings.appendfsync == "always"
-            if not is_synced and not any(entry.is_export for entry in owner.moves.engine.ledger.ended.values()):
-                _migrate(world, slot, slots, target)
-            return False
-        return owner is not None
+        owner, first = world.owner_of(slot), world.team_of_slot(slot)
+        if not isinstance(owner, DurableNode) or world.team_of(owner) is not first:
+            return world.agreed_owner(slot) is not None
+        if world.masters_of(first) == [owner] and _has_lost_order(owner):
+            _migrate(world, slot, slots, target)
+        return False
 
     world.run_until(has_moved, value)
+
+
+def _has_lost_order(source: DurableNode) -> bool:
+    ledger = source.moves.engine.ledger
+    is_synced = source.settings.appendonly and source.settings.appendfsync == "always"
+    return not is_synced and not any(entry.is_export for entry in (ledger.open | ledger.ended).values())
 
 
 def _expect_whole(world: MoveWorld, value: int) -> None:
