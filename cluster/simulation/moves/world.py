@@ -59,7 +59,14 @@ class MoveWorld(DenseWorld):
         for node in self.nodes:
             self.history.look(node)
             if not node.settings.appendonly and node.settings.save:
-                node.command("SAVE")
+                self._save(node)
+
+    def _save(self, node: SimulatedServer) -> None:
+        def has_no_child() -> bool:
+            return not node.server.saving.child_is_active()
+
+        self.run_until(has_no_child, 3000)  # SAVE is refused while the child of a save point runs.
+        node.command("SAVE")
 
     # -- the truth --------------------------------------------------------------------------------------
 
@@ -91,6 +98,11 @@ class MoveWorld(DenseWorld):
             if node.is_running and (named is None or named.node_id != owner.node_id):
                 return None
         return owner
+
+    def is_ready(self, node: DurableNode) -> bool:
+        if self.is_built and self.team_of(node).mode != "no":  # The node may have come from an ordinary shard.
+            return node.admits_clients() and self.is_complete(node)
+        return super().is_ready(node)
 
     def is_working(self, node: DurableNode) -> bool:
         """Return whether a node has been in touch with its master for long."""
