@@ -120,7 +120,7 @@ def _adapt_role(ctx: Context, claimant: Node, claimed: int, lost: int, stale: li
     is_successor = claimed == lost and claimant.shard_id == myself.shard_id
     if lost_all and claimed == lost:
         ctx.state.possible_successor = claimant
-    if lost_all and (is_successor or ctx.settings.cluster_allow_replica_migration):
+    if lost_all and (is_successor or _may_migrate_to(ctx, claimant)):
         reconfigure_as_replica_of(ctx, claimant, is_successor=is_successor)
     elif myself.master is not None and myself.master.master not in {None, myself}:
         _leave_sub_replica_position(ctx, myself.master)
@@ -154,10 +154,16 @@ def follow_successor(ctx: Context, master: Node, *, is_successor: bool) -> None:
 
 def part_from_last_slot(ctx: Context, heir: Node) -> None:
     """Follow the master to which this one has moved its last slot, or stay an empty master."""
-    if ctx.settings.cluster_allow_replica_migration and ctx.state.rules.migrates_replicas:
+    if _may_migrate_to(ctx, heir):
         reconfigure_as_replica_of(ctx, heir, is_successor=False)
     else:
         _log_last_slot_gone(ctx, heir)
+
+
+def _may_migrate_to(ctx: Context, master: Node) -> bool:
+    """Return whether this node may join another shard without an order. In a durable one, it raises the majority."""
+    are_open = ctx.state.rules.migrates_replicas and master.rules.migrates_replicas
+    return are_open and ctx.settings.cluster_allow_replica_migration
 
 
 def _log_last_slot_gone(ctx: Context, heir: Node) -> None:
