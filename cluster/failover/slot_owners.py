@@ -7,7 +7,7 @@ Units       Sets of slots are numbers with one bit for each slot.
 from __future__ import annotations
 
 from cluster.gossip import slot_config
-from cluster.gossip.engine_context import SAVE_UPDATE, Context
+from cluster.gossip.engine_context import SAVE, SAVE_FSYNC, SAVE_UPDATE, Context
 from cluster.gossip.nodes import Node
 from cluster.gossip.state import Todo
 from cluster.slots.ledger import Peer
@@ -118,7 +118,7 @@ class SlotOwners:
         if target is not None and target.is_master:
             ctx.state.moves.note_given(slots, epoch, ctx.state.not_claimed, ctx.now_ms, ctx.node_timeout_ms)
             ctx.state.not_claimed |= slots
-        # The target's claim follows at once, and the entry in the ledger keeps the grant. So no sync delays it.
+        # The target's claim follows at once, so only note_departed decides whether a sync delays it.
         ctx.todo(SAVE_UPDATE)
 
     def take(self, slots: int, former: Peer | None) -> None:
@@ -147,11 +147,15 @@ class SlotOwners:
         return self._ctx.state.grants
 
     def note_departed(self, slots: int, grants: str) -> None:
-        """Record in nodes.conf that whole moves have taken these slots away, and which moves await their answer."""
-        state = self._ctx.state
+        """Record in nodes.conf that whole moves have taken these slots away, and which moves await their answer.
+
+        Without a synced append-only file, only nodes.conf tells after a power cut that a grant has outdated the keys.
+        """
+        state, settings = self._ctx.state, self._ctx.settings
         if (slots, grants) != (state.departed, state.grants):
+            is_only_record = grants and (not settings.appendonly or settings.appendfsync == "no")
             state.departed, state.grants = slots, grants
-            self._ctx.todo(Todo.SAVE_CONFIG)
+            self._ctx.todo(SAVE_FSYNC if is_only_record else SAVE)
 
     def last_slot_may_be_gone(self, peer: Peer) -> None:
         """Let a master without slots follow the peer, if the settings say so."""

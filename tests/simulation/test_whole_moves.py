@@ -5,9 +5,9 @@ from __future__ import annotations
 import attrs
 import pytest
 
-from cluster.simulation.faults import Fault
+from cluster.simulation.faults import Fault, inject
 from cluster.simulation.moves.faults import STATES
-from cluster.simulation.moves.stories import STORIES, SYNCED
+from cluster.simulation.moves.stories import SAVE_POINTS, STORIES, SYNCED
 from cluster.simulation.runs import Run, plan_run, run
 from cluster.simulation.scenarios import Cluster
 from cluster.slots.exports import State as Export
@@ -60,3 +60,26 @@ def test_a_replaced_durable_source_takes_no_epoch_on_late_acknowledgements() -> 
         Fault(2500, "expect-moved", (), 8000),
     )
     run(Run(12452, Cluster(3, 2), faults, 0, 0, SYNCED, modes=("yes", "no", "no"), has_moves=True))
+
+
+@pytest.mark.slow
+def test_the_nodes_of_a_drained_ordinary_shard_do_not_join_a_durable_one() -> None:
+    """They would raise its majority, and the shard would stop when the operator turns them off."""
+    plan = Run(0, Cluster(2, 2), (), 0, 0, SYNCED, modes=("no", "yes"), has_moves=True)
+    world = plan.create(None)
+
+    inject(world, (Fault(0, "drain", (1,), 0), Fault(0, "expect-moved", (), 3000)), 500)
+
+    assert [node.state.myself.shard_master.node_id for node in world.nodes[::2]] == [world.nodes[0].node_id] * 3
+
+
+@pytest.mark.slow
+def test_a_source_without_a_synced_file_knows_its_grant_after_a_power_cut() -> None:
+    """Otherwise the target's claim deletes the keys only in memory, and they return at the next start."""
+    faults = (
+        Fault(0, "reshard", (1,), 0),
+        Fault(0, "await-source", (), STATES.index(Export.GRANTED)),
+        *(Fault(0, kind, (0, 1)) for kind in ("cut-power", "start")),
+        Fault(500, "crash", (0,), 1),
+    )
+    run(Run(0, Cluster(3, 1), faults, 600, 0, SAVE_POINTS, modes=("no", "no", "no"), has_moves=True))
