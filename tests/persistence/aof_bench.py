@@ -1,0 +1,135 @@
+"""An append only file in a temporary folder, with a host that records its calls."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import NoReturn
+
+import attrs
+
+from cluster.keyspace.keyspace import Keyspace
+from cluster.persistence.aof import AppendOnlyFile
+from cluster.persistence.child import ChildExit
+from cluster.persistence.saver import SnapshotScheduler
+from cluster.settings import Settings
+from tests.support.wire import encode
+
+SELECT_0 = encode("SELECT", 0)
+
+
+class Died(BaseException):
+    """The exception that replaces the end of the process."""
+
+
+@attrs.define(eq=False)
+class Host:
+    """An AofAdapter that records its calls."""
+
+    lines: list[str] = attrs.field(factory=list)
+    child: bool = False
+    in_transaction: bool = False
+    syncs: list[Callable[[int], None]] = attrs.field(factory=list)
+    refusals_changed: int = 0
+
+    def log(self, level: str, text: str) -> None:
+        self.lines.append(text)
+
+    def child_is_active(self) -> bool:
+        return self.child
+
+    def is_in_transaction(self) -> bool:
+        return self.in_transaction
+
+    def sync_in_background(self, descriptor: int, done: Callable[[int], None]) -> None:
+        os.close(descriptor)
+        self.syncs.append(done)
+
+    def in_background(self, work: Callable[[], None]) -> None:
+        work()
+
+    def note_latency(self, event: bytes, duration_us: int) -> None:
+        pass
+
+    def writes_refused_changed(self) -> None:
+        self.refusals_changed += 1
+
+    def base_bookmark(self) -> str:
+        return ""
+
+    def file_begun(self) -> None:
+        pass
+
+    def watch_child(self) -> None:
+        pass
+
+    def die(self) -> NoReturn:
+        raise Died
+
+    def said(self, words: str) -> bool:
+        return any(words in line for line in self.lines)
+
+
+@attrs.define(eq=False)
+class Bench:
+    """An append only file in a temporary folder, with a clock that the test sets."""
+
+    folder: Path
+    settings: Settings
+    host: Host
+    keyspace: Keyspace
+    saver: SnapshotScheduler
+    aof: AppendOnlyFile
+
+    def feed(self, *commands: tuple[str, ...], database: int = 0) -> None:
+        self.aof.feed([(database, [word.encode() for word in words]) for words in commands])
+
+    def text(self, number: int = 1) -> bytes:
+        return (self.folder / "appendonlydir" / f"appendonly.aof.{number}.incr.aof").read_bytes()
+
+    def manifest(self) -> list[str]:
+        path = self.folder / "appendonlydir" / "appendonly.aof.manifest"
+        return [f"{line.split()[1]} {line.split()[5]}" for line in path.read_text().splitlines()]
+
+    def kill_rewrite_from_outside(self) -> ChildExit:
+        """Kill the child of a rewrite. It is slowed down, so that it cannot finish before."""
+        child = self.saver.child
+        assert child is not None
+        child.kill(9)
+        return self.finish_rewrite()
+
+    def slow_down(self, delay_us: int) -> None:
+        """Store one key, and make a child take this time for each key."""
+        self.keyspace.databases[0].put(b"a", b"1")
+        self.settings.rdb_key_save_delay = delay_us
+
+    def finish_rewrite(self) -> ChildExit:
+        child = self.saver.child
+        assert child is not None
+        ended = child.wait()
+        self.saver.poll()
+        self.host.child = False
+        self.aof.rewrites.ended(child, ended)
+        return ended
+
+
+def make(folder: Path, **settings: object) -> Bench:
+    values = Settings()
+    values.dir = str(folder)
+    for name, value in settings.items():
+        setattr(values, name, value)
+    host = Host()
+    keyspace = Keyspace(16)
+    saver = SnapshotScheduler(
+        keyspace, values, host.log, lambda _pid, _level, text: host.log("", text), lambda: 0, lambda: None
+    )
+    aof = AppendOnlyFile(keyspace, values, saver, host)
+    return Bench(folder, values, host, keyspace, saver, aof)
+
+
+def opened(folder: Path, **settings: object) -> Bench:
+    bench = make(folder, appendonly=True, **settings)
+    bench.aof.folder.load()
+    bench.aof.open_at_start()
+    return bench

@@ -1,0 +1,171 @@
+"""Tests of the append only file: failed writes and fsyncs, and the recovery from them."""
+
+from __future__ import annotations
+
+import errno
+import itertools
+import os
+from pathlib import Path
+
+import pytest
+
+from cluster import system
+from tests.persistence.aof_bench import SELECT_0, Died, opened
+from tests.support.wire import encode
+
+pytestmark = pytest.mark.usefixtures("now")
+
+
+def test_after_a_failed_sync_only_a_rewrite_is_trusted(tmp_path: Path, now: list[int]) -> None:
+    """A second fsync of the same file would succeed, although the kernel may have dropped the pages."""
+    bench = opened(tmp_path)
+    now[0] += 1
+    bench.feed(("INCR", "a"))
+    bench.aof.flush()
+    bench.host.syncs.pop()(errno.EIO)
+    assert bench.aof.write_error == errno.EIO and not bench.aof.last_write_ok
+    assert bench.host.said("Fail to fsync the AOF file: Input/output error")
+    now[0] += 1
+    bench.feed(("INCR", "a"))  # The server may write without a client, for example after an expiry.
+    bench.aof.flush()
+    bench.host.syncs.pop()(0)
+    assert bench.aof.write_error == errno.EIO
+
+    bench.aof.cron()
+    assert bench.aof.write_error == errno.EIO
+    bench.finish_rewrite()
+    assert not bench.aof.write_error and bench.aof.last_write_ok
+    assert bench.manifest() == ["appendonly.aof.2.base.rdb b", "appendonly.aof.2.incr.aof i"]
+    assert bench.host.refusals_changed == 2
+
+
+def test_a_failed_sync_of_what_a_rewrite_left_open_needs_another_rewrite(tmp_path: Path, now: list[int]) -> None:
+    bench = opened(tmp_path)
+    assert bench.aof.rewrites.start()
+    now[0] += 1
+    bench.feed(("INCR", "a"))
+    bench.aof.flush()
+    bench.host.syncs.pop()(errno.EIO)
+    bench.finish_rewrite()
+    assert bench.aof.write_error == errno.EIO  # The new base does not include the data of that file.
+    bench.aof.cron()
+    bench.finish_rewrite()
+    assert not bench.aof.write_error
+
+
+def test_a_rewrite_that_is_to_mend_the_file_is_tried_again(tmp_path: Path, now: list[int]) -> None:
+    bench = opened(tmp_path)
+    bench.slow_down(10_000_000)
+    now[0] += 1
+    bench.feed(("INCR", "a"))
+    bench.aof.flush()
+    bench.host.syncs.pop()(errno.EIO)
+    attempts = []
+    for _second in range(200):
+        now[0] += 1
+        bench.aof.cron()
+        if bench.saver.child is not None:
+            attempts.append(now[0])
+            bench.kill_rewrite_from_outside()
+    assert bench.aof.write_error == errno.EIO
+    waits = [later - sooner for sooner, later in itertools.pairwise(attempts)]
+    assert waits == [1, 2, 4, 8, 16, 32, 60, 60]
+
+
+def given_a_full_disk(monkeypatch: pytest.MonkeyPatch, room: int) -> list[int]:
+    """Make writes fail after ``room`` bytes. The test can change this number."""
+    left = [room]
+    write = os.write
+
+    def limited(fd: int, data: bytes) -> int:
+        if left[0] <= 0:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        taken = write(fd, bytes(data)[: left[0]])
+        left[0] -= taken
+        return taken
+
+    monkeypatch.setattr(os, "write", limited)
+    return left
+
+
+@pytest.mark.parametrize("room", [0, 10])
+def test_a_full_disk_refuses_writes_and_recovers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, now: list[int], room: int
+) -> None:
+    bench = opened(tmp_path, appendfsync="no")
+    bench.feed(("SET", "a", "1"))
+    bench.aof.flush()
+    before = bench.text()
+    left = given_a_full_disk(monkeypatch, room)
+    bench.feed(("SET", "b", "2"))
+    bench.aof.flush()
+
+    assert bench.text() == before  # No partly written data remains.
+    assert bench.aof.write_error == errno.ENOSPC
+    assert bench.host.said("Short write while writing to the AOF file: (nwritten=10" if room else "Error writing to")
+    bench.aof.retry_write()
+    assert bench.aof.write_error
+    left[0] = 1 << 20
+    bench.feed(("SET", "c", "3"))
+    bench.aof.retry_write()
+    assert not bench.aof.write_error
+    assert bench.text() == before + encode("SET", "b", 2) + encode("SET", "c", 3)
+    assert bench.host.said("AOF write error looks solved, Redis can write again.")
+
+
+def test_a_short_write_that_cannot_be_undone_is_completed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, now: list[int]
+) -> None:
+    bench = opened(tmp_path, appendfsync="no")
+    left = given_a_full_disk(monkeypatch, 10)
+
+    def refuse(_fd: int, _size: int) -> None:
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    monkeypatch.setattr(os, "ftruncate", refuse)
+    bench.feed(("SET", "b", "2"))
+    bench.aof.flush()
+    assert len(bench.text()) == bench.aof.incr_size == 10
+    left[0] = 1 << 20
+    bench.aof.retry_write()
+    assert bench.text() == SELECT_0 + encode("SET", "b", 2)
+    assert bench.aof.incr_size == len(bench.text())
+
+
+def test_a_large_value_between_small_ones_is_written_whole_after_a_full_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, now: list[int]
+) -> None:
+    bench = opened(tmp_path, appendfsync="no")
+    commands = [("SET", "a", "1"), ("SET", "b", "x" * (2 << 20)), ("SET", "c", "3")]
+    left = given_a_full_disk(monkeypatch, 1 << 20)
+    for words in commands:
+        bench.feed(words)
+    bench.aof.flush()
+    assert bench.text() == b""
+    left[0] = 1 << 30
+    bench.feed(commands[0])
+    bench.aof.retry_write()
+    assert bench.text() == SELECT_0 + b"".join(encode(*words) for words in (*commands, commands[0]))
+    assert bench.aof.incr_size == len(bench.text())
+
+
+def test_always_ends_the_process_rather_than_break_its_word(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    bench = opened(tmp_path, appendfsync="always")
+    given_a_full_disk(monkeypatch, 0)
+    bench.feed(("SET", "b", "2"))
+    with pytest.raises(Died):
+        bench.aof.flush()
+    assert bench.host.said("Can't recover from AOF write error when the AOF fsync policy is 'always'. Exiting...")
+
+
+def test_always_ends_the_process_when_it_cannot_sync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    bench = opened(tmp_path, appendfsync="always")
+
+    def refuse(_fd: int) -> None:
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    monkeypatch.setattr(system, "sync_data", refuse)
+    bench.feed(("SET", "b", "2"))
+    with pytest.raises(Died):
+        bench.aof.flush()
+    assert bench.host.said("Can't persist AOF for fsync error")
