@@ -37,13 +37,12 @@ def rewrite_state(node: SimulatedServer) -> tuple[int, ...]:
     return tuple(int(fields[name]) for name in ("aof_rewrite_in_progress", "aof_rewrite_scheduled", "aof_rewrites"))
 
 
-def count_until(node: SimulatedServer, state: tuple[int, ...]) -> int:
+def count_until(node: SimulatedServer, state: tuple[int, ...]) -> None:
     """Increment a counter every 20 ms, until the rewrite is in this state. Each reply must come at once."""
     for _ in range(100):
-        count = node.command("INCR", "counter")
-        assert count is not None, "the node does not answer at once"
+        assert node.command("INCR", "counter") is not None, "the node does not answer at once"
         if rewrite_state(node) == state:
-            return int(count)
+            return
         node.world.run(20)
     raise AssertionError(f"the rewrite stays in the state {rewrite_state(node)}")
 
@@ -104,13 +103,13 @@ def test_appendonly_no_ends_the_rewrite(node: SimulatedServer) -> None:
     assert rewrite_state(node) == (0, 0, 0)
 
 
-def test_a_power_cut_after_the_fork_loses_no_write_of_the_old_file(node: SimulatedServer) -> None:
+def test_the_old_file_is_on_disk_when_the_next_one_begins(node: SimulatedServer) -> None:
     node.child_ms = 1000
+    path = node.server.aof.folder.path("appendonly.aof.1.incr.aof")
     node.command("BGREWRITEAOF")
-    count = count_until(node, (1, 0, 1))
 
-    node.cut_power()
-    node.start()
-    node.world.run_until(lambda: not node.is_loading, 1000)
+    count_until(node, (1, 0, 1))
 
-    assert int(node.command("GET", "counter")) >= count - 1
+    written, synced = node.disk.read(path), node.disk.read(path, is_synced=True)
+    assert written and synced
+    assert len(synced) == len(written)
