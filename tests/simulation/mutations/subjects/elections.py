@@ -66,7 +66,7 @@ MUTATIONS = [
         "    if myself.config_epoch < election.epoch:\n",
         "    if False:\n",
         "the winner of an election claims its slots under its old epoch",
-        "half-the-masters",
+        "random",
     ),
     Mutation(
         "votes-survive-a-new-master",

@@ -79,8 +79,8 @@ MUTATIONS = [
     Mutation(
         "overtaken-message-counts",
         "cluster/gossip/engine.py",
-        "        if link.config_epoch < sender.config_epoch:",
-        "        if False:",
+        "if link.config_epoch < sender.config_epoch or",
+        "if False or",
         "a new master loses its slots by a message from before its election, which arrives on the other link",
         "planned-failovers",
     ),
