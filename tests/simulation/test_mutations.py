@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.simulation.mutations import MUTATIONS, ROOT, Mutation
+from tests.simulation.mutations import __main__ as command
 
 
 def test_there_are_enough_mutations_with_different_names() -> None:
@@ -18,3 +19,20 @@ def test_the_mutation_changes_one_place_and_leaves_valid_code(mutation: Mutation
     assert source.count(mutation.old) == 1
 
     compile(source.replace(mutation.old, mutation.new), mutation.file, "exec")
+
+
+def test_a_copy_that_cannot_start_has_found_nothing(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    row = Mutation("broken", "cluster/simulation/__main__.py", "import argparse\n", "import no_such_module\n", "")
+    monkeypatch.setattr(command, "MUTATIONS", [row])
+
+    assert command.main([]) == 1
+
+    assert "NOT FOUND: the simulator has ended without a failed seed" in capsys.readouterr().out
+
+
+def test_a_seed_that_meets_an_undefined_name_has_found_nothing() -> None:
+    failure = "seed 0, scenario random: NameError: name 'gone' is not defined"
+
+    assert command.objection(failure) == "the mutated code cannot run"

@@ -33,15 +33,17 @@ def find(mutation: Mutation, seconds: float) -> tuple[str, float]:
         return failure, _child_seconds() - began_s
 
 
-def fails_unchanged(failure: str) -> bool:
-    """Return whether the run that ``failure`` names also fails without a mutation. Then it has found nothing."""
+def objection(failure: str) -> str:
+    """Return why ``failure`` has not found the mutation, or nothing if it has."""
     named = re.match(r"seed (\d+), scenario ([\w-]+):", failure)
     if named is None:
-        return False
-    command = [*SIMULATOR, "--seed", named[1]]
-    return (
-        subprocess.run([*command, "--scenario", named[2]], cwd=ROOT, capture_output=True, check=False).returncode != 0
-    )
+        return "the simulator has ended without a failed seed"
+    if re.search(r"\b(NameError|ImportError|ModuleNotFoundError|SyntaxError)\b", failure):
+        return "the mutated code cannot run"
+    command = [*SIMULATOR, "--seed", named[1], "--scenario", named[2]]
+    if subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode:
+        return "this run fails without the mutation too"
+    return ""
 
 
 def _child_seconds() -> float:
@@ -66,7 +68,7 @@ def _simulate(folder: str, seconds: float, *options: str) -> str:
     if ended.returncode in TIME_IS_OVER:
         return ""
     lines = [line for line in ended.stdout.splitlines() if line.startswith("seed ") and ", scenario " in line]
-    return lines[-1] if lines else ended.stderr[-300:] or "it ended without a report"
+    return lines[-1] if lines else f"exit code {ended.returncode}, {ended.stderr[-300:]!r}"
 
 
 def main(arguments: list[str]) -> int:
@@ -85,8 +87,8 @@ def main(arguments: list[str]) -> int:
         failure, took_s = find(mutation, options.minutes * 60)
         if not failure:
             failure = f"NOT FOUND: {mutation.breaks}"
-        elif fails_unchanged(failure):
-            failure = f"NOT FOUND: this run fails without the mutation too: {failure}"
+        elif reason := objection(failure):
+            failure = f"NOT FOUND: {reason}: {failure}"
         else:
             found += 1
         print(f"{mutation.name:32} {took_s:6.0f} s  {failure}", flush=True)
