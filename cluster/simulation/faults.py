@@ -348,6 +348,13 @@ def _expect_writes(world: AnySimulation, _machines: list[SimulatedServer], value
                 world.checker.fail(f"write {write.number} to {write.server} is lost in a restart")
 
 
+def _expect_whole_stream(world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
+    """Fail if a replica could not parse its master's stream. It then takes a full copy, which hides the gap."""
+    for machine in machines:
+        if any("Protocol error" in line for line in machine.log):
+            world.checker.fail(f"{machine} has continued its master's stream in the middle of a command")
+
+
 def _order(*words: str) -> Perform:
     def order(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
         for machine in machines:
@@ -428,6 +435,7 @@ KINDS: Final[dict[str, Perform]] = {
     "expect-service": _expect_service,
     "expect-owner": _expect_owner,
     "expect-writes": _expect_writes,
+    "expect-whole-stream": _expect_whole_stream,
     "bump-epoch": _bump_epoch,
     "replicate": _replicate,
     "new-history": _new_history,

@@ -157,7 +157,7 @@ def plan_run(
     if scenario == "durable-dense":
         return _plan_dense(row, rng, seed, duration_ms)
     if scenario in storage.SCENARIOS:
-        plan = storage.search(rng) if scenario == "storage" else storage.story(seed)
+        plan = storage.plan_of(scenario, rng, seed)
         shard = Cluster(1, plan.nodes - 1)
         return Run(seed, shard, plan.faults, 0, plan.load_ms, plan.settings, storage_world=plan.world)
     if scenario in MOVE_SCENARIOS:

@@ -3,8 +3,8 @@
 Always      A server starts with a state that it has had, in all logs together, or with a snapshot of its master.
             If its files were complete at its end, it starts with the same keys, values, expiry times and functions.
 Floors      That state is not older than the floor of the files that it loads. A floor only rises, with each promise:
-            a reply, a sync that the server reports or that ``appendfsync`` demands, a saved or received snapshot, an
-            orderly stop. A power cut lowers the floor ``written`` to ``synced``.
+            a reply, a sync that the server reports or that ``appendfsync`` demands, a saved or received snapshot, a
+            FLUSHALL, an orderly stop. A power cut lowers the floor ``written`` to ``synced``.
 """
 
 from __future__ import annotations
@@ -126,6 +126,13 @@ class Diary:
         if aof.state is AofState.ON and not may_wait and leads_to(before, self._states[index][0]):
             floor = index, (*before[:place], log, *before[place + 1 :])
             self._promise(floor, "written", *["synced"] * (policy == "always"))
+
+    def flushed(self) -> None:
+        """Note the reply to a FLUSHALL. With save points, the server has saved the empty data set."""
+        if self._server.settings.save and not self._server.has_had_bad_disk:
+            self._sample()
+            index = max(index for index, (state, _) in enumerate(self._states) if state == EMPTY)
+            self._promise((index, EMPTY), "snapshot")
 
     def on_log(self, text: str) -> None:
         """Note a line of the server's log."""

@@ -188,11 +188,30 @@ STORIES: Final = {
         "until-no-child cut-power",
     ),
 }
+_SINGLE_STORIES: Final = {
+    "storage-flush": (
+        "FLUSHALL meets a child that saves",
+        Plan("chain", 2, _NO_LOG, "pass=300 slow-child@0=100 bgsave@0 pass=20 flush-all@0 pass=200 kill-all@0"),
+    ),
+    "storage-old-master": (
+        "a master restarts from its snapshot, and writes more than its replica has",
+        Plan(
+            "chain", 2, _NO_LOG, "pass=200 save-now@0 pass=100 stop=600 kill-all@0 start@0 pass=700 expect-whole-stream"
+        ),
+    ),
+    "storage-torn-stream": (
+        "the link of a replica breaks inside transactions",
+        Plan("chain", 2, _NO_LOG, "until-transaction=10000 drop-master-link pass=100 expect-whole-stream " * 2),
+    ),
+}
+"""The stories that are scenarios of their own, because a further row of STORIES gives its seeds other stories."""
 
 
-def story(seed: int) -> Plan:
-    """Return the story that a seed names."""
-    plan = list(STORIES.values())[seed % len(STORIES)]
+def plan_of(scenario: str, rng: Random, seed: int) -> Plan:
+    """Return the plan of one of these scenarios for a seed."""
+    if scenario == "storage":
+        return search(rng)
+    plan = _SINGLE_STORIES[scenario][1] if scenario in _SINGLE_STORIES else list(STORIES.values())[seed % len(STORIES)]
     return attrs.evolve(plan, settings=_COMMON | plan.settings)
 
 
@@ -201,4 +220,5 @@ SCENARIOS: Final = {
         "orders, full disks and crashes while a node saves or loads", lambda rng, *_: [*search(rng).faults]
     ),
     "storage-stories": Scenario("rare moments of loads and syncs; the seed names the story", lambda *_: []),
+    **{name: Scenario(text, lambda *_: []) for name, (text, _) in _SINGLE_STORIES.items()},
 }

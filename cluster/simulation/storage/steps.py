@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from cluster.simulation.clients.connection import Reply
 from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.node import NODES_CONF
 from cluster.simulation.machines.server import DIR, SimulatedServer
@@ -23,6 +24,11 @@ def _has_synced(node: SimulatedServer, prefix: str) -> bool:
     return any(file.synced_data for name, file in node.disk.find(DIR).names.items() if name.startswith(prefix))
 
 
+def _is_inside_transaction(node: SimulatedServer) -> bool:
+    """Return whether a replica has the beginning of a transaction of its master, and lacks its end."""
+    return any(each.is_master_link and each.transaction is not None for each in node.server.sessions.by_id.values())
+
+
 MOMENTS: Final[dict[str, Callable[[SimulatedServer], object]]] = {
     "child": lambda node: node.server.saving.saver.child,
     "child-end": lambda node: any(not child.is_alive for child in node.process.children.values()),
@@ -32,6 +38,7 @@ MOMENTS: Final[dict[str, Callable[[SimulatedServer], object]]] = {
     "loading": lambda node: node.server.loader.progress,
     "loaded": lambda node: not node.is_loading and not node.server.loader.progress,
     "in-step": lambda node: node.replication.state.link_up,
+    "transaction": _is_inside_transaction,
     "lost-writes": lambda node: _has_synced(node, "lost-writes"),
     "exit": lambda node: not node.is_running,
 }
@@ -76,10 +83,16 @@ def _promote(node: SimulatedServer, _value: int) -> None:
 
 
 def _flush(node: SimulatedServer, _value: int) -> None:
-    master = _master_of(_master_of(node))
+    master, history = _master_of(_master_of(node)), node.world.history
+
+    def answered(replies: list[Reply]) -> None:
+        history.flushed(master)
+        if isinstance(history, StorageHistory) and replies == [b"OK"]:
+            history.diary(master).flushed()
+
     if master.is_awake and not master.is_starting:
-        node.world.history.flushed(master)
-        master.request([["FLUSHALL"]], lambda _replies: node.world.history.flushed(master))
+        history.flushed(master)
+        master.request([["FLUSHALL"]], answered)
         master.process.run_now()
 
 

@@ -51,7 +51,7 @@ MUTATIONS = [
         "        self.master.read_offset = self.master.applied_offset",
         "        self.master.applied_offset = self.master.read_offset",
         "a replica that reconnects skips a command that it had received in part",
-        "flapping-link",
+        "storage-torn-stream",
     ),
     Mutation(
         "applied-bytes-not-counted",
@@ -60,6 +60,22 @@ MUTATIONS = [
         "            pass",
         "a replica that reconnects runs commands again",
         "flapping-link",
+    ),
+    Mutation(
+        "open-transaction-counts",
+        "cluster/node/replication/master_stream.py",
+        "        if self._session.transaction is None:",
+        "        if True:",
+        "a replica that reconnects skips the first commands of a transaction",
+        "storage-torn-stream",
+    ),
+    Mutation(
+        "restarted-master-keeps-id",
+        "cluster/replication/manager.py",
+        "        state.replid2 = replid\n",
+        "        state.replid = replid\n",
+        "a master that starts from its snapshot sends other bytes under its former replication id",
+        "storage-old-master",
     ),
     # Replication: snapshots
     Mutation(

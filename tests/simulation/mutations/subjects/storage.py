@@ -286,8 +286,7 @@ MUTATIONS = [
         "            saver.kill_child()\n",
         "            return\n",
         "a child saves the keys that FLUSHALL has deleted, and FLUSHALL saves nothing",
-        "storage",
-        10282,
+        "storage-flush",
     ),
     Mutation(
         "bgsave-forgets-changes",
