@@ -320,6 +320,12 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         has_sentinels=True,
         duration_ms=4000,
     ),
+    "sentinel-lost-votes": Scenario(
+        "Sentinels restart after votes that they could not save",
+        sentinel_plans.forgetful_sentinels,
+        has_sentinels=True,
+        duration_ms=6000,
+    ),
     "sentinel-lost-cache": Scenario(
         "a cache with Sentinels loses its master, and its replicas come back empty",
         sentinel_plans.lost_cache_with_sentinels,

@@ -86,6 +86,18 @@ def sentinel_disks(rng: Random, cluster: Cluster, duration_ms: int) -> list[Faul
     return faults
 
 
+def forgetful_sentinels(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
+    """Restart Sentinels that could not save their votes. One that has missed the election asks them in its epoch."""
+    sentinels = tuple(range(len(SERVERS), cluster.nodes))
+    return [
+        Fault(0, "kill-all", sentinels[:1]),
+        Fault(0, "break-disk", sentinels[1:]),
+        Fault(0, "partition", SERVERS),
+        Fault(rng.randint(2500, 3000), "kill-all", sentinels[1:]),
+        Fault(3000, "start", sentinels),
+    ]
+
+
 def lost_cache_with_sentinels(rng: Random, cluster: Cluster, duration_ms: int) -> list[Fault]:
     """Restart the replicas without their data, and let the master stay away until one has replaced it."""
     back_ms = 500 + rng.randint(100, 2000)

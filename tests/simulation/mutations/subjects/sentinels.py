@@ -73,7 +73,7 @@ MUTATIONS = [
         "    has_forgotten = state.forgotten_epoch is None or epoch <= state.forgotten_epoch",
         "    has_forgotten = False",
         "a Sentinel that could not save its vote votes again after a restart",
-        "sentinel-disks",
+        "sentinel-lost-votes",
     ),
     Mutation(
         "sentinel-slow-disk-is-a-stall",
