@@ -82,7 +82,9 @@ def _loading_taker(_rng: Random) -> list[Fault]:
     return [
         _SHORT_HEARING,
         Fault(0, "new-history", (0,)),
+        Fault(0, "slow-disk", (1,), 1000),  # Only until it has synced the snapshot does the node accept the order.
         Fault(0, "await-load", (1,)),
+        Fault(0, "repair-disk", (1,)),
         Fault(0, "partition", (1,)),
         Fault(0, "failover-takeover", (1,)),
         Fault(3000, "expect-no-takeover", _ALL),
@@ -215,6 +217,20 @@ def _reset_member(_rng: Random) -> list[Fault]:
         Fault(1000, "start", (0, 1)),
         Fault(3000, "master-first"),
         Fault(3000, "join-shard", (2, 0)),
+    ]
+
+
+def _master_behind_its_marks(_rng: Random) -> list[Fault]:
+    """A restarted master takes a new replication id, because a member has marks that its file lacks."""
+    return [
+        Fault(0, "cut-link", (0, 1)),
+        Fault(300, "only-read", _ALL),
+        Fault(1500, "cut-power", (0, 1)),
+        *[Fault(1500, kind) for kind in ("mend", "only-read")],
+        Fault(1500, "partition", (2,)),
+        Fault(1500, "start", (0, 1)),
+        Fault(2500, "mend"),
+        Fault(3000, "expect-whole-stream", (2,)),
     ]
 
 
@@ -404,6 +420,11 @@ STORIES: Final = {
         ],
         Cluster(1, 2),
         cluster_node_timeout=15_000,
+    ),
+    "durable-histories": _scenario(
+        "a restarted master meets a member that has more of its former stream",
+        [_master_behind_its_marks],
+        Cluster(1, 2),
     ),
     "durable-beginnings": _scenario(
         "a replica misses the end of durable writes, or their new beginning",

@@ -10,6 +10,7 @@ MUTATIONS = [
         "elif is_stored:",
         "a member acknowledges the stream of an earlier term",
         "durable-rivals",
+        35,
     ),
     Mutation(
         "durable-votes-twice",
@@ -26,6 +27,7 @@ MUTATIONS = [
         "is_informed",
         "a member votes for a candidate with less data",
         "durable-rivals",
+        5,
     ),
     Mutation(
         "durable-vote-before-disk",
@@ -67,6 +69,7 @@ MUTATIONS = [
         "released",
         "a reply leaves although its write may be lost",
         "durable-rivals",
+        13,
     ),
     Mutation(
         "durable-believes-any-link",
@@ -83,6 +86,7 @@ MUTATIONS = [
         ":",
         "a replaced master answers reads",
         "durable-rivals",
+        6,
     ),
     Mutation(
         "durable-breaks-its-promise",
@@ -91,6 +95,7 @@ MUTATIONS = [
         "pass",
         "members vote during the lease of their master",
         "durable-rivals",
+        14,
     ),
     Mutation(
         "durable-replica-shows-all",
@@ -107,6 +112,7 @@ MUTATIONS = [
         "if False:",
         "members change again before the last change is committed",
         "durable-members",
+        4,
     ),
     Mutation(
         "durable-takes-over-at-once",
@@ -188,7 +194,8 @@ MUTATIONS = [
         "is_stored = is_stored and not self.shard.farewell",
         "is_stored = True",
         "members acknowledge what their disks do not have",
-        "durable-blackout",
+        "storage-stories",
+        8,
     ),
     Mutation(
         "durable-trusts-old-file",
@@ -198,6 +205,7 @@ MUTATIONS = [
         "_configured(shard.ctx.settings)\n        if self._proven is not shard.storage:",
         "a member trusts its old file while the first rewrite runs",
         "durable-storage",
+        5,
     ),
     Mutation(
         "durable-skips-a-command",
@@ -222,6 +230,7 @@ MUTATIONS = [
         "places is not None",
         "a member continues the stream with a write behind its last bookmark",
         "durable-copies",
+        6,
     ),
     Mutation(
         "durable-overlooks-writes",
@@ -230,6 +239,7 @@ MUTATIONS = [
         "if self._idle_until < 0:",
         "a member names its data by a place before its last write",
         "durable-blackout",
+        6,
     ),
     Mutation(
         "durable-reuses-history",
@@ -237,7 +247,7 @@ MUTATIONS = [
         "            state.shift_replication_id()  # The previous",
         "            pass  # The previous",
         "a restarted master sends other bytes under its former replication id",
-        "durable-blackout",
+        "durable-histories",
     ),
     Mutation(
         "durable-yields-slots",

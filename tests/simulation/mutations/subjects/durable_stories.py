@@ -43,6 +43,7 @@ MUTATIONS = [
         "if (",
         "a node takes over in the middle of a load",
         "durable-takeovers",
+        1,
     ),
     Mutation(
         "durable-early-taker",
@@ -83,6 +84,7 @@ MUTATIONS = [
         "False:",
         "a shard that becomes durable again leaves an absent member in the former one",
         "durable-splits",
+        3,
     ),
     # Files
     Mutation(
@@ -125,6 +127,7 @@ MUTATIONS = [
         "False",
         "each restart of a member costs a full copy",
         "durable-returns",
+        34,
     ),
     Mutation(
         "durable-copy-waits",
@@ -190,6 +193,7 @@ MUTATIONS = [
         ":",
         "durable writes begin while a replica is away",
         "durable-beginnings",
+        11,
     ),
     Mutation(
         "durable-acknowledges-next-shard",
@@ -198,6 +202,7 @@ MUTATIONS = [
         "pass  #",
         "a member of an ended shard acknowledges the marks of the next one",
         "durable-beginnings",
+        6,
     ),
     Mutation(
         "durable-masters-follow-each-other",

@@ -35,6 +35,7 @@ MUTATIONS = [
         "    elif len(election.voters) >= ctx.state.quorum - 1:",
         "a replica wins without a majority",
         "half-the-masters",
+        3,
     ),
     Mutation(
         "same-epoch-again",
@@ -116,6 +117,7 @@ MUTATIONS = [
         " > 0",
         "an empty replica becomes master although another one has the data",
         "half-lost-cache",
+        11,
     ),
     # Votes
     Mutation(
@@ -215,5 +217,6 @@ MUTATIONS = [
         "        if False:",
         "CLUSTER FAILOVER is accepted by a replica without complete data",
         "replica-loading",
+        16,
     ),
 ]

@@ -34,6 +34,7 @@ MUTATIONS = [
         "        if False:",
         "a master that was cut off serves before it knows its successor",
         "switch-failure",
+        35,
     ),
     Mutation(
         "no-evidence-needed",

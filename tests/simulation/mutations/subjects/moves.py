@@ -139,6 +139,7 @@ MUTATIONS = [
         "",
         "a restarted target takes hidden keys for a move key by key",
         "moves-stories",
+        19,
     ),
     Mutation(
         "move-splits-shard",

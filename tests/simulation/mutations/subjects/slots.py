@@ -43,6 +43,7 @@ MUTATIONS = [
         "    if True:",
         "two masters keep the same epoch",
         "reshard-during-failover",
+        4,
     ),
     Mutation(
         "new-epoch-not-greater",
