@@ -515,7 +515,7 @@ class AppendOnlyFile:
             self._last_sync_unix_s = clock.unix_ms() // 1000
         self.file_number += 1
         self.descriptor = descriptor
-        self.incr_size = self._synced_size = 0
+        self.incr_size = self._synced_size = self._ahead_bytes = 0
 
     def forget_selected_database(self) -> None:
         """Write a SELECT before the next command, because a new file begins."""

@@ -113,3 +113,16 @@ def test_the_old_file_is_on_disk_when_the_next_one_begins(node: SimulatedServer)
     written, synced = node.disk.read(path), node.disk.read(path, is_synced=True)
     assert written and synced
     assert len(synced) == len(written)
+
+
+def test_no_client_waits_for_the_rewrite_after_one_that_was_ended(node: SimulatedServer) -> None:
+    node.command("BGREWRITEAOF")
+    node.world.run(200)
+    node.command("CONFIG", "SET", "appendonly", "no", wait_ms=1000)
+    node.command("CONFIG", "SET", "appendonly", "yes", wait_ms=1000)
+    node.world.run(1000)
+    write_much(node)
+
+    node.command("BGREWRITEAOF")
+
+    count_until(node, (0, 0, 2))
