@@ -91,7 +91,8 @@ class Checker:
 
     def on_exit(self, server: SimulatedServer, output: str) -> None:
         """Check a process that has ended by itself, and not in order. ``output`` has its warnings."""
-        if server.bad_disk_ms and _REPLICA_PANIC in output:  # See replica-ignore-disk-write-errors.
+        has_ever_had_bad_disk = server.has_had_bad_disk or server.bad_disk_ms
+        if has_ever_had_bad_disk and _REPLICA_PANIC in output:  # See replica-ignore-disk-write-errors.
             self.world.scheduler.after(100, server.start_when_down)  # The last error can outlast the disk's repair.
             return
         if server.has_had_bad_disk and (not server.has_started or server.settings.appendfsync == "always"):
