@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from cluster.gossip.nodes import ClusterHealth
+from cluster.node.execution.checks import disk_error
 from cluster.replication.state import LinkState
 from cluster.simulation.judges.history import History, Write
 from cluster.simulation.machines.node import SimulatedNode
@@ -84,7 +85,8 @@ class ToolWorld(World):
             stream, peers = node.replication.state, node.state.nodes.values()
             if node.is_loading or node.server.stopping.in_progress or node.state.manual.end_ms:
                 return False
-            if node.state.myself.is_replica and stream.link is not LinkState.CONNECTED:
+            # The error of a disk can outlast its repair. As in Redis, a replica then ends at the next write.
+            if node.state.myself.is_replica and (stream.link is not LinkState.CONNECTED or disk_error(node.server)):
                 return False
             if node.state.moves.moving or any(peer.is_fail or peer.is_pfail for peer in peers):
                 return False
