@@ -99,6 +99,8 @@ class Elections:
             promoted.ordered_failover_ms = world.now_ms
         elif master.flags & Flag.FORCE_FAILOVER:
             promoted.forced_failover_ms = world.now_ms
+        # As in Redis, the choice can fall on a former master that no Sentinel has made a replica yet.
+        world.history.seen(promoted).is_heir |= bool(promoted.writes())
         world.history.take_slots(promoted, range(SLOT_COUNT))
 
     def _check_saved(self, sentinel: SimulatedSentinel, directive: str, epoch: int) -> None:
