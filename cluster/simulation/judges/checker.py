@@ -294,7 +294,7 @@ class Checker:
         if known[0] != node.incarnation or len(state.nodes) == 1:  # CLUSTER RESET leaves a node alone.
             return
         for slot, former, owner in zip(SLOTS_WITH_KEYS, former_owners, owners, strict=True):
-            if owner is None and former is not None:
+            if owner is None and former is not None and not self._has_left_replica(former, slot):
                 self.fail(f"{node} takes slot {slot} from {former}, and knows no other owner")
             if former is owner or former is None or owner is None or owner is state.myself.shard_master:
                 continue
@@ -310,6 +310,14 @@ class Checker:
             for node in self.world.nodes
             if node.server.engine and node.node_id == owner.node_id
         )
+
+    def _has_left_replica(self, former: Node, slot: int) -> bool:
+        """Return whether a former owner is a replica, and another shard has the slot.
+
+        A node that has missed both the failover and the move knows no owner until it hears that shard, as in Redis.
+        """
+        masters = [node.state.myself for node in self.world.nodes if node.server.engine]
+        return former.is_replica and any(one.owns(slot) and one.shard_id != former.shard_id for one in masters)
 
     def _still_claims(self, owner: Node, slot: int) -> bool:
         """Return whether a master has claimed ``slot`` ever since it got its epoch, and has not given the slot up.
