@@ -88,6 +88,11 @@ class Import(Job):
             self._log("has ended. This shard has the slots, but may lack some of their keys.", is_warning=True)
             self.state = State.DENYING
 
+    @property
+    def has_claimed(self) -> bool:
+        """True from the claim until the source gets DONE."""
+        return self.state in (State.CLAIMED, State.CONFIRMING)
+
     def resume(self, link: Link) -> None:
         """Take a link on which the source has sent RESUME."""
         self.close_link()

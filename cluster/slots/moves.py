@@ -70,7 +70,8 @@ class Moves:
         ctx = self._ctx
         ctx.now_ms = now_ms
         leads = self._leads()
-        self._old_files.advance(may_record=leads and ctx.data.may_write())
+        imports = (job.entry for job in self.jobs.values() if isinstance(job, Import) and job.has_claimed)
+        self._old_files.advance(imports, may_record=leads and ctx.data.may_write())
         if not leads:
             self._drop_jobs()
         elif ctx.data.may_write():
@@ -141,11 +142,13 @@ class Moves:
         """Execute CLUSTER MIGRATESLOTS: for each move its slots and the id of its target. Raises CommandError."""
         ctx, taken = self._ctx, 0
         self.require_master(len(orders), now_ms)
-        peers = []
+        peers, moving = [], ctx.ledger.slots_in()
+        for claim in self._old_files.claims.values():
+            moving |= claim.slots
         for slots, node_id in orders:
             if slots & ~ctx.owners.mine():
                 raise CommandError(b"ERR Slots are not served by this node.")
-            if busy := slots & ctx.ledger.slots_in():
+            if busy := slots & moving:
                 raise CommandError(b"ERR I am already migrating slot %d." % lowest_slot(busy))
             if slots & taken:
                 raise CommandError(b"ERR Slot ranges in migrations overlap")
@@ -247,6 +250,7 @@ class Moves:
         if not isinstance(job, Import) or job.entry.slots != greeting.slots:
             raise CommandError(b"ERR Another slot migration has this name")
         self.jobs[name] = job
+        self._old_files.claims.pop(name, None)
         link = Link(name, greeting.slots, peer.node_id, True, sent_ms=now_ms, heard_ms=now_ms)
         job.resume(link)
         return link
@@ -300,7 +304,7 @@ class Moves:
         """Take the ledger of a snapshot that has replaced the data set. No entries: the data set was dropped."""
         self._drop_jobs()
         self._ctx.ledger = ledger = Ledger()
-        self._old_files.outdated, self._old_files.grants = 0, []
+        self._old_files.outdated, self._old_files.grants, self._old_files.claims = 0, [], {}
         for entry in entries:
             ledger.put(entry)
         self._note_moves()

@@ -6,6 +6,8 @@ Steps       Every node hides these keys. A master adds an entry RELEASED, which 
             A replica gets the true entry from its master's stream, or other data.
 Grants      nodes.conf also repeats each grant whose slots are given away, until its release. If the files lack it,
             their keys are hidden too, and a master adds the entry again. The target's answer then decides about them.
+Claims      A target with only snapshots has its claim in nodes.conf before a file has the keys. So nodes.conf repeats
+            that import until DONE. If the files lack it, the slots do not move on before their source has asked.
 Invariants  Other keys in foreign slots stay, as in Redis: they may be the only copy. So do the keys of slots that no
             other master claims. nodes.conf keeps a release until the ledger has it again, so a second start from the
             same files ends the same way.
@@ -14,7 +16,7 @@ Units       Sets of slots are numbers with one bit for each slot.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import reduce
 from operator import or_
 from urllib.parse import quote, unquote
@@ -33,6 +35,9 @@ class OldFiles:
         """The slots whose keys are outdated, until the ledger has their release."""
         self.grants: list[Entry] = []
         """The grants that only nodes.conf has."""
+        self.claims: dict[str, Entry] = {}
+        """The imports that only nodes.conf has, by name."""
+        self._claims_until_ms = 0
         self._has_files = False
 
     @property
@@ -45,7 +50,7 @@ class OldFiles:
         """True while :meth:`advance` has something to do."""
         owners = self._ctx.owners
         return self._has_files and bool(
-            self.outdated or owners.grants() or self._ctx.ledger.departed != owners.departed()
+            self.outdated or self.claims or owners.grants() or self._ctx.ledger.departed != owners.departed()
         )
 
     def files_loaded(self, may_delete: Callable[[], bool]) -> None:
@@ -54,14 +59,19 @@ class OldFiles:
         missed = ctx.owners.departed() & ~ctx.ledger.departed
         slots = ctx.owners.claimed(missed) & ~ctx.owners.importing() if missed else 0
         self.outdated = slots if slots and ctx.data.size_of(slots).keys else 0
-        grants = filter(self._is_missed, _parse_grants(ctx.owners.grants()))
+        entries = _parse_grants(ctx.owners.grants())
+        self.claims = {entry.name: entry for entry in entries if not entry.is_export and self._lacks_keys(entry)}
+        grants = (entry for entry in entries if entry.is_export and self._is_missed(entry))
         self.grants = [entry for entry in grants if ctx.data.size_of(entry.slots).keys]
         if self.slots and not may_delete():
             self.outdated, self.grants = 0, []
         self._has_files = True
 
-    def advance(self, *, may_record: bool) -> None:
-        """Release the outdated keys if this master may add an entry, and keep the record in nodes.conf current."""
+    def advance(self, imports: Iterable[Entry], *, may_record: bool) -> None:
+        """Release the outdated keys if this master may add an entry, and keep the record in nodes.conf current.
+
+        ``imports`` are those whose source has no answer yet.
+        """
         ctx = self._ctx
         if not self._has_files or ctx.data.is_loading():
             return
@@ -74,7 +84,17 @@ class OldFiles:
             self.outdated = 0
         granted = (entry for entry in ctx.ledger.open.values() if entry.phase is Phase.GRANTED)
         given = [format_entry(entry) for entry in (*granted, *self.grants) if not entry.slots & ctx.owners.mine()]
+        if self.claims:
+            self._claims_until_ms = self._claims_until_ms or ctx.now_ms + ctx.doubt_ms
+            self.claims = self.claims if ctx.now_ms < self._claims_until_ms else {}
+        if ctx.settings.save and not ctx.settings.appendonly:
+            claims = (entry for entry in (*imports, *self.claims.values()) if entry.slots & ctx.owners.mine())
+            given += [format_entry(entry._replace(phase=Phase.COMPLETE)) for entry in claims]
         ctx.owners.note_departed(ctx.ledger.departed | self.outdated, quote("\n".join(given)))
+
+    def _lacks_keys(self, claim: Entry) -> bool:
+        known = self._ctx.ledger.find(claim.name)
+        return known is None or known.phase is Phase.IMPORTING
 
     def _is_missed(self, grant: Entry) -> bool:
         """Return whether the ledger is from before a grant, and nothing else has happened to its slots."""

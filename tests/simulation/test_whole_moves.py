@@ -83,3 +83,16 @@ def test_a_source_without_a_synced_file_knows_its_grant_after_a_power_cut() -> N
         Fault(500, "crash", (0,), 1),
     )
     run(Run(0, Cluster(3, 1), faults, 600, 0, SAVE_POINTS, modes=("no", "no", "no"), has_moves=True))
+
+
+@pytest.mark.slow
+def test_a_target_that_has_lost_the_keys_of_its_claim_does_not_pass_the_slots_on() -> None:
+    """The source would find the slots at a third node, and delete the only copy of their keys."""
+    faults = (
+        Fault(300, "reshard", (1,), 0),
+        Fault(300, "await-target", (), STATES.index(Import.CONFIRMING)),
+        Fault(300, "cut-link", (0, 1)),
+        *(Fault(300, kind, (0,)) for kind in ("cut-power", "start")),  # The target is node 0 now.
+        Fault(400, "reshard", (2,), 0),
+    )
+    run(Run(0, Cluster(3, 0), faults, 1000, 0, SAVE_POINTS, modes=("no", "no", "no"), has_moves=True))
