@@ -59,6 +59,7 @@ class Import(Job):
         self._is_granted = self._has_probed = False
         self._guesses = GrantGuesses(ctx, entry)
         self._is_saved: Callable[[], bool] | None = None
+        self._source_needs_done = bool(entry.peer.node_id) if link is None else link.is_extended
         if link is not None:
             self.link, link.takes_data = link, True
             self._record(entry)
@@ -90,7 +91,7 @@ class Import(Job):
 
     @property
     def has_claimed(self) -> bool:
-        """True from the claim until the source gets DONE."""
+        """True from the claim until the job ends, which waits for the files."""
         return self.state in (State.CLAIMED, State.CONFIRMING)
 
     def resume(self, link: Link) -> None:
@@ -241,11 +242,13 @@ class Import(Job):
             self._enter(State.CONFIRMING)
 
     def _confirming(self) -> None:
-        if self.link is not None and self.link.is_extended:
+        if self._source_needs_done if self.link is None else self.link.is_extended:
             self._is_saved = self._is_saved or self._ctx.data.ask_for_save()
-            if not (self._is_stored() and self._is_saved()):
+            # Also without a link, the job stays until the save, because nodes.conf repeats its claim only that long.
+            if not ((self.link is None or self._is_stored()) and self._is_saved()):
                 return
-            self._send(wire.DONE)
+            if self.link is not None:
+                self._send(wire.DONE)
         elif self.link is not None and self._age_ms() < self._ctx.settings.cluster_node_timeout:
             return  # Valkey takes a link that ends before the claim arrives for a failure. It closes the link itself.
         self._end()

@@ -7,7 +7,7 @@ Steps       Every node hides these keys. A master adds an entry RELEASED, which 
 Grants      nodes.conf also repeats each grant whose slots are given away, until its release. If the files lack it,
             their keys are hidden too, and a master adds the entry again. The target's answer then decides about them.
 Claims      A target with only snapshots has its claim in nodes.conf before a file has the keys. So nodes.conf repeats
-            that import until DONE. If the files lack it, the slots do not move on before their source has asked.
+            that import until the save. If the files lack it, the slots do not move on before their source has asked.
 Invariants  Other keys in foreign slots stay, as in Redis: they may be the only copy. So do the keys of slots that no
             other master claims. nodes.conf keeps a release until the ledger has it again, so a second start from the
             same files ends the same way.
@@ -70,7 +70,7 @@ class OldFiles:
     def advance(self, imports: Iterable[Entry], *, may_record: bool) -> None:
         """Release the outdated keys if this master may add an entry, and keep the record in nodes.conf current.
 
-        ``imports`` are those whose source has no answer yet.
+        ``imports`` are those that have claimed their slots, and have not ended.
         """
         ctx = self._ctx
         if not self._has_files or ctx.data.is_loading():

@@ -64,6 +64,21 @@ def test_a_target_with_only_save_points_serves_at_once_and_answers_when_it_has_s
     assert bench.sent[-1] == wire.DONE
 
 
+def test_a_target_that_loses_its_link_keeps_the_job_until_it_has_saved() -> None:
+    """Only that job puts the claim into nodes.conf, which tells a restart that the snapshot lacks the keys."""
+    bench = target(wire.PAUSED)
+    bench.is_saved = False
+    bench.hear(wire.FAILOVER_GRANTED)
+    link = bench.engine.jobs[NAME].link
+    assert link is not None
+    link.lost = "Connection lost"
+    bench.run()
+    assert [job.link for job in bench.engine.jobs.values()] == [None]
+    bench.is_saved = True
+    bench.run()
+    assert not bench.engine.is_busy
+
+
 def test_a_replica_that_never_catches_up_delays_the_claim_briefly_and_the_answer_longer() -> None:
     bench = Bench(0, Phase.COMPLETE)
     bench.lag()
