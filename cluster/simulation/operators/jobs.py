@@ -110,7 +110,8 @@ def open_slot(world: ToolWorld, node: SimulatedNode, value: int) -> None:
     if source is not target and target.state.myself.slot_count:
         target.order("CLUSTER", "SETSLOT", slot, "IMPORTING", source.node_id)
         source.order("CLUSTER", "SETSLOT", slot, "MIGRATING", target.node_id)
-        if value % 2:
+        if value % 2:  # SETSLOT can wait for the replicas, and MIGRATE must not overtake it.
+            world.run_until(lambda: slot in target.state.importing and slot in source.state.migrating, 5000)
             source.command("MIGRATE", target.ip, PORT, log_key(slot), 0, 1000, wait_ms=1000)
 
 
