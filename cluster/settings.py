@@ -303,6 +303,7 @@ class Settings:
     cluster_announce_plain_port: int = 0  # plain port that Sentinel clients are told, behind NAT; 0: the real one
     cluster_node_timeout: int = 15_000  # ms of silence after which a node is suspected to have failed
     cluster_crash_timeout: int = 500  # ms for which a crashed master refuses connections before it is suspected; 0: off
+    cluster_silence_timeout: int = -1  # ms until a silent machine is lost; 0: off; -1: 1000 only in durable shards
     durable_writes: str = "no"  # reply when a majority of the shard has the write; see durable-shards.md
     cluster_replica_validity_factor: int = 10  # age of its data, in node timeouts, that bars a replica from election
     cluster_migration_barrier: int = 1  # replicas a master keeps when one moves to an orphaned master

@@ -27,6 +27,7 @@ UNIX_PATH_BYTES: Final = 108 if IS_LINUX else 104
 """The space for a Unix socket's path, including the final NUL byte; see unix(7)."""
 KEEPALIVE_IDLE: Final = "TCP_KEEPALIVE" if sys.platform == "darwin" else "TCP_KEEPIDLE"
 """The name of the socket option for the silence after which TCP probes a peer."""
+_SIOCOUTQ: Final = 0x5411
 _SIOCOUTQNSD: Final = 0x894B
 """From linux/sockios.h."""
 INHERITS_KEEPALIVE: Final = IS_LINUX
@@ -75,6 +76,14 @@ def has_unsent_bytes(sock: socket.socket) -> bool:
     if IS_LINUX:
         with contextlib.suppress(OSError):
             return any(fcntl.ioctl(sock, _SIOCOUTQNSD, bytes(4)))
+    return False
+
+
+def has_unconfirmed_bytes(sock: socket.socket) -> bool:
+    """Return whether the peer's kernel has yet to confirm bytes. False where the system does not tell."""
+    if IS_LINUX:
+        with contextlib.suppress(OSError):
+            return any(fcntl.ioctl(sock, _SIOCOUTQ, bytes(4)))
     return False
 
 

@@ -66,6 +66,8 @@ class Commits:
         self.progress: dict[str, Progress] = {}
         self.answered_ms = 0
         """The time since which a majority has sent acknowledgements."""
+        self.cut_off_ms = 0
+        """The last time at which the machines of a majority were silent. Later acknowledgements end that state."""
         self._lease_until_ms = 0
         self._is_majority_near = False
         self._stored = 0
@@ -96,7 +98,8 @@ class Commits:
             return DROP
         if index <= self.committed and (not is_of_master or issued_ms < self._lease_until_ms):
             return SEND
-        return DROP if now_ms - issued_ms > shard.ctx.node_timeout_ms else WAIT
+        is_cut_off = is_of_master and self.cut_off_ms > self.answered_ms
+        return DROP if is_cut_off or now_ms - issued_ms > shard.ctx.node_timeout_ms else WAIT
 
     def hurry(self, now_ms: int) -> None:
         """Ask for what the replies of this pass will need: a mark, a longer lease, or news of the master."""
@@ -114,7 +117,7 @@ class Commits:
         self._shard.position = (self._shard.term, 0)
         self.progress = {}
         self.committed = self._stored = self._told_committed = self._awaited = 0
-        self.answered_ms = self._lease_until_ms = 0
+        self.answered_ms = self.cut_off_ms = self._lease_until_ms = 0
         self._is_majority_near = False
 
     def are_replicas_informed(self) -> bool:

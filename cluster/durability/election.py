@@ -23,7 +23,7 @@ from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.failover import manual
 from cluster.failover.election import drop_foreign_keys
-from cluster.gossip import health, outgoing, promotions, slot_config
+from cluster.gossip import health, outgoing, promotions, silence, slot_config
 from cluster.gossip.effects import StartReplication, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC
 from cluster.gossip.nodes import Node
@@ -88,7 +88,8 @@ class Election:
         silent_ms, crash_ms = ctx.age_ms(self._shard.heard_ms), ctx.settings.cluster_crash_timeout
         if master is not None and master.refused_since_ms and 0 < crash_ms <= ctx.age_ms(master.refused_since_ms):
             return silent_ms >= crash_ms
-        return silent_ms > ctx.node_timeout_ms
+        is_lost = master is not None and silence.is_lost(ctx, master) and silence.is_long(ctx, silent_ms)
+        return is_lost or silent_ms > ctx.node_timeout_ms
 
     # -- the candidate --------------------------------------------------------------------------------
 
@@ -217,7 +218,7 @@ class Election:
     def _cause(self) -> Cause:
         """Return why the shard needs a master, for the record of the promotion."""
         shard, master = self._shard, self._ctx.state.myself.master
-        if master is not None and (master.is_stopping or master.refused_since_ms):
+        if master is not None and (master.is_stopping or master.refused_since_ms or master.is_unreachable):
             return promotions.cause_of_absence(master)
         if not shard.is_welcome:
             return Cause.RESTART

@@ -136,6 +136,7 @@ class Durability:
         if not shard.leads:
             return NO_MASTER
         is_connected = len(self._replication.feed.replicas) + 1 >= shard.charter.quorum
+        is_connected = is_connected and commits.answered_ms >= commits.cut_off_ms
         return b"" if is_connected and commits.committed and now_ms - commits.answered_ms <= timeout_ms else NO_MAJORITY
 
     def foreign_node_id(self) -> str:
@@ -243,6 +244,7 @@ class Durability:
         ctx, commits = self._ctx, self.commits
         heartbeat_ms = min(ctx.node_timeout_ms // HEARTBEATS_PER_TIMEOUT, HEARTBEAT_MS_MAX)
         self._charters.is_review_due = True
+        resignation.stop_if_cut_off(self.shard, commits)
         if resignation.review(self.shard, commits):
             self._lead(self._charters.audience())
         if ctx.age_ms(self._reminded_ms) >= heartbeat_ms:

@@ -12,6 +12,7 @@ from typing import Final
 
 from cluster.durability.commits import Commits
 from cluster.durability.shard import Shard
+from cluster.gossip import silence
 from cluster.replication.replica import ReplicaState
 
 SILENCE_MS_MIN: Final = 1500
@@ -30,6 +31,18 @@ def review(shard: Shard, commits: Commits) -> bool:
     shard.has_resigned = has_resigned
     shard.log("no majority replicates from me, so I step down." if has_resigned else "a majority is back.")
     return True
+
+
+def stop_if_cut_off(shard: Shard, commits: Commits) -> None:
+    """Stop serving if the machines of a majority are silent.
+
+    This master asks for no successor. The others elect one if they can, and after a stalled switch they need none.
+    """
+    ctx = shard.ctx
+    if silence.is_cut_off(ctx) and silence.is_long(ctx, ctx.age_ms(max(commits.answered_ms, shard.term_began_ms))):
+        if commits.cut_off_ms <= commits.answered_ms:
+            shard.log("the machines of a majority are silent, so I stop serving.")
+        commits.cut_off_ms = ctx.now_ms
 
 
 def _count_fed_members(shard: Shard) -> int:

@@ -26,6 +26,7 @@ from cluster import clock
 from cluster.errors import BusError, reason_of
 from cluster.gossip.actions import NodeActions
 from cluster.gossip.checkpoint import Checkpoint, Scope
+from cluster.gossip.connection import Connection
 from cluster.gossip.effects import (
     NEEDS_DISK,
     CloseLink,
@@ -41,6 +42,7 @@ from cluster.gossip.messages import Message
 from cluster.gossip.nodes import Link
 from cluster.gossip.nodes_conf import format_nodes_conf, persistent_fields
 from cluster.gossip.nodes_conf_file import NodesConfFile
+from cluster.gossip.probes import BUS_HEAD, READ_PAUSE_SECONDS, Probes
 from cluster.gossip.sockets import OUT_OF_DESCRIPTORS, open_connection, prepare_connection
 from cluster.gossip.state import ClusterState, Todo
 from cluster.gossip.wire import MAX_SHORT_PACKET_BYTES, Discarded, FrameDecoder, encode
@@ -89,32 +91,6 @@ class Encryption(Protocol):
         """Take over ``sock``; return the non-blocking socket to use instead. Raises OSError."""
 
 
-class Connection:
-    """The socket of one link, with the bytes that are still to be sent."""
-
-    __slots__ = ("chunks", "decoder", "link", "scope", "sock", "unsent", "waits_for_room")
-
-    def __init__(self, link: Link, sock: socket.socket | None = None) -> None:
-        self.link = link
-        self.sock = sock
-        """None while connecting, and after closing."""
-        self.scope = trio.CancelScope()
-        """The scope of the task that connects and then reads."""
-        self.decoder = FrameDecoder()
-        self.chunks: list[bytes] = []
-        """Packets queued since the last write."""
-        self.unsent = memoryview(b"")
-        """Bytes that the kernel did not take. They are sent before ``chunks``."""
-        self.waits_for_room = False
-
-    def note_buffer(self) -> None:
-        """Update the size of the send buffer, for CLUSTER LINKS and cluster-link-sendbuf-limit."""
-        link = self.link
-        link.send_buffer_bytes = len(self.unsent) + sum(map(len, self.chunks))
-        link.send_buffer_allocated_bytes = link.send_buffer_bytes
-        link.has_write_handler = self.waits_for_room or bool(self.chunks)
-
-
 class ClusterBus:
     """The running bus of one node. Start ``run`` in the node's nursery; it waits for ``data_loaded``."""
 
@@ -138,6 +114,7 @@ class ClusterBus:
         self._listeners = list(listeners)
         self._encrypt = encrypt
         self._handshakes = 0
+        self._probes = Probes(settings)
         self._connections: dict[int, Connection] = {}
         self._to_write: dict[int, Connection] = {}
         self._nursery: trio.Nursery | None = None
@@ -279,6 +256,7 @@ class ClusterBus:
             listener.close()
         for connection in list(self._connections.values()):
             self._close(connection.link)
+        self._probes.close()
         self._nodes_conf.close()
 
     # -- effects --------------------------------------------------------------------------------------------------
@@ -424,6 +402,8 @@ class ClusterBus:
                     break
                 if not self._receive(link, decoder, chunk):
                     break
+                if link.node is None and decoder.begins_with(BUS_HEAD):
+                    await trio.sleep(READ_PAUSE_SECONDS)
         if connection.link.link_id in self._connections:
             self._close(link)
             self.perform(self._engine.link_closed(link, clock.monotonic_ms(), in_order=in_order))
@@ -626,6 +606,7 @@ class ClusterBus:
             if connection.chunks or connection.unsent or connection.link.send_buffer_bytes:
                 connection.note_buffer()
         now_ms = clock.monotonic_ms()
+        self._probes.look(self._engine.state.probed, self.refused_ports, now_ms)
         for effect in self._engine.tick(now_ms, clock.system_unix_ms()):
             attempt(self._actions.report_exception, self._actions.perform, (effect,))
         self.before_sleep()

@@ -32,6 +32,7 @@ from cluster.gossip import (
     open_slots,
     outgoing,
     risks,
+    silence,
     slot_config,
     succession,
 )
@@ -379,6 +380,7 @@ class GossipEngine:
             self._unix_offset_ms = state.unix_offset_ms
             state.pongs.clear()
         state.pfail_nodes = 0
+        silence.review(ctx, late_ms)
         nodes = self._nodes_to_see_to()
         for node in nodes:
             attempt(ctx.report_exception, self._tend_links, node)

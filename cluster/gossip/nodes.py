@@ -187,6 +187,15 @@ class Node:
     was_suspected_early: bool = False
     """True if the latest PFAIL is due to refused connections, not to silence. See :attr:`is_early_suspect`."""
 
+    kernel_answers: bool | None = None
+    """The latest finding of its probe; None: there is none. Written by the adapter (probes.py)."""
+    unconfirmed_ms: int = 0
+    """The time for which its kernel has not answered, while this node has looked (silence.py)."""
+    silent_ms: int = 0
+    """The last part of that time, in which this node has reached a majority."""
+    is_unreachable: bool = False
+    """True if ``unconfirmed_ms`` has reached ``cluster-silence-timeout``."""
+
     def __repr__(self) -> str:
         return f"<Node {self.node_id[:8]} {self.flags!r} epoch={self.config_epoch} slots={self.slot_count}>"
 

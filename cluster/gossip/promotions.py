@@ -23,6 +23,8 @@ def cause_of_absence(node: Node) -> Cause:
     """
     if node.is_stopping:
         return Cause.SHUTDOWN
+    if node.is_unreachable:
+        return Cause.SILENT_MACHINE
     is_unheard_since_crash = node.crashed_ms >= max(node.data_received_ms, 1)
     return Cause.CRASH if node.refused_since_ms or is_unheard_since_crash else Cause.SILENCE
 

@@ -193,6 +193,8 @@ class ClusterState:
     """The time of this node's stop and digests of its data files, as one word for nodes.conf."""
     durable_members: tuple[str, ...] = ()
     """The members of this node's durable shard, which elect its master. Emptying this makes the node leave it."""
+    probed: tuple[Node, ...] = ()
+    """The nodes whose kernels the adapter must probe before each tick (silence.py)."""
     is_in_command: bool = False
     """True while a busy script reads the bus. A durable shard does not change this node's role then."""
     durable_record: str = ""

@@ -466,6 +466,10 @@ class FrameDecoder:
         """The node id in the unfinished packet, or a part of it if the rest has not arrived."""
         return _identifier(bytes(self._buffer[_SENDER_START : _SENDER_START + NODE_ID_LENGTH]))
 
+    def begins_with(self, head: bytes) -> bool:
+        """Return whether the unfinished packet begins with these bytes."""
+        return self._buffer.startswith(head)
+
     def feed(self, chunk: bytes | bytearray) -> Iterator[Message | Discarded]:
         """Store ``chunk`` at once and return an iterator over the packets that it completes.
 

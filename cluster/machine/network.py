@@ -15,6 +15,9 @@ from cluster.native import kernel
 class Network:
     """The network of this process."""
 
+    tells_confirmations = system.IS_LINUX
+    """True if :meth:`has_unconfirmed_bytes` works."""
+
     # The reactor calls these for every request, so no Python stands between it and the kernel.
     receive = staticmethod(kernel.receive)
     send_reply = staticmethod(kernel.send_reply)
@@ -62,6 +65,9 @@ class Network:
 
     def has_unsent_bytes(self, sock: Socket) -> bool:
         return system.has_unsent_bytes(sock)
+
+    def has_unconfirmed_bytes(self, sock: Socket) -> bool:
+        return system.has_unconfirmed_bytes(sock)
 
     def is_retransmitting(self, sock: Socket) -> bool:
         return system.is_retransmitting(sock)

@@ -168,6 +168,7 @@ SETTINGS: Final = (
     Setting("replica-ignore-maxmemory", "some replicas evict keys that their masters have"),
     Setting("cluster-node-timeout", _FAILS_OVER),
     Setting("cluster-crash-timeout", _FAILS_OVER),
+    Setting("cluster-silence-timeout", _FAILS_OVER),
     Setting("cluster-replica-validity-factor", _FAILS_OVER),
     Setting("cluster-require-full-coverage", "only some nodes serve while a shard is down"),
     Setting("cluster-allow-reads-when-down", "only some nodes serve while a shard is down"),

@@ -57,7 +57,7 @@ class Roles:
 
     def is_gone(self, node: Node, now_ms: int) -> bool:
         """Return whether a node has failed. FAIL alone does not tell: the flag outlasts the node's return."""
-        return self.has_started() and node.is_suspected and self.is_unanswering(node, now_ms)
+        return node.is_unreachable or (self.has_started() and node.is_suspected and self.is_unanswering(node, now_ms))
 
     def target(self, now_ms: int, attempts: int = 0) -> Node | None:
         """Return the node to which a connection is passed on now, or None."""

@@ -132,6 +132,8 @@ class SimulatedSocket:
 class SimulatedNetwork(Network):
     """The network of one process."""
 
+    tells_confirmations = True
+
     def __init__(self, process: SimulatedProcess) -> None:
         self._process = process
         self.receive, self.send = process.files.read, process.files.write  # type: ignore[assignment]
@@ -194,6 +196,12 @@ class SimulatedNetwork(Network):
 
     def has_unsent_bytes(self, sock: Socket) -> bool:
         return _end_of(sock).queued_bytes > 0
+
+    def has_unconfirmed_bytes(self, sock: Socket) -> bool:
+        end = _end_of(sock)
+        assert end.peer is not None
+        is_answered = end.peer.host.is_powered and end.host.network.passes(end.peer.host, end.host)
+        return end.queued_bytes > 0 or not is_answered
 
     def is_retransmitting(self, sock: Socket) -> bool:
         since_ms = _end_of(sock).stuck_since_ms
