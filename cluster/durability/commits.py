@@ -117,7 +117,8 @@ class Commits:
         self._shard.position = (self._shard.term, 0)
         self.progress = {}
         self.committed = self._stored = self._told_committed = self._awaited = 0
-        self.answered_ms = self.cut_off_ms = self._lease_until_ms = 0
+        self.answered_ms = self._lease_until_ms = 0
+        self.cut_off_ms = 0
         self._is_majority_near = False
 
     def are_replicas_informed(self) -> bool:
