@@ -20,6 +20,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, Self
@@ -37,6 +38,7 @@ from tests.support.wire import Argument, RawConnection, ReplyError
 
 if TYPE_CHECKING:
     from tests.support.certificates import Certificates
+    from tests.support.machines import Machine
 
 Directive = str | int | Sequence[str]
 Kind = Literal["ours", "real", "redis-8.0", "valkey-9.1", "redis-8.8"]
@@ -98,6 +100,13 @@ class Server:
         self._lease: PortLease | None = None
         self._process: processes.Process | None = None
         self._paused = False
+        self._machine: Machine | None = None
+
+    def put_on(self, machine: Machine) -> Self:
+        """Let the server run on a machine of machines.py. `raw` and `call` reach it even while that is unplugged."""
+        self._machine = machine
+        self.directives |= {"bind": f"{machine.ip} 127.0.0.1", "protected-mode": "no"}
+        return self
 
     def command(self, conf: Path) -> list[str]:
         """Return the command line that starts this kind of server with the configuration file `conf`."""
@@ -128,7 +137,8 @@ class Server:
     def launch(self) -> None:
         """Write the configuration file and start the process, without waiting."""
         command, log = self.command(self.write_conf()), self.directory / "log.txt"
-        self._process = processes.spawn(self._launched(command), cwd=self.directory, log=log, env=self.environment())
+        command = self._machine.command(command) if self._machine else self._launched(command)
+        self._process = processes.spawn(command, cwd=self.directory, log=log, env=self.environment())
         self._paused = False
 
     def _launched(self, command: list[str]) -> list[str]:
@@ -224,7 +234,7 @@ class Server:
 
     @property
     def address(self) -> str:
-        return f"127.0.0.1:{self.port}"
+        return f"{self._machine.ip if self._machine else '127.0.0.1'}:{self.port}"
 
     @property
     def pid(self) -> int:
@@ -264,7 +274,9 @@ class Server:
 
     def raw(self, *, timeout: float = PATIENCE) -> RawConnection:
         """Open a connection on which the test controls every byte."""
-        return RawConnection(self.port, timeout=timeout, tls=self.tls.client_context() if self.tls else None)
+        context = self.tls.client_context() if self.tls else None
+        connect = partial(RawConnection, self.port, timeout=timeout, tls=context)
+        return self._machine.call(connect) if self._machine else connect()
 
     def call(self, *arguments: Argument) -> Any:
         """Send one command on a new connection and return its reply. Raises `ReplyError` for an error reply."""
