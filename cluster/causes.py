@@ -23,7 +23,7 @@ class Cause(enum.Enum):
     RESTORE = "restore"
     RESTART = "restart"
     NO_MAJORITY = "no-majority"
-    STEPPED_DOWN = "stepped-down"  # RESTART or NO_MAJORITY. Only the former master knows which.
+    STEPPED_DOWN = "stepped-down"  # RESTART, NO_MAJORITY or a failing disk. Only the former master knows which.
 
 
 class Motive(NamedTuple):

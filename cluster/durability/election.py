@@ -179,7 +179,7 @@ class Election:
 
     def _is_eligible(self) -> bool:
         shard, state = self._shard, self._ctx.state
-        if not shard.has_data or shard.is_loading:
+        if not shard.has_data or shard.is_loading or state.failing_files:
             return False
         if shard.has_resigned and self._ctx.age_ms(shard.resigned_ms) < RETIREMENT_MS and not state.manual.can_start:
             return False
@@ -239,7 +239,7 @@ class Election:
         """Begin this node's term as master. Its data set is that of the shard from now on."""
         shard = self._shard
         shard.leads, shard.voted_for, shard.term_began_ms = True, shard.my_id, self._ctx.now_ms
-        shard.has_resigned, shard.returned_ms = False, 0
+        shard.has_resigned, shard.yields_to_heirs, shard.returned_ms = False, False, 0
         shard.confirm_data()
         shard.save()
         self._commits.begin_term()

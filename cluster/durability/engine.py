@@ -49,6 +49,7 @@ OUTBID_MS: Final = 500
 
 NO_MASTER: Final = b"CLUSTERDOWN The durable shard has no elected master"
 NO_MAJORITY: Final = b"CLUSTERDOWN The master does not reach a majority of its durable shard"
+BAD_DISK: Final = b"CLUSTERDOWN The master of the durable shard steps down, because its disk fails"
 NO_REPLICA: Final = b"CLUSTERDOWN A durable shard needs a synchronized replica"
 NOT_IN_STEP: Final = b"CLUSTERDOWN This replica is not in step with the master of a durable shard"
 HALTED: Final = b"CLUSTERDOWN This node has left its durable shard after an internal error"
@@ -108,11 +109,14 @@ class Durability:
     # -- clients --------------------------------------------------------------------------------------
 
     def covers_all_clients(self) -> bool:
-        """Return whether all replies need tickets. That includes a move of slots, because MIGRATE cannot ask for it."""
+        """Return whether all replies need tickets.
+
+        That includes a move of slots, because MIGRATE cannot ask for it, and a master whose own file lacks the writes.
+        """
         state, shard = self._ctx.state, self.shard
         if shard.wanted_mode == "yes" or (shard.is_active and shard.charter.mode == "yes"):
             return True
-        return bool(state.importing or state.migrating)
+        return bool(state.importing or state.migrating or (state.failing_files and state.myself.is_master))
 
     def refusal(self, now_ms: int) -> bytes:
         """Return the error for commands that use data, or nothing. It spares clients a wait; safety needs tickets."""
@@ -135,6 +139,8 @@ class Durability:
             return NO_REPLICA
         if not shard.leads:
             return NO_MASTER
+        if shard.yields_to_heirs:
+            return BAD_DISK
         is_connected = len(self._replication.feed.replicas) + 1 >= shard.charter.quorum
         is_connected = is_connected and commits.answered_ms >= commits.cut_off_ms
         return b"" if is_connected and commits.committed and now_ms - commits.answered_ms <= timeout_ms else NO_MAJORITY
@@ -170,7 +176,7 @@ class Durability:
             self._charters.review(now_ms)
             if shard.charter.members is not members:
                 self._invariants.check_members(members)
-            if self.commits.is_mark_due and shard.leads:
+            if self.commits.is_mark_due and shard.leads and not shard.yields_to_heirs:
                 self.is_gathering = shard.charter.mode == "yes" and self.commits.expects_ack(now_ms)
                 if not self.is_gathering:
                     self.commits.mark(now_ms)
@@ -245,7 +251,7 @@ class Durability:
         heartbeat_ms = min(ctx.node_timeout_ms // HEARTBEATS_PER_TIMEOUT, HEARTBEAT_MS_MAX)
         self._charters.is_review_due = True
         resignation.stop_if_cut_off(self.shard, commits)
-        if resignation.review(self.shard, commits):
+        if resignation.review(self.shard, commits) or self.shard.yields_to_heirs:
             self._lead(self._charters.audience())
         if ctx.age_ms(self._reminded_ms) >= heartbeat_ms:
             self._reminded_ms = ctx.now_ms

@@ -1,8 +1,10 @@
-"""The resignation of a master that has had no majority for a node timeout.
+"""The resignation of a master that has had no majority for a node timeout, or whose disk fails.
 
 Invariants  A master that has resigned tells the members to elect another one. It is no candidate itself, and keeps
             its term until they do. If its majority returns first, it goes on like a master that was paused. So it
             needs no votes from members that have lost their data meanwhile.
+            A master with a failing disk resigns only while a majority without it has working disks. So no role changes
+            when all disks are full.
 Units       Monotonic milliseconds.
 """
 
@@ -13,10 +15,14 @@ from typing import Final
 from cluster.durability.commits import Commits
 from cluster.durability.shard import Shard
 from cluster.gossip import silence
+from cluster.gossip.failure_detector import is_answering
+from cluster.gossip.nodes import Condition
 from cluster.replication.replica import ReplicaState
 
 SILENCE_MS_MIN: Final = 1500
 """A replica that gets no marks, or loads a snapshot, gives a sign of life only once a second."""
+HEIRS_MS: Final = 150
+"""Disks that fill together, or are repaired together, report that within this time."""
 
 
 def review(shard: Shard, commits: Commits) -> bool:
@@ -24,12 +30,17 @@ def review(shard: Shard, commits: Commits) -> bool:
     ctx = shard.ctx
     is_late = ctx.age_ms(max(commits.answered_ms, shard.term_began_ms)) > ctx.node_timeout_ms
     has_resigned = is_late and _count_fed_members(shard) + 1 < shard.charter.quorum
+    is_replaceable = bool(ctx.state.failing_files) and not has_resigned and _has_heirs(shard, commits)
+    shard.heirs_since_ms = (shard.heirs_since_ms or ctx.now_ms) if is_replaceable else 0
+    shard.yields_to_heirs = is_replaceable and ctx.age_ms(shard.heirs_since_ms) >= HEIRS_MS
+    has_resigned |= shard.yields_to_heirs
     if has_resigned:
         shard.resigned_ms = ctx.now_ms
     if has_resigned == shard.has_resigned:
         return False
     shard.has_resigned = has_resigned
-    shard.log("no majority replicates from me, so I step down." if has_resigned else "a majority is back.")
+    reason = "my disk fails" if shard.yields_to_heirs else "no majority replicates from me"
+    shard.log(f"{reason}, so I step down." if has_resigned else "I go on as the master.")
     return True
 
 
@@ -43,6 +54,17 @@ def stop_if_cut_off(shard: Shard, commits: Commits) -> None:
         if commits.cut_off_ms <= commits.answered_ms:
             shard.log("the machines of a majority are silent, so I stop serving.")
         commits.cut_off_ms = ctx.now_ms
+
+
+def _has_heirs(shard: Shard, commits: Commits) -> bool:
+    """Return whether the other members can elect a master and commit. Members of 0.1 report no failing disk."""
+    sound = [
+        node
+        for node in shard.peers()
+        if node.node_id in commits.progress and is_answering(shard.ctx, node)
+        if Condition.HAS_BAD_DISK not in node.condition
+    ]
+    return len(sound) >= shard.charter.quorum and not all(node.is_nofailover for node in sound)
 
 
 def _count_fed_members(shard: Shard) -> int:

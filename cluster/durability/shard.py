@@ -79,7 +79,9 @@ class Shard:
         """True after a violated invariant, until the process ends. See invariants.py."""
         self.has_resigned = False
         """True on a master that asks for a successor (resignation.py)."""
-        self.resigned_ms = 0
+        self.yields_to_heirs = False
+        """True if the reason is its disk. It appends no mark then, because a mark delays the members' votes."""
+        self.resigned_ms = self.heirs_since_ms = 0
         self.heard_ms = 0
         """The last sign of life of the master of ``term``; 0: no such master is known."""
         self.term_began_ms = 0

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from cluster.durability.records import Memory
 from cluster.durability.shard import Shard
+from cluster.gossip.state import Todo
 from cluster.settings import Settings
 
 
@@ -51,6 +52,19 @@ class Storage:
         if self._shard.is_active and self._proven is Memory.INTACT:
             self._proven = self._shard.storage = Memory.WRITTEN
             self._shard.save()
+
+    def note_disk(self, failing_files: str) -> bool:
+        """Take the names of the files that cannot be written. Return True if they have changed."""
+        shard, state = self._shard, self._shard.ctx.state
+        if failing_files == state.failing_files:
+            return False
+        state.failing_files = failing_files
+        if failing_files:
+            shard.log(f"my disk fails ({failing_files}). I am no candidate until it works again.")
+        elif shard.is_active:
+            shard.log("my disk works again.")
+        shard.ctx.todo(Todo.ANNOUNCE)
+        return True
 
     def note_file(self, file: Memory) -> bool:
         """Take the state of the file after the write of a pass. Return whether it allows an acknowledgement.

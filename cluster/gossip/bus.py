@@ -128,7 +128,7 @@ class ClusterBus:
         self._tick_wait: trio.CancelScope | None = None
         """The scope in which the task of the ticks waits for the next one; None if that comes soon."""
         self._last_sync_ms = 0
-        self._is_failing = False
+        self.cannot_save = False
         """True if the last attempt to save nodes.conf failed."""
         self._failed_ms = 0
         """The time of the last failed attempt."""
@@ -231,8 +231,8 @@ class ClusterBus:
         self._nodes_conf.save(format_nodes_conf(self._engine.state, self._settings), fsync=fsync)
         self._written = content
         self._written_record = self._engine.state.durable_record
-        if self._is_failing:
-            self._is_failing = False
+        if self.cannot_save:
+            self.cannot_save = False
             self._actions.log(LogLevel.WARNING, "The cluster config file can be updated again.")
         if fsync:
             self._note_synced()
@@ -272,7 +272,7 @@ class ClusterBus:
 
     def _save_or_go_on(self, *, fsync: bool) -> bool:
         """Save the state. Return False if that failed; it is tried again within a second."""
-        if self._is_failing and not fsync and clock.monotonic_ms() - self._failed_ms < SYNC_MS:
+        if self.cannot_save and not fsync and clock.monotonic_ms() - self._failed_ms < SYNC_MS:
             return False
         try:
             self._save_news(fsync=fsync)
@@ -283,7 +283,7 @@ class ClusterBus:
 
     def _sync_if_due(self, now_ms: int) -> None:
         """Sync a save that was made without fsync, or repeat one that failed."""
-        if self._is_failing:
+        if self.cannot_save:
             if now_ms - self._failed_ms >= SYNC_MS:
                 self._save_or_go_on(fsync=True)
             return
@@ -299,8 +299,8 @@ class ClusterBus:
     def _note_failure(self, error: OSError) -> None:
         self._written = self._durable = None
         self._failed_ms = clock.monotonic_ms()
-        if not self._is_failing:
-            self._is_failing = True
+        if not self.cannot_save:
+            self.cannot_save = True
             self._actions.log(
                 LogLevel.WARNING,
                 f"Can't update cluster config file: {os.strerror(error.errno or 0)}. Until that is possible, this node "
@@ -589,7 +589,7 @@ class ClusterBus:
 
     @property
     def _has_unsynced_save(self) -> bool:
-        return self._is_failing or self._written is not self._durable
+        return self.cannot_save or self._written is not self._durable
 
     def _close_stalled_links(self) -> None:
         """Close the links whose bytes do not arrive. A new link works as soon as a partition ends."""

@@ -48,6 +48,7 @@ class Condition(enum.IntFlag):
     HOLDS_BACKUP = 8  # A node that may have started with a backup (failover/restore.py).
     FEEDS_ALL = 16  # A master whose replicas are in step, although some cannot report that (crashes.py).
     IS_DURABLE = 32  # A node whose shard elects its master by itself (cluster/durability).
+    HAS_BAD_DISK = 64  # A member of such a shard that cannot write one of its files.
 
 
 NO_FLAGS: Final = NodeFlags(0)

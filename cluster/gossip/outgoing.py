@@ -94,6 +94,8 @@ def _my_condition(ctx: Context) -> Condition:
     condition = NO_CONDITION if state.backup is Backup.NONE else Condition.HOLDS_BACKUP
     if state.durable_members:
         condition |= Condition.IS_DURABLE
+    if state.failing_files:
+        condition |= Condition.HAS_BAD_DISK
     if master is None:
         if state.feeds_all and not state.myself.is_stopping:
             condition |= Condition.FEEDS_ALL

@@ -183,6 +183,8 @@ class ClusterState:
     """``crashed_ms`` of this node's master, if this replica was in step until that crash."""
     feeds_all: bool = False
     """True while this master reports Condition.FEEDS_ALL."""
+    failing_files: str = ""
+    """The files that this member of a durable shard cannot write. It reports Condition.HAS_BAD_DISK meanwhile."""
     lacks_data: bool = False
     """True while this master waits for a replica that may have the data that it has lost."""
     backup: Backup = Backup.NONE

@@ -19,7 +19,7 @@ CAUSES: Final = {
     Cause.RESTORE: "restore (a former master started with a backup, and took its role back)",
     Cause.RESTART: "restart (the master of a durable shard restarted)",
     Cause.NO_MAJORITY: "no majority (the master reached too few members of its durable shard)",
-    Cause.STEPPED_DOWN: "the master stepped down (it restarted, or reached no majority of its durable shard)",
+    Cause.STEPPED_DOWN: "the master stepped down (a restart, a failing disk, or no majority in its durable shard)",
 }
 _ABSENCES: Final = {
     Cause.CRASH: "its port refused connections",

@@ -4,7 +4,7 @@ Role        :class:`AppendOnlyFile` gets the effects of each unit of execution. 
             pass are sent (:meth:`AppendOnlyFile.flush`). aof_rewrite rewrites the file; aof_folder manages the files
             and the manifest.
 Invariants  With ``appendfsync always``, all effects fed before a flush are on the disk after it, or the process has
-            ended. One fsync covers all commands of a pass.
+            ended. Only a member of a durable shard goes on. One fsync covers all commands of a pass.
             After a short write, the written part is removed again, or the next write continues with the rest.
             After a failed fsync, pages may be lost although the next fsync succeeds. The server therefore refuses
             writes until a rewrite has replaced the file.
@@ -150,6 +150,10 @@ class AppendOnlyFile:
         """Return whether a restart after a power failure finds all effects up to this position."""
         return self._state is AofState.ON and not self._sync_errno and position <= self._synced_position
 
+    def is_beyond_retries(self, limit_bytes: int) -> bool:
+        """Return whether a sync has failed, or more than ``limit_bytes`` wait behind a failed write."""
+        return bool(self.write_error) and (bool(self._sync_errno) or self.buffer_bytes > limit_bytes)
+
     def hurry_sync(self) -> None:
         """Let the next flush begin an fsync, without the wait of ``appendfsync everysec``."""
         self._last_sync_unix_s = 0
@@ -284,7 +288,7 @@ class AppendOnlyFile:
                     "Could not remove short write from the append-only file.  Redis may refuse to load the AOF the "
                     f"next time it starts.  ftruncate: {failure.strerror}",
                 )
-        if self._settings.appendfsync == "always":
+        if self._settings.appendfsync == "always" and not self._host.outlives_disk_errors():
             # Replies to these commands are about to be sent, and the changes cannot be undone.
             self._host.log(
                 "warning",
@@ -308,12 +312,14 @@ class AppendOnlyFile:
             try:
                 MACHINE.files.sync_data(self.descriptor)
             except OSError as failure:
-                self._host.log(
-                    "warning",
-                    "Can't persist AOF for fsync error when the AOF fsync policy is 'always': "
-                    f"{failure.strerror}. Exiting...",
-                )
-                self._host.die()
+                if not self._host.outlives_disk_errors():
+                    self._host.log(
+                        "warning",
+                        "Can't persist AOF for fsync error when the AOF fsync policy is 'always': "
+                        f"{failure.strerror}. Exiting...",
+                    )
+                    self._host.die()
+                self._note_sync(self.file_number, failure.errno or errno.EIO)
             self._host.note_latency(b"aof-fsync-always", clock.monotonic_us() - began_us)
             self._synced_size = self.incr_size
             self._advance_synced_position()

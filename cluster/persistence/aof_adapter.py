@@ -48,5 +48,8 @@ class AofAdapter(Protocol):
     def file_begun(self) -> None:
         """Write what a new incr file must have before its rewrite ends."""
 
+    def outlives_disk_errors(self) -> bool:
+        """Return True if replies wait for other nodes after an error. The process need not end then."""
+
     def die(self) -> NoReturn:
         """End the process at once, without sending anything to clients or replicas."""

@@ -122,7 +122,9 @@ class AofRewriting:
             self._aof.make_durable()  # A power cut must not keep the next file and lose the end of this one.
         elif self._aof.descriptor >= 0:
             self._aof.flush(force=True)
-        if not self._open_next_incr():
+        # The new base and the next file would both get the effects that could not be written.
+        has_rest = self._aof.buffer_bytes and self._aof.state is AofState.ON and self._host.outlives_disk_errors()
+        if has_rest or not self._open_next_incr():
             self.last_ok = False
             return False
         self.count += 1

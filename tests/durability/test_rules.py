@@ -426,12 +426,14 @@ def test_a_member_counts_only_for_what_its_file_has(index: int) -> None:
 
 
 @pytest.mark.parametrize("index", [0, 1], ids=["master", "replica"])
-def test_with_appendfsync_always_a_member_whose_disk_fails_ends_before_it_counts(index: int) -> None:
+def test_with_appendfsync_always_a_member_whose_disk_fails_goes_on_and_does_not_count(index: int) -> None:
     shard = ShardHarness(2, **ALWAYS)
     shard.nodes[index].set_disk_failing(True)
     reply = shard.write(shard.nodes[0], 1)
     shard.run(LEASE_MS)
-    assert not shard.nodes[index].is_running and not reply.has_left
+    assert shard.nodes[index].is_running and not reply.has_left
+    shard.nodes[index].set_disk_failing(False)
+    shard.until(lambda: reply.has_left)
 
 
 def test_without_a_file_a_member_acknowledges_what_it_has_received() -> None:

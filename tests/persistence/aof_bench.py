@@ -64,6 +64,9 @@ class Host:
     def watch_child(self) -> None:
         pass
 
+    def outlives_disk_errors(self) -> bool:
+        return False
+
     def die(self) -> NoReturn:
         raise Died
 

@@ -23,6 +23,7 @@ _NO_MAJORITY_ADVICE = (
     "start its members; if most are gone for good, send CLUSTER FAILOVER TAKEOVER to the node with the greatest "
     "durable_position"
 )
+_DISK_ADVICE = "make room on its disk, or repair the disk; the node then returns by itself"
 _POWER_FAILURES = {
     "memory": "A crash of most of its nodes loses writes, and needs an operator (appendonly no).",
     "written": "A power failure of most of its nodes can lose the latest writes (appendfsync is not always).",
@@ -71,17 +72,32 @@ def check_key_by_key(context: Context, node: ClusterNode, cause: str, remedy: st
 
 def findings(facts: Sequence[Facts]) -> Iterator[Finding]:
     """Examine the durable shards for ``doctor``."""
+    with_bad_disk = {fact.node.node_id for fact in facts if fact.text("durable_failing_files")}
     for fact in facts:
+        if files := fact.text("durable_failing_files"):
+            yield Finding(Severity.ERROR, _disk_problem(fact.node, files), _DISK_ADVICE)
         if not fact.node.slots or not fact.text("durable_state"):
             continue
         shard = f"the durable shard of {fact.node.address}"
-        if fact.text("durable_state") != "ok":
-            advice = _NO_MAJORITY_ADVICE if "," in fact.text("durable_members") else "add a replica"
+        if fact.text("durable_state") == "fail":
+            advice = _majority_advice(fact.text("durable_members").split(","), with_bad_disk)
             yield Finding(Severity.ERROR, f"{shard} has no majority, and refuses queries", advice)
             continue
         for node_id in filter(None, fact.text("durable_silent_members").split(",")):
-            text = f"member {node_id} of {shard} does not answer, but counts for its majority"
-            yield Finding(Severity.WARNING, text, _silent_member_advice(fact.node, node_id))
+            if node_id not in with_bad_disk:
+                text = f"member {node_id} of {shard} does not answer, but counts for its majority"
+                yield Finding(Severity.WARNING, text, _silent_member_advice(fact.node, node_id))
+
+
+def _disk_problem(node: ClusterNode, files: str) -> str:
+    return f"{node.address} cannot write its files ({files}), so its durable shard cannot rely on it"
+
+
+def _majority_advice(members: Sequence[str], with_bad_disk: Set[str]) -> str:
+    """Return the remedy for a shard without a majority."""
+    if not with_bad_disk.isdisjoint(members):
+        return "repair the disks of its members"
+    return _NO_MAJORITY_ADVICE if len(members) > 1 else "add a replica"
 
 
 def turn_on(context: Context, masters: Sequence[ClusterNode]) -> None:
@@ -122,7 +138,7 @@ def wait_for_members(context: Context, shards: Sequence[tuple[ClusterNode, int]]
 
 def require_eligible(master: ClusterNode, replica: ClusterNode) -> None:
     """Raise Refused if the shard of ``master`` is durable, and cannot take ``replica`` as a member."""
-    if len(_members(master)) > 2 and _field(master, "state") != "ok":
+    if len(_members(master)) > 2 and _field(master, "state") == "fail":
         raise Refused(
             f"[ERR] The durable shard of {master.address} has no majority, so it cannot take a new member.",
             hint=f"To repair it, {_NO_MAJORITY_ADVICE}.",
@@ -175,19 +191,26 @@ def report(context: Context, view: ClusterView) -> list[str]:
         return []
     console, errors = context.console, []
     console.info(">>> Check durable shards...")
+    with_bad_disk: set[str] = set()
+    for node in [view.by_id(node_id) for master in masters for node_id in _members(master)]:
+        if node is not None and (files := _field(node, "failing_files")):
+            with_bad_disk.add(node.node_id)
+            errors.append(f"[ERR] {_disk_problem(node, files)}.")
+            console.error(errors[-1])
+            console.line(f"   To repair it, {_DISK_ADVICE}.")
     for master, mode in zip(masters, modes, strict=True):
         if mode is None:
             console.warn(f"[WARNING] The shard of {master.address} is not durable: a failover can lose writes.")
-        elif _field(master, "state") != "ok":
+        elif _field(master, "state") not in ("ok", "disk-error"):
             errors.append(f"[ERR] The durable shard of {master.address} has no majority, and refuses queries.")
             console.error(errors[-1])
-            console.line(f"   To repair it, {_NO_MAJORITY_ADVICE if len(_members(master)) > 1 else 'add a replica'}.")
-        else:
-            _describe(context, view, master, mode)
+            console.line(f"   To repair it, {_majority_advice(_members(master), with_bad_disk)}.")
+        elif master.node_id not in with_bad_disk:
+            _describe(context, view, master, mode, with_bad_disk)
     return errors
 
 
-def _describe(context: Context, view: ClusterView, master: ClusterNode, mode: str) -> None:
+def _describe(context: Context, view: ClusterView, master: ClusterNode, mode: str, with_bad_disk: Set[str]) -> None:
     console, members = context.console, _members(master)
     found = [node for node in map(view.by_id, members) if node is not None]
     working = [node for node in found if node is master or _field(node, "state") == "ok"]
@@ -201,7 +224,7 @@ def _describe(context: Context, view: ClusterView, master: ClusterNode, mode: st
     else:
         console.warn(f"[WARNING] {head} It stops if one of them fails.")
     for node_id in members:
-        if all(node.node_id != node_id for node in working):
+        if node_id not in with_bad_disk and all(node.node_id != node_id for node in working):
             console.warn(f"[WARNING] Member {node_id} does not work: {_silent_member_advice(master, node_id)}")
     storages = {_field(node, "storage") for node in working}
     console.line("   " + next((text for name, text in _POWER_FAILURES.items() if name in storages), ""))

@@ -15,6 +15,7 @@ from cluster.durability.held import HeldMessages, Publication
 from cluster.durability.records import Memory, parse_number
 from cluster.errors import CommandError, ConfigError
 from cluster.failover import durable_slots
+from cluster.node.durable.disk_watch import DiskWatch
 from cluster.node.durable.held_output import HeldOutput
 from cluster.node.durable.hooks import ShardHooks
 from cluster.persistence.aof_adapter import AofState
@@ -45,6 +46,8 @@ class DurableMode(ShardHooks):
         self.engine = engine
         self.output = HeldOutput(server, engine.commits)
         self._messages = HeldMessages(engine.commits)
+        self._disk = DiskWatch(server, engine)
+        self._is_look_due = False
         self._refusal = b""
         self._has_postponed = False
         self._has_unconfirmed_order = False
@@ -73,6 +76,7 @@ class DurableMode(ShardHooks):
     def wake(self) -> None:
         """Turn durable mode on if the engine wants it, and let a pass end soon."""
         self._set_mode()
+        self._is_look_due = True
         if self.engine.is_wanted:
             if self._server.durable is None:
                 self._server.commands.offer_whole_moves()  # A durable shard has no other way to move slots.
@@ -229,7 +233,7 @@ class DurableMode(ShardHooks):
         shard = self.engine.shard
         fields = {
             "writes": shard.charter.mode if shard.is_active else self._server.settings.durable_writes,
-            "state": "fail" if self._refusal else "ok",
+            "state": "fail" if self._refusal else "disk-error" if shard.ctx.state.failing_files else "ok",
             "term": str(shard.term),
             "position": f"{shard.position[0]}:{shard.position[1]}" if shard.has_data else "none",
             "committed": str(self.engine.commits.committed),
@@ -237,6 +241,8 @@ class DurableMode(ShardHooks):
             "silent_members": ",".join(self.engine.members.silent() if shard.is_active else ()),
             "storage": ("memory", "written", "synced")[shard.storage],
         }
+        if shard.ctx.state.failing_files:
+            fields["failing_files"] = shard.ctx.state.failing_files
         if self.engine.failed_commands.name:
             fields["failed_command"] = self.engine.failed_commands.name
         return "".join([f"durable_{name}:{value}\r\n" for name, value in fields.items()])
@@ -261,6 +267,9 @@ class DurableMode(ShardHooks):
         engine, now_ms = self.engine, clock.monotonic_ms()
         if not engine.is_gathering:
             self._store(now_ms)
+        if self._is_look_due or self._server.aof.write_error or not engine.is_wanted:
+            self._is_look_due = False
+            self._disk.look()
         if not engine.is_wanted:
             self._end(now_ms)
         self._refresh(now_ms)
@@ -328,6 +337,12 @@ class DurableMode(ShardHooks):
 
     def keeps_expired_keys(self) -> bool:
         return self.engine.shard.is_active
+
+    def outlives_disk_errors(self) -> bool:
+        return self.engine.shard.is_active
+
+    def file_error(self) -> int:
+        return self._disk.file_error
 
     def keeps_old_file(self) -> bool:
         return self.engine.files.keeps_old_file

@@ -59,6 +59,14 @@ class ShardHooks:
         """Return whether no new append-only file may replace the old one, because the data set has no position."""
         return False
 
+    def outlives_disk_errors(self) -> bool:
+        """Return whether the process goes on where a failing disk ends that of Redis."""
+        return False
+
+    def file_error(self) -> int:
+        """Return the number of the error for which the append-only file is being replaced, or 0."""
+        return 0
+
     def keeps_expired_keys(self) -> bool:
         """Return whether a master loads its expired keys, because it is no master before it is elected."""
         return False

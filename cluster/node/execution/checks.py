@@ -48,8 +48,8 @@ def disk_error(server: Server) -> bytes | None:
         return errors.YIELDING_MASTER  # The data was lost in a restart.
     if server.saving.saver.writes_must_be_refused:
         return errors.MISCONF
-    if server.aof.write_error:
-        return b"MISCONF Errors writing to the AOF file: %b" % os.strerror(server.aof.write_error).encode()
+    if number := server.aof.write_error or server.shard.file_error():
+        return b"MISCONF Errors writing to the AOF file: %b" % os.strerror(number).encode()
     return None
 
 
@@ -385,7 +385,8 @@ class CommandChecks:
             return
         if not client.is_master_link:
             raise CommandError(reworded(error_text, server.settings))
-        if not server.settings.replica_ignore_disk_write_errors and row.name != b"ping":
+        goes_on = server.settings.replica_ignore_disk_write_errors or server.shard.outlives_disk_errors()
+        if not goes_on and row.name != b"ping":
             panic(server.log, "Replica was unable to write command to disk.")
         now_ms = server.passes.now_ms
         if now_ms - self._disk_error_logged_ms > DISK_ERROR_LOG_INTERVAL_MS:

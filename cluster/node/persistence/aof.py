@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 RESTART_ATTEMPTS = 10
+RESTART_PAUSE_S = 1
 POSITION_LOOK_S = 0.02
 """A member of a durable shard looks this often whether its new data has a position."""
 
@@ -103,6 +104,9 @@ class ServerAofAdapter:
     def file_begun(self) -> None:
         self._server.shard.file_begun()
 
+    def outlives_disk_errors(self) -> bool:
+        return self._server.shard.outlives_disk_errors()
+
     def die(self) -> NoReturn:
         MACHINE.process.exit(1)
 
@@ -134,9 +138,19 @@ class ServerAofAdapter:
         if self._server.settings.appendonly and self._server.aof.state is AofState.OFF:
             self._server.nursery.start_soon(self._restart)
 
-    async def _restart(self) -> None:
+    def start_anew(self) -> None:
+        """Write no more to a file that fails. It stays on the disk until a complete new one replaces it."""
+        self.log("warning", "The append only file takes no writes. A new one replaces it as soon as the disk works.")
+        self._server.aof.stop()
+        self._server.nursery.start_soon(self._restart, RESTART_PAUSE_S)
+
+    async def _restart(self, pause_s: float = 0) -> None:
         server, aof = self._server, self._server.aof
-        for _attempt in range(RESTART_ATTEMPTS):
+        if pause_s:
+            await trio.sleep(pause_s)
+        attempts = 0
+        while attempts < RESTART_ATTEMPTS:
+            attempts += not server.shard.outlives_disk_errors()
             while server.shard.keeps_old_file():
                 await trio.sleep(POSITION_LOOK_S)
             is_loading = server.loader.progress is not None  # Also beside the old data, which the file would keep.
@@ -147,7 +161,7 @@ class ServerAofAdapter:
             server.log.warning(
                 "Failed enabling the AOF after successful master synchronization! Trying it again in one second."
             )
-            await trio.sleep(1)
+            await trio.sleep(RESTART_PAUSE_S)
         server.log.warning(
             "FATAL: this replica instance finished the synchronization with its master, but the AOF can't be turned "
             "on. Exiting now."

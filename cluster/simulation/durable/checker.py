@@ -2,7 +2,7 @@
 
 Always      A term of a shard has one master. A node votes once in a term, and the vote is on disk before it is sent. A
             node acknowledges no earlier term than its own, and asks no other shard for votes. No
-            master gives up a slot of which it has keys.
+            master gives up a slot of which it has keys. No disk ends a running member.
 """
 
 from __future__ import annotations
@@ -36,6 +36,12 @@ class DurableChecker(Checker):
         super().__init__(world)
         self._masters: dict[tuple[str, int], SimulatedNode] = {}
         self._ballots: dict[tuple[str, int, str], str] = {}
+
+    def on_exit(self, server: SimulatedServer, output: str) -> None:
+        assert isinstance(server, DurableNode)
+        if server.has_started and server.shard.is_active:
+            self.fail(f"{server} has exited as a member: {output[-300:]}")
+        super().on_exit(server, output)
 
     def on_log(self, node: SimulatedServer, text: str) -> None:
         assert isinstance(node, DurableNode)

@@ -157,6 +157,22 @@ def _snapshot_without_position(_rng: Random) -> list[Fault]:
     ]
 
 
+# -- disks ----------------------------------------------------------------------------------------------
+
+
+def _bad_master(rng: Random) -> list[Fault]:
+    """A master whose disk fails resigns, and counts again after the repair."""
+    return [
+        Fault(rng.randrange(300), rng.choice(("fill-disk", "break-disk")), (0,)),
+        Fault(1500, "expect-not-elected", (0,)),
+        Fault(1500, "expect-commits"),
+        Fault(1500, "repair-disk", (0,)),
+        Fault(4000, "partition", (2,)),
+        Fault(4000, "failover-force", (1,)),
+        Fault(5500, "expect-commits"),
+    ]
+
+
 # -- the return of a majority ---------------------------------------------------------------------------
 
 
@@ -407,6 +423,7 @@ STORIES: Final = {
         rdbchecksum=False,
         enable_protected_configs=True,
     ),
+    "durable-disks": _scenario("the master's disk fails", [_bad_master], Cluster(1, 2), cluster_node_timeout=15_000),
     "durable-returns": _scenario(
         "writes go on soon after a majority is back",
         [

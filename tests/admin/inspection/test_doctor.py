@@ -10,6 +10,7 @@ import pytest
 from cluster.admin.connection import ErrorReply, Reply
 from cluster.admin.inspection.doctor import examine, examine_installation, run_doctor, table
 from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity, gather
+from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.view import load_view
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.people import person_at
@@ -55,6 +56,26 @@ def test_silent_members_of_a_durable_shard_are_found(state: str, severity: Sever
     first = with_info(first, f"durable_state:{state}", "durable_members:a,b,c", "durable_silent_members:c")
     (finding,) = examine([first, *others])
     assert finding.severity is severity and remedy in finding.advice
+
+
+@pytest.mark.parametrize("state", ["disk-error", "fail"])
+def test_check_and_doctor_name_a_failing_disk_and_advise_no_takeover(
+    state: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster, usual = healthy(), ModelNode.do_cluster_info
+    master = cluster.nodes[0]
+    fields = {"writes": "yes", "state": state, "members": f"{master.node_id},b", "failing_files": "aof"}
+
+    def cluster_info(node: ModelNode, command: Sequence[bytes]) -> bytes:
+        lines = [f"durable_{name}:{value}\r\n" for name, value in fields.items() if node is master]
+        return b"%b%b" % (usual(node, command), "".join(lines).encode())  # type: ignore[str-format]
+
+    monkeypatch.setattr(ModelNode, "do_cluster_info", cluster_info)
+    found, person = examine(facts_of(cluster)), person_at(cluster)
+    errors = durable_shards.report(person.context, load_view(person.context, master.address))
+    assert "10.0.0.1:7000 cannot write its files (aof)" in errors[0] and found[0].text in errors[0]
+    assert len(found) == len(errors) == 1 + (state == "fail")
+    assert "TAKEOVER" not in person.seen + "".join(finding.advice for finding in found)
 
 
 def test_a_slot_between_the_two_ends_of_a_whole_move_does_not_lack_an_owner() -> None:

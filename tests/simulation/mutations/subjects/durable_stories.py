@@ -3,6 +3,15 @@
 from tests.simulation.mutations.mutation import Mutation
 
 MUTATIONS = [
+    # Disks
+    Mutation(
+        "durable-full-master-stays",
+        "cluster/durability/resignation.py",
+        "bool(ctx.state.failing_files) and",
+        "False and",
+        "a master whose disk fails keeps its role",
+        "durable-disks",
+    ),
     # Takeovers
     Mutation(
         "durable-lagging-taker",

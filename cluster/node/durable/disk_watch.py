@@ -1,0 +1,53 @@
+"""The observer of a member's disk. It tells the engine which file fails, and repairs the files when that is possible.
+
+Invariants  An error of the append-only file lasts until a complete file takes writes again.
+            No write follows a failed sync in the same set of files. A power failure could keep a later bookmark, and
+            lose the writes before it.
+"""
+
+from __future__ import annotations
+
+import errno
+from typing import TYPE_CHECKING, Final
+
+from cluster.durability.records import Memory
+from cluster.persistence.aof_adapter import AofState
+
+if TYPE_CHECKING:
+    from cluster.durability.engine import Durability
+    from cluster.node.server import Server
+
+UNWRITTEN_BYTES_MAX: Final = 1 << 20
+"""The most that waits in memory for a file that takes no writes. A replica's stream would fill the memory."""
+
+
+class DiskWatch:
+    """The observer of one node's files."""
+
+    def __init__(self, server: Server, engine: Durability) -> None:
+        self._server = server
+        self._engine = engine
+        self.file_error = 0
+        """The number of the error of the append-only file, also while a new file replaces it; otherwise 0."""
+
+    def look(self) -> None:
+        """Examine the files. Call this with each tick, and after a failed write before any reply leaves."""
+        server, saver, is_active = self._server, self._server.saving.saver, self._engine.shard.is_active
+        assert server.bus is not None
+        if (error := self._find_file_error() if is_active else 0) != self.file_error:
+            self.file_error = error
+            server.conditions.refresh()
+        failing = {"aof": error, "rdb": saver.writes_must_be_refused, "nodes.conf": server.bus.cannot_save}
+        if self._engine.storage.note_disk(",".join([name for name in failing if failing[name] and is_active])):
+            server.reactor.request_flush()
+        if error and server.aof.is_beyond_retries(UNWRITTEN_BYTES_MAX):
+            server.aof_adapter.start_anew()
+        if is_active and saver.writes_must_be_refused and saver.child is None:
+            saver.bgsave_scheduled = True  # The next save point can be an hour away.
+
+    def _find_file_error(self) -> int:
+        aof = self._server.aof
+        if aof.write_error or aof.state is AofState.ON or not self._server.settings.appendonly:
+            return aof.write_error
+        is_file_overdue = not aof.rewrites.last_ok and self._engine.shard.storage is not Memory.LOST
+        return self.file_error or (errno.EIO if is_file_overdue else 0)

@@ -1,0 +1,144 @@
+"""A member whose disk fails goes on, is no candidate, and returns after the repair. As a master it resigns."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+from unittest import mock
+
+import pytest
+
+from cluster.errors import CommandError
+from cluster.failover.operations import FailoverMode
+from cluster.node.durable import disk_watch
+from cluster.persistence.aof_adapter import AofState
+from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.system.files import SimulatedFiles
+from tests.durability.harness import ShardHarness, adapter_of
+
+LONG = {"cluster_node_timeout": 15_000}
+
+
+def fail_file(shard: ShardHarness, node: DurableNode) -> None:
+    node.set_disk_failing(True)
+    shard.write(shard.nodes[0], 1)
+
+
+def fail_snapshot(_shard: ShardHarness, node: DurableNode) -> None:
+    node.command("CONFIG", "SET", "save", "3600 1")
+    node.disk.free_bytes = 0
+    node.command("BGSAVE")
+
+
+def fail_nodes_conf(_shard: ShardHarness, node: DurableNode) -> None:
+    node.set_disk_failing(True)
+    with pytest.raises(CommandError):
+        node.command("CLUSTER", "DELSLOTS", 77)
+
+
+def repair(shard: ShardHarness, *nodes: DurableNode) -> None:
+    for node in nodes:
+        node.disk.is_failing, node.disk.free_bytes = False, None
+    shard.until(lambda: all("durable_state:ok" in adapter_of(node).info() for node in nodes))
+
+
+@pytest.mark.parametrize(
+    ("fail", "settings", "name"),
+    [
+        (fail_file, {"appendfsync": "always"}, "aof"),
+        (fail_file, {"appendfsync": "everysec"}, "aof"),
+        (fail_snapshot, {"appendonly": False}, "rdb"),
+        (fail_nodes_conf, {"appendonly": False}, "nodes.conf"),
+    ],
+)
+def test_a_master_with_a_failing_disk_is_replaced_and_returns_as_a_member(
+    fail: Callable[[ShardHarness, DurableNode], None], settings: dict[str, str], name: str
+) -> None:
+    shard = ShardHarness(3, **LONG, **settings)
+    former, *replicas = shard.nodes
+    fail(shard, former)
+    shard.until(lambda: f"durable_failing_files:{name}" in adapter_of(former).info(), 500)
+    shard.until(lambda: any(node.leads and node.admits_clients() for node in replicas), 1000)
+    master = shard.elected(replicas)
+    reply = shard.write(master, 2)
+    shard.until(lambda: reply.has_left and 2 in shard.values(former))
+    repair(shard, former)
+    shard.cut(*[node for node in replicas if node is not master])
+    reply = shard.write(master, 3)
+    shard.until(lambda: reply.has_left)
+
+
+@pytest.mark.parametrize("count", [2, 3])
+def test_no_role_changes_without_a_majority_of_working_disks(count: int) -> None:
+    shard = ShardHarness(3, appendfsync="always", **LONG)
+    master, term = shard.nodes[0], shard.nodes[0].shard.term
+    for node in shard.nodes[:count]:
+        node.set_disk_failing(True)
+    reply = shard.write(master, 1)
+    shard.run(3000)
+    assert not reply.has_left and not master.shard.has_resigned
+    assert "durable_state:disk-error" in adapter_of(master).info()
+    repair(shard, *shard.nodes)
+    shard.until(lambda: reply.has_left)
+    assert master.leads and master.shard.term == term
+
+
+def test_a_member_with_a_failing_disk_is_no_candidate() -> None:
+    shard = ShardHarness(3, appendonly=False, **LONG)
+    master, member, _ = shard.nodes
+    fail_snapshot(shard, member)
+    shard.until(lambda: member.state.failing_files)
+    member.disk.free_bytes = None  # It could save a term.
+    member.fail_over(FailoverMode.FORCE)
+    shard.run(1000)
+    assert master.leads
+
+
+def test_with_appendfsync_always_no_client_gets_a_reply_for_a_write_that_no_disk_has() -> None:
+    shard = ShardHarness(2, appendfsync="always", durable_writes="on-request")
+    shard.nodes[0].set_disk_failing(True)
+    replies: list[object] = []
+    shard.nodes[0].request([["SET", "other", "1"]], replies.extend)
+    shard.run(200)
+    assert shard.nodes[0].is_running and not replies
+
+
+@pytest.mark.parametrize("cause", ["failed sync", "long stream"])
+def test_a_file_beyond_retries_is_replaced_before_its_member_counts_again(
+    cause: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shard = ShardHarness(2, appendfsync="always", **LONG)
+    master, member = shard.nodes
+    if cause == "long stream":
+        monkeypatch.setattr(disk_watch, "UNWRITTEN_BYTES_MAX", 10)
+        member.set_disk_failing(True)
+    reply = shard.write(master, 1)
+    with mock.patch.object(SimulatedFiles, "sync_data", side_effect=OSError(errno.EIO, "")):
+        shard.until(lambda: member.server.aof.state is AofState.OFF, 100)
+    member.set_disk_failing(True)
+    shard.run(12_000)  # Longer than the attempts of an ordinary replica.
+    assert member.is_running and not reply.has_left and not member.server.aof.buffer_bytes
+    repair(shard, member)
+    shard.until(lambda: reply.has_left)
+    member.cut_power()
+    shard.cut(member)
+    member.start()
+    shard.until(lambda: not member.is_loading)
+    assert shard.values(member) == [1]
+
+
+def test_no_rewrite_begins_while_writes_wait_for_the_old_file() -> None:
+    """The base and the next file would both have them."""
+    shard = ShardHarness(2, **LONG)
+    master = shard.nodes[0]
+    write, descriptor = SimulatedFiles.write, master.server.aof.descriptor
+
+    def write_others(files: SimulatedFiles, target: int, data: bytes) -> int:
+        if target == descriptor and files.process is master.process:
+            raise OSError(errno.EFBIG, "")
+        return write(files, target, data)
+
+    with mock.patch.object(SimulatedFiles, "write", write_others):
+        shard.write(master, 1)
+        with pytest.raises(CommandError):
+            master.command("BGREWRITEAOF")
