@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.durability import resignation, slots
+from cluster.durability import resignation, slots, stream_reserve
 from cluster.durability.charters import Charters
 from cluster.durability.commits import Commits
 from cluster.durability.election import Election, term_without_votes
@@ -234,6 +234,7 @@ class Durability:
     # -- steps of the cluster engine --------------------------------------------------------------------
 
     def _tick(self) -> None:
+        stream_reserve.review(self.shard)
         slots.disown_ended_shard(self.shard)
         if not self.is_wanted:
             return

@@ -54,6 +54,8 @@ The rest stays in the shared backlog. If the kernel accepts the whole part at on
 
 KEPT_BYTES_MAX = 64 << 20
 """The most that the backlog keeps beyond its size for the account of lost writes (lost_writes.py)."""
+RESERVE_BYTES_MAX = 64 << 20
+"""The most that the backlog keeps for a slow member of a durable shard (durability/stream_reserve.py)."""
 SUCCESSION_MS = 600_000
 """The time for which a new master keeps its history from the beginning, for the return of its predecessor."""
 
@@ -87,6 +89,9 @@ class ReplicationFeed:
         """The first offset that the backlog keeps beyond its size. It tells which writes were lost in a failover."""
         self._kept_until_ms = 0
         """The time up to which an acknowledgement does not end that."""
+        self._reserved_offset: int | None = None
+        """The first offset that a member of the durable shard lacks."""
+        self._reserve_bytes = 0
         self._announcements: dict[int, Announcement] = {}
         self._unsettled: list[bytes] = []
         self._unfinished: list[Replica] = []
@@ -175,6 +180,18 @@ class ReplicationFeed:
         if self._kept_offset is None or until_ms:
             self._kept_offset, self._kept_until_ms = offset, until_ms
 
+    def reserve_from(self, offset: int | None) -> None:
+        """Let the backlog keep the stream from ``offset`` on, up to RESERVE_BYTES_MAX. None ends that.
+
+        A replica that continues must stay below its output buffer limit. Otherwise it would return again and again.
+        """
+        hard_bytes = self.settings.client_output_buffer_limit["replica"].hard_bytes
+        self._reserve_bytes = min(RESERVE_BYTES_MAX, hard_bytes // 2) if hard_bytes else RESERVE_BYTES_MAX
+        if offset != self._reserved_offset:
+            self._reserved_offset = offset
+            if self.backlog is not None:
+                self.backlog.trim(self._first_needed())
+
     def begins_with_own_history(self) -> bool:
         """Return True if the backlog has nothing of the former history, as after a restart or a snapshot."""
         return self.backlog is not None and self.backlog.first_byte_offset == self.state.second_repl_offset
@@ -193,6 +210,9 @@ class ReplicationFeed:
     def _first_needed(self) -> int | None:
         """Return the first offset that the backlog must keep whatever its size, or None."""
         slowest = self._slowest_cursor()
+        if self._reserved_offset is not None:
+            reserved = max(self._reserved_offset, self.state.master_repl_offset - self._reserve_bytes)
+            slowest = reserved if slowest is None else min(slowest, reserved)
         if self._kept_offset is None or self.backlog is None:
             return slowest
         self._kept_offset = max(self._kept_offset, self.backlog.next_offset - KEPT_BYTES_MAX)

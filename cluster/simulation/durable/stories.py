@@ -157,7 +157,7 @@ def _snapshot_without_position(_rng: Random) -> list[Fault]:
     ]
 
 
-# -- disks ----------------------------------------------------------------------------------------------
+# -- disks and lags -------------------------------------------------------------------------------------
 
 
 def _bad_master(rng: Random) -> list[Fault]:
@@ -170,6 +170,17 @@ def _bad_master(rng: Random) -> list[Fault]:
         Fault(4000, "partition", (2,)),
         Fault(4000, "failover-force", (1,)),
         Fault(5500, "expect-commits"),
+    ]
+
+
+def _lagging_member(rng: Random) -> list[Fault]:
+    """A member that lacks more than ``repl-backlog-size`` continues the stream of the master's successor."""
+    return [
+        Fault(rng.randrange(300), "kill-all", (2,)),
+        Fault(6000, "kill-all", (0,)),
+        Fault(6000, "start", (2,)),
+        Fault(8000, "expect-commits"),
+        Fault(8000, "expect-no-copy", (2,)),
     ]
 
 
@@ -424,6 +435,13 @@ STORIES: Final = {
         enable_protected_configs=True,
     ),
     "durable-disks": _scenario("the master's disk fails", [_bad_master], Cluster(1, 2), cluster_node_timeout=15_000),
+    "durable-lags": _scenario(
+        "the master fails while a member lags",
+        [_lagging_member],
+        Cluster(1, 2),
+        cluster_node_timeout=15_000,
+        repl_backlog_size=16 << 10,
+    ),
     "durable-returns": _scenario(
         "writes go on soon after a majority is back",
         [

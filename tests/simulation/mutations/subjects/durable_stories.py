@@ -3,7 +3,15 @@
 from tests.simulation.mutations.mutation import Mutation
 
 MUTATIONS = [
-    # Disks
+    # Disks and lags
+    Mutation(
+        "durable-keeps-no-reserve",
+        "cluster/durability/stream_reserve.py",
+        "min(needed, default=None)",
+        "max(needed, default=None)",
+        "a member keeps the stream only for the fastest member",
+        "durable-lags",
+    ),
     Mutation(
         "durable-full-master-stays",
         "cluster/durability/resignation.py",
