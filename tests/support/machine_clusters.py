@@ -19,7 +19,6 @@ from tests.support.wire import RawConnection, ReplyError
 
 KEY: Final = "{set}numbers"
 """The set to which the writers add their numbers."""
-PAUSE: Final = 0.02
 
 Write = Callable[[int], bool]
 """A function that writes a number, and returns whether the server has acknowledged it. It may raise OSError."""
@@ -37,11 +36,11 @@ class Acknowledgement(NamedTuple):
 
 
 class Writer:
-    """A client on a machine that writes a new number after each PAUSE. It connects again after an error."""
+    """A client on a machine that writes a new number after each pause. It connects again after an error."""
 
-    def __init__(self, machine: Machine, connect: Connect) -> None:
+    def __init__(self, machine: Machine, connect: Connect, pause: float = 0.02) -> None:
         self.acknowledged: list[Acknowledgement] = []
-        self._machine, self._connect = machine, connect
+        self._machine, self._connect, self._pause = machine, connect, pause
         self._stop = threading.Event()
 
     def __enter__(self) -> Self:
@@ -53,13 +52,13 @@ class Writer:
         self._thread.join()
 
     def _run(self) -> None:
-        while not self._stop.wait(PAUSE):
+        while not self._stop.wait(self._pause):
             with contextlib.suppress(OSError), self._connect() as write:
                 while not self._stop.is_set():
                     number, sent = next(_numbers), time.monotonic()
                     if write(number):
                         self.acknowledged.append(Acknowledgement(number, sent, time.monotonic()))
-                    self._stop.wait(PAUSE)
+                    self._stop.wait(self._pause)
 
     def served_at(self, since: float) -> float | None:
         """Return the time of the first acknowledgement of a write that was sent after `since`."""
