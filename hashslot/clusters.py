@@ -325,7 +325,7 @@ class Cluster(ServerSet):
             if info["cluster_state"] != "ok":
                 doubtful.append(node)
             elif self._is_durable and (
-                info["durable_state"] != "ok" or info["durable_members"].count(",") < self.replica_count
+                info.get("durable_state") != "ok" or info["durable_members"].count(",") < self.replica_count
             ):
                 has_members = False
             if view.missing - (lost - view.voters) or fields(replication).get("master_link_status", "up") != "up":

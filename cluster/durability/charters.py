@@ -3,13 +3,16 @@
 Invariants  Members change one at a time, and only after the previous charter is committed in this master's term. So
             the majorities of two charters that can both be in use have a node in common.
             members.py chooses the change.
+Beginning   A new shard has its master as the only member, and so commits nothing. When all replicas have joined, the
+            other masters can elect none of them. One charter then makes them all members.
+End         A charter with the mode ``no`` is an entry like any other, and a successor repeats it. The shard stays
+            durable until all members have stored it.
 """
 
 from __future__ import annotations
 
 from cluster.durability import slots
 from cluster.durability.commits import Commits
-from cluster.durability.election import TAKEOVER_TERMS
 from cluster.durability.members import Members
 from cluster.durability.records import Charter, Kind
 from cluster.durability.shard import Shard
@@ -55,13 +58,10 @@ class Charters:
             if len(members) != len(old.members):
                 shard.log(f"the members are now {', '.join(members)}.")
             shard.adopt(new._replace(position=(shard.term, shard.position[1] + 1)))
-            if not shard.is_active:
-                shard.tell(self.audience(), Kind.NEWS)
-                return
             self._commits.mark(now_ms)
         if is_first or self._announced_replid != shard.replication.state.replid:
             self._announced_replid = shard.replication.state.replid
-            shard.tell(self.audience(), Kind.LEAD)
+            shard.tell(shard.audience(), Kind.LEAD)
 
     def _keep_stream(self) -> None:
         """Start the stream if there is none, so that its id is known before a replica asks for it."""
@@ -77,19 +77,7 @@ class Charters:
         members = charter.members
         if len(members) > 1 and commits.committed < charter.position[1]:
             return members
-        if len(members) == 1 and self._has_unaware_replica():
-            return members
+        if self._shard.is_new:
+            replica_ids = [node.node_id for node in self._shard.ctx.state.myself.replicas]
+            return (*members, *replica_ids) if all(map(self._members.answers, replica_ids)) else members
         return self._members.after_next_change()
-
-    def _has_unaware_replica(self) -> bool:
-        """Return whether a replica may not know that the shard is durable. The other masters could elect it.
-
-        With a takeover, the operator has given up the nodes that are away.
-        """
-        shard, progress = self._shard, self._commits.progress
-        is_taken_over = shard.term - shard.first_term >= TAKEOVER_TERMS
-        return not is_taken_over and any(node.node_id not in progress for node in shard.ctx.state.myself.replicas)
-
-    def audience(self) -> list[Node]:
-        """Return the nodes that must know this master: the members, and its other replicas."""
-        return list(dict.fromkeys([*self._shard.peers(), *self._shard.ctx.state.myself.replicas]))

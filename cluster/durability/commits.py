@@ -129,6 +129,12 @@ class Commits:
         """Return whether a majority has acknowledged a mark of this time or later."""
         return self._lease_until_ms - LEASE_MS >= since_ms
 
+    def do_all_agree(self) -> bool:
+        """Return whether all members have stored the charter. A master may forget its only replica instead."""
+        charter, acks = self._shard.charter, [self.progress.get(node.node_id) for node in self._shard.peers()]
+        is_committed = self.committed >= charter.position[1] or len(charter.members) <= 2
+        return is_committed and all(ack is not None and ack.index >= charter.position[1] for ack in acks)
+
     def expects_ack(self, now_ms: int) -> bool:
         """Return whether the last mark is under way, and will probably be committed in a moment."""
         is_under_way = self.committed < self._shard.position[1]

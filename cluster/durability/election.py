@@ -46,7 +46,7 @@ TOO_FEW_MEMBERS: Final = (
     "node with the greatest durable_position."
 )
 OTHER_SHARD: Final = (
-    "my master {} leads another durable shard now. If my shard went on there after durable-writes no and yes, send me "
+    "my master {} leads another durable shard now. If I was removed before durable-writes no and yes, send me "
     "CLUSTER RESET and add me again. Otherwise start the other members of my shard."
 )
 
@@ -201,7 +201,6 @@ class Election:
         shard, ctx, state = self._shard, self._ctx, self._ctx.state
         shard.log(f"I am the master of term {shard.term}.")
         promotion = promotions.describe(ctx, self._cause(), voter_ids, self._loss(voter_ids), shard.term)
-        shard.keep_mode()
         self.lead()
         if state.turn_into_master(state.myself):
             ctx.emit(StopReplication())

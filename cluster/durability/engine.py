@@ -19,7 +19,7 @@ from typing import Final
 from cluster.durability import resignation, slots, stream_reserve
 from cluster.durability.charters import Charters
 from cluster.durability.commits import Commits
-from cluster.durability.election import Election, term_without_votes
+from cluster.durability.election import Election
 from cluster.durability.failed_commands import FailedCommands
 from cluster.durability.files import Files
 from cluster.durability.identities import KEY_MESSAGE, Identities
@@ -53,7 +53,6 @@ BAD_DISK: Final = b"CLUSTERDOWN The master of the durable shard steps down, beca
 NO_REPLICA: Final = b"CLUSTERDOWN A durable shard needs a synchronized replica"
 NOT_IN_STEP: Final = b"CLUSTERDOWN This replica is not in step with the master of a durable shard"
 HALTED: Final = b"CLUSTERDOWN This node has left its durable shard after an internal error"
-ABSENT_REPLICA: Final = "Replica {} is away, and could be elected with old data. Wait for it, or forget it"
 OPEN_SLOT: Final = "Slot {} is moving key by key. Finish that first, for example with redis-cluster-cli fix"
 FOREIGN_NODE: Final = "Node {} of this shard is not Hashslot, and cannot take part in durable writes"
 
@@ -71,7 +70,7 @@ class Durability:
         self.shard = Shard(ctx, replication)
         self.commits = Commits(self.shard)
         self.identities = Identities(self.shard, self.commits, secret)
-        self.orders = Orders(self.shard, self.commits)
+        self.orders = Orders(self.shard, self.commits, self.identities)
         self.files = Files(self.shard, self.commits)
         self._election = Election(self.shard, self.commits)
         self._invariants = Invariants(self.shard, self.commits)
@@ -96,15 +95,18 @@ class Durability:
         ctx.hooks.on_tick.append(self._tick)
         ctx.hooks.on_todo.append(self._on_todo)
         ctx.hooks.on_header.append(self._on_header)
+        ctx.hooks.on_promotion.append(self._on_promotion)
         ctx.hooks.wanted_rules = lambda: DURABLE if self.is_wanted else ORDINARY
         ctx.hooks.keeps_slot = self._keeps_slot
-        ctx.hooks.keeps_epoch = self._keeps_epoch
         ctx.hooks.objection_to_removal = self.members.objection
 
     @property
     def is_wanted(self) -> bool:
-        """True if this node's shard is durable, or is meant to be."""
-        return self.shard.is_active or self.shard.wanted_mode != "no"
+        """True if this node's shard is durable, or is meant to be. A replica's own setting does not decide that."""
+        if self.shard.is_active or self.shard.wanted_mode == "no":
+            return self.shard.is_active
+        master = self._ctx.state.myself.master
+        return master is None or master.rules is DURABLE
 
     # -- clients --------------------------------------------------------------------------------------
 
@@ -114,7 +116,7 @@ class Durability:
         That includes a move of slots, because MIGRATE cannot ask for it, and a master whose own file lacks the writes.
         """
         state, shard = self._ctx.state, self.shard
-        if shard.wanted_mode == "yes" or (shard.is_active and shard.charter.mode == "yes"):
+        if shard.wanted_mode == "yes" or (shard.is_active and shard.charter.mode != "on-request"):
             return True
         return bool(state.importing or state.migrating or (state.failing_files and state.myself.is_master))
 
@@ -153,13 +155,6 @@ class Durability:
                 return node.node_id
         return ""
 
-    def absent_replica_id(self) -> str:
-        """Return the id of a replica that would miss the beginning of durable writes, or nothing."""
-        for node in () if self.shard.is_active else self._ctx.state.myself.replicas:
-            if node.is_suspected or node.link is None or not node.link.peer_ip:
-                return node.node_id
-        return ""
-
     # -- the end of a pass ----------------------------------------------------------------------------
 
     def before_saving(self, now_ms: int) -> None:
@@ -176,6 +171,8 @@ class Durability:
             self._charters.review(now_ms)
             if shard.charter.members is not members:
                 self._invariants.check_members(members)
+            if shard.charter.mode == "no" and self.commits.do_all_agree():
+                shard.end()
             if self.commits.is_mark_due and shard.leads and not shard.yields_to_heirs:
                 self.is_gathering = shard.charter.mode == "yes" and self.commits.expects_ack(now_ms)
                 if not self.is_gathering:
@@ -200,43 +197,37 @@ class Durability:
         """Apply what an operator has changed: the node's shard, ``durable-writes``, or the append-only file."""
         shard, state = self.shard, self._ctx.state
         if shard.is_active and not state.durable_members:
+            if shard.charter.mode == "no":
+                shard.charter = shard.charter._replace(mode="yes")  # This node is no witness of an end.
             shard.leave()
         if not shard.is_active:
-            myself = state.myself
             # A master that serves has made sure that it was not replaced while it was away.
-            is_ready = myself.is_master and myself.replicas and state.health is ClusterHealth.OK
-            if not is_ready or shard.wanted_mode == "no" or self.absent_replica_id():
+            is_ready = state.myself.is_master and state.myself.replicas and state.health is ClusterHealth.OK
+            if not is_ready or shard.wanted_mode == "no" or self.orders.unready_replica() is not None:
                 return
-            has_ended_it = shard.charter.mode == "no" and shard.charter.members[:1] == (shard.my_id,)
-            if not has_ended_it and any(Condition.IS_DURABLE in node.condition for node in myself.replicas):
-                return  # After a reset of this master, the members of its former shard must elect another one.
             shard.log("this master begins durable writes.")
-            shard.join(self._first_charter())
-            shard.first_term = shard.term
+            shard_id = new_node_id(self._ctx.rng)
+            shard.join(Charter(shard_id, (1, 0), shard.wanted_mode, (shard.my_id,), slots.describe(shard)))
             shard.is_new = True
             self._election.lead()
         self.storage.follow_settings()
-        if shard.wanted_mode != shard.charter.mode:
+        if not shard.leads or shard.charter.mode == "no":
+            shard.want_mode(shard.charter.mode)
+        elif shard.wanted_mode != shard.charter.mode:
             self._charters.is_review_due = True
 
-    def _first_charter(self) -> Charter:
-        """Return the charter with which this master begins durable writes.
-
-        An ended shard goes on under its id if it still has its first slot. So members that missed the end follow.
-        """
-        shard, described = self.shard, slots.describe(self.shard)
-        if shard.charter.mode == "no" and slots.has_first_slot(shard):
-            shard_id, term = shard.charter.shard_id, term_without_votes(shard)
-        else:
-            shard_id, term = new_node_id(self._ctx.rng), 1
-        return Charter(shard_id, (term, 0), shard.wanted_mode, (shard.my_id,), described)
+    def _on_promotion(self) -> None:
+        if not self.shard.is_active and self.shard.wanted_mode != "no":
+            self.shard.log("my shard is not durable, so I drop my own value of durable-writes.")
+            self.shard.want_mode("no")
 
     # -- steps of the cluster engine --------------------------------------------------------------------
 
     def _tick(self) -> None:
         stream_reserve.review(self.shard)
-        slots.disown_ended_shard(self.shard)
-        if not self.is_wanted:
+        if self.shard.has_ended:
+            self.shard.tell([node for node in self._ctx.state.myself.replicas if node.rules is DURABLE], Kind.NEWS)
+        if not self.is_wanted and not self.orders.are_waiting:
             return
         self._follow_orders()
         self._foreign_id = self.foreign_node_id()
@@ -253,12 +244,12 @@ class Durability:
         self._charters.is_review_due = True
         resignation.stop_if_cut_off(self.shard, commits)
         if resignation.review(self.shard, commits) or self.shard.yields_to_heirs:
-            self._lead(self._charters.audience())
+            self._lead(self.shard.audience())
         if ctx.age_ms(self._reminded_ms) >= heartbeat_ms:
             self._reminded_ms = ctx.now_ms
             self.members.warn()
             recent = {name for name, ack in commits.progress.items() if ctx.age_ms(ack.received_ms) < 2 * heartbeat_ms}
-            self._lead([node for node in self._charters.audience() if node.node_id not in recent])
+            self._lead([node for node in self.shard.audience() if node.node_id not in recent])
         is_awaited = ctx.state.manual.end_ms or not commits.are_replicas_informed()
         if (is_awaited or ctx.age_ms(commits.marked_ms) >= heartbeat_ms) and not self.shard.has_resigned:
             commits.is_mark_due = True
@@ -298,7 +289,8 @@ class Durability:
 
     def _on_header(self, sender: Node, header: Header) -> None:
         if header.type in (MessageType.PING, MessageType.PONG) and self._is_replaced_by(header):
-            self._end_new_shard()
+            self.shard.charter = self.shard.charter._replace(mode="no", position=(self.shard.term + 1, 0))
+            self.shard.end()
         if self.shard.leads and self._ctx.state.migrating:
             slots.follow_target(self._ctx.state, sender, header)
         if self.shard.is_active and header.type is MessageType.PING and slots.is_rival(self.shard, sender, header):
@@ -312,31 +304,12 @@ class Durability:
         return bool(int.from_bytes(header.slots, "little") & int.from_bytes(myself.slots, "little"))
 
     def _answer_other_master(self, header: Header) -> None:
-        """Decide between this only member and a master of its shard that waits for an epoch (Election.on_lead).
-
-        A new shard yields to a greater epoch, because its slots can have moved away. A taker outbids.
-        """
+        """Outbid a master of this only member's shard that waits for an epoch (Election.on_lead)."""
         ctx, shard = self._ctx, self.shard
-        lead = header.config_epoch - ctx.state.myself.config_epoch
-        if not shard.leads or len(shard.charter.members) > 1 or header.master_id is not None or lead < 0:
-            return
-        if shard.is_new and lead:
-            self._end_new_shard()
-        else:
+        is_rival = header.master_id is None and header.config_epoch >= ctx.state.myself.config_epoch
+        if is_rival and shard.leads and len(shard.charter.members) == 1:
             ctx.take_next_epoch()
             ctx.todo(Todo.ANNOUNCE)
-
-    def _end_new_shard(self) -> None:
-        shard = self.shard
-        mode, audience = shard.wanted_mode, self._charters.audience()
-        index = max(shard.position[1], shard.charter.position[1]) + 1
-        shard.adopt(shard.charter._replace(mode="no", position=(shard.term, index)))
-        shard.tell(audience, Kind.NEWS)
-        shard.want_mode(mode)
-
-    def _keeps_epoch(self, sender: Node, header: Header) -> bool:
-        """Yield to a member that may have replaced this node and ended the shard, because it can have newer writes."""
-        return sender.node_id in self._ctx.state.durable_members and Condition.IS_DURABLE not in header.condition
 
     def _keeps_slot(self, slot: int, claimant: Node) -> bool:
         if slots.may_give_up(self.shard, slot, claimant):
@@ -377,13 +350,13 @@ class Durability:
         is_known = note.charter.shard_id == shard.charter.shard_id
         if is_known and shard.is_active:
             return True
-        has_ended = is_known and shard.charter.mode == "no"
-        if has_ended and note.charter.position <= shard.charter.position:
+        has_ended = is_known and shard.has_ended
+        if has_ended and (note.charter.mode == "no" or note.charter.position <= shard.charter.position):
             if note.kind is not Kind.NEWS:
                 shard.tell([sender], Kind.NEWS)
         elif note.kind is Kind.LEAD:
             is_called = sender is self._ctx.state.myself.master or (has_ended and shard.my_id in note.charter.members)
-            if is_called and not (shard.is_active and slots.may_live_beside(shard, note.charter)):
+            if is_called and not shard.is_bound:
                 shard.join(note.charter)
                 return True
             if is_called:
@@ -395,8 +368,9 @@ class Durability:
         shard, election = self.shard, self._election
         shard.enter_term(note.term)
         shard.adopt(note.charter)
-        if not shard.is_active:
-            slots.yield_after_end(shard, sender, header)
+        has_left = note.kind is Kind.NEWS and Condition.IS_DURABLE not in header.condition
+        if has_left and shard.charter.mode == note.charter.mode == "no":
+            shard.end()
             return
         election.takeover.on_note(sender, note)
         match note.kind:

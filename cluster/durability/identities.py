@@ -81,11 +81,11 @@ class Identities:
         term, key = self._keys.get(node_id, (0, b""))
         if term == self._shard.term:
             return replica.key == key
-        if not replica.node_id and (node := self._shard.ctx.state.find(node_id)) and self._has_address(replica, node):
+        if not replica.node_id and (node := self._shard.ctx.state.find(node_id)) and self.has_address(replica, node):
             replica.node_id = node_id
         return replica.node_id == node_id
 
-    def _has_address(self, replica: Replica, node: Node) -> bool:
+    def has_address(self, replica: Replica, node: Node) -> bool:
         """Return whether a link fits a node's address. Behind NAT the ports differ, and then no link has the port."""
         ips = {node.ip, *[link.peer_ip for link in (node.link, node.inbound_link) if link is not None]}
         near = [one for one in self._shard.replication.feed.replicas if peer_ip(one.session.address) in ips]

@@ -57,7 +57,7 @@ class Invariants:
 
     def check_members(self, old: tuple[str, ...]) -> None:
         """Check the members of a charter that this master has just issued. A peer's charter may skip any number."""
-        if len(set(old).symmetric_difference(self._shard.charter.members)) > 1:
+        if len(old) > 1 and len(set(old).symmetric_difference(self._shard.charter.members)) > 1:
             self._halt("a charter changes more than one member")
 
     def _halt(self, defect: str) -> None:

@@ -1,58 +1,121 @@
-"""An operator's orders that change the charter: ``durable-writes``, and the slots of the shard.
+"""The switch ``durable-writes``: when a master takes the order, and when it answers.
 
-Rules       A master without a majority refuses such an order. Otherwise the reply waits like that of a write.
-            A weaker ``durable-writes`` lets other replies leave at once, and ``no`` ends all acknowledgements. So that
-            order runs only after a majority has acknowledged a mark that is later than the order.
-            A shard with one member has no other node that could be elected without the change.
+Rules       A master changes the mode only after every node of its shard has answered since the order.
+            Its reply waits until every member has stored the charter with the new mode. charters.py issues that.
+            A sole member that waits for no replica needs nobody, because no other node can be elected in its shard.
 Units       Monotonic milliseconds.
 """
 
 from __future__ import annotations
 
-from cluster.durability.commits import Commits
-from cluster.durability.records import MODES
+from typing import Final
+
+from cluster.durability.commits import DROP, SEND, WAIT, Commits
+from cluster.durability.identities import Identities
+from cluster.durability.members import ANSWER_MS_MAX
 from cluster.durability.shard import Shard
-from cluster.gossip.nodes import ClusterHealth
+from cluster.gossip.nodes import ClusterHealth, Condition, Node
 from cluster.replication.replica import ReplicaState
+
+NOT_IN_STEP: Final = (
+    "Node {} is away or not in step, and all nodes of the shard must agree. Wait for it, or remove it with "
+    "redis-cluster-cli del-node or CLUSTER FORGET"
+)
+NOT_SERVING: Final = "This master is not in step with its cluster or shard. Wait until it serves"
 
 
 class Orders:
     """The orders that one node gets."""
 
-    def __init__(self, shard: Shard, commits: Commits) -> None:
+    def __init__(self, shard: Shard, commits: Commits, identities: Identities) -> None:
         self._shard = shard
         self._commits = commits
+        self._identities = identities
         self._asked_ms: dict[int, int] = {}
-        """The times of the orders that wait for a majority, by client id."""
+        """The times of the orders that wait for the answers of the nodes, by client id."""
 
     def need_majority(self) -> bool:
         """Return whether this node is a master whose shard has other members."""
         shard = self._shard
         return shard.is_active and len(shard.charter.members) > 1 and shard.ctx.state.myself.is_master
 
-    def begin_shard(self) -> bool:
-        """Return whether this master has a synchronised replica that is about to become the second member."""
-        shard, ctx = self._shard, self._shard.ctx
-        if self._shard.wanted_mode == "no" or not ctx.state.myself.is_master or self.need_majority():
-            return False
-        can_lead = shard.leads if shard.is_active else ctx.state.health is ClusterHealth.OK
-        has_replica = any(replica.state is ReplicaState.ONLINE for replica in shard.replication.feed.replicas)
-        return can_lead and has_replica and bool(ctx.state.myself.replicas)
+    def needs_all(self, mode: str) -> bool:
+        """Return whether this node takes the value ``mode`` only together with the other nodes of its shard."""
+        shard, myself = self._shard, self._shard.ctx.state.myself
+        if shard.is_active and not shard.is_new:
+            return mode != shard.charter.mode and myself.is_master and (self.need_majority() or not shard.leads)
+        return mode != "no" and myself.is_master and bool(myself.replicas)
 
-    def weakens(self, mode: str) -> bool:
-        """Return whether ``mode`` is a value of ``durable-writes`` that promises less than the shard does."""
-        return mode in MODES[: MODES.index(self._shard.charter.mode)]
+    def unready_replica(self) -> Node | None:
+        """Return a replica that would miss the beginning of durable writes, or is still in a durable shard.
 
-    def is_confirmed(self, client_id: int, now_ms: int) -> bool:
-        """Return whether a majority has answered since the client's first call. If not, ask for a mark."""
-        oldest_ms = now_ms - self._shard.ctx.node_timeout_ms
-        self._asked_ms = {asker: asked_ms for asker, asked_ms in self._asked_ms.items() if asked_ms >= oldest_ms}
-        if self._commits.has_majority_since(self._asked_ms.setdefault(client_id, now_ms)):
+        After a reset of this master, the members of its former shard must elect another one.
+        """
+        for node in self._shard.ctx.state.myself.replicas:
+            if node.is_suspected or node.link is None or not node.link.peer_ip:
+                return node
+            if Condition.IS_DURABLE in node.condition:
+                return node
+        return None
+
+    # -- before the order runs ------------------------------------------------------------------------
+
+    def ask(self, client_id: int, now_ms: int) -> str | None:
+        """Ask all nodes for a sign of life. Return None while the order must wait, then its refusal or nothing."""
+        self._asked_ms = {asker: ms for asker, ms in self._asked_ms.items() if now_ms - ms <= 2 * ANSWER_MS_MAX}
+        asked_ms = self._asked_ms.setdefault(client_id, now_ms)
+        obstacle = self._obstacle(asked_ms)
+        if not obstacle or now_ms - asked_ms >= ANSWER_MS_MAX:
             del self._asked_ms[client_id]
-            return True
-        self._commits.is_mark_due = True
-        return False
+            return obstacle
+        if self._shard.is_active:
+            self._commits.is_mark_due = True
+        else:
+            self._shard.replication.feed.waits.requests_acks = True
+        return None
 
-    def are_confirmed(self) -> bool:
-        """Return whether a majority has answered since the latest order that waits."""
-        return self._commits.has_majority_since(max(self._asked_ms.values(), default=0))
+    @property
+    def are_waiting(self) -> bool:
+        now_ms = self._shard.ctx.now_ms
+        return any(now_ms - asked_ms <= 2 * ANSWER_MS_MAX for asked_ms in self._asked_ms.values())
+
+    def is_one_decided(self, now_ms: int) -> bool:
+        """Return whether :meth:`ask` has an answer for an order that waits."""
+        return any(now_ms - ms >= ANSWER_MS_MAX or not self._obstacle(ms) for ms in self._asked_ms.values())
+
+    def _obstacle(self, asked_ms: int) -> str:
+        shard, progress = self._shard, self._commits.progress
+        if not (shard.leads if shard.is_active else shard.ctx.state.health is ClusterHealth.OK):
+            return NOT_SERVING
+        if not shard.is_active:
+            node = self.unready_replica() or self._silent_replica(asked_ms)
+            return "" if node is None else NOT_IN_STEP.format(node.node_id)
+        for node in shard.audience():
+            if node.node_id not in progress or progress[node.node_id].marked_ms < asked_ms:
+                return NOT_IN_STEP.format(node.node_id)
+        return NOT_SERVING if shard.charter.mode == "no" else ""
+
+    def _silent_replica(self, asked_ms: int) -> Node | None:
+        """Return a replica of an ordinary shard that has not acknowledged the stream since this time.
+
+        Such links name no node, so their number decides, and their addresses only choose the node to name.
+        """
+        nodes, links = self._shard.ctx.state.myself.replicas, self._shard.replication.feed.replicas
+        links = [link for link in links if link.state is ReplicaState.ONLINE and link.ack_ms > asked_ms]
+        if len(links) >= len(nodes):
+            return None
+        return min(nodes, key=lambda node: any(self._identities.has_address(link, node) for link in links))
+
+    # -- after it has run -----------------------------------------------------------------------------
+
+    def verdict(self, mode: str, ran_ms: int, now_ms: int) -> int:
+        """Return WAIT, SEND or DROP for the reply to an order that has set ``mode``."""
+        shard = self._shard
+        if mode == "no":
+            is_done = not shard.is_active
+        else:
+            is_done = shard.leads and not shard.is_new and shard.charter.mode == mode and self._commits.do_all_agree()
+        if is_done:
+            return SEND
+        is_open = shard.leads and shard.wanted_mode == mode and now_ms - ran_ms <= shard.ctx.node_timeout_ms
+        return WAIT if is_open else DROP

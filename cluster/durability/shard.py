@@ -13,7 +13,6 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.durability.records import (
-    MODES,
     NOWHERE,
     Charter,
     Kind,
@@ -56,10 +55,8 @@ class Shard:
         self.is_active = False
         """True while this node is in the shard of ``charter``, and that shard is durable."""
         self.term = 0
-        self.first_term = 0
-        """The term in which this process has begun durable writes as a master; 0 if it has not."""
         self.is_new = False
-        """True on a master that has begun durable writes, until it has a second member or takes over."""
+        """True on a master that calls its replicas into a new shard. It has promised nothing, and can retreat."""
         self.voted_for = ""
         self.storage = Memory.LOST
         """The memory that this node has after a restart, according to its settings for the append-only file."""
@@ -100,6 +97,16 @@ class Shard:
         self.new_mode = "" if mode == self.ctx.settings.durable_writes else mode
         if self.new_mode:
             self.ctx.emit(FinishPass())
+
+    @property
+    def has_ended(self) -> bool:
+        """True if the shard of ``charter`` has ended. While this node is active, the mode ``no`` is only proposed."""
+        return not self.is_active and self.charter.mode == "no" and bool(self.charter.shard_id)
+
+    @property
+    def is_bound(self) -> bool:
+        """True if a promise can depend on this node, so that it follows its master into no other shard."""
+        return self.is_active and self.charter.mode != "no" and self.my_id in self.charter.members
 
     @property
     def has_data(self) -> bool:
@@ -148,31 +155,19 @@ class Shard:
         """Take over a charter of this shard if it is later than the known one."""
         if charter.position <= self.charter.position:
             return
-        if charter.mode != self.charter.mode and not self._has_replaced_issuer(charter):
+        if charter.mode != self.charter.mode:
             self.want_mode(charter.mode)
         if not self.leads or set(charter.members) != set(self.charter.members):
             self.members_since = charter.position  # Only a master knows that it has missed no charter.
         self.charter = charter
         self.is_new = self.is_new and charter.members == (self.my_id,)
         self.enter_term(charter.position[0])
-        if charter.mode == "no":
-            self.leave()
-        else:
-            self.save()
-
-    def _has_replaced_issuer(self, charter: Charter) -> bool:
-        """Return whether this master has outbid the only member of ``charter``. It keeps ``durable-writes`` then."""
-        myself = self.ctx.state.myself
-        issuer = self.ctx.state.find(charter.members[0]) if len(charter.members) == 1 else None
-        if issuer is None or issuer is myself:
-            return False
-        return myself.is_master and issuer.config_epoch <= myself.config_epoch
+        self.save()
 
     def join(self, charter: Charter) -> None:
         """Enter the shard of ``charter`` without a position. A node that returns to its shard keeps term and vote."""
         self._forget_data()
         self.replication.state.places.forget()  # CLUSTER RESET empties the data set without a write in the stream.
-        self.first_term = 0
         if charter.shard_id != self.charter.shard_id:
             self.charter, self.term, self.voted_for = Charter(), 0, ""
         self.is_active = True
@@ -189,13 +184,14 @@ class Shard:
         self.ctx.todo(Todo.ANNOUNCE)  # The other masters may vote for this shard's replicas again.
         self.save()
 
+    def end(self) -> None:
+        """Leave a shard that has ended, and tell its other nodes. The record keeps the end."""
+        self.leave()
+        self.tell(self.audience(), Kind.NEWS)
+
     def _forget_data(self) -> None:
         self.position, self.memory, self.data_set = NOWHERE, Memory.LOST, _NO_DATA_SET
         self.leads = self.is_welcome = self.is_new = False
-
-    def keep_mode(self) -> None:
-        """Raise ``durable-writes`` to the shard's mode, so that no restart and no failover weakens the promise."""
-        self.want_mode(max(self.wanted_mode, self.charter.mode, key=MODES.index))
 
     # -- nodes.conf -----------------------------------------------------------------------------------
 
@@ -220,8 +216,9 @@ class Shard:
         self.members_since = (since_term, since_index)
         if self.is_active:
             self.replication.state.required_replid = ""
-            self.keep_mode()
             self.save()
+        if self.is_active or self.has_ended:
+            self.want_mode(self.charter.mode)
 
     # -- other nodes ----------------------------------------------------------------------------------
 
@@ -229,6 +226,10 @@ class Shard:
         """Return the other members, as far as the cluster knows them."""
         nodes = [self.ctx.state.find(node_id) for node_id in self.charter.members]
         return [node for node in nodes if node is not None and not node.is_myself]
+
+    def audience(self) -> list[Node]:
+        """Return the nodes that must know this master: the members, and its other replicas."""
+        return list(dict.fromkeys([*self.peers(), *self.ctx.state.myself.replicas]))
 
     def tell(self, nodes: Iterable[Node], kind: Kind, *, is_urgent: bool = False) -> None:
         """Send a note with this node's state."""

@@ -10,10 +10,8 @@ Whole moves Only the ledger (slots/ledger.py) has the grant. A charter spreads o
 
 from __future__ import annotations
 
-from cluster.durability.records import Charter, Moves, Slots
+from cluster.durability.records import Moves, Slots
 from cluster.durability.shard import Shard
-from cluster.gossip import health, slot_config
-from cluster.gossip.engine_context import SAVE_UPDATE
 from cluster.gossip.messages import Header
 from cluster.gossip.nodes import Node
 from cluster.gossip.state import ClusterState
@@ -101,50 +99,6 @@ def is_rival(shard: Shard, sender: Node, header: Header) -> bool:
     return bool(int.from_bytes(header.slots, "little") >> owned[0].start & 1)
 
 
-def may_live_beside(shard: Shard, other: Charter) -> bool:
-    """Return whether this member's shard may still serve, although its former master leads the shard of ``other``.
-
-    Otherwise the member has missed the end: the same nodes go on under another id, or all slots have moved.
-    """
-    mine, theirs = set(expand(shard.charter.slots.owned)), set(expand(other.slots.owned))
-    if mine & theirs and set(other.members) <= set(shard.charter.members):
-        return False
-    owners = map(shard.ctx.state.owners.__getitem__, mine - theirs)
-    return any(owner is None or owner.node_id in shard.charter.members for owner in owners)
-
-
-def _drop_deleted(shard: Shard) -> None:
-    """Give up the empty slots that the last charter of an ended shard lacks. A replaced master would keep them."""
-    ctx = shard.ctx
-    if len(shard.charter.members) == 1 or not shard.charter.slots.owned:
-        # No majority has agreed to that end, or the sender has disowned the slots. A charter after FLUSHSLOTS looks
-        # the same, so this master then keeps its slots, as in Redis.
-        return
-    for slot in set(bitmap_to_slots(ctx.state.myself.slots)).difference(expand(shard.charter.slots.owned)):
-        if not ctx.facts.keys_in_slot(slot):
-            ctx.unassign_slot(slot)
-            ctx.todo(SAVE_UPDATE)
-
-
-def yield_after_end(shard: Shard, sender: Node, header: Header) -> None:
-    """Let a master that has just heard of its shard's end follow the successor that ``header`` shows.
-
-    As a member it has ignored that node's claims but stored their epoch, so it would ignore a further UPDATE.
-    It follows no node with a smaller epoch. That node may yield too, and each of the two would replicate the other.
-    """
-    _drop_deleted(shard)
-    ctx, myself, members = shard.ctx, shard.ctx.state.myself, shard.charter.members
-    heir = sender if header.master_id is None else ctx.state.find(header.master_id)
-    claimed = int.from_bytes(header.slots, "little") & myself.slot_bits
-    is_elected = heir is not myself and len(members) > 1 and header.config_epoch >= myself.config_epoch
-    if claimed and is_elected and heir is not None and heir.node_id in members:
-        ctx.state.turn_into_master(heir)
-        ctx.assign_slots(claimed, heir)
-        slot_config.reconfigure_as_replica_of(ctx, heir, is_successor=True)
-    elif myself.slot_count:
-        health.wait_for_majority(ctx)
-
-
 def follow_target(state: ClusterState, sender: Node, header: Header) -> None:
     """Let slots migrate to the successor of their target, if ``header`` shows a failover in the target's shard."""
     former: Node | None = sender.master
@@ -154,20 +108,3 @@ def follow_target(state: ClusterState, sender: Node, header: Header) -> None:
     if former is not None and successor is not None and not successor.is_myself:
         for slot in [slot for slot, target in state.migrating.items() if target is former]:
             state.set_migrating(slot, successor)
-
-
-def has_first_slot(shard: Shard) -> bool:
-    """Return whether this node, or its master, owns the first slot of the charter."""
-    owned, master = shard.charter.slots.owned, shard.ctx.state.myself.shard_master
-    return bool(owned) and master is not None and master.owns(owned[0].start)
-
-
-def disown_ended_shard(shard: Shard) -> None:
-    """Drop the slots of an ended charter if this node has parted from its first slot.
-
-    The node may get that slot later, in another shard. Two shards would then have one id, and one would lose its data.
-    """
-    charter = shard.charter
-    if charter.mode == "no" and charter.slots.owned and not has_first_slot(shard):
-        shard.charter = charter._replace(slots=Slots())
-        shard.save()

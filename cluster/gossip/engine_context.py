@@ -50,8 +50,6 @@ class Hooks:
     """Returns the rules that this node's shard has, or is meant to have."""
     keeps_slot: Callable[[int, Node], bool] = lambda _slot, _claimant: False
     """Asked in a durable shard before this master gives up a slot that a node claims under a greater epoch."""
-    keeps_epoch: Callable[[Node, Header], bool] = lambda _sender, _header: False
-    """Asked before this master takes a new config epoch because the sender has the same one."""
     objection_to_removal: Callable[[Node], str] = lambda _node: ""
     """Asked before a node is forgotten, or this node leaves its shard. A durable shard that needs it gives an error."""
 

@@ -141,6 +141,8 @@ class Server:
         """The cluster bus: performs the effects of ``engine`` and saves nodes.conf."""
         self.durable: DurableMode | None = None
         """The adapter for durable writes; None while they are off. Only the way of a request tests it."""
+        self.orders: DurableMode | None = None
+        """The same adapter at all times in cluster mode, for the orders that turn durable writes on."""
         self.shard: ShardHooks = ShardHooks()
         self.moves: MoveAdapter | None = None
         """The adapter for whole moves of slots; None when cluster mode is off."""

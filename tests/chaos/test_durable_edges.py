@@ -58,12 +58,13 @@ def test_changes_of_slots_and_of_the_mode_wait_for_a_majority(cluster: DurableCl
         ("CONFIG", "SET", "durable-writes", "yes"),
     ]
     for order in orders:
+        mode = master.cluster_info()["durable_writes"]
         with master.raw() as operator:
             with stopped([replica]):
                 operator.send(*order)
                 master.call("PING")
                 assert_silent(master, operator)
-                assert master.cluster_info()["durable_writes"] == "yes"
+                assert master.cluster_info()["durable_writes"] == mode
             assert operator.reply() == b"OK"
     cluster.wait_in_sync()
 
@@ -137,15 +138,15 @@ def test_a_master_without_slots_answers_writes_without_keys() -> None:
         assert node.call("FUNCTION", "FLUSH") == b"OK"
 
 
-def test_a_shard_begins_with_a_majority_and_refuses_orders_without_one() -> None:
+def test_a_shard_begins_with_all_nodes_and_refuses_orders_without_a_majority() -> None:
     with ClusterFixture(1, 1, cluster_node_timeout=20_000, repl_diskless_sync_delay=0) as plain:
         master, replica = plain.nodes
+        refusal = f"Node {plain.node_id(replica)} is away or not in step"
         with master.raw() as operator:
             with stopped([replica]):
-                operator.send("CONFIG", "SET", "durable-writes", "yes")
-                eventually(lambda: "durable_state" in master.cluster_info())
-                assert_silent(master, operator)
-            assert operator.reply() == b"OK"
+                assert refusal in str(operator.ask("CONFIG", "SET", "durable-writes", "yes"))
+                assert "durable_state" not in master.cluster_info()
+            eventually(lambda: operator.ask("CONFIG", "SET", "durable-writes", "yes") == b"OK")
             assert replica.cluster_info()["durable_members"].count(",") == 1
             replica.pause()
             operator.sendall(encode("MULTI") + encode("CONFIG", "SET", "durable-writes", "no") + encode("EXEC"))

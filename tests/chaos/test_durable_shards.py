@@ -256,10 +256,11 @@ def test_the_snapshot_of_an_uncommitted_flushall_does_not_continue_the_stream() 
 
 
 def fail_over_as_durable(cluster: ClusterFixture, shard: list[Server]) -> Server:
-    """Let a replica with durable-writes take over, and kill it when the shard is complete. Return its successor."""
-    first = shard[1]
-    first.call("CONFIG", "SET", "durable-writes", "yes")
-    first.call("CLUSTER", "FAILOVER")
+    """Start the master with durable-writes, and kill it when the shard is complete. Return its successor."""
+    first = shard[0]
+    first.kill9()
+    first.directives["durable-writes"] = "yes"
+    first.start()
 
     def is_member(node: Server) -> bool:
         info = node.cluster_info()
@@ -267,7 +268,7 @@ def fail_over_as_durable(cluster: ClusterFixture, shard: list[Server]) -> Server
 
     eventually(lambda: all(map(is_member, shard)), SETTLE_SECONDS, ignore=NOT_YET, message=cluster.describe)
     first.kill9()
-    (successor,) = eventually(lambda: [node for node in shard[::2] if cluster.is_master(node)], SETTLE_SECONDS)
+    (successor,) = eventually(lambda: [node for node in shard[1:] if cluster.is_master(node)], SETTLE_SECONDS)
     eventually(lambda: successor.cluster_info()["durable_state"] == "ok", SETTLE_SECONDS)
     return successor
 
@@ -276,6 +277,7 @@ def fail_over_as_durable(cluster: ClusterFixture, shard: list[Server]) -> Server
 def test_a_slot_that_was_open_before_durable_writes_survives_the_masters_of_both_shards() -> None:
     slot = key_slot(b"b")
     settings: dict[str, Any] = {"cluster_node_timeout": 20_000, "repl_diskless_sync_delay": 0}
+    settings |= {"appendonly": "yes", "appendfsync": "always"}
     with ClusterFixture(2, 2, cluster_require_full_coverage="no", **settings) as cluster:
         sources, targets = cluster.nodes[::2], cluster.nodes[1::2]
         source, target = sources[0], targets[0]

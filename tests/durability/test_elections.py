@@ -14,7 +14,6 @@ from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip import outgoing
 from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
-from cluster.gossip.slot_config import release_slots
 from cluster.simulation.clients.keys import entry, log_key
 from cluster.simulation.durable.node import DurableNode
 from cluster.simulation.durable.world import DurableWorld
@@ -25,7 +24,6 @@ from tests.durability.harness import (
     ShardHarness,
     deliver,
     force_copies,
-    replicate_no_one,
     set_mode,
     stream_end,
 )
@@ -223,32 +221,12 @@ def test_a_shard_commits_nothing_before_all_its_replicas_know_that_it_is_durable
     master, _, absent = world.durable_nodes
     world.partition([absent])
     world.run(away_ms)
-    assert master.durability.absent_replica_id() == (absent.shard.my_id if away_ms else "")
+    assert master.durability.orders.unready_replica() is (master.state.nodes[absent.node_id] if away_ms else None)
     set_mode(master, "yes")
     world.run(2 * TIMEOUT_MS)
     assert not master.admits_clients() and master.shard.is_active == (not away_ms)
     world.mend_network()
     world.run_until(lambda: master.admits_clients() and absent.shard.is_active, 10 * TIMEOUT_MS)
-
-
-def test_a_node_that_has_left_an_ended_shard_begins_its_own_under_a_new_id() -> None:
-    """Under one id, the members of the shard with the earlier term would follow the other master, and lose all data."""
-    shard = in_memory(4)
-    master, _, second, first = shard.nodes
-    shard_id = master.shard.charter.shard_id
-    set_mode(master, "no")
-    shard.until(lambda: not any(node.shard.is_active for node in shard.nodes))
-    replicate_no_one(first)
-    shard.run(TIMEOUT_MS)
-    second.replicate(first)
-    shard.run(TIMEOUT_MS)
-    set_mode(master, "yes")
-    shard.until(master.admits_clients)
-    for node in shard.nodes:
-        node.state.assign_slot(0, node.state.nodes[first.shard.my_id])
-    set_mode(first, "yes")
-    shard.until(lambda: first.shard.leads)
-    assert master.shard.charter.shard_id == shard_id != first.shard.charter.shard_id
 
 
 @pytest.mark.slow
@@ -414,35 +392,6 @@ def test_a_master_that_begins_durable_writes_before_it_hears_of_its_replacement_
     assert successor.state.myself.is_master
 
 
-def test_a_master_begins_again_before_its_replicas_have_reported_the_end() -> None:
-    """The reply to CONFIG SET waits for the shard, and would be dropped without one."""
-    shard = ShardHarness()
-    master = shard.nodes[0]
-    shard.cut(master)
-    for mode in ("no", "yes"):
-        set_mode(master, mode)
-    assert master.shard.leads
-
-
-def test_a_successor_that_has_missed_the_end_and_a_new_beginning_stays_the_durable_master() -> None:
-    shard = ShardHarness()
-    former, *others = shard.nodes
-    shard.cut(former)
-    set_mode(former, "no")
-    shard.until(lambda: not former.shard.is_active)
-    set_mode(former, "yes")
-    shard.until(lambda: former.shard.leads and former.shard.position[1])
-    successor = shard.elected(others)
-    reply = shard.write(successor, 7)
-    shard.until(lambda: reply.has_left)
-    shard.hear(successor, former, Kind.LEAD)
-    assert successor.state.myself.is_master
-    shard.mend()
-    shard.settle()
-    assert successor.shard.leads
-    assert [shard.values(node) for node in shard.nodes] == [[7]] * 3
-
-
 def test_a_master_with_a_greater_epoch_follows_a_member_that_has_taken_over_alone() -> None:
     shard = ShardHarness(2)
     master, taker = shard.nodes
@@ -456,26 +405,12 @@ def test_a_master_with_a_greater_epoch_follows_a_member_that_has_taken_over_alon
     assert taker.shard.leads
 
 
-def test_a_new_shard_yields_to_a_successor_whose_slots_have_moved_away() -> None:
-    shard = ShardHarness()
-    former, *others = shard.nodes
-    shard.cut(former)
-    set_mode(former, "no")
-    shard.until(lambda: not former.shard.is_active)
-    set_mode(former, "yes")
-    shard.until(lambda: former.shard.leads and former.shard.position[1])
-    successor, epoch = shard.elected(others), former.state.myself.config_epoch
-    release_slots(successor.engine.context, successor.state.myself)
-    shard.hear(successor, former, Kind.LEAD)
-    shard.hear(former, successor, Kind.POLL)
-    assert former.state.myself.config_epoch == epoch
-
-
 def test_a_new_shard_yields_to_a_successor_also_after_a_restart() -> None:
     shard = ShardHarness(2, appendfsync="always")
     former, successor = shard.nodes
     set_mode(former, "no")
     shard.until(lambda: not any(node.shard.is_active for node in shard.nodes))
+    shard.run(10)
     shard.cut(former)
     set_mode(former, "yes")
     shard.until(lambda: former.shard.leads and former.shard.position[1])

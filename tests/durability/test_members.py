@@ -12,7 +12,7 @@ from cluster.errors import CommandError
 from cluster.simulation.durable.node import DurableNode
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import SlotRange
-from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness, replicate_no_one
+from tests.durability.harness import TIMEOUT_MS, ShardHarness, replicate_no_one
 
 
 def ids(*nodes: DurableNode) -> set[str]:
@@ -127,25 +127,15 @@ def test_forget_gives_half_of_a_shard_its_majority_back() -> None:
     shard.until(lambda: reply.has_left)
 
 
-@pytest.mark.parametrize(
-    ("first", "last", "has_stranger", "follows"),
-    [
-        pytest.param(SLOT_COUNT // 2, SLOT_COUNT - 1, True, False, id="the other shard"),
-        pytest.param(1, 100, True, False, id="a shard that has only slots of its own shard"),
-        pytest.param(0, SLOT_COUNT - 1, True, True, id="a shard that has all its slots"),
-        pytest.param(1, 100, False, True, id="its own shard, begun again with fewer slots"),
-        pytest.param(SLOT_COUNT // 2, SLOT_COUNT - 1, False, False, id="its own nodes with other slots"),
-    ],
-)
-@pytest.mark.slow
-def test_a_member_follows_its_master_to_another_id_only_if_its_shard_has_ended(
-    first: int, last: int, has_stranger: bool, follows: bool
-) -> None:
-    shard = ShardHarness(3, shards=2)
-    master, stranger, replica, _, peer, _ = shard.nodes
+@pytest.mark.parametrize("follows", [False, True])
+def test_a_member_follows_its_master_to_another_id_only_if_it_has_stored_the_end(follows: bool) -> None:
+    shard = ShardHarness(3)
+    master, replica, _ = shard.nodes
     shard.cut_all()
-    nodes = (master.shard.my_id, (stranger if has_stranger else peer).shard.my_id)
-    other = master.shard.charter._replace(shard_id="f" * 40, members=nodes, slots=Slots((SlotRange(first, last),)))
+    if follows:
+        last = master.shard.charter._replace(position=(master.shard.term, 1000), mode="no")
+        shard.hear(replica, master, Kind.NEWS, charter=last)
+    other = master.shard.charter._replace(shard_id="f" * 40, members=(master.shard.my_id,))
 
     shard.hear(replica, master, Kind.LEAD, charter=other)
 
@@ -167,17 +157,3 @@ def test_a_member_that_does_not_follow_its_master_advises_a_reset_while_that_mas
     called, alone = [line for line in replica.log if "no master can be elected" in line]
     assert "CLUSTER RESET" in called and master.shard.my_id in called and "TAKEOVER" not in called
     assert "TAKEOVER" in alone
-
-
-@pytest.mark.parametrize("is_disowned", [False, True])
-def test_a_replaced_master_gives_up_the_empty_slots_that_its_ended_shard_had_deleted(is_disowned: bool) -> None:
-    shard = ShardHarness(3)
-    master, heir, _ = shard.nodes
-    shard.write(master, 1)
-    shard.cut_all()
-    term, slots = master.shard.term + 1, Slots() if is_disowned else Slots((SlotRange(SLOT + 2, SLOT_COUNT - 1),))
-    last = master.shard.charter._replace(position=(term, 1), mode="no", slots=slots)
-
-    shard.hear(master, heir, Kind.NEWS, term=term, charter=last)
-
-    assert [master.state.myself.owns(SLOT + step) for step in range(3)] == [True, is_disowned, True]

@@ -1,25 +1,113 @@
-"""Orders that change the mode or the slots of a durable shard need a majority."""
+"""The switch ``durable-writes`` is unanimous."""
 
 from __future__ import annotations
 
-from tests.durability.harness import ShardHarness
+import pytest
+
+from cluster.errors import CommandError
+from cluster.failover.operations import FailoverMode
+from cluster.simulation.durable.node import DurableNode
+from tests.durability.harness import TIMEOUT_MS, ShardHarness, set_mode
 
 
-def test_a_weaker_mode_needs_an_acknowledgement_that_is_later_than_the_order() -> None:
+def switch(node: DurableNode, mode: str) -> object:
+    return node.command("CONFIG", "SET", "durable-writes", mode, wait_ms=2000)
+
+
+def ordinary_shard() -> ShardHarness:
+    """Return a shard that was durable, and whose configuration files still say so."""
+    shard = ShardHarness(appendfsync="always")
+    assert switch(shard.nodes[0], "no") == b"OK"
+    shard.until(lambda: not any(node.durability.is_wanted for node in shard.nodes))
+    shard.run(10)
+    return shard
+
+
+@pytest.mark.parametrize("mode", ["no", "on-request", "yes"])
+def test_the_switch_is_refused_until_an_absent_node_is_removed(mode: str) -> None:
+    shard = ordinary_shard() if mode == "yes" else ShardHarness()
+    master, _, absent = shard.nodes
+    before = master.settings.durable_writes
+    shard.cut(absent)
+    with pytest.raises(CommandError, match=f"Node {absent.node_id} is away.*CLUSTER FORGET"):
+        switch(master, mode)
+    assert master.settings.durable_writes == before
+    shard.forget(master, absent)
+    assert switch(master, mode) == b"OK"
+
+
+def test_at_the_ok_of_yes_all_nodes_have_stored_one_charter_under_a_new_id() -> None:
+    shard = ordinary_shard()
+    master, *replicas = shard.nodes
+    ended_id = master.shard.charter.shard_id
+    assert switch(master, "yes") == b"OK"
+    members = ",".join(master.shard.charter.members)
+    assert members.count(",") == 2 and master.shard.charter.shard_id != ended_id
+    assert all(members in node.synced_nodes_conf() for node in shard.nodes)
+    master.cut_power()
+    shard.until(shard.elected(replicas).admits_clients)
+
+
+def test_no_takes_effect_only_when_all_members_have_stored_it() -> None:
     shard = ShardHarness()
-    master, replica, _ = shard.nodes
-    orders = master.durability.orders
-    assert orders.need_majority()
-    assert not replica.durability.orders.need_majority()
-    assert [orders.weakens(mode) for mode in ("no", "on-request", "yes", "other")] == [True, True, False, False]
-    shard.cut_all()
-    shard.run(10)
-    assert shard.read(master).has_left  # The lease is not enough.
-    assert not orders.is_confirmed(1, master.now_ms)
-    assert not orders.are_confirmed()
-    shard.ack(master, replica)
-    shard.run(10)
-    assert orders.are_confirmed()
-    assert not orders.is_confirmed(2, master.now_ms)
-    assert orders.is_confirmed(1, master.now_ms)
-    assert not orders.is_confirmed(1, master.now_ms)
+    master, replica, absent = shard.nodes
+    shard.cut(absent)
+    set_mode(master, "no")
+    shard.run(2 * TIMEOUT_MS)
+    assert replica.shard.charter.mode == "no" and replica.shard.is_active and master.admits_clients()
+    shard.cut(replica)
+    assert not shard.write(master, 1).has_left
+    shard.mend()
+    shard.until(lambda: not any(node.durability.is_wanted for node in shard.nodes))
+
+
+def test_a_successor_completes_the_no_of_a_master_that_has_died() -> None:
+    shard = ShardHarness(appendfsync="always")
+    master, replica, other = shard.nodes
+    shard.cut_between(master, other)
+    set_mode(master, "no")
+    shard.until(lambda: replica.shard.charter.mode == "no")
+    master.cut_power()
+    heir = shard.elected([replica, other])
+    shard.until(heir.admits_clients)
+    assert heir.shard.is_active
+    shard.mend()
+    master.start()
+    shard.until(lambda: not any(node.durability.is_wanted for node in shard.nodes))
+    assert [node for node in shard.nodes if node.state.myself.is_master] == [heir]
+
+
+def test_members_that_do_not_hear_of_the_end_elect_a_master_and_leave_one_later() -> None:
+    shard = ShardHarness()
+    master, *replicas = shard.nodes
+    replies: list[object] = []
+
+    def answered(new: list[object]) -> None:
+        replies.extend(new)
+        shard.cut(master)
+
+    master.request([["CONFIG", "SET", "durable-writes", "no"]], answered)
+    heir = shard.elected(replicas)
+    assert replies == [b"OK"]
+    shard.mend()
+    shard.until(lambda: not any(node.durability.is_wanted for node in shard.nodes))
+    shard.until(lambda: [node for node in shard.nodes if node.state.myself.is_master] == [heir])
+
+
+def test_the_record_of_an_end_wins_over_the_configuration_file() -> None:
+    shard = ordinary_shard()
+    master = shard.nodes[0]
+    master.kill()
+    master.start()
+    shard.run(100)
+    assert master.settings.durable_writes == "no"
+
+
+def test_a_replica_ignores_its_own_setting_also_after_its_promotion() -> None:
+    shard = ordinary_shard()
+    replica = shard.nodes[1]
+    assert switch(replica, "yes") == b"OK"
+    assert not replica.durability.is_wanted
+    replica.fail_over(FailoverMode.TAKEOVER)
+    shard.run(TIMEOUT_MS)
+    assert replica.state.myself.is_master and not replica.durability.is_wanted

@@ -105,23 +105,10 @@ def test_a_replica_that_missed_the_end_of_its_shard_joins_the_next_one() -> None
     master, _, replica = world.durable_nodes
     inject(world, faults, 100)
     ended_id = master.shard.charter.shard_id
-    master.command("CLUSTER", "DELSLOTS", 0)  # After a change of its first slot, the next shard gets a new id.
     inject(world, [Fault(0, "set-durable-writes", (0,), 1), Fault(100, "meet", (0,), 2)], 400)
     world.run_until(lambda: replica.shard.my_id in master.shard.charter.members, 5000)
     world.run_until(lambda: replica.shard.charter == master.shard.charter, 2000)
     assert master.shard.charter.shard_id != ended_id
-
-
-def test_a_takeover_by_a_member_that_missed_the_end_and_the_new_beginning_leaves_one_master() -> None:
-    faults = [Fault(0, "partition", (2,)), Fault(0, "forget", (0, 2)), Fault(50, "set-durable-writes", (0,), 0)]
-    world = shard().create(None)
-    assert isinstance(world, DenseWorld)
-    inject(world, [*faults, Fault(300, "set-durable-writes", (0,), 1)], 1000)
-    master, _, taker = world.durable_nodes
-    inject(world, [Fault(0, "take-over", (2,))], 0)
-    world.run_until(lambda: master.shard.leads and taker.shard.leads, 5000)
-    world.heal()
-    world.run_until(lambda: sum(node.shard.leads for node in world.durable_nodes) == 1, 5000)
 
 
 def test_a_member_that_was_reset_keeps_no_data_of_its_shard_when_it_joins_again() -> None:

@@ -148,17 +148,6 @@ def test_a_successor_keeps_the_mode_of_the_shard() -> None:
     assert [node.shard.charter.mode for node in replicas if node.shard.leads] == ["yes"]
 
 
-def test_a_member_that_was_away_hears_that_durable_writes_have_ended() -> None:
-    world = started()
-    master, _, absent = world.durable_nodes
-    absent.kill()
-    assert master.command("CONFIG", "SET", "durable-writes", "no", wait_ms=500) == b"OK"
-    absent.start()
-    world.run_until(lambda: not any(node.durability.is_wanted for node in world.durable_nodes), 3000)
-    world.history.is_writing = False
-    world.run_until(world.history.copies_are_equal, 1000)
-
-
 def test_a_damaged_record_stops_the_start() -> None:
     node = started().nodes[0]
     node.kill()

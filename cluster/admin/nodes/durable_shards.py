@@ -16,7 +16,6 @@ from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 
 _MEMBERS_TIMEOUT_MS = 60_000
 _REMOVAL_TIMEOUT_MS = 5000
-_LINK_TIMEOUT_MS = 10_000
 _POLL_MS = 100
 _TURN_ON = ("CONFIG", "SET", "durable-writes", "yes")
 _NO_MAJORITY_ADVICE = (
@@ -104,16 +103,16 @@ def turn_on(context: Context, masters: Sequence[ClusterNode]) -> None:
     """Set ``durable-writes yes`` on masters that have it off. Their replicas take it over, and nodes.conf keeps it."""
     for node in masters:
         if _field(node, "writes") is None:
-            if not context.wait_until(partial(_accepts, node), _LINK_TIMEOUT_MS, _POLL_MS):
+            if not context.wait_until(partial(_accepts, node), _MEMBERS_TIMEOUT_MS, _POLL_MS):
                 call(node.link, *_TURN_ON)
 
 
 def _accepts(master: ClusterNode) -> bool:
-    """Try the setting. A master renews its link to a new replica, and counts that replica as away meanwhile."""
+    """Try the setting. A master refuses it until it serves, and all its replicas have synchronised."""
     try:
         call(master.link, *_TURN_ON)
     except ReplyError as error:
-        if " is away" not in error.text:
+        if " is away" not in error.text and " not in step" not in error.text:
             raise
         return False
     return True

@@ -7,12 +7,12 @@ Units       Monotonic milliseconds.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 from cluster import clock
-from cluster.durability.engine import ABSENT_REPLICA, FOREIGN_NODE, OPEN_SLOT, Durability
+from cluster.durability.engine import FOREIGN_NODE, OPEN_SLOT, Durability
 from cluster.durability.held import HeldMessages, Publication
-from cluster.durability.records import Memory, parse_number
+from cluster.durability.records import MODES, Memory, parse_number
 from cluster.errors import CommandError, ConfigError
 from cluster.failover import durable_slots
 from cluster.node.durable.disk_watch import DiskWatch
@@ -21,12 +21,14 @@ from cluster.node.durable.hooks import ShardHooks
 from cluster.persistence.aof_adapter import AofState
 
 if TYPE_CHECKING:
+    from cluster.node.clients.connection import Client
     from cluster.node.server import Server
     from cluster.sessions.registry import Command
     from cluster.sessions.session import Session
 
 GRACE_MS: Final = 1000
 """At the beginning of a term, requests wait for this long instead of failing. So clients miss a planned failover."""
+_REFUSED: Final = b"ERR CONFIG SET failed (possibly related to argument 'durable-writes') - "
 _SLOT_ORDERS: Final = frozenset(
     b"cluster|" + name for name in (b"addslots", b"addslotsrange", b"delslots", b"delslotsrange", b"flushslots")
 )
@@ -35,7 +37,8 @@ _SLOT_ORDERS: Final = frozenset(
 def _ordered_modes(argv: list[bytes]) -> list[str]:
     """Return the values that a CONFIG SET gives to ``durable-writes``."""
     pairs = zip(argv[2::2], argv[3::2], strict=False)
-    return [value.lower().decode("latin-1") for name, value in pairs if name.lower() == b"durable-writes"]
+    values = [value.lower().decode("latin-1") for name, value in pairs if name.lower() == b"durable-writes"]
+    return [value for value in values if value in MODES]
 
 
 class DurableMode(ShardHooks):
@@ -66,6 +69,7 @@ class DurableMode(ShardHooks):
         if not server.settings.strict_compatibility:
             server.commands.offer_slot_stats()
         server.config.on_change("durable-writes", self._apply_setting)
+        server.orders = self
         if engine.is_wanted:
             server.durable = server.shard = self
 
@@ -81,8 +85,8 @@ class DurableMode(ShardHooks):
             if self._server.durable is None:
                 self._server.commands.offer_whole_moves()  # A durable shard has no other way to move slots.
             self._server.durable = self._server.shard = self
-            if self._is_loaded:
-                self._refresh(clock.monotonic_ms())
+        if self._is_loaded and (self.engine.is_wanted or self._has_unconfirmed_order):
+            self._refresh(clock.monotonic_ms())
         self._server.reactor.request_flush()
 
     def _set_mode(self) -> None:
@@ -97,8 +101,6 @@ class DurableMode(ShardHooks):
         if self._server.settings.durable_writes != "no":
             if node_id := self.engine.foreign_node_id():
                 raise ConfigError(FOREIGN_NODE.format(node_id))
-            if node_id := self.engine.absent_replica_id():
-                raise ConfigError(ABSENT_REPLICA.format(node_id))
             state = self.engine.shard.ctx.state
             if not self.engine.shard.is_active and state.myself.is_master and (state.importing or state.migrating):
                 raise ConfigError(OPEN_SLOT.format(min([*state.importing, *state.migrating])))
@@ -135,19 +137,23 @@ class DurableMode(ShardHooks):
         orders, transaction = self.engine.orders, client.transaction
         requests = [(row, argv)] if transaction is None else transaction.queue
         modes = [mode for one, words in requests if one.name == b"config|set" for mode in _ordered_modes(words)]
-        if not (modes or any(one.name in _SLOT_ORDERS for one, _ in requests)) or not orders.need_majority():
+        if not (modes or any(one.name in _SLOT_ORDERS for one, _ in requests)):
             return True
         now_ms = clock.monotonic_ms()
+        if any(map(orders.needs_all, modes)) and not self.engine.foreign_node_id():
+            obstacle = orders.ask(client.id, now_ms)
+            if obstacle:
+                raise CommandError(_REFUSED + obstacle.encode())
+            self._has_unconfirmed_order |= obstacle is None
+            return obstacle is not None
+        if not orders.need_majority():
+            return True
         if refusal := self.engine.refusal_of_master(now_ms):
             if not self._is_in_grace(now_ms):
                 raise CommandError(refusal)
             self._has_postponed = True
             return False
-        if any(map(orders.weakens, modes)) and not orders.is_confirmed(client.id, now_ms):
-            self._has_unconfirmed_order = True
-            return False
-        if "no" not in modes:
-            client.shows_data = client.is_durable_once = True
+        client.shows_data = client.is_durable_once = True
         return True
 
     def check_promise(self) -> None:
@@ -168,9 +174,10 @@ class DurableMode(ShardHooks):
         return self.engine.commits.answered_ms if self.engine.shard.leads else 0
 
     def config_was_set(self, client: Session, argv: list[bytes]) -> None:
-        """Hold the reply to a CONFIG SET that begins a durable shard, until the shard has a second member."""
-        if _ordered_modes(argv) and self.engine.orders.begin_shard():
-            client.shows_data = client.is_durable_once = True
+        """Hold the reply to a CONFIG SET that changes the mode, until all members have stored that."""
+        for mode in _ordered_modes(argv):
+            if self.engine.orders.needs_all(mode) or client in self.output.switching:
+                self.output.switching[cast("Client", client)] = mode, clock.monotonic_ms()
 
     def slots_were_set(self) -> None:
         """Hold the reply to a script that has added or deleted slots. :meth:`admit_order` does not see its commands."""
@@ -272,6 +279,8 @@ class DurableMode(ShardHooks):
             self._disk.look()
         if not engine.is_wanted:
             self._end(now_ms)
+        if self.output.switching:
+            self.output.answer_orders(engine.orders, now_ms)
         self._refresh(now_ms)
         return not engine.is_gathering
 
@@ -318,7 +327,7 @@ class DurableMode(ShardHooks):
         if self._has_postponed and not (self._refusal and self._is_in_grace(now_ms)):
             self._has_postponed = False
             server.pauses.retry_postponed()
-        if self._has_unconfirmed_order and (engine.orders.are_confirmed() or engine.refusal_of_master(now_ms)):
+        if self._has_unconfirmed_order and engine.orders.is_one_decided(now_ms):
             self._has_unconfirmed_order = False
             server.pauses.retry_postponed()
 

@@ -11,8 +11,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster import clock
-from cluster.durability.commits import Commits
+from cluster.durability.commits import DROP, WAIT, Commits
 from cluster.durability.held import HeldQueue
+from cluster.durability.orders import Orders
 from cluster.node.clients.connection import Client
 
 if TYPE_CHECKING:
@@ -29,6 +30,19 @@ class HeldOutput:
         """True if the replies of all clients wait, and not only those of clients that have asked for it."""
         self.covers_messages = False
         """True if messages to subscribers, to tracking clients and to monitors wait."""
+        self.switching: dict[Client, tuple[str, int]] = {}
+        """The clients whose output waits for a change of ``durable-writes``, with its value and its time."""
+
+    def answer_orders(self, orders: Orders, now_ms: int) -> None:
+        """End the waits for changes of ``durable-writes`` that have taken effect, or may never do so."""
+        for client, (mode, ran_ms) in list(self.switching.items()):
+            verdict = orders.verdict(mode, ran_ms, now_ms)
+            if verdict != WAIT:
+                del self.switching[client]
+                self._server.reactor.output.schedule_write(client)
+            if verdict == DROP:
+                client.out.clear()
+                self._server.reactor.disconnect(client)
 
     def is_needed_for(self, clients: list[Client]) -> bool:
         """Return whether the output of one of these clients needs a ticket."""
@@ -53,6 +67,10 @@ class HeldOutput:
         is_safe = self._queue.is_safe(now_ms)
         ready: list[Client] = []
         held: list[tuple[Client, bytes]] = []
+        if self.switching:
+            for client in self.switching:
+                client.write_scheduled = False
+            clients = [client for client in clients if client not in self.switching]
         for client in clients:
             if client.held_bytes or (not is_safe and client.out and self._needs_ticket(client)):
                 client.write_scheduled = False

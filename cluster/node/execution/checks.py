@@ -151,9 +151,9 @@ class CommandChecks:
             self._check_replication(client, row)
         if row.uses_data and not self._may_use_data(client, row):
             return not client.close_after_reply and self._postpone(client, argv)
-        if server.durable is not None and (row.is_exec or (transaction is None and flags & Flag.ADMIN)):
+        if server.orders is not None and (row.is_exec or (transaction is None and flags & Flag.ADMIN)):
             try:
-                return server.durable.admit_order(client, row, argv) or self._postpone(client, argv)
+                return server.orders.admit_order(client, row, argv) or self._postpone(client, argv)
             except CommandError as refusal:
                 raise self._rejected(row, refusal.message) from None
         return True

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from cluster.simulation.clients.connection import Reply, Word
 from cluster.simulation.clients.kinds import keys_of
-from cluster.simulation.durable.dense_world import DenseWorld
+from cluster.simulation.durable.dense_world import DenseWorld, Team
 from cluster.simulation.durable.node import DurableNode
 from cluster.simulation.durable.steps import command, for_each
 from cluster.simulation.durable.world import REPAIR_MS, DurableWorld
@@ -71,6 +71,24 @@ def _focus(world: AnySimulation, _machines: list[SimulatedServer], value: int) -
 def _switch(name: str) -> Perform:
     """Return the fault that sets a directive to ``yes`` (1) or ``no`` (0), until the next start."""
     return _for_each(lambda _world, node, value: node.order("CONFIG", "SET", name, "yes" if value else "no"))
+
+
+def _set_durable_writes(world: DenseWorld, node: DurableNode, value: int) -> None:
+    """Send the order. From a master's OK to ``yes`` on, the promise holds without further conditions."""
+
+    def answered(replies: list[Reply]) -> None:
+        team = world.team_of(node)
+        if replies == [b"OK"] and value and node.leads and node is team.leader() and _has_members(team, node):
+            world.begin_promise(team)
+
+    if node.is_awake and not node.is_starting:
+        node.request([["CONFIG", "SET", "durable-writes", "yes" if value else "no"]], answered)
+        node.process.run_now()
+
+
+def _has_members(team: Team, master: DurableNode) -> bool:
+    """Return whether all nodes that the operator counts to the shard are members, and keep their data."""
+    return master.settings.durable_writes == "yes" and team.keepers(master.shard.charter) == team.nodes
 
 
 def _take_over(world: DenseWorld, node: DurableNode, _value: int) -> None:
@@ -227,7 +245,7 @@ DENSE_ORDERS: Final[dict[str, Perform]] = {
     "delete-keys": _for_each(_delete_keys),
     "flush-shard": _for_each(_flush_all),
     "clock-rate": _for_each(lambda _world, node, value: node.set_clock_gain(value)),
-    "set-durable-writes": _switch("durable-writes"),
+    "set-durable-writes": _for_each(_set_durable_writes),
     "set-node-timeout": command("CONFIG", "SET", "cluster-node-timeout", "#"),
     "set-crash-timeout": command("CONFIG", "SET", "cluster-crash-timeout", "#"),
     "set-no-failover": _switch("cluster-replica-no-failover"),

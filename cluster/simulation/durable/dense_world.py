@@ -3,7 +3,7 @@
 Promise     The promise of a shard ends with ``durable-writes no``, with a takeover without a majority, and when a
             majority has lost the end of unsynced files. It holds again when all nodes of the shard agree on a master
             that commits writes. While it holds, durable/clients.py checks every reply. Otherwise the weaker
-            rule of dense_history.py holds.
+            rule of dense_history.py holds. ``no`` excuses no member for a write that was acknowledged before it.
 Always      No node takes over without a majority in a shard that has been healthy since before the order.
 In the end  Every shard serves. It gets a TAKEOVER only if it has lost the data of a majority.
 """
@@ -122,7 +122,8 @@ class DenseChecker(DurableChecker):
         self._roles[node.index] = role
         team = self.world.team_of(node)
         if is_master and is_ordinary and (node.state.myself.slot_count or node.state.myself.replicas):
-            self.world.end_promise(team, "durable-writes no")
+            members = node.shard.charter.members if node.shard.is_active else ()
+            self.world.end_promise(team, "durable-writes no", keeper_ids=members)
         if is_master and (node.forced_failover_ms > node.started_ms or not node.state.myself.slot_count):
             self.world.history.lower_to(team, node)
 
@@ -201,19 +202,26 @@ class DenseWorld(DurableWorld):
                 self.end_promise(team, "a majority has only unsynced files")
         elif (team.has_lost_majority or not team.is_promised) and self._is_united(team):
             team.has_lost_majority = False
-            if not team.is_promised:
-                for slot in team.busy_slots:
-                    self.history.cut(slot, self.history.shown[slot])  # Earlier requests had no promise.
-                team.is_promised = True
-                self.trace("world", f"PROMISE holds for {_names(team)}")
+            self.begin_promise(team)
 
-    def end_promise(self, team: Team, reason: str) -> None:
-        """Demand of a shard only the writes that all its nodes have, until the promise holds again."""
+    def begin_promise(self, team: Team) -> None:
+        if not team.is_promised:
+            for slot in team.busy_slots:
+                self.history.cut(slot, self.history.shown[slot])  # Earlier requests had no promise.
+            team.is_promised = True
+            self.trace("world", f"PROMISE holds for {_names(team)}")
+
+    def end_promise(self, team: Team, reason: str, keeper_ids: tuple[str, ...] = ()) -> None:
+        """Demand of a shard only the writes that all its nodes have, until the promise holds again.
+
+        The nodes with ``keeper_ids`` must get all writes so far before an election of Redis's kind can choose them.
+        """
         if team.is_promised:
             self.trace("world", f"PROMISE ends for {_names(team)}: {reason}")
             team.is_promised = False
             for node in team.nodes:
-                self.history.lower_to(team, node)
+                if node.node_id not in keeper_ids:
+                    self.history.lower_to(team, node)
 
     def _is_healthy(self, team: Team) -> bool:
         network, leader = self.network, team.leader()

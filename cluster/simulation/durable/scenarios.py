@@ -172,11 +172,10 @@ def _deaf_master(rng: Random, nodes: list[int]) -> list[Fault]:
 
 
 def _absent_replica(rng: Random, _cluster: Cluster, _duration_ms: int) -> list[Fault]:
-    """End durable writes, and begin them again just after a replica was cut off."""
+    """End durable writes, and begin them again while a replica loses its link to the master."""
     return [
         Fault(0, "end-durable-writes", (0,)),
-        Fault(1000, "partition", (rng.choice((1, 2)),)),
-        Fault(1000 + rng.randrange(1500), "begin-durable-writes", (0,)),
+        Fault(1000 + rng.randrange(1500), "switch-and-cut", (0, rng.choice((1, 2))), 1),
         Fault(3500, "expect-no-master"),
     ]
 

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from cluster.durability.commits import format_ack
+from cluster.durability.members import ANSWER_MS_MAX
 from cluster.durability.records import Memory
 from cluster.persistence.snapshot import BOOKMARK_FIELD
 from cluster.simulation.clients.connection import Word
@@ -224,8 +225,19 @@ def _reset_and_meet(world: DurableWorld, node: DurableNode, _value: int) -> None
 
 
 def _end_durable_writes_now(world: DurableWorld, node: DurableNode, _value: int) -> None:
-    """Order ``durable-writes no``, and cut the master off as it answers. The members miss the end."""
+    """Order ``durable-writes no``, and cut the master off as it answers. The members do not hear of the end."""
     node.request([["CONFIG", "SET", "durable-writes", "no"]], lambda _replies: world.partition([node]))
+
+
+def _switch_and_cut(world: DurableWorld, nodes: list[DurableNode], value: int) -> None:
+    """Order ``yes`` (1) or ``no`` (0) on a master, and cut its link to the second node as the order runs."""
+    master, replica = nodes
+    mode = "yes" if value else "no"
+    master.order("CONFIG", "SET", "durable-writes", mode)
+    for _ in range(2 * ANSWER_MS_MAX):
+        if master.settings.durable_writes != mode:
+            world.run(1)
+    world.network.cut |= {(master.ip, replica.ip), (replica.ip, master.ip)}
 
 
 def _take_epochs(world: DurableWorld, nodes: list[DurableNode], value: int) -> None:
@@ -265,6 +277,7 @@ DURABLE_STEPS: Final[dict[str, Perform]] = {
     "begin-durable-writes": command("CONFIG", "SET", "durable-writes", "yes"),
     "end-durable-writes": command("CONFIG", "SET", "durable-writes", "no"),
     "end-durable-writes-now": for_each(_end_durable_writes_now),
+    "switch-and-cut": for_all(_switch_and_cut),
     "set-failover-timeout": command("CONFIG", "SET", "cluster-manual-failover-timeout", "#"),
     "set-sync-delay": command("CONFIG", "SET", "repl-diskless-sync-delay", "#"),
     "take-epochs": for_all(_take_epochs),

@@ -279,8 +279,7 @@ def _unaware_candidate(_rng: Random) -> list[Fault]:
     """The other masters do not elect a replica that has missed the beginning of durable writes."""
     return [
         Fault(0, "end-durable-writes", (1,)),
-        Fault(1000, "cut-link", (1, 4)),
-        Fault(1000, "begin-durable-writes", (1,)),
+        Fault(1000, "switch-and-cut", (1, 4), 1),
         Fault(1800, "partition", (1,)),
         Fault(5500, "expect-replica", (4,)),
     ]
@@ -291,25 +290,27 @@ def _suspected_replica(_rng: Random) -> list[Fault]:
     return [
         Fault(0, "end-durable-writes", (1,)),
         Fault(500, "partition", (4,)),
-        *[Fault(500, kind, (1,)) for kind in ("kill-all", "start")],  # The configuration file says yes.
-        Fault(3500, "expect-ordinary", (1,)),
+        Fault(510, "begin-durable-writes", (1,)),
+        Fault(2500, "expect-ordinary", (1,)),
     ]
 
 
-def _taker_in_former_shard(_rng: Random) -> list[Fault]:
-    """A shard keeps its id, so a member that has missed the end and takes over leaves one master."""
+def _recorded_end(_rng: Random) -> list[Fault]:
+    """The end of durable writes outlasts a restart with a configuration file that says yes."""
     return [
-        Fault(0, "only-read", _ALL),
-        Fault(300, "partition", (2,)),
-        Fault(300, "forget", (0, 2)),
-        Fault(400, "end-durable-writes", (0,)),
-        Fault(800, "begin-durable-writes", (0,)),
-        Fault(1200, "failover-takeover", (2,)),
+        Fault(0, "end-durable-writes", (1,)),
+        *[Fault(500, kind, (1,)) for kind in ("kill-all", "start")],
+        Fault(4000, "expect-ordinary", (1,)),
     ]
+
+
+def _half_stored_end(_rng: Random) -> list[Fault]:
+    """Durable writes do not end while a member has not stored the end."""
+    return [Fault(0, "switch-and-cut", (1, 4), 0), Fault(1000, "expect-durable", (1, 7))]
 
 
 def _crossed_masters(rng: Random) -> list[Fault]:
-    """A master begins its shard again while the members, which have missed the end, elect a successor. One remains."""
+    """A master has ended its shard. The members have not heard of that, and elect a successor. One remains."""
     return [
         Fault(0, "only-read", _ALL),
         Fault(300, "end-durable-writes-now", (0,)),
@@ -369,20 +370,6 @@ def _master_in_other_shard(_rng: Random) -> list[Fault]:
     ]
 
 
-def _slot_deleted_before_end(_rng: Random) -> list[Fault]:
-    """A replaced master that returns after the end of its shard keeps no slot that the shard has deleted."""
-    return [
-        Fault(0, "kill-all", (1,)),
-        Fault(0, "failover-force", (3,)),
-        Fault(1000, "give-up-slot", (3,), SLOT_COUNT - 1),
-        Fault(1200, "end-durable-writes", (3,)),
-        Fault(1500, "start", (1,)),
-        Fault(3500, "expect-replica", (1,)),
-        Fault(3500, "claim-slot", (3,), SLOT_COUNT - 1),
-        Fault(3600, "begin-durable-writes", (3,)),
-    ]
-
-
 # -- epochs ---------------------------------------------------------------------------------------------
 
 
@@ -421,7 +408,7 @@ STORIES: Final = {
     ),
     "durable-splits": _scenario(
         "members take over alone, or are forgotten",
-        [_two_takers, _empty_only_member, _taker_in_former_shard, _forgotten_replica, _crossed_masters],
+        [_two_takers, _empty_only_member, _forgotten_replica, _crossed_masters],
         Cluster(1, 2),
     ),
     "durable-files": _scenario(
@@ -463,13 +450,13 @@ STORIES: Final = {
     ),
     "durable-beginnings": _scenario(
         "a replica misses the end of durable writes, or their new beginning",
-        [_unaware_candidate, _suspected_replica, _marks_of_next_shard, _second_shard],
+        [_unaware_candidate, _suspected_replica, _marks_of_next_shard, _second_shard, _recorded_end, _half_stored_end],
         Cluster(3, 2),
         cluster_require_full_coverage=False,
     ),
     "durable-leavers": _scenario(
-        "a replaced master is elected in another shard, or misses the end of its own",
-        [_master_in_other_shard, _slot_deleted_before_end],
+        "a replaced master is elected in another shard",
+        [_master_in_other_shard],
         Cluster(2, 2),
         cluster_require_full_coverage=False,
     ),

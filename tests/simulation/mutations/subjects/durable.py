@@ -133,8 +133,8 @@ MUTATIONS = [
     Mutation(
         "durable-overlooks-absent-replica",
         "cluster/durability/charters.py",
-        " and self._has_unaware_replica():",
-        " and False:",
+        "if self._shard.is_new:",
+        "if False:",
         "a shard serves although a replica has missed the beginning of durable writes",
         "durable-absent",
     ),
