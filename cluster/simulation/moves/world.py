@@ -128,8 +128,8 @@ class MoveWorld(DenseWorld):
                 self.team_of(master).nodes.append(node)
                 self._troubled_ms[node.index] = self.now_ms
 
-    def end_promise(self, team: Team, reason: str) -> None:
+    def end_promise(self, team: Team, reason: str, keeper_ids: tuple[str, ...] = ()) -> None:
         for slot, holders in self.history.holders.items():
             for node in team.nodes if team.is_promised and team in holders else ():
                 self.history.unsettle(slot, node.numbers(slot))
-        super().end_promise(team, reason)
+        super().end_promise(team, reason, keeper_ids)
