@@ -177,10 +177,10 @@ def _lagging_member(rng: Random) -> list[Fault]:
     """A member that lacks more than ``repl-backlog-size`` continues the stream of the master's successor."""
     return [
         Fault(rng.randrange(300), "kill-all", (2,)),
-        Fault(6000, "kill-all", (0,)),
-        Fault(6000, "start", (2,)),
-        Fault(8000, "expect-commits"),
-        Fault(8000, "expect-no-copy", (2,)),
+        Fault(12_000, "kill-all", (0,)),
+        Fault(12_000, "start", (2,)),
+        Fault(14_000, "expect-commits"),
+        Fault(14_000, "expect-no-copy", (2,)),
     ]
 
 
