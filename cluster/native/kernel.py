@@ -53,6 +53,16 @@ def scan(data: bytes, requests: list[list[bytes]], ends: list[int] | None = None
     last = len(lines) - 1  # No line end follows this piece.
     line = taken = 0
     while count := _COUNTS.get(lines[line]):
+        if count == 3 and line + 6 < last:  # Most writes have three short words, which need no loop.
+            head0, word0, head1, word1, head2, word2 = lines[line + 1 : line + 7]
+            size0, size1, size2 = len(word0), len(word1), len(word2)
+            if _SIZES.get(head0) == size0 and _SIZES.get(head1) == size1 and _SIZES.get(head2) == size2:
+                requests.append([word0, word1, word2])
+                line += 7
+                taken += 16 + len(head0) + size0 + len(head1) + size1 + len(head2) + size2  # With *3 and 7 line ends.
+                if ends is not None:
+                    ends.append(taken)
+                continue
         position = taken + len(lines[line]) + 2
         arguments = []
         for _ in range(count):

@@ -44,6 +44,8 @@ def scanned(module: ModuleType, data: bytes) -> tuple[int, list[list[bytes]], li
 @example(b"*1\r\n$1\r\na\r")
 @example(b"*1\r\n$1\r\na")
 @example(b"*2\r\n$1\r\na\r\n")
+@example(b"*3\r\n$3\r\nSET\r\n$0\r\n\r\n$10\r\n0123456789\r\n" * 2 + b"*3\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc")
+@example(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$4\r\na\r\nb\r\n")
 @example(b"*1024\r\n" + b"$0\r\n\r\n" * 1024)
 @example(b"*1025\r\n" + b"$0\r\n\r\n" * 1025)
 @example(b"*1\r\n$99999999999999999999999\r\n")

@@ -129,9 +129,9 @@ class MasterStream:
     def _next_writes(self) -> list[list[bytes]]:
         """Return the next commands as far as they only write keys, and cannot block."""
         ahead, first = self._parser.ahead, self._parser.next_ahead
-        end, name = first, None
-        while end < min(first + _BATCH_MAX, len(ahead)):
-            if ahead[end][0] is not name:  # Repeated names are the same object: see kernel.py.
+        end, stop, name = first, min(first + _BATCH_MAX, len(ahead)), b""
+        while end < stop:
+            if end == first or ahead[end][0] != name:
                 name = ahead[end][0]
                 row = self._server.commands.by_spelling.get(name)
                 if row is None or not (row.uses_only_keys and row.is_write) or row.flags & Flag.BLOCKING:

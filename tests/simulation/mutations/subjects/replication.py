@@ -135,4 +135,11 @@ MUTATIONS = [
         "random",
         500000,
     ),
+    Mutation(
+        "scan-miscounts-three-words",
+        "cluster/native/kernel.py",
+        "taken += 16 + len(head0)",
+        "taken += 14 + len(head0)",
+        "the end of a request with three words is two bytes early",
+    ),
 ]
