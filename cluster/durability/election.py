@@ -217,7 +217,7 @@ class Election:
     def _cause(self) -> Cause:
         """Return why the shard needs a master, for the record of the promotion."""
         shard, master = self._shard, self._ctx.state.myself.master
-        if master is not None and (master.is_stopping or master.refused_since_ms or master.is_unreachable):
+        if master is not None and (master.is_stopping or master.is_absent):
             return promotions.cause_of_absence(master)
         if not shard.is_welcome:
             return Cause.RESTART

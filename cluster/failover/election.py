@@ -324,7 +324,7 @@ def _siblings(ctx: Context, master: Node) -> list[Node]:
     """Return the other replicas of ``master`` that may be elected."""
     siblings = [node for node in master.replicas if not node.is_myself and not node.is_nofailover]
     # The marks of the siblings end when the master returns. Then each replica would take itself for the only one.
-    if master.refused_since_ms and ctx.has_just_crashed(master) and ctx.state.in_step_ms == master.crashed_ms:
+    if master.is_absent and ctx.has_just_crashed(master) and ctx.state.in_step_ms == master.crashed_ms:
         return [node for node in siblings if Condition.WAS_IN_STEP in node.condition]
     return siblings
 
@@ -332,7 +332,7 @@ def _siblings(ctx: Context, master: Node) -> list[Node]:
 def _is_first_replica(ctx: Context, master: Node) -> bool:
     """Return whether this replica surely is the first of its shard: by its offset, then by its node id."""
     siblings = _siblings(ctx, master)
-    if siblings and ctx.facts.is_in_sync():
+    if siblings and ctx.facts.is_in_sync() and not master.is_unreachable:
         return False  # The master may still send, so offsets that nodes report at different times say nothing.
     mine = (-ctx.facts.replication_offset(), ctx.state.myself.node_id)
     # A sibling that reports the crash has its last offset, also if it does so before this node hears of FAIL.

@@ -47,23 +47,34 @@ def note_refusal(ctx: Context, node: Node) -> bool:
     if not node.refused_since_ms:
         node.refused_since_ms = ctx.now_ms
         node.crashed_ms = node.ping_sent_ms
-    if node is ctx.state.myself.master and ctx.state.in_step_ms != node.crashed_ms and _was_in_step(ctx, node):
-        ctx.state.in_step_ms = node.crashed_ms
-        ctx.state.myself.condition = Condition.WAS_IN_STEP
-        ctx.todo(Todo.ANNOUNCE)
+    report_if_in_step(ctx, node)
     # The answer can have waited for this process. The attempt was made before the refusal for sure.
     refused_ms = node.connecting_ms - node.refused_since_ms
     if not timeout_ms or node.is_suspected or refused_ms < timeout_ms:
         return False
     if not (node.has_hung_up and node.has_dropped_link and can_be_replaced(node)):
         return False
-    ctx.log(LogLevel.DEBUG, f"*** NODE {node.node_id} possibly failing: it refuses connections")
+    suspect_early(ctx, node, "it refuses connections")
+    return True
+
+
+def report_if_in_step(ctx: Context, node: Node) -> None:
+    """Tell all nodes if ``node`` is the master of this replica, which was in step until ``node.crashed_ms``."""
+    if node is ctx.state.myself.master and ctx.state.in_step_ms != node.crashed_ms and _was_in_step(ctx, node):
+        ctx.state.in_step_ms = node.crashed_ms
+        ctx.state.myself.condition = Condition.WAS_IN_STEP
+        ctx.todo(Todo.ANNOUNCE)
+
+
+def suspect_early(ctx: Context, node: Node, reason: str) -> None:
+    """Mark ``node`` as PFAIL before the node timeout."""
+    ctx.log(LogLevel.DEBUG, f"*** NODE {node.node_id} possibly failing: {reason}")
     node.flags |= NodeFlags.PFAIL
     node.was_suspected_early = True
     ctx.state.pfail_nodes += 1
+    ctx.state.watch(node)
     ctx.todo(SAVE_UPDATE)
     mark_failing_if_quorum(ctx, node)
-    return True
 
 
 def note_sign_of_life(ctx: Context, node: Node) -> None:
@@ -77,8 +88,8 @@ def note_sign_of_life(ctx: Context, node: Node) -> None:
         ctx.todo(SAVE_UPDATE)
 
 
-def note_stop(ctx: Context, node: Node) -> None:
-    """Take back the report of a crash of ``node``. A refusal can arrive before the message that announces a stop."""
+def withdraw_report(ctx: Context, node: Node) -> None:
+    """Take back the report that this replica was in step with ``node``."""
     if node is ctx.state.myself.master and ctx.state.in_step_ms:
         ctx.state.in_step_ms = 0
         ctx.todo(Todo.ANNOUNCE)
@@ -112,21 +123,22 @@ def can_be_replaced(master: Node) -> bool:
     if Condition.FEEDS_ALL in master.condition:
         in_step += [replica for replica in master.replicas if replica.risk == risks.UNKNOWN]
     return master.slot_count > 0 and any(
-        not replica.is_suspected and not replica.refused_since_ms and not replica.is_nofailover for replica in in_step
+        not replica.is_suspected and not replica.is_absent and not replica.is_nofailover for replica in in_step
     )
 
 
 def _was_in_step(ctx: Context, master: Node) -> bool:
-    """Return whether this replica may replace ``master``, which refuses connections, before the node timeout."""
+    """Return whether this replica may replace ``master``, which is absent, before the node timeout."""
     facts = ctx.facts
     if master.is_stopping:
         return False
     if not risks.keeps_as_well(ctx.state.myself.risk, master.risk) and ctx.state.rules.can_lose_data:
         return False
+    is_link_open = master.is_unreachable and facts.is_in_sync()  # A silent machine closes no connection.
     is_old = master.crashed_ms - master.repl_offset_ms >= IN_STEP_MS
     return (
         facts.has_synchronised()
         and facts.has_complete_data(ctx.now_ms)
-        and facts.master_link_lost_ms() >= max(master.crashed_ms - IN_STEP_MS, 1)
+        and (is_link_open or facts.master_link_lost_ms() >= max(master.crashed_ms - IN_STEP_MS, 1))
         and facts.replication_offset() >= (master.repl_offset if is_old else master.former_offset)
     )

@@ -182,7 +182,7 @@ class GossipEngine:
         sender.has_no_data = MessageFlags.NO_DATA in header.mflags
         sender.is_stopping = MessageFlags.STOPPING in header.mflags
         if sender.is_stopping:
-            crashes.note_stop(ctx, sender)
+            crashes.withdraw_report(ctx, sender)  # A refusal can arrive before the news of a stop.
         sender.risk, sender.condition, sender.lender = header.risk, header.condition, header.lender
         if sender is state.myself.master:
             crashes.note_offset(ctx, sender, header.repl_offset)
@@ -379,13 +379,12 @@ class GossipEngine:
         if abs(state.unix_offset_ms - self._unix_offset_ms) > FUTURE_TOLERANCE_MS:
             self._unix_offset_ms = state.unix_offset_ms
             state.pongs.clear()
+        has_new_suspect = silence.review(ctx, late_ms)
         state.pfail_nodes = 0
-        silence.review(ctx, late_ms)
         nodes = self._nodes_to_see_to()
         for node in nodes:
             attempt(ctx.report_exception, self._tend_links, node)
         self._ping_in_turn()
-        has_new_suspect = False
         for node in nodes:
             if attempt(ctx.report_exception, self._ping_or_suspect, node):
                 has_new_suspect = True
@@ -411,6 +410,7 @@ class GossipEngine:
             or state.has_unsaved_news
             or state.manual.end_ms
             or state.rules.needs_quick_links
+            or state.probed
             or any(node.risk == risks.UNKNOWN for node in state.myself.replicas)
             or ctx.settings.cluster_link_sendbuf_limit
             or self._has_young_view()

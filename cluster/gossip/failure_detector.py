@@ -64,7 +64,7 @@ def mark_failing_if_quorum(ctx: Context, node: Node) -> None:
     reports = count_failure_reports(ctx, node)
     if node.is_early_suspect:
         # Reports count for long, so some can be of an earlier crash. The others notice this one when this node does.
-        oldest_ms = node.refused_since_ms - ctx.settings.cluster_crash_timeout
+        oldest_ms = (node.refused_since_ms or node.crashed_ms) - ctx.settings.cluster_crash_timeout
         reports = sum(at_ms >= oldest_ms for at_ms in node.fail_reports.values())
     reports += may_report(ctx, ctx.state.myself)
     if reports < ctx.state.quorum:
@@ -126,7 +126,7 @@ def is_down(ctx: Context, node: Node) -> bool:
 def is_answering(ctx: Context, node: Node) -> bool:
     """Return whether this node itself knows of no sign that ``node`` is failing."""
     owes_no_answer = not node.ping_sent_ms or ctx.age_ms(node.ping_sent_ms) < ANSWER_MS
-    return node.link is not None and not node.refused_since_ms and owes_no_answer
+    return node.link is not None and not node.is_absent and owes_no_answer
 
 
 def suspect_if_silent(ctx: Context, node: Node) -> bool:

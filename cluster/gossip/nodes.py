@@ -180,13 +180,13 @@ class Node:
     refused_since_ms: int = 0
     """The time since which its port has refused connections, without a sign of life; 0: it has not."""
     crashed_ms: int = 0
-    """The time at which it fell silent before its latest refusals. A sign of life leaves this unchanged."""
+    """The time at which it fell silent before its latest absence. A sign of life leaves this unchanged."""
     has_dropped_link: bool = False
     """True if the last connection to it was ended by its side, and not by this node."""
     has_hung_up: bool = False
     """True if it closed its connection to this node, and has made no new one."""
     was_suspected_early: bool = False
-    """True if the latest PFAIL is due to refused connections, not to silence. See :attr:`is_early_suspect`."""
+    """True if the latest PFAIL is due to its absence, not to the node timeout. See :attr:`is_early_suspect`."""
 
     kernel_answers: bool | None = None
     """The latest finding of its probe; None: there is none. Written by the adapter (probes.py)."""
@@ -230,6 +230,11 @@ class Node:
     def is_early_suspect(self) -> bool:
         """True if it is PFAIL although it has not been silent for a node timeout (crashes.py)."""
         return self.was_suspected_early and self.is_pfail
+
+    @property
+    def is_absent(self) -> bool:
+        """True if its port refuses connections, or its machine is silent."""
+        return self.refused_since_ms > 0 or self.is_unreachable
 
     @property
     def in_handshake(self) -> bool:

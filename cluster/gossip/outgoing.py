@@ -100,7 +100,7 @@ def _my_condition(ctx: Context) -> Condition:
         if state.feeds_all and not state.myself.is_stopping:
             condition |= Condition.FEEDS_ALL
         return condition | Condition.LACKS_DATA if state.lacks_data else condition
-    if master.refused_since_ms and state.in_step_ms == master.crashed_ms:
+    if master.is_absent and state.in_step_ms == master.crashed_ms:
         condition |= Condition.WAS_IN_STEP
     if ctx.facts.is_database_empty() or ctx.has_foreign_data():
         return condition

@@ -4,6 +4,10 @@ Role        Chooses the nodes that the adapter probes (probes.py), and measures 
 Evidence    A node is *unreachable* if its kernel has answered nothing for ``cluster-silence-timeout``. It is *lost* if
             this node has reached a majority in all that time. So no node is lost after a stall of the whole network,
             at whose end the replicas can meet each other before their master.
+Durable     The members of a durable shard probe each other. cluster/durability reads the verdicts.
+Ordinary    The masters probe each other, and a replica probes its master. A lost master is treated like a crashed one
+            (crashes.py): it is PFAIL at once if a replica was in step. A master that cannot reach a majority of masters
+            stops serving. All this needs a positive setting, because the writes until then are lost.
 Invariants  A probe without a finding is neither silence nor an answer. Time in which this process has not looked is no
             silence. A busy or stopped process is never unreachable, and neither is a node behind a proxy.
 """
@@ -13,8 +17,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from cluster.gossip import crashes, health
+from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
-from cluster.gossip.nodes import Node
+from cluster.gossip.nodes import ClusterHealth, Node
+from cluster.gossip.state import Todo
 
 DURABLE_TIMEOUT_MS: Final = 1000
 TIMEOUT_MS_MIN: Final = 500
@@ -23,6 +30,9 @@ DOUBT_MS: Final = 250
 """A kernel that has answered within this time counts for the majority."""
 LOOK_MS_MAX: Final = 250
 """The time between two ticks counts up to this limit."""
+AGREEMENT_MS: Final = 1000
+"""A replica counts as in step only if the masters give its master up this soon after it. Otherwise that master may have
+served on without the replica."""
 EARLY_MS: Final = 50
 """Ticks are not exact to the millisecond."""
 
@@ -46,22 +56,50 @@ def is_lost(ctx: Context, node: Node) -> bool:
 
 
 def is_cut_off(ctx: Context) -> bool:
-    """Return whether so many nodes that elect this master's successor are unreachable that the rest is no majority."""
-    electors = _members(ctx)
-    return sum(node.is_unreachable for node in electors) * 2 >= max(len(electors), 1)
+    """Return whether so many members of this durable shard are unreachable that the others are no majority."""
+    members = _members(ctx)
+    return sum(node.is_unreachable for node in members) * 2 >= max(len(members), 1)
 
 
-def review(ctx: Context, elapsed_ms: int) -> None:
-    """Count the findings of the probes, ``elapsed_ms`` after the previous tick. Then choose the nodes to probe."""
+def review(ctx: Context, elapsed_ms: int) -> bool:
+    """Count the findings of the probes, ``elapsed_ms`` after the previous tick. Return True if a master is newly PFAIL.
+
+    Also choose the nodes to probe. An unreachable node stays among them for a node timeout, whatever its role becomes.
+    """
     state, step_ms = ctx.state, min(elapsed_ms, LOOK_MS_MAX)
-    members = _members(ctx) if timeout_ms(ctx) else []
+    if not state.probed and not timeout_ms(ctx):
+        return False
+    members, voters = _members(ctx) if timeout_ms(ctx) else [], _voters(ctx)
+    master = [state.myself.master] if state.myself.master is not None and timeout_ms(ctx) else []
+    kept = [node for node in state.probed if node.is_unreachable and node.unconfirmed_ms < ctx.node_timeout_ms]
+    wanted = dict.fromkeys(node for node in (*members, *voters, *master, *kept) if not node.is_myself)
     for node in state.probed:
-        is_silent = node.kernel_answers is False and ctx.age_ms(node.data_received_ms) > elapsed_ms and node in members
-        node.unconfirmed_ms = node.unconfirmed_ms + step_ms if is_silent else 0
-        node.silent_ms = min(node.silent_ms, node.unconfirmed_ms)
-        node.is_unreachable = is_long(ctx, node.unconfirmed_ms)
+        is_silent = node.kernel_answers is False and ctx.age_ms(node.data_received_ms) > elapsed_ms and node in wanted
+        _set_silence(ctx, node, node.unconfirmed_ms + step_ms if is_silent else 0)
+    state.probed = tuple(wanted)
     _run_clocks(members, step_ms)
-    state.probed = tuple([node for node in members if not node.is_myself])
+    _run_clocks([node for node in voters if node.is_myself or node not in members], step_ms)
+    if state.rules.is_elected_by_masters:
+        _review_own_shard(ctx, voters, elapsed_ms)
+    lost = [node for node in voters if is_lost(ctx, node) and node.rules.is_elected_by_masters]
+    suspects = [node for node in lost if not node.is_suspected and crashes.can_be_replaced(node)]
+    for node in suspects:
+        crashes.suspect_early(ctx, node, "its machine is silent")
+    return bool(suspects)
+
+
+def _set_silence(ctx: Context, node: Node, unconfirmed_ms: int) -> None:
+    was_unreachable = node.is_unreachable
+    node.unconfirmed_ms, node.is_unreachable = unconfirmed_ms, is_long(ctx, unconfirmed_ms)
+    node.silent_ms = min(node.silent_ms, unconfirmed_ms)
+    if node.is_unreachable == was_unreachable or node.refused_since_ms or node.node_id in ctx.state.durable_members:
+        return
+    if node.is_unreachable:
+        node.crashed_ms = ctx.now_ms - unconfirmed_ms
+        crashes.report_if_in_step(ctx, node)
+    else:
+        crashes.note_sign_of_life(ctx, node)
+        crashes.withdraw_report(ctx, node)
 
 
 def _run_clocks(electors: Sequence[Node], step_ms: int) -> None:
@@ -74,6 +112,33 @@ def _run_clocks(electors: Sequence[Node], step_ms: int) -> None:
         node.silent_ms = node.silent_ms + step_ms if has_majority and node.unconfirmed_ms else 0
 
 
+def _review_own_shard(ctx: Context, voters: Sequence[Node], elapsed_ms: int) -> None:
+    """Apply the rules for the master and the replicas of an ordinary shard."""
+    state, master = ctx.state, ctx.state.myself.master
+    if master is not None and not master.is_fail and master.unconfirmed_ms > timeout_ms(ctx) + AGREEMENT_MS:
+        crashes.withdraw_report(ctx, master)
+    if not voters or not state.myself.replicas:
+        return
+    if is_long(ctx, elapsed_ms):
+        ctx.todo(Todo.ANNOUNCE)  # This machine may have been frozen. If it has a successor, the answers name that.
+    if state.health is ClusterHealth.OK and sum(node.is_unreachable for node in voters) >= state.quorum:
+        ctx.log(
+            LogLevel.WARNING,
+            f"The machines of a majority of masters are silent for cluster-silence-timeout ({timeout_ms(ctx)} ms). "
+            "Another node may serve this node's slots soon. Waiting for the answers of a majority of masters.",
+        )
+        health.wait_for_majority(ctx)
+
+
 def _members(ctx: Context) -> list[Node]:
     """Return the members of this node's durable shard that the cluster knows."""
     return [node for node in map(ctx.state.find, ctx.state.durable_members) if node is not None]
+
+
+def _voters(ctx: Context) -> list[Node]:
+    """Return the masters with slots, if this node is one of them and watches ordinary shards for silence."""
+    if ctx.settings.cluster_silence_timeout <= 0 or not ctx.state.myself.slot_count:
+        return []
+    voters = [node for node in ctx.state.nodes.values() if node.is_master and node.slot_count]
+    has_ordinary = any((ctx.state if node.is_myself else node).rules.is_elected_by_masters for node in voters)
+    return voters if has_ordinary else []

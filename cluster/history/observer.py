@@ -239,7 +239,7 @@ def party_of(node: Node) -> Party:
 def _cause_in_view(former: Node) -> Cause:
     if former.is_stopping and not former.is_fail:
         return Cause.PLANNED_STOP
-    if former.is_suspected or former.refused_since_ms or former.is_unreachable:
+    if former.is_suspected or former.is_absent:
         return cause_of_absence(former)
     return Cause.EMPTY_MASTER if Condition.LACKS_DATA in former.condition else Cause.UNKNOWN
 

@@ -136,6 +136,13 @@ def _stop(world: AnySimulation, machines: list[SimulatedServer], value: int) -> 
             world.scheduler.after(value, machine.resume)
 
 
+def _stop_all(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
+    """Stop processes like :func:`_stop`, also if no healthy copy of a shard remains."""
+    for machine in machines:
+        machine.stop()
+        world.scheduler.after(value, machine.resume)
+
+
 def _break_disk(_world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
     for machine in machines:
         machine.set_disk_failing(True)
@@ -234,6 +241,13 @@ def _reset_links(world: AnySimulation, machines: list[SimulatedServer], value: i
     for machine in machines:
         for link in list(machine.endpoints)[value % 2 :: 2]:
             world.network.reset(link)
+
+
+def _stall_links(world: AnySimulation, machines: list[SimulatedServer], value: int) -> None:
+    """Hold back all data of a node's connections for ``value`` milliseconds, as TCP does. New connections work."""
+    for end in [end for machine in machines for end in machine.endpoints]:
+        assert end.peer is not None
+        end.stalled_until_ms = end.peer.stalled_until_ms = world.now_ms + value
 
 
 def _reset_replication(world: AnySimulation, machines: list[SimulatedServer], _value: int) -> None:
@@ -404,6 +418,7 @@ KINDS: Final[dict[str, Perform]] = {
     "back-up": _back_up,
     "restore": _restore,
     "stop": _stop,
+    "stop-all": _stop_all,
     "break-disk": _break_disk,
     "fill-disk": _fill_disk,
     "repair-disk": _repair_disk,
@@ -424,6 +439,7 @@ KINDS: Final[dict[str, Perform]] = {
     "delay-vote-requests": _delay(MessageType.FAILOVER_AUTH_REQUEST),
     "delay-votes": _delay(MessageType.FAILOVER_AUTH_ACK),
     "delay-updates": _delay(MessageType.UPDATE),
+    "stall-links": _stall_links,
     "reset-links": _reset_links,
     "reset-replication": _reset_replication,
     "failover": _fail_over(FailoverMode.NORMAL),

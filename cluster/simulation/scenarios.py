@@ -20,6 +20,7 @@ from cluster.simulation.plans import crashes as crash_plans
 from cluster.simulation.plans import data as data_plans
 from cluster.simulation.plans import elections as election_plans
 from cluster.simulation.plans import outages as outage_plans
+from cluster.simulation.plans import silence as silence_plans
 from cluster.simulation.sentinel import plans as sentinel_plans
 
 Settings: TypeAlias = dict[str, int | bool | str]
@@ -76,6 +77,8 @@ class Scenario:
     """The subjects of configurations.py that the seed does not draw, because the story depends on them."""
 
 
+_WATCHFUL: Final[Settings] = {"cluster_node_timeout": 15_000, "cluster_silence_timeout": 1000}
+
 SCENARIOS: Final[dict[str, Scenario]] = {
     "random": Scenario(
         "all kinds of faults and orders, in random order", outage_plans.random_faults, duration_ms=6000, undrawn=()
@@ -117,6 +120,36 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         load_ms=(0,),
         cluster=Cluster(3, 1),
         duration_ms=4000,
+    ),
+    "silent-master": Scenario(
+        "the machine of a master falls silent, in ordinary shards with a silence timeout",
+        silence_plans.silent_master,
+        _WATCHFUL,
+        load_ms=(0,),
+        cluster=Cluster(3, 1),
+        duration_ms=3000,
+    ),
+    "silent-master-without-heir": Scenario(
+        "the same, after the master has served without its replica",
+        silence_plans.silent_master_without_heir,
+        _WATCHFUL,
+        load_ms=(0,),
+        cluster=Cluster(3, 1),
+        duration_ms=6500,
+    ),
+    "false-alarms": Scenario(
+        "a switch stalls, packets are lost or processes stand still, and the silence timeout replaces no master",
+        silence_plans.false_alarms,
+        _WATCHFUL,
+        load_ms=(0,),
+        cluster=Cluster(3, 1),
+        duration_ms=4500,
+    ),
+    "random-silence": Scenario(
+        "random faults in ordinary shards with a silence timeout",
+        outage_plans.random_faults,
+        {"cluster_node_timeout": 3000, "cluster_silence_timeout": 500},
+        undrawn=(),
     ),
     "crashes-with-rivals": Scenario(
         "a master crashes, gets its role back, and crashes again; another replica must succeed it then",

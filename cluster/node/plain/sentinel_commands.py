@@ -207,9 +207,8 @@ class SentinelAnswers:
 
 
 def _is_down(node: Node) -> bool:
-    """Return whether clients should avoid another node. A port that refuses connections counts at once."""
-    is_away = node.is_stopping or node.refused_since_ms > 0 or node.is_unreachable
-    return not node.is_myself and (node.is_suspected or is_away)
+    """Return whether clients should avoid another node. A refusing port or a silent machine counts at once."""
+    return not node.is_myself and (node.is_suspected or node.is_stopping or node.is_absent)
 
 
 def _map(client: Session, fields: Iterator[Field]) -> bytes:

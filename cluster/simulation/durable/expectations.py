@@ -84,6 +84,10 @@ EXPECTATIONS: Final[dict[str, Perform]] = {
     "expect-no-copy": _each(_has_continued, "needs a full copy after its restart"),
     "expect-replica": _each(lambda node: node.state.myself.is_replica, "is a master without an election"),
     "expect-resigned": _each(lambda node: node.shard.has_resigned, "does not step down without a majority"),
+    "expect-cut-off": _each(
+        lambda node: not node.is_running or not node.admits_clients(), "admits clients, although it is cut off"
+    ),
+    "expect-first-term": _each(lambda node: node.shard.term == 1, "has seen an election without a reason"),
     "expect-own-shard": _each(_has_own_shard, "has no shard with an id of its own"),
     "expect-ordinary": _each(lambda node: not node.shard.is_active, "begins durable writes without a replica"),
     "expect-not-elected": _each(lambda node: not node.shard.leads, "is elected without complete data"),

@@ -12,6 +12,7 @@ from cluster.simulation.durable import dense
 from cluster.simulation.durable.clients import BUSY_SLOTS
 from cluster.simulation.durable.stories import STORIES
 from cluster.simulation.faults import Fault
+from cluster.simulation.plans import silence
 from cluster.simulation.scenarios import SCENARIOS, Cluster, Planner, Scenario, Settings
 
 SHAPES: Final[list[tuple[Cluster, Settings]]] = [
@@ -28,6 +29,7 @@ SHAPES: Final[list[tuple[Cluster, Settings]]] = [
 DURATION_MS: Final = 4000
 _SYNCED: Final[Settings] = {"durable_writes": "yes", "appendfsync": "always", "cluster_blacklist_ttl": 4}
 _IN_MEMORY: Final[Settings] = {"durable_writes": "yes", "appendonly": False, "save": ""}
+_PATIENT: Final[Settings] = _SYNCED | {"cluster_node_timeout": 15_000}
 _EMPTY_SLOT: Final = 5000
 _LOAD_MS: Final = (0, 0, 1000)
 _ENDS_OF_PROCESSES: Final = ("kill", "crash-later", "cut-power", "cut-power-later", "shut-down")
@@ -241,6 +243,19 @@ _ROWS: Final = {
         "replicas reach only the bus of their master",
         _rounds(_deaf_master),
         _SYNCED | {"cluster_node_timeout": 1000},
+        (0,),
+        Cluster(1, 2),
+    ),
+    "durable-silence": Scenario(
+        "the machine of a master falls silent", silence.durable_silence, _PATIENT, (0,), Cluster(1, 2)
+    ),
+    "durable-silence-of-five": Scenario(
+        "the same in one of two shards with five members", silence.durable_silence, _PATIENT, (0,), Cluster(2, 4)
+    ),
+    "durable-false-alarms": Scenario(
+        "a switch stalls, packets are lost or processes stand still, and no election follows",
+        silence.durable_false_alarms,
+        _PATIENT,
         (0,),
         Cluster(1, 2),
     ),

@@ -1,0 +1,62 @@
+"""Mutations of the rules for silent machines."""
+
+from tests.simulation.mutations.mutation import Mutation
+
+MUTATIONS = [
+    Mutation(
+        "silence-waits-for-node-timeout",
+        "cluster/durability/election.py",
+        "return is_lost or silent_ms > ctx.node_timeout_ms",
+        "return silent_ms > ctx.node_timeout_ms",
+        "a durable shard waits for the node timeout, although its master's machine is silent",
+        "durable-silence",
+    ),
+    Mutation(
+        "silence-master-serves-on",
+        "cluster/durability/resignation.py",
+        "commits.cut_off_ms = ctx.now_ms",
+        "pass",
+        "a cut-off master of a durable shard lets its clients wait for the node timeout",
+        "durable-silence",
+    ),
+    Mutation(
+        "silence-without-majority",
+        "cluster/gossip/silence.py",
+        "has_majority = answers * 2 > len(electors)",
+        "has_majority = True",
+        "a stalled switch replaces the master",
+        "durable-false-alarms",
+    ),
+    Mutation(
+        "silence-counts-own-stall",
+        "cluster/gossip/silence.py",
+        "min(elapsed_ms, LOOK_MS_MAX)",
+        "elapsed_ms",
+        "the time in which an observer has not looked counts as silence",
+        "durable-false-alarms",
+    ),
+    Mutation(
+        "silence-waits-for-tcp",
+        "cluster/gossip/probes.py",
+        "or now_ms - self._answered_ms >= DOUBT_MS ",
+        "",
+        "a master is replaced because TCP repeats a probe's byte late",
+        "durable-false-alarms",
+    ),
+    Mutation(
+        "silence-ordinary-master-serves-on",
+        "cluster/gossip/silence.py",
+        "health.wait_for_majority(ctx)",
+        "pass",
+        "an ordinary master that was replaced early accepts writes until the node timeout",
+        "silent-master",
+    ),
+    Mutation(
+        "silence-stale-replica",
+        "cluster/gossip/silence.py",
+        "master.unconfirmed_ms > timeout_ms(ctx) + AGREEMENT_MS",
+        "False",
+        "a replica that was cut off long before its master is elected early",
+        "silent-master-without-heir",
+    ),
+]
