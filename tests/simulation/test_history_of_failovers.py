@@ -154,3 +154,16 @@ def test_a_durable_shard_tells_silence_from_a_restart_and_from_a_master_without_
 
     assert cluster.causes() == [Cause.SILENCE, Cause.RESTART, Cause.NO_MAJORITY]
     assert all(event.term and event.votes == 2 and event.loss is Loss.NONE for event in cluster.events(Kind.FAILOVER))
+
+
+@pytest.mark.parametrize("is_durable", [True, False], ids=["durable", "ordinary"])
+def test_a_silent_machine_is_named_also_without_the_new_master(is_durable: bool) -> None:
+    world = (DurableWorld if is_durable else World)(1, 0, cluster_node_timeout=15_000, cluster_silence_timeout=1000)
+    cluster = Observed(world, 1, 2) if is_durable else Observed(world, 3, 1)
+    world.nodes[0].cut_power()
+    world.run(2000)
+
+    (account,) = cluster.events(Kind.FAILOVER)
+    (seen,) = cluster.events(Kind.FAILOVER, without=world.owner_of(0))
+    assert account.cause is seen.cause is Cause.SILENT_MACHINE
+    assert account.outage_ms is not None and account.outage_ms >= 1000
