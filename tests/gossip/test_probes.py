@@ -19,7 +19,7 @@ from cluster.gossip.probes import Probe
 from cluster.gossip.wire import FrameDecoder
 from cluster.machine.network import Network
 from cluster.settings import Settings
-from tests.support.waiting import wait_until
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(not system.IS_LINUX, reason="only Linux tells which bytes are confirmed")
 
@@ -41,7 +41,7 @@ class Peer:
 
     def await_answers(self, count: int = 1) -> None:
         for _ in range(count):
-            wait_until(self.look)
+            eventually(self.look)
 
     def accept(self) -> socket.socket:
         return self._stack.enter_context(self.listener.accept()[0])
@@ -99,7 +99,7 @@ def test_a_lack_of_descriptors_is_no_silence(peer: Peer, monkeypatch: pytest.Mon
     monkeypatch.setattr(Network, "socket", fail)
     peer.accept().close()
 
-    wait_until(lambda: peer.look() is None)
+    eventually(lambda: peer.look() is None)
 
 
 def test_a_connection_is_replaced_before_its_packet_is_complete(peer: Peer, monkeypatch: pytest.MonkeyPatch) -> None:
