@@ -97,6 +97,7 @@ class Durability:
         ctx.hooks.on_header.append(self._on_header)
         ctx.hooks.on_promotion.append(self._on_promotion)
         ctx.hooks.wanted_rules = lambda: DURABLE if self.is_wanted else ORDINARY
+        ctx.hooks.electors = lambda: [node for node in map(ctx.state.find, ctx.state.durable_members) if node]
         ctx.hooks.keeps_slot = self._keeps_slot
         ctx.hooks.objection_to_removal = self.members.objection
 

@@ -48,6 +48,8 @@ class Hooks:
     """Called by ``before_sleep`` with the flags it found, before it evaluates the health and saves."""
     wanted_rules: Callable[[], ShardRules] = lambda: ORDINARY
     """Returns the rules that this node's shard has, or is meant to have."""
+    electors: Callable[[], list[Node]] = list
+    """Returns the known members of this node's shard, if they elect its master."""
     keeps_slot: Callable[[int, Node], bool] = lambda _slot, _claimant: False
     """Asked in a durable shard before this master gives up a slot that a node claims under a greater epoch."""
     objection_to_removal: Callable[[Node], str] = lambda _node: ""

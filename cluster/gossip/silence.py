@@ -57,7 +57,7 @@ def is_lost(ctx: Context, node: Node) -> bool:
 
 def is_cut_off(ctx: Context) -> bool:
     """Return whether so many members of this durable shard are unreachable that the others are no majority."""
-    members = _members(ctx)
+    members = ctx.hooks.electors()
     return sum(node.is_unreachable for node in members) * 2 >= max(len(members), 1)
 
 
@@ -69,7 +69,7 @@ def review(ctx: Context, elapsed_ms: int) -> bool:
     state, step_ms = ctx.state, min(elapsed_ms, LOOK_MS_MAX)
     if not state.probed and not timeout_ms(ctx):
         return False
-    members, voters = _members(ctx) if timeout_ms(ctx) else [], _voters(ctx)
+    members, voters = ctx.hooks.electors() if timeout_ms(ctx) else [], _voters(ctx)
     master = [state.myself.master] if state.myself.master is not None and timeout_ms(ctx) else []
     kept = [node for node in state.probed if node.is_unreachable and node.unconfirmed_ms < ctx.node_timeout_ms]
     wanted = dict.fromkeys(node for node in (*members, *voters, *master, *kept) if not node.is_myself)
@@ -92,7 +92,7 @@ def _set_silence(ctx: Context, node: Node, unconfirmed_ms: int) -> None:
     was_unreachable = node.is_unreachable
     node.unconfirmed_ms, node.is_unreachable = unconfirmed_ms, is_long(ctx, unconfirmed_ms)
     node.silent_ms = min(node.silent_ms, unconfirmed_ms)
-    if node.is_unreachable == was_unreachable or node.refused_since_ms or node.node_id in ctx.state.durable_members:
+    if node.is_unreachable == was_unreachable or node.refused_since_ms or node in ctx.hooks.electors():
         return
     if node.is_unreachable:
         node.crashed_ms = ctx.now_ms - unconfirmed_ms
@@ -128,11 +128,6 @@ def _review_own_shard(ctx: Context, voters: Sequence[Node], elapsed_ms: int) -> 
             "Another node may serve this node's slots soon. Waiting for the answers of a majority of masters.",
         )
         health.wait_for_majority(ctx)
-
-
-def _members(ctx: Context) -> list[Node]:
-    """Return the members of this node's durable shard that the cluster knows."""
-    return [node for node in map(ctx.state.find, ctx.state.durable_members) if node is not None]
 
 
 def _voters(ctx: Context) -> list[Node]:
