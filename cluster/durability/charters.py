@@ -14,7 +14,7 @@ from __future__ import annotations
 from cluster.durability import slots
 from cluster.durability.commits import Commits
 from cluster.durability.members import Members
-from cluster.durability.records import Charter, Kind
+from cluster.durability.records import PAST_MAX, Kind
 from cluster.durability.shard import Shard
 from cluster.gossip.nodes import Node
 
@@ -53,7 +53,9 @@ class Charters:
         else:
             members = self._next_members()
         mode = shard.wanted_mode
-        new = Charter(old.shard_id, old.position, mode, members, old.slots if has_same_slots else slots.describe(shard))
+        described = old.slots if has_same_slots else slots.describe(shard)
+        removed = tuple(node_id for node_id in (*old.removed, *old.members) if node_id not in members)[-PAST_MAX:]
+        new = old._replace(mode=mode, members=members, slots=described, removed=removed)
         if is_first or new != old:
             if len(members) != len(old.members):
                 shard.log(f"the members are now {', '.join(members)}.")

@@ -16,7 +16,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.causes import Cause, Loss
-from cluster.durability import slots
+from cluster.durability import lineage, slots
 from cluster.durability.commits import Commits
 from cluster.durability.records import Kind, Memory, Note
 from cluster.durability.shard import Shard
@@ -37,9 +37,6 @@ PRECEDENCE_MS: Final = 2000
 RETIREMENT_MS: Final = 2000
 """The time for which a master that has resigned leaves the elections to the other members."""
 COMPLAIN_MS: Final = 10_000
-TAKEOVER_TERMS: Final = 1000
-"""A takeover skips this many terms, to pass terms that it has not heard of. It also skips a number from the node's id,
-so that two takeovers that know nothing of each other begin different terms."""
 
 TOO_FEW_MEMBERS: Final = (
     "too many members are away or have lost their data. If they cannot return, send CLUSTER FAILOVER TAKEOVER to the "
@@ -49,11 +46,6 @@ OTHER_SHARD: Final = (
     "my master {} leads another durable shard now. If I was removed before durable-writes no and yes, send me "
     "CLUSTER RESET and add me again. Otherwise start the other members of my shard."
 )
-
-
-def term_without_votes(shard: Shard) -> int:
-    """Return the term for a node that becomes master alone. Other nodes that do so choose other terms."""
-    return shard.term + TAKEOVER_TERMS + int(shard.my_id[:5], 16)
 
 
 class Election:
@@ -102,9 +94,7 @@ class Election:
             self._take_over()
             return
         is_ordered = ctx.state.manual.can_start
-        if shard.leads and ctx.state.manual.accepts_loss:
-            shard.tell(shard.peers(), Kind.POLL, is_urgent=True)
-        elif shard.leads or not (is_ordered or self.misses_master()):
+        if shard.leads or shard.exile or not (is_ordered or self.misses_master()):
             self._asked, self._attempts, self._complain_ms, self._ballot_until_ms = None, 0, 0, 0
             self._content_ms = ctx.now_ms
         elif shard.charter.members == (shard.my_id,) and self._is_eligible():
@@ -119,8 +109,6 @@ class Election:
                 shard.tell(shard.peers(), Kind.POLL, is_urgent=is_ordered)
             elif self._asked == (Kind.VOTE, shard.term):
                 self._request_votes()
-            if ctx.now_ms < self._ballot_until_ms and ctx.state.manual.accepts_loss:
-                shard.tell(shard.peers(), Kind.POLL, is_urgent=True)  # Members that are not asked seem to be gone.
 
     def _collect(self, kind: Kind) -> None:
         if self._asked != (kind, self._shard.term):
@@ -244,12 +232,12 @@ class Election:
         self._commits.begin_term()
 
     def _take_over(self) -> None:
-        """Become the master and the only member, without votes. The other nodes join again."""
+        """Found a new shard, as its master and only member. The other nodes decide whether they join (lineage.py)."""
         shard = self._shard
-        shard.log(f"taking over without a majority (user request). {self._describe_loss()}")
-        shard.enter_term(term_without_votes(shard))
-        shard.charter = shard.charter._replace(members=(shard.my_id,))
-        shard.is_new = False
+        charter, loss = lineage.found(shard), self._describe_loss()
+        shard.log(f"taking over without a majority (user request). I begin the new shard {charter.shard_id}. {loss}")
+        shard.charter, shard.members_since, shard.exile, shard.is_new = charter, charter.position, None, False
+        shard.enter_term(charter.position[0])
         has_foreign_data = self._ctx.has_foreign_data()
         self._win([])
         if has_foreign_data:
@@ -344,17 +332,11 @@ class Election:
         return is_informed and note.position >= shard.position
 
     def on_lead(self, master: Node, note: Note, claimed: int) -> None:
-        """Follow the master of the present term, which claims these slots.
-
-        A master follows a shard's only member when that node has the greater config epoch too. Otherwise that node
-        could end its shard and yield to this epoch, and each of the two would replicate the other.
-        """
+        """Follow the master of the present term, which claims these slots."""
         shard, ctx, stream = self._shard, self._ctx, self._shard.replication.state
         if note.term != shard.term or shard.leads:
             return
         myself = ctx.state.myself
-        if myself.is_master and len(note.charter.members) == 1 and master.config_epoch <= myself.config_epoch:
-            return
         shard.heard_ms, shard.returned_ms = ctx.now_ms, 0
         self._has_master_stepped_down = False
         is_new_history = note.replid != stream.required_replid

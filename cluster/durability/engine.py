@@ -24,6 +24,7 @@ from cluster.durability.failed_commands import FailedCommands
 from cluster.durability.files import Files
 from cluster.durability.identities import KEY_MESSAGE, Identities
 from cluster.durability.invariants import Invariants
+from cluster.durability.lineage import Lineage, with_past
 from cluster.durability.members import Members
 from cluster.durability.orders import Orders
 from cluster.durability.records import Charter, Kind, Note, decode_note
@@ -53,6 +54,7 @@ BAD_DISK: Final = b"CLUSTERDOWN The master of the durable shard steps down, beca
 NO_REPLICA: Final = b"CLUSTERDOWN A durable shard needs a synchronized replica"
 NOT_IN_STEP: Final = b"CLUSTERDOWN This replica is not in step with the master of a durable shard"
 HALTED: Final = b"CLUSTERDOWN This node has left its durable shard after an internal error"
+STOPPED: Final = b"CLUSTERDOWN This node takes no part in its durable shard. See durable_stopped in CLUSTER INFO"
 OPEN_SLOT: Final = "Slot {} is moving key by key. Finish that first, for example with redis-cluster-cli fix"
 FOREIGN_NODE: Final = "Node {} of this shard is not Hashslot, and cannot take part in durable writes"
 
@@ -73,6 +75,7 @@ class Durability:
         self.orders = Orders(self.shard, self.commits, self.identities)
         self.files = Files(self.shard, self.commits)
         self._election = Election(self.shard, self.commits)
+        self.lineage = Lineage(self.shard, self.commits, self._election.takeover, self._election.misses_master)
         self._invariants = Invariants(self.shard, self.commits)
         self.members = Members(self.shard, self.commits)
         self.stream_watch = StreamWatch(self.shard)
@@ -99,6 +102,7 @@ class Durability:
         ctx.hooks.wanted_rules = lambda: DURABLE if self.is_wanted else ORDINARY
         ctx.hooks.electors = lambda: [node for node in map(ctx.state.find, ctx.state.durable_members) if node]
         ctx.hooks.keeps_slot = self._keeps_slot
+        ctx.hooks.objection_to_failover = self.lineage.objection
         ctx.hooks.objection_to_removal = self.members.objection
 
     @property
@@ -127,6 +131,8 @@ class Durability:
         stream = self._replication.state
         if shard.is_halted:
             return HALTED
+        if shard.exile:
+            return STOPPED
         if stream.master_host is not None:
             is_fed = stream.link_up and shard.position[0] == shard.term and now_ms - shard.heard_ms <= timeout_ms
             is_known = is_fed or commits.committed >= commits.needed_index()
@@ -174,7 +180,7 @@ class Durability:
                 self._invariants.check_members(members)
             if shard.charter.mode == "no" and self.commits.do_all_agree():
                 shard.end()
-            elif self.commits.is_mark_due and shard.leads and not shard.yields_to_heirs:
+            elif self.commits.is_mark_due and not shard.yields_to_heirs:
                 self.is_gathering = shard.charter.mode == "yes" and self.commits.expects_ack(now_ms)
                 if not self.is_gathering:
                     self.commits.mark(now_ms)
@@ -208,7 +214,8 @@ class Durability:
                 return
             shard.log("this master begins durable writes.")
             shard_id = new_node_id(self._ctx.rng)
-            shard.join(Charter(shard_id, (1, 0), shard.wanted_mode, (shard.my_id,), slots.describe(shard)))
+            first = Charter(shard_id, (1, 0), shard.wanted_mode, (shard.my_id,), slots.describe(shard))
+            shard.join(with_past(shard, first))
             shard.is_new = True
             self._election.lead()
         self.storage.follow_settings()
@@ -234,6 +241,7 @@ class Durability:
         self._foreign_id = self.foreign_node_id()
         if self.shard.is_active:
             self._election.advance()
+            self.lineage.tick()
         if self.shard.leads and self.shard.position[1]:
             self._tend_term()
         self._ctx.emit(FinishPass())
@@ -289,13 +297,14 @@ class Durability:
             self._election.advance()
 
     def _on_header(self, sender: Node, header: Header) -> None:
-        if header.type in (MessageType.PING, MessageType.PONG) and self._is_replaced_by(header):
+        is_gossip = header.type in (MessageType.PING, MessageType.PONG)
+        if is_gossip and self._is_replaced_by(header):
             self.shard.charter = self.shard.charter._replace(mode="no", position=(self.shard.term + 1, 0))
             self.shard.end()
         if self.shard.leads and self._ctx.state.migrating:
             slots.follow_target(self._ctx.state, sender, header)
-        if self.shard.is_active and header.type is MessageType.PING and slots.is_rival(self.shard, sender, header):
-            self.shard.tell([sender], Kind.POLL)  # The later term wins. A master of another shard ignores the poll.
+        if self.shard.is_active and is_gossip and slots.is_rival(self.shard, sender, header):
+            self.shard.tell([sender], Kind.POLL)  # Its answer shows whether a takeover relates the two shards.
 
     def _is_replaced_by(self, header: Header) -> bool:
         """Return whether this master's shard has promised nothing, and ``header`` outbids its slots."""
@@ -303,14 +312,6 @@ class Durability:
         if not self.shard.is_new or header.master_id is not None or header.config_epoch <= myself.config_epoch:
             return False
         return bool(int.from_bytes(header.slots, "little") & int.from_bytes(myself.slots, "little"))
-
-    def _answer_other_master(self, header: Header) -> None:
-        """Outbid a master of this only member's shard that waits for an epoch (Election.on_lead)."""
-        ctx, shard = self._ctx, self.shard
-        is_rival = header.master_id is None and header.config_epoch >= ctx.state.myself.config_epoch
-        if is_rival and shard.leads and len(shard.charter.members) == 1:
-            ctx.take_next_epoch()
-            ctx.todo(Todo.ANNOUNCE)
 
     def _keeps_slot(self, slot: int, claimant: Node) -> bool:
         if slots.may_give_up(self.shard, slot, claimant):
@@ -324,9 +325,9 @@ class Durability:
     def _on_message(self, link: Link, sender: Node | None, message: Message) -> None:
         body = message.body
         assert isinstance(body, Module)
-        if sender is None or sender.is_myself or body.module_id != MODULE_ID or self._ctx.state.is_in_command:
+        if sender is self._ctx.state.myself or body.module_id != MODULE_ID or self._ctx.state.is_in_command:
             return
-        if body.type == KEY_MESSAGE:
+        if body.type == KEY_MESSAGE and sender is not None:
             self.identities.on_key(sender, body.payload)
             self._ctx.emit(FinishPass())
             return
@@ -335,11 +336,9 @@ class Durability:
         except ValueError:
             return
         self._follow_orders()
-        if not self.shard.is_halted and self._is_for_my_shard(sender, note):
-            if note.kind is Kind.POLL and note.term == self.shard.term:
-                self._answer_other_master(message.header)
-            if self.shard.is_active:
-                self._on_note(sender, note, message.header)
+        is_done = self.shard.is_halted or self.lineage.takes(link, sender, message.header, note)
+        if not is_done and sender is not None and self._is_for_my_shard(sender, note):
+            self._on_note(sender, note, message.header)
             if note.kind is Kind.LEAD and sender is self._ctx.state.myself.master:
                 self.identities.answer_master(link)
         self._invariants.check()

@@ -117,7 +117,7 @@ class Members:
         """Return the error for an order that takes ``node`` out of the shard, or nothing if the order may run."""
         shard, charter, node_id = self._shard, self._shard.charter, node.node_id
         count, has_slots = len(charter.members), bool(charter.slots.owned or charter.slots.importing)
-        if not (shard.is_active and has_slots and node_id in charter.members and count > 1):
+        if shard.exile or not (shard.is_active and has_slots and node_id in charter.members and count > 1):
             return ""
         answering = [other for other in charter.members if self.answers(other)]
         others = len(answering) - (node_id in answering)

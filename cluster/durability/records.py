@@ -2,6 +2,8 @@
 
 Invariants  The text of a charter has no space and no quote, so it is one word of nodes.conf. Parsers raise ValueError
             and nothing else.
+Format      Nodes of 0.1 refuse a charter with further fields, but ignore moves without slots. So removed ids stand
+            among the migrations in that form. Each parent stands among the imports as two ids: itself and its position.
 """
 
 from __future__ import annotations
@@ -13,6 +15,8 @@ from cluster.slots.ranges import SlotRange, is_node_id, parse_range
 
 MODES: Final = ("no", "on-request", "yes")
 """The values of ``durable-writes``, from the weakest to the strictest."""
+PAST_MAX: Final = 16
+"""The most parents, and the most removed ids, of a charter."""
 _DIGITS_MAX: Final = 18
 
 Position: TypeAlias = tuple[int, int]
@@ -50,6 +54,10 @@ class Charter(NamedTuple):
     members: tuple[str, ...] = ()
     """The ids of the nodes that count for majorities. The first is the master that has issued this charter."""
     slots: Slots = Slots()
+    parents: tuple[tuple[str, Position], ...] = ()
+    """The shards that takeovers have left for this one, the latest first, and the position that came from each."""
+    removed: tuple[str, ...] = ()
+    """The ids of the latest former members."""
 
     @property
     def quorum(self) -> int:
@@ -74,6 +82,17 @@ class Kind(enum.IntEnum):
     """The answer of any member to an urgent POLL. Old 0.1 builds ignore this kind and the next."""
     MEMBERS = 8
     """The members of the charter have not changed since ``position``."""
+    REMOVED = 9
+    """As LEAD, for a former member that the sender has forgotten. Nodes of 0.1 ignore this kind and the next."""
+    LIVES = 10
+    """The sender is a master, and a majority has followed it since it heard of the receiver's takeover."""
+
+
+class Exile(enum.IntEnum):
+    """The reasons for which a node has stopped in its shard (lineage.py). The numbers stand in nodes.conf."""
+
+    SUPERSEDED = 3
+    REMOVED = 4
 
 
 class Note(NamedTuple):
@@ -94,9 +113,10 @@ class Note(NamedTuple):
 def format_charter(charter: Charter) -> str:
     """Return the charter as one word."""
     (term, index), slots = charter.position, charter.slots
+    parents = [word for name, (high, low) in charter.parents for word in (name, f"{high:020}{low:020}")]
     moves = [
-        "+".join(f"{node_id}={_format_ranges(ranges)}" for node_id, ranges in table)
-        for table in (slots.migrating, slots.importing)
+        "+".join([f"{node_id}={_format_ranges(ranges)}" for node_id, ranges in table] + [f"{word}=" for word in words])
+        for table, words in ((slots.migrating, charter.removed), (slots.importing, tuple(parents)))
     ]
     head = f"{charter.shard_id}/{term}/{index}/{charter.mode}"
     return "/".join([head, ",".join(charter.members), _format_ranges(slots.owned), *moves])
@@ -108,8 +128,11 @@ def parse_charter(text: str) -> Charter:
     members = tuple(map(_parse_id, names.split(",")))
     if mode not in MODES or len(set(members)) != len(members):
         raise ValueError("invalid mode or members")
-    slots = Slots(_parse_ranges(owned), _parse_moves(migrating), _parse_moves(importing))
-    return Charter(_parse_id(shard_id), (parse_number(term), parse_number(index)), mode, members, slots)
+    (leaving, removed), (arriving, words) = _parse_moves(migrating), _parse_moves(importing)
+    slots, position = Slots(_parse_ranges(owned), leaving, arriving), (parse_number(term), parse_number(index))
+    pairs = zip(words[::2], words[1::2], strict=True)
+    parents = tuple((name, (int(word[:20]), int(word[20:]))) for name, word in pairs)
+    return Charter(_parse_id(shard_id), position, mode, members, slots, parents, removed)
 
 
 def encode_note(note: Note) -> bytes:
@@ -146,6 +169,8 @@ def _parse_ranges(text: str) -> Ranges:
     return tuple(map(parse_range, text.split(","))) if text else ()
 
 
-def _parse_moves(text: str) -> Moves:
+def _parse_moves(text: str) -> tuple[Moves, tuple[str, ...]]:
+    """Return the moves, and the ids without slots."""
     pairs = [move.split("=") for move in text.split("+") if move]
-    return tuple((_parse_id(node_id), _parse_ranges(ranges)) for node_id, ranges in pairs)
+    moves = [(_parse_id(node_id), _parse_ranges(ranges)) for node_id, ranges in pairs]
+    return tuple(move for move in moves if move[1]), tuple(node_id for node_id, ranges in moves if not ranges)

@@ -15,6 +15,7 @@ from typing import Final
 from cluster.durability.records import (
     NOWHERE,
     Charter,
+    Exile,
     Kind,
     Memory,
     Note,
@@ -28,7 +29,7 @@ from cluster.gossip import outgoing
 from cluster.gossip.effects import FinishPass, LogLevel
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.messages import MessageType, Module
-from cluster.gossip.nodes import Node
+from cluster.gossip.nodes import Link, Node
 from cluster.gossip.state import Todo
 from cluster.replication.manager import Replication
 
@@ -54,6 +55,8 @@ class Shard:
         """The value that the node has yet to give to ``durable-writes``, or nothing."""
         self.is_active = False
         """True while this node is in the shard of ``charter``, and that shard is durable."""
+        self.exile: Exile | None = None
+        """The reason for which this active node has stopped, if it has (lineage.py)."""
         self.term = 0
         self.is_new = False
         """True on a master that calls its replicas into a new shard. It has promised nothing, and can retreat."""
@@ -192,6 +195,7 @@ class Shard:
     def _forget_data(self) -> None:
         self.position, self.memory, self.data_set = NOWHERE, Memory.LOST, _NO_DATA_SET
         self.leads = self.is_welcome = self.is_new = False
+        self.exile = None
 
     # -- nodes.conf -----------------------------------------------------------------------------------
 
@@ -199,7 +203,9 @@ class Shard:
         """Let the next ``before_sleep`` of the cluster engine save this state, before it sends any message."""
         state = self.ctx.state
         state.durable_members = self.charter.members if self.is_active else ()
-        numbers = f"{self.is_active + self.is_new};{self.term};{int(self.storage)}"
+        if self.exile:
+            state.durable_members = (self.my_id,)  # So CLUSTER REPLICATE with any master takes this node out.
+        numbers = f"{int(self.exile or self.is_active + self.is_new)};{self.term};{int(self.storage)}"
         state.durable_record = f"{numbers};{self.voted_for};{self.farewell};{format_charter(self.charter)}"
         # With an odd number of members, `is_enough` does not depend on this position.
         if len(self.charter.members) % 2 == 0 and self.members_since < self.charter.position:
@@ -209,7 +215,8 @@ class Shard:
     def load(self, record: str) -> None:
         """Read what :meth:`save` has written. Raises ValueError."""
         is_active, term, storage, self.voted_for, self.farewell, charter, *since = record.split(";")
-        self.is_active, self.is_new = parse_number(is_active) > 0, parse_number(is_active) > 1
+        self.is_active, self.is_new = parse_number(is_active) > 0, is_active == "2"
+        self.exile = Exile(int(is_active)) if int(is_active) > 2 else None
         self.term, self.storage = parse_number(term), Memory(parse_number(storage))
         self.charter = parse_charter(charter)
         since_term, since_index = map(parse_number, since) if since else self.charter.position
@@ -240,7 +247,13 @@ class Shard:
 
     def send(self, nodes: Iterable[Node], note: Note) -> None:
         """Send a note to those of ``nodes`` to which a connection exists. Notes are repeated, so none is queued."""
-        links = [node.link for node in nodes if node.link is not None and node.link.peer_ip]
+        self._send([node.link for node in nodes if node.link is not None and node.link.peer_ip], note)
+
+    def reply(self, link: Link, note: Note) -> None:
+        """Send a note over the connection that has brought another one. That reaches an unknown node too."""
+        self._send([link], note)
+
+    def _send(self, links: list[Link], note: Note) -> None:
         if links and not self.is_halted:
             header = outgoing.build_header(self.ctx, MessageType.MODULE)
             outgoing.send(self.ctx, links, header, Module(MODULE_ID, 0, encode_note(note)))

@@ -1,7 +1,8 @@
-"""CLUSTER FAILOVER TAKEOVER in a durable shard: the answers of the members decide whether a node goes on alone.
+"""CLUSTER FAILOVER TAKEOVER in a durable shard: the answers of the members decide whether a node founds a new shard.
 
 Invariants  While a majority answers, the order is an ordinary election. There is one exception: that majority has no
-            master, can elect none, and has no more data than this node. A node never takes over during a load.
+            master, and can elect none. No node takes over while a member with more data answers, while a member's port
+            accepts connections without an answer, or during its own load.
 Units       Monotonic milliseconds.
 """
 
@@ -12,6 +13,7 @@ from typing import Final, NamedTuple
 from cluster.durability.records import Kind, Memory, Note, Position
 from cluster.durability.shard import Shard
 from cluster.failover import manual
+from cluster.gossip import links
 from cluster.gossip.nodes import Node
 from cluster.gossip.state import ManualFailoverState
 
@@ -19,6 +21,9 @@ HEARING_MS: Final = 2000
 """The time for the members to answer, at most half of ``cluster-manual-failover-timeout``."""
 STALL_MS: Final = 1100
 """A longer time without a tick does not count for the hearing, because this node has neither asked nor listened."""
+ASK_MS: Final = 90
+RECONNECT_MS: Final = 300
+"""The bus replaces a silent connection within this time."""
 
 
 class _Answer(NamedTuple):
@@ -36,7 +41,22 @@ class Takeover:
         self._order: ManualFailoverState | None = None
         self._until_ms = 0
         self._decided_ms = 0
+        self._asked_ms = 0
         self._answers: dict[str, _Answer] = {}
+        self._accepted_ms: dict[str, int] = {}
+        """The last time at which each silent member had accepted a new connection; 0: none so far."""
+        self._outsiders: set[str] = set()
+        """The members that answer from another shard, or from none."""
+
+    def on_outsider(self, sender: Node) -> None:
+        """Note a member that has left the shard, and has no more of its data than this node."""
+        self._outsiders.add(sender.node_id)
+
+    def refuse(self, reason: str) -> None:
+        """End the order, if there is one."""
+        if self._shard.ctx.state.manual.accepts_loss:
+            self._shard.log(f"no takeover: {reason}.")
+            manual.reset(self._shard.ctx)
 
     def on_note(self, sender: Node, note: Note) -> None:
         """Note the state of a member. An old 0.1 build sends no STATUS, so its position stands for its data."""
@@ -54,30 +74,54 @@ class Takeover:
     def decide(self) -> bool:
         """Return True if this node must take over alone now. End the order, or make it a manual failover, if not."""
         shard, ctx = self._shard, self._shard.ctx
+        hearing_ms = min(HEARING_MS, ctx.settings.cluster_manual_failover_timeout // 2)
         if self._order is not ctx.state.manual:
             self._order, self._answers = ctx.state.manual, {}
-            self._until_ms = ctx.now_ms + min(HEARING_MS, ctx.settings.cluster_manual_failover_timeout // 2)
+            self._accepted_ms, self._outsiders = {}, set()
+            self._until_ms = ctx.now_ms + hearing_ms
         elif ctx.age_ms(self._decided_ms) > STALL_MS:
             self._until_ms += ctx.age_ms(self._decided_ms)
         self._decided_ms = ctx.now_ms
+        if ctx.age_ms(self._asked_ms) >= ASK_MS:
+            self._asked_ms = ctx.now_ms
+            shard.tell(shard.peers(), Kind.POLL, is_urgent=True)
         mine = _Answer(shard.position, shard.memory, shard.has_data, shard.leads)
         known = self._answers | {shard.my_id: mine}
         answers = {node_id: known[node_id] for node_id in shard.charter.members if node_id in known}
         has_majority = len(answers) >= shard.charter.quorum
-        if has_majority and any(answer.leads for answer in answers.values()):
+        if has_majority and not shard.exile and any(answer.leads for answer in answers.values()):
             self._ask_master()
             return False
-        if shard.is_loading or (len(answers) < len(shard.charter.members) and ctx.now_ms < self._until_ms):
+        silent = [node_id for node_id in shard.charter.members if node_id not in (*answers, *self._outsiders)]
+        busy = [
+            node_id for node_id in silent if self._until_ms - ctx.now_ms <= hearing_ms // 2 and self._accepts(node_id)
+        ]
+        if shard.is_loading or (silent and ctx.now_ms < self._until_ms):
             return False
-        if not has_majority:
-            return True
-        rivals = [answer for answer in answers.values() if answer.has_data]
-        if any(not mine.has_data or rival.position > mine.position for rival in rivals):
-            shard.log("no takeover: a majority answers, and another member has more data than this node.")
-            manual.reset(ctx)
-            return False
+        least = mine.position if mine.has_data else (-1, 0)
+        richer = [node_id for node_id, answer in answers.items() if answer.has_data and answer.position > least]
         voters = [answer.memory for answer in answers.values() if answer.position <= mine.position]
-        return not (mine.has_data and shard.is_enough(voters))
+        if richer:
+            self.refuse(f"member {richer[0]} has more data than this node")
+        elif mine.has_data and not shard.exile and shard.is_enough(voters):
+            return False
+        elif busy:
+            self.refuse(f"member {busy[0]} accepts connections, but does not answer. Wait for it, or stop it")
+        return not (richer or busy)
+
+    def _accepts(self, node_id: str) -> bool:
+        """Return whether a member's port accepts connections. Only a new connection proves that."""
+        ctx = self._shard.ctx
+        node = ctx.state.find(node_id)
+        if node is None or not node.has_address:
+            return False
+        if node_id not in self._accepted_ms:
+            self._accepted_ms[node_id] = 0
+            links.close_link(ctx, node.link)
+            links.open_link(ctx, node)
+        elif node.link is not None and node.link.is_accepted:
+            self._accepted_ms[node_id] = ctx.now_ms
+        return self._accepted_ms[node_id] > max(ctx.now_ms - RECONNECT_MS, 0)
 
     def _ask_master(self) -> None:
         """Go on as CLUSTER FAILOVER does, so that this node gets the last writes of the master."""

@@ -292,6 +292,8 @@ class ClusterOperations:
         ctx = self._at(now_ms)
         myself = ctx.state.myself
         master = myself.master
+        if objection := ctx.hooks.objection_to_failover(mode is FailoverMode.TAKEOVER):
+            raise CommandError(objection.encode())
         if ctx.state.durable_members and mode is FailoverMode.TAKEOVER:
             # The former master may need this too: after a restart it serves only when it is elected.
             manual.start(ctx, motive)

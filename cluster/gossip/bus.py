@@ -546,6 +546,7 @@ class ClusterBus:
                     raise OSError(errno.EHOSTUNREACH, os.strerror(errno.EHOSTUNREACH))
                 is_urgent = self._engine.state.rules.needs_quick_links
                 sock = await open_connection(host, port, self._settings.bind_source_addr, is_urgent=is_urgent)
+                link.is_accepted = True
                 if self._settings.tls_cluster:
                     sock = await self._encrypted(sock, is_server=False)
                 connection.sock = sock

@@ -93,6 +93,8 @@ class Link:
     """A config epoch that the peer surely knew when it sent the next message on this link."""
     is_open: bool = True
     """False after the engine or the adapter closed it. Messages for a closed link are dropped."""
+    is_accepted: bool = False
+    """True when the peer's kernel has accepted an outbound link, also before a TLS handshake."""
     peer_ip: str = ""
     """The peer's address on the socket, used for a node that does not announce one. Empty while unknown."""
     local_ip: str = ""

@@ -98,6 +98,8 @@ def _voters(event: Event) -> str:
     names = ", ".join(map(str, event.voters))
     if not event.is_account:
         return f"{names}, and perhaps others" if names else "not known"
+    if event.term and not event.votes:
+        return "none, so a new durable shard has begun"
     unnamed = event.votes - len(event.voters)
     return f"{names} and {unnamed} more" if unnamed > 0 else names or "none"
 

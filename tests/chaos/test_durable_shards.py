@@ -187,6 +187,7 @@ def test_a_shard_without_files_survives_its_masters_but_not_the_loss_of_a_majori
         cluster.wait_in_sync()
         assert survivor.call("INCR", "k") == 4
         assert "lacks all writes after position" in survivor.log_text()
+        assert "I begin the new shard" in survivor.log_text()
         assert_failover(survivor.port, cause="command", command="CLUSTER FAILOVER TAKEOVER", votes=0, loss="possible")
 
 

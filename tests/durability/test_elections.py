@@ -1,4 +1,4 @@
-"""TAKEOVER, the beginning of a durable shard, the resignation of a master, and its config epoch."""
+"""The beginning of a durable shard, the resignation of a master, and its config epoch."""
 
 from __future__ import annotations
 
@@ -7,14 +7,10 @@ from functools import partial
 import pytest
 
 from cluster.causes import CLUSTER_STOPPER
-from cluster.durability.election import TAKEOVER_TERMS
 from cluster.durability.records import Kind
-from cluster.durability.takeover import HEARING_MS
-from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip import outgoing
 from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
-from cluster.simulation.clients.keys import entry, log_key
 from cluster.simulation.durable.node import DurableNode
 from cluster.simulation.durable.world import DurableWorld
 from cluster.simulation.machines.server import PORT
@@ -23,7 +19,6 @@ from tests.durability.harness import (
     TIMEOUT_MS,
     ShardHarness,
     deliver,
-    force_copies,
     set_mode,
     stream_end,
 )
@@ -47,162 +42,6 @@ def in_memory(members: int = 3) -> ShardHarness:
     shard.write(shard.nodes[0], 1)
     shard.settle()
     return shard
-
-
-# -- TAKEOVER ---------------------------------------------------------------------------------------------
-
-
-def test_a_takeover_in_a_healthy_shard_is_an_ordinary_election() -> None:
-    shard = ShardHarness()
-    master, taker, _ = shard.nodes
-    reply = shard.write(master, 1)
-    taker.fail_over(FailoverMode.TAKEOVER)
-    shard.elected([taker])
-    shard.settle()
-    assert reply.has_left and shard.values(taker) == [1]
-    assert (taker.shard.term, len(taker.shard.charter.members)) == (2, 3)
-
-
-def test_a_taker_that_stands_still_during_the_hearing_does_not_go_on_alone() -> None:
-    shard = ShardHarness(cluster_node_timeout=15_000)
-    master, taker, other = shard.nodes
-    shard.cut(taker)
-    shard.write(master, 1)
-    taker.fail_over(FailoverMode.TAKEOVER)
-    shard.run(100)
-    taker.stop()
-    shard.run(HEARING_MS)
-    taker.resume()
-    shard.run(200)
-    shard.mend()
-    shard.run(HEARING_MS)
-    assert taker.shard.term < TAKEOVER_TERMS and shard.values(other) == [1]
-
-
-def test_a_replica_that_lags_does_not_take_over_while_a_majority_answers() -> None:
-    shard = ShardHarness()
-    master, taker, other = shard.nodes
-    shard.cut_between(master, taker)
-    shard.write(master, 1)
-    shard.run(10)
-    taker.fail_over(FailoverMode.TAKEOVER)
-    shard.run(HEARING_MS + 200)
-    assert master.shard.leads and shard.values(other) == [1]
-    assert any("no takeover" in line for line in taker.log)
-
-
-def take_over_alone(shard: ShardHarness, *takers: DurableNode) -> None:
-    for taker in takers:
-        taker.fail_over(FailoverMode.TAKEOVER)
-    shard.until(lambda: all(node.shard.leads and not node.state.manual.end_ms for node in takers))
-
-
-def test_takeovers_that_know_nothing_of_each_other_end_with_one_master() -> None:
-    """Each taker is the only member of its charter, so only their claims to the slots bring them together."""
-    shard = ShardHarness()
-    master, first, second = shard.nodes
-    master.cut_power()
-    shard.cut_all()
-    take_over_alone(shard, first, second)
-    shard.run(100)
-    assert abs(first.shard.term - second.shard.term) % TAKEOVER_TERMS  # No further takeover makes the terms equal.
-    shard.mend()
-    shard.until(lambda: first.shard.leads != second.shard.leads and first.admits_clients())
-
-
-def test_an_empty_replica_does_not_take_over_from_the_only_node_with_data() -> None:
-    shard = in_memory()
-    master, taker, other = shard.nodes
-    restart(taker, other)
-    assert not shard.values(taker)
-    taker.fail_over(FailoverMode.TAKEOVER)
-    shard.run(HEARING_MS + 200)
-    shard.settle()
-    assert [shard.values(node) for node in shard.nodes] == [[1]] * 3 and master.shard.term < TAKEOVER_TERMS
-
-
-def test_a_replica_that_lags_does_not_take_over_while_the_other_one_loads_the_last_writes() -> None:
-    shard = ShardHarness()
-    master, taker, other = shard.nodes
-    shard.cut_between(master, taker)
-    reply = shard.write(master, 1)
-    shard.until(lambda: reply.has_left)
-    shard.slow_down_loads(2 * HEARING_MS)
-    force_copies(master)
-    shard.until(lambda: other.shard.is_loading and not other.shard.has_data)
-    master.cut_power()
-    taker.fail_over(FailoverMode.TAKEOVER)
-    assert shard.values(shard.elected([taker, other])) == [1]
-
-
-def test_a_new_replica_takes_over_before_it_is_in_the_shard_only_if_all_members_are_down() -> None:
-    shard = ShardHarness(4)
-    master, *others, taker = shard.nodes
-    taker.command("CLUSTER", "RESET")
-    shard.world.meet(taker, master)
-    shard.until(lambda: master.shard.my_id in taker.state.nodes)
-    shard.run(TIMEOUT_MS)
-    taker.replicate(master)
-    with pytest.raises(CommandError, match="not yet joined"):
-        taker.fail_over(FailoverMode.TAKEOVER)
-    for node in (master, others[0]):
-        node.cut_power()
-    shard.run(3 * TIMEOUT_MS)
-    with pytest.raises(CommandError, match=f"not yet joined the durable shard of {others[1].shard.my_id}"):
-        taker.fail_over(FailoverMode.TAKEOVER)
-    others[1].cut_power()
-    shard.run(3 * TIMEOUT_MS)
-    taker.fail_over(FailoverMode.TAKEOVER)
-    assert taker.state.myself.is_master
-
-
-def test_a_node_that_takes_over_alone_deletes_the_keys_of_its_former_shard() -> None:
-    shard = ShardHarness(shards=2)
-    taker = next(node for node in shard.nodes if node.state.myself.master is node.state.owners[0])
-    shard.cut(taker)
-    taker.inside(lambda: taker.server.keyspace.databases[0].set_string(log_key(16000), entry(1)))
-    assert taker.numbers(16000)
-    taker.replication.state.has_synchronised, taker.state.has_foreign_data = False, True
-    taker.fail_over(FailoverMode.TAKEOVER)
-    shard.until(lambda: taker.shard.leads)
-    assert not taker.numbers(16000)
-
-
-def test_a_node_takes_over_alone_when_no_majority_answers() -> None:
-    shard = ShardHarness()
-    taker = shard.nodes[1]
-    shard.cut(taker)
-    taker.fail_over(FailoverMode.TAKEOVER)
-    shard.run(HEARING_MS - 200)
-    assert not taker.shard.leads
-    shard.elected([taker])
-    assert taker.shard.charter.members == (taker.shard.my_id,)
-
-
-def test_the_only_member_needs_an_operator_after_it_has_lost_its_data() -> None:
-    shard = in_memory()
-    taker = shard.nodes[1]
-    shard.cut(taker)
-    taker.fail_over(FailoverMode.TAKEOVER)
-    shard.elected([taker])
-    restart(taker)
-    shard.run(2 * TIMEOUT_MS)
-    assert not taker.shard.leads
-    taker.fail_over(FailoverMode.TAKEOVER)
-    shard.elected([taker])
-
-
-def test_the_only_member_does_not_follow_a_greater_config_epoch() -> None:
-    shard = ShardHarness()
-    master, taker, _ = shard.nodes
-    shard.cut(taker)
-    taker.fail_over(FailoverMode.TAKEOVER)
-    shard.elected([taker])
-    take_epoch(master, 50)
-    outgoing.broadcast_pong(master.engine.context)
-    shard.mend()
-    shard.until(lambda: not taker.state.myself.is_master or taker.state.myself.config_epoch > 50)
-    assert taker.state.myself.is_master
 
 
 # -- replicas that do not know that the shard is durable ----------------------------------------------------
@@ -390,19 +229,6 @@ def test_a_master_that_begins_durable_writes_before_it_hears_of_its_replacement_
     shard.mend()
     shard.until(lambda: former.state.myself.is_replica)
     assert successor.state.myself.is_master
-
-
-def test_a_master_with_a_greater_epoch_follows_a_member_that_has_taken_over_alone() -> None:
-    shard = ShardHarness(2)
-    master, taker = shard.nodes
-    shard.cut(master)
-    taker.fail_over(FailoverMode.TAKEOVER)
-    shard.until(lambda: taker.shard.leads)
-    while master.state.myself.config_epoch <= taker.state.myself.config_epoch:
-        master.engine.context.take_next_epoch()
-    shard.mend()
-    shard.settle()
-    assert taker.shard.leads
 
 
 def test_a_new_shard_yields_to_a_successor_also_after_a_restart() -> None:

@@ -2,22 +2,30 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.durability.records import Charter, Kind, Memory, Note, Slots, decode_note, encode_note
+from cluster.durability.records import Charter, Kind, Memory, Note, Slots, decode_note, encode_note, format_charter
 from cluster.slots.ranges import SlotRange
 
 RANGES = (SlotRange(0, 0), SlotRange(7, 16383))
 SLOTS = Slots(RANGES, (("d" * 40, RANGES[:1]), ("e" * 40, RANGES[1:])))
-NOTE = Note(Kind.VOTE, 4, Charter("a" * 40, (3, 9), "yes", ("b" * 40, "c" * 40), SLOTS), (3, 11), Memory.INTACT, True)
+CHARTER = Charter("a" * 40, (3, 9), "yes", ("b" * 40, "c" * 40), SLOTS, (("f" * 40, (2, 7)),), ("1" * 40,))
+NOTE = Note(Kind.VOTE, 4, CHARTER, (3, 11), Memory.INTACT, True)
 PAYLOAD = encode_note(NOTE)
 
 
 def test_a_note_is_read_as_it_was_written() -> None:
     assert decode_note(PAYLOAD) == NOTE
+
+
+def test_parents_and_removed_ids_look_like_moves_without_slots_to_a_node_of_0_1() -> None:
+    *_, migrating, importing = fields = format_charter(CHARTER).split("/")
+    assert len(fields) == 8 and migrating.endswith(f"+{'1' * 40}=")
+    assert re.fullmatch(r"f{40}=\+[0-9a-f]{40}=", importing)
 
 
 @given(st.integers(0, len(PAYLOAD)), st.integers(0, 50), st.text("0179 /,+=-;aä", max_size=4))

@@ -23,6 +23,18 @@ _NO_MAJORITY_ADVICE = (
     "durable_position"
 )
 _DISK_ADVICE = "make room on its disk, or repair the disk; the node then returns by itself"
+_STOPS = {
+    "removed": ("was removed from its durable shard", "stop it, or send it CLUSTER RESET and add it with add-node"),
+    "superseded": (
+        "has stopped after a takeover, and may have writes that its master lacks",
+        "copy its files if you need those writes, and send it CLUSTER REPLICATE with the id of the master",
+    ),
+    "ahead": (
+        "has more data than the node that has taken over",
+        "start the other members, or send CLUSTER FAILOVER TAKEOVER to this node",
+    ),
+}
+"""The meaning of each value of ``durable_stopped``, and the remedy."""
 _POWER_FAILURES = {
     "memory": "A crash of most of its nodes loses writes, and needs an operator (appendonly no).",
     "written": "A power failure of most of its nodes can lose the latest writes (appendfsync is not always).",
@@ -75,6 +87,9 @@ def findings(facts: Sequence[Facts]) -> Iterator[Finding]:
     for fact in facts:
         if files := fact.text("durable_failing_files"):
             yield Finding(Severity.ERROR, _disk_problem(fact.node, files), _DISK_ADVICE)
+        if stop := _STOPS.get(fact.text("durable_stopped")):
+            yield Finding(Severity.ERROR, f"{fact.node.address} {stop[0]}", stop[1])
+            continue
         if not fact.node.slots or not fact.text("durable_state"):
             continue
         shard = f"the durable shard of {fact.node.address}"
@@ -197,7 +212,15 @@ def report(context: Context, view: ClusterView) -> list[str]:
             errors.append(f"[ERR] {_disk_problem(node, files)}.")
             console.error(errors[-1])
             console.line(f"   To repair it, {_DISK_ADVICE}.")
+    stops = {node.node_id: _STOPS.get(_field(node, "stopped") or "") for node in view.nodes}
+    for node in view.nodes:
+        if stop := stops[node.node_id]:
+            errors.append(f"[ERR] {node.address} {stop[0]}.")
+            console.error(errors[-1])
+            console.line(f"   To repair it, {stop[1]}.")
     for master, mode in zip(masters, modes, strict=True):
+        if stops[master.node_id]:
+            continue
         if mode is None:
             console.warn(f"[WARNING] The shard of {master.address} is not durable: a failover can lose writes.")
         elif _field(master, "state") not in ("ok", "disk-error"):

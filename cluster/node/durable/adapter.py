@@ -245,11 +245,13 @@ class DurableMode(ShardHooks):
             "position": f"{shard.position[0]}:{shard.position[1]}" if shard.has_data else "none",
             "committed": str(self.engine.commits.committed),
             "members": ",".join(shard.ctx.state.durable_members),
-            "silent_members": ",".join(self.engine.members.silent() if shard.is_active else ()),
+            "silent_members": ",".join(self.engine.members.silent() if shard.is_active and not shard.exile else ()),
             "storage": ("memory", "written", "synced")[shard.storage],
         }
         if shard.ctx.state.failing_files:
             fields["failing_files"] = shard.ctx.state.failing_files
+        if status := self.engine.lineage.status(clock.monotonic_ms()):
+            fields["stopped"] = status
         if self.engine.failed_commands.name:
             fields["failed_command"] = self.engine.failed_commands.name
         return "".join([f"durable_{name}:{value}\r\n" for name, value in fields.items()])

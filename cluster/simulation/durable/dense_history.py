@@ -44,6 +44,11 @@ class DenseHistory(DurableHistory):
         for slot in () if team.is_promised else team.busy_slots:
             self.cut(slot, node.numbers(slot))
 
+    def kept(self, slot: int, shown: set[int], since_ms: int) -> set[int]:
+        """Return ``shown`` and the writes that were acknowledged later, or nothing if a client has deleted keys."""
+        later = {write.number for write in self.writes.get(slot, ()) if write.at_ms >= since_ms}
+        return set() if slot in self._deleted else shown | later
+
     def forget_files(self, server: SimulatedServer) -> None:
         """Note that an operator has changed the files of a node that is down."""
         self._saved.pop(server.index, None)

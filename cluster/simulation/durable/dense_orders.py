@@ -1,7 +1,8 @@
 """The operator of the scenario ``durable-dense``: commands, settings and new machines as faults, and the repairs.
 
 Invariants  The operator never destroys the last copy of a shard's data. The repairs only undo the operator's own
-            changes. They send TAKEOVER to a shard that has lost the data of a majority, and to no other.
+            changes. They send TAKEOVER to a shard that has lost the data of a majority, or whose nodes
+            ask for it after another takeover, and to no other.
 """
 
 from __future__ import annotations
@@ -181,6 +182,8 @@ def _join(world: DenseWorld, node: DurableNode, _value: int) -> None:
     """Introduce a node to those that it does not know. If it is in no shard with slots, let it join its own."""
     world.introduce(node)
     master, myself = world.team_of(node).master(), node.state.myself
+    if master is not None:
+        world.reinstate(node, master)
     if master is None or master is node or myself.slot_count or world.has_moved_slots:
         return
     charter = node.shard.charter
@@ -233,7 +236,9 @@ def repair(world: DenseWorld, began_ms: int) -> None:
                 order(world, node, 0)
         is_due = world.now_ms >= max(began_ms + PATIENCE_MS, team.takeover_ms + TAKEOVER_MS)
         members = [node for node in team.nodes if node.shard.is_active]
-        if team.has_lost_majority and is_due and members:
+        ahead = [node for node in members if node.durability.lineage.status(world.now_ms) == "ahead"]
+        if is_due and members and (team.has_lost_majority or ahead or team.charter() is None):
+            members = ahead or [node for node in members if not node.shard.exile] or members
             best = max(members, key=lambda node: (node.shard.has_data, node.shard.position))
             world.trace("world", f"FAULT take-over {best.name}")
             _take_over(world, best, 0)

@@ -4,12 +4,15 @@ Promise     The promise of a shard ends with ``durable-writes no``, with a takeo
             majority has lost the end of unsynced files. It holds again when all nodes of the shard agree on a master
             that commits writes. While it holds, durable/clients.py checks every reply. Otherwise the weaker
             rule of dense_history.py holds. ``no`` excuses no member for a write that was acknowledged before it.
-Always      No node takes over without a majority in a shard that has been healthy since before the order.
+Always      No node takes over without a majority in a shard that has been healthy since before the order. No taker
+            lacks an acknowledged write of a member that it reaches. After a takeover, no node joins another shard by
+            itself if that costs an acknowledged write.
 In the end  Every shard serves. It gets a TAKEOVER only if it has lost the data of a majority.
 """
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 import attrs
@@ -27,6 +30,7 @@ from cluster.slots.hashing import SLOT_COUNT
 CALM_MS: Final = 1000
 """A shard that has been healthy for this long before a TAKEOVER must hold an ordinary election."""
 _TAKEOVER: Final = "taking over without a majority"
+_JOINS: Final = re.compile(r"node (\w+) (?:has taken over, and has all my data|lives, so I undo)")
 _ORDINARY_TAKEOVER: Final = "Taking over the master"
 
 
@@ -45,6 +49,11 @@ class Team:
     """True from the loss of a majority's data until a majority has data and a master again."""
     troubled_ms: int = 0
     """The last time at which the shard was not healthy."""
+    cut_ms: int = 0
+    """The last time at which the network was cut or slow."""
+    owed: dict[int, set[int]] = attrs.field(factory=dict)
+    """While only takeovers have ended the promise: the writes of each slot that clients had seen by then."""
+    owed_since_ms: int = 0
     takeover_ms: int = 0
     """The time of the last order to take over."""
     was_flushed: bool = False
@@ -60,7 +69,7 @@ class Team:
 
     def charter(self) -> Charter | None:
         """Return the latest charter that a node of the shard follows."""
-        charters = [node.shard.charter for node in self.nodes if node.shard.is_active]
+        charters = [node.shard.charter for node in self.nodes if node.shard.is_active and not node.shard.exile]
         return max(charters, key=lambda charter: charter.position, default=None)
 
     def leader(self) -> DurableNode | None:
@@ -87,6 +96,7 @@ class Team:
             node
             for node in self.nodes
             if node.shard.is_active
+            and not node.shard.exile
             and node.shard.charter.shard_id == charter.shard_id
             and node.node_id in charter.members
             and ((self.is_synced and self.on_disk.get(node.index) == charter.shard_id) or _has_intact_data(node))
@@ -137,7 +147,26 @@ class DenseChecker(DurableChecker):
             self.world.judge(team)
             if team.troubled_ms < team.takeover_ms - CALM_MS:
                 self.fail(f"{node} takes over without a majority in a healthy shard")
-            self.world.end_promise(team, "a takeover without a majority")
+            if team.is_promised:
+                owed = {slot: set(self.world.history.shown[slot]) for slot in team.busy_slots}
+                self.world.end_promise(team, "a takeover without a majority")
+                team.owed, team.owed_since_ms = owed, self.world.now_ms
+            for other in team.nodes if team.cut_ms < team.takeover_ms - CALM_MS else ():
+                is_member = other.node_id in node.shard.charter.members and other.node_id in node.state.nodes
+                if is_member and other.is_running and other.started_ms < team.takeover_ms and other.shard.has_data:
+                    self._check_loss(team, other, node, f"{node} takes over although it reaches {other}")
+        elif (match := _JOINS.search(text)) and (team := self.world.team_of(node)).owed:
+            for master in team.nodes:
+                if master.node_id == match[1] and master.leads and node.shard.has_data:
+                    self._check_loss(team, node, master, f"{node} joins {master} without an order")
+
+    def _check_loss(self, team: Team, node: DurableNode, heir: DurableNode, text: str) -> None:
+        """Fail if ``node`` has an acknowledged write that ``heir`` lacks."""
+        assert isinstance(self.world, DenseWorld)
+        for slot, owed in team.owed.items():
+            if lost := self.world.history.kept(slot, owed, team.owed_since_ms) & set(node.numbers(slot)):
+                if lost := lost - set(heir.numbers(slot)):
+                    self.fail(f"{text}, and write {min(lost)} is lost")
 
     def _may_have_keys(self, node: DurableNode, slot: int) -> bool:
         """Allow for a FLUSHSLOTS that holds without the deletions before it, if neither was acknowledged.
@@ -194,6 +223,8 @@ class DenseWorld(DurableWorld):
         team.is_synced &= all(node.settings.appendonly and node.settings.appendfsync == "always" for node in team.nodes)
         if not self._is_healthy(team):
             team.troubled_ms = self.now_ms
+        if self.network.cut or self.network.rejected or self.typical_delay_ms > OBSERVE_MS:
+            team.cut_ms = self.now_ms
         team.note_files()
         charter = team.charter()
         if charter is not None and len(team.keepers(charter)) < charter.quorum:
@@ -208,7 +239,7 @@ class DenseWorld(DurableWorld):
         if not team.is_promised:
             for slot in team.busy_slots:
                 self.history.cut(slot, self.history.shown[slot])  # Earlier requests had no promise.
-            team.is_promised = True
+            team.is_promised, team.owed = True, {}
             self.trace("world", f"PROMISE holds for {_names(team)}")
 
     def end_promise(self, team: Team, reason: str, keeper_ids: tuple[str, ...] = ()) -> None:
@@ -216,6 +247,7 @@ class DenseWorld(DurableWorld):
 
         The nodes with ``keeper_ids`` must get all writes so far before an election of Redis's kind can choose them.
         """
+        team.owed = {}
         if team.is_promised:
             self.trace("world", f"PROMISE ends for {_names(team)}: {reason}")
             team.is_promised = False

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from cluster.durability.election import TAKEOVER_TERMS
 from cluster.simulation.durable.node import DurableNode
 from cluster.simulation.durable.steps import for_all, for_each
 from cluster.simulation.durable.world import DurableWorld
@@ -91,6 +90,6 @@ EXPECTATIONS: Final[dict[str, Perform]] = {
     "expect-own-shard": _each(_has_own_shard, "has no shard with an id of its own"),
     "expect-ordinary": _each(lambda node: not node.shard.is_active, "begins durable writes without a replica"),
     "expect-not-elected": _each(lambda node: not node.shard.leads, "is elected without complete data"),
-    "expect-no-takeover": _each(lambda node: node.shard.term < TAKEOVER_TERMS, "has taken over alone"),
+    "expect-no-takeover": _each(lambda node: not node.shard.charter.parents, "has taken over alone"),
 }
 """The rows of ``faults.KINDS`` for these checks."""

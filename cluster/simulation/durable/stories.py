@@ -91,8 +91,45 @@ def _loading_taker(_rng: Random) -> list[Fault]:
     ]
 
 
+def _busy_member(_rng: Random) -> list[Fault]:
+    """No node takes over while the port of a silent member accepts connections."""
+    return [
+        Fault(0, "stop", (2,), 3500),
+        Fault(0, "cut-power", (0,)),
+        Fault(100, "failover-takeover", (1,)),
+        Fault(3000, "expect-no-takeover", _ALL),
+    ]
+
+
+def _cut_off_majority(rng: Random) -> list[Fault]:
+    """A taker returns to a majority that was only cut off."""
+    return [Fault(0, "partition", (1,)), Fault(0, "failover-takeover", (1,)), Fault(rng.randrange(2300, 2900), "mend")]
+
+
+def _richer_member(_rng: Random) -> list[Fault]:
+    """A member with more data does not join a taker."""
+    return [
+        Fault(0, "partition", (1,)),
+        Fault(0, "failover-takeover", (1,)),
+        Fault(2200, "kill-all", (0, 2)),
+        Fault(2200, "mend"),
+        Fault(2200, "start", (0,)),
+        Fault(4000, "start", (2,)),
+    ]
+
+
+def _removed_master(_rng: Random) -> list[Fault]:
+    """A master that was removed while it was down gives up its slots."""
+    return [
+        Fault(0, "kill-all", (0,)),
+        *[Fault(2500, "forget", (member, 0)) for member in (1, 2)],
+        Fault(2600, "start", (0,)),
+        Fault(4000, "expect-replica", (0,)),
+    ]
+
+
 def _two_takers(rng: Random) -> list[Fault]:
-    """Takers that know nothing of each other begin different terms, and find each other by their claims."""
+    """Takers that know nothing of each other find each other by their claims."""
     return [
         Fault(0, "only-read", _ALL),
         Fault(300, "cut-power", (0,)),
@@ -400,7 +437,7 @@ def _scenario(
 STORIES: Final = {
     "durable-takeovers": _scenario(
         "TAKEOVER reaches a node that lags, loads, votes or stands still",
-        [_lagging_taker, _stopped_taker, _voting_taker, _loading_rival, _loading_taker, _early_taker],
+        [_lagging_taker, _stopped_taker, _voting_taker, _loading_rival, _loading_taker, _early_taker, _busy_member],
         Cluster(1, 2),
         1500,  # A load and a ballot outlast the hearing, which only Valkey's dialect can shorten.
         compatible_with=VALKEY_9_1,
@@ -408,7 +445,15 @@ STORIES: Final = {
     ),
     "durable-splits": _scenario(
         "members take over alone, or are forgotten",
-        [_two_takers, _empty_only_member, _forgotten_replica, _crossed_masters],
+        [
+            _two_takers,
+            _empty_only_member,
+            _forgotten_replica,
+            _crossed_masters,
+            _cut_off_majority,
+            _richer_member,
+            _removed_master,
+        ],
         Cluster(1, 2),
     ),
     "durable-files": _scenario(

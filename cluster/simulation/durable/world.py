@@ -100,8 +100,16 @@ class DurableWorld(World):
         """Undo CLUSTER FORGET and ``durable-writes no``."""
         for node in self.durable_nodes:
             self.introduce(node)
+            for master in self.durable_nodes:
+                if node.shard.exile and master.leads and master.shard.charter.slots == node.shard.charter.slots:
+                    self.reinstate(node, master)
             if node.state.myself.is_master and node.settings.durable_writes == "no":
                 node.order("CONFIG", "SET", "durable-writes", str(self.settings["durable_writes"]))
+
+    def reinstate(self, node: DurableNode, master: DurableNode) -> None:
+        """Let a node that has stopped in another shard give up its data, and join that of ``master``."""
+        if node.shard.exile and node.shard.charter.shard_id != master.shard.charter.shard_id:
+            node.order("CLUSTER", "REPLICATE", master.node_id)
 
     def introduce(self, node: DurableNode) -> None:
         """Let a node meet all nodes that it does not know."""

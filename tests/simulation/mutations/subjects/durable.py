@@ -121,6 +121,7 @@ MUTATIONS = [
         ":",
         "TAKEOVER does not ask the other members",
         "durable-takeovers",
+        4,
     ),
     Mutation(
         "durable-never-resigns",

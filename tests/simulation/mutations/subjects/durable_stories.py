@@ -24,10 +24,11 @@ MUTATIONS = [
     Mutation(
         "durable-lagging-taker",
         "cluster/durability/takeover.py",
-        "if any(not mine.has_data or rival.position > mine.position for rival in rivals):",
-        "if False:",
+        "if answer.has_data and answer.position > least]",
+        "if False]",
         "a replica takes over although a member with more data answers",
         "durable-takeovers",
+        4,
     ),
     Mutation(
         "durable-stopped-taker",
@@ -38,12 +39,13 @@ MUTATIONS = [
         "durable-takeovers",
     ),
     Mutation(
-        "durable-voting-taker",
-        "cluster/durability/election.py",
-        "if ctx.now_ms < self._ballot_until_ms and ctx.state.manual.accepts_loss:",
-        "if False:",
-        "a taker does not ask the members during a ballot",
+        "durable-hasty-taker",
+        "cluster/durability/takeover.py",
+        "node.link is not None and node.link.is_accepted:",
+        "False:",
+        "a node takes over although the port of a silent member accepts connections",
         "durable-takeovers",
+        10,
     ),
     Mutation(
         "durable-loading-rival",
@@ -52,6 +54,7 @@ MUTATIONS = [
         "is_urgent=shard.has_data",
         "a member that loads the last writes answers a taker as an empty node",
         "durable-takeovers",
+        12,
     ),
     Mutation(
         "durable-loading-taker",
@@ -69,13 +72,32 @@ MUTATIONS = [
         "False",
         "a new replica takes over by the rules of Redis",
         "durable-takeovers",
+        2,
     ),
     Mutation(
-        "durable-takers-share-a-term",
-        "cluster/durability/election.py",
-        " + int(shard.my_id[:5], 16)",
-        "",
-        "two takers begin the same term",
+        "durable-richer-member-joins",
+        "cluster/durability/lineage.py",
+        "shard.position > origin, not has_served",
+        "False, False",
+        "a member with more data joins a taker",
+        "durable-splits",
+        3,
+    ),
+    Mutation(
+        "durable-taker-never-returns",
+        "cluster/durability/lineage.py",
+        "shard.tell([sender], Kind.LIVES)",
+        "pass",
+        "a taker stays a master beside a living majority",
+        "durable-splits",
+        1,
+    ),
+    Mutation(
+        "durable-removal-is-forgotten",
+        "cluster/durability/lineage.py",
+        "header.sender in mine.removed",
+        "False",
+        "a removed master goes on claiming its slots",
         "durable-splits",
     ),
     Mutation(
@@ -85,6 +107,7 @@ MUTATIONS = [
         "False",
         "two takers never exchange a note, and both stay masters",
         "durable-splits",
+        2,
     ),
     Mutation(
         "durable-empty-only-member",
@@ -93,6 +116,7 @@ MUTATIONS = [
         "(shard.my_id,):",
         "the only member elects itself without data",
         "durable-splits",
+        7,
     ),
     # Files
     Mutation(
@@ -212,14 +236,6 @@ MUTATIONS = [
         6,
     ),
     Mutation(
-        "durable-masters-follow-each-other",
-        "cluster/durability/election.py",
-        "if myself.is_master and len(note.charter.members) == 1 and ",
-        "if False and ",
-        "a master yields to an epoch while its successor yields to its term",
-        "durable-splits",
-    ),
-    Mutation(
         "durable-keeps-smaller-epoch",
         "cluster/durability/engine.py",
         "if any(node.config_epoch > ctx",
@@ -250,6 +266,7 @@ MUTATIONS = [
         "if True",
         "a forgotten replica keeps its master from stepping down",
         "durable-splits",
+        12,
     ),
     Mutation(
         "durable-file-overrules-end",

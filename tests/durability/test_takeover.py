@@ -1,0 +1,333 @@
+"""TAKEOVER in a durable shard, the shards that it relates, and members that were removed."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.durability.records import Exile
+from cluster.durability.takeover import HEARING_MS
+from cluster.errors import CommandError
+from cluster.failover.operations import FailoverMode
+from cluster.simulation.clients.keys import entry, log_key
+from cluster.simulation.durable.node import DurableNode
+from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness, force_copies
+from tests.durability.test_elections import in_memory, restart, take_epoch
+
+# -- the hearing ------------------------------------------------------------------------------------------
+
+
+def test_a_takeover_in_a_healthy_shard_is_an_ordinary_election() -> None:
+    shard = ShardHarness()
+    master, taker, _ = shard.nodes
+    reply = shard.write(master, 1)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.elected([taker])
+    shard.settle()
+    assert reply.has_left and shard.values(taker) == [1]
+    assert (taker.shard.term, len(taker.shard.charter.members)) == (2, 3)
+
+
+def test_a_taker_that_stands_still_during_the_hearing_does_not_go_on_alone() -> None:
+    shard = ShardHarness(cluster_node_timeout=15_000)
+    master, taker, other = shard.nodes
+    shard.cut(taker)
+    shard.write(master, 1)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.run(100)
+    taker.stop()
+    shard.run(HEARING_MS)
+    taker.resume()
+    shard.run(200)
+    shard.mend()
+    shard.run(HEARING_MS)
+    assert not taker.shard.charter.parents and shard.values(other) == [1]
+
+
+def test_a_replica_that_lags_does_not_take_over_while_a_majority_answers() -> None:
+    shard = ShardHarness()
+    master, taker, other = shard.nodes
+    shard.cut_between(master, taker)
+    shard.write(master, 1)
+    shard.run(10)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.run(HEARING_MS + 200)
+    assert master.shard.leads and shard.values(other) == [1]
+    assert any("no takeover" in line for line in taker.log)
+
+
+def take_over_alone(shard: ShardHarness, *takers: DurableNode) -> None:
+    for taker in takers:
+        taker.fail_over(FailoverMode.TAKEOVER)
+    shard.until(lambda: all(node.shard.leads and not node.state.manual.end_ms for node in takers))
+
+
+def test_takeovers_that_know_nothing_of_each_other_end_with_one_master() -> None:
+    """Each taker is the only member of its charter, so only their claims to the slots bring them together."""
+    shard = ShardHarness()
+    master, first, second = shard.nodes
+    master.cut_power()
+    shard.cut_all()
+    take_over_alone(shard, first, second)
+    shard.run(100)
+    shard.mend()
+    shard.until(lambda: first.shard.leads != second.shard.leads and first.admits_clients())
+
+
+def test_an_empty_replica_does_not_take_over_from_the_only_node_with_data() -> None:
+    shard = in_memory()
+    master, taker, other = shard.nodes
+    restart(taker, other)
+    assert not shard.values(taker)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.run(HEARING_MS + 200)
+    shard.settle()
+    assert [shard.values(node) for node in shard.nodes] == [[1]] * 3 and not master.shard.charter.parents
+
+
+def test_a_replica_that_lags_does_not_take_over_while_the_other_one_loads_the_last_writes() -> None:
+    shard = ShardHarness()
+    master, taker, other = shard.nodes
+    shard.cut_between(master, taker)
+    reply = shard.write(master, 1)
+    shard.until(lambda: reply.has_left)
+    shard.slow_down_loads(2 * HEARING_MS)
+    force_copies(master)
+    shard.until(lambda: other.shard.is_loading and not other.shard.has_data)
+    master.cut_power()
+    taker.fail_over(FailoverMode.TAKEOVER)
+    assert shard.values(shard.elected([taker, other])) == [1]
+
+
+def test_a_new_replica_takes_over_before_it_is_in_the_shard_only_if_all_members_are_down() -> None:
+    shard = ShardHarness(4)
+    master, *others, taker = shard.nodes
+    taker.command("CLUSTER", "RESET")
+    shard.world.meet(taker, master)
+    shard.until(lambda: master.shard.my_id in taker.state.nodes)
+    shard.run(TIMEOUT_MS)
+    taker.replicate(master)
+    with pytest.raises(CommandError, match="not yet joined"):
+        taker.fail_over(FailoverMode.TAKEOVER)
+    for node in (master, others[0]):
+        node.cut_power()
+    shard.run(3 * TIMEOUT_MS)
+    with pytest.raises(CommandError, match=f"not yet joined the durable shard of {others[1].shard.my_id}"):
+        taker.fail_over(FailoverMode.TAKEOVER)
+    others[1].cut_power()
+    shard.run(3 * TIMEOUT_MS)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    assert taker.state.myself.is_master
+
+
+def test_a_node_that_takes_over_alone_deletes_the_keys_of_its_former_shard() -> None:
+    shard = ShardHarness(shards=2)
+    taker = next(node for node in shard.nodes if node.state.myself.master is node.state.owners[0])
+    shard.cut(taker)
+    taker.inside(lambda: taker.server.keyspace.databases[0].set_string(log_key(16000), entry(1)))
+    assert taker.numbers(16000)
+    taker.replication.state.has_synchronised, taker.state.has_foreign_data = False, True
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.until(lambda: taker.shard.leads)
+    assert not taker.numbers(16000)
+
+
+def test_a_node_takes_over_alone_when_no_majority_answers() -> None:
+    shard = ShardHarness()
+    taker = shard.nodes[1]
+    shard.cut(taker)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.run(HEARING_MS - 200)
+    assert not taker.shard.leads
+    shard.elected([taker])
+    assert taker.shard.charter.members == (taker.shard.my_id,)
+
+
+def test_the_only_member_needs_an_operator_after_it_has_lost_its_data() -> None:
+    shard = in_memory()
+    taker = shard.nodes[1]
+    shard.cut(taker)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.elected([taker])
+    restart(taker)
+    shard.run(2 * TIMEOUT_MS)
+    assert not taker.shard.leads
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.elected([taker])
+
+
+def written(shard: ShardHarness, master: DurableNode, value: int) -> None:
+    reply = shard.write(master, value)
+    shard.until(lambda: reply.has_left)
+
+
+def with_laggards(members: int, laggards: int) -> ShardHarness:
+    """Return a shard whose last nodes are down, and lack the write 1."""
+    shard = ShardHarness(members, appendfsync="always")
+    for node in shard.nodes[-laggards:]:
+        node.kill()
+    written(shard, shard.nodes[0], 1)
+    shard.run(20)
+    return shard
+
+
+def has_logged(node: DurableNode, text: str) -> bool:
+    return any(text in line for line in node.log)
+
+
+def test_no_node_takes_over_while_the_port_of_a_member_accepts_connections() -> None:
+    shard = with_laggards(3, 1)
+    master, busy, taker = shard.nodes
+    master.kill()
+    busy.stop()
+    taker.start()
+    shard.run(100)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.until(lambda: has_logged(taker, f"member {busy.node_id} accepts connections"))
+    assert not taker.shard.leads
+    busy.cut_power()
+    take_over_alone(shard, taker)
+
+
+def test_no_node_takes_over_while_a_minority_with_more_data_answers() -> None:
+    shard = with_laggards(5, 1)
+    *gone, survivor, taker = shard.nodes
+    for node in gone:
+        node.kill()
+    taker.start()
+    shard.run(100)
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.until(lambda: has_logged(taker, f"member {survivor.node_id} has more data"))
+    take_over_alone(shard, survivor)
+    shard.until(survivor.admits_clients)
+    assert shard.values(taker) == [1]
+
+
+# -- after a takeover -------------------------------------------------------------------------------------
+
+
+def taken_over_by_laggards(members: int, laggards: int) -> ShardHarness:
+    """Return a shard whose last node has taken over without the write 1. The nodes with that write are down."""
+    shard = with_laggards(members, laggards)
+    for node in shard.nodes[:-laggards]:
+        node.kill()
+    for node in shard.nodes[-laggards:]:
+        node.start()
+    shard.run(100)
+    take_over_alone(shard, shard.nodes[-1])
+    return shard
+
+
+def test_a_member_with_more_data_keeps_it_until_the_operator_gives_it_a_master() -> None:
+    shard = taken_over_by_laggards(5, 2)
+    former, *_, taker = shard.nodes
+    shard.until(taker.admits_clients)
+    written(shard, taker, 2)
+    for _ in range(2):
+        restart(former) if former.is_running else former.start()
+        shard.until(lambda: not former.is_starting and former.shard.exile is Exile.SUPERSEDED)
+        shard.run(TIMEOUT_MS)
+        assert shard.values(former) == [1] and not former.state.myself.slot_count
+    assert b"durable_stopped:superseded" in former.command("CLUSTER", "INFO")
+    former.fail_over(FailoverMode.TAKEOVER)
+    shard.until(lambda: has_logged(former, "no takeover"))
+    former.command("CLUSTER", "REPLICATE", taker.node_id)
+    shard.until(lambda: former.node_id in taker.shard.charter.members)
+    assert shard.values(former) == [2]
+
+
+def test_a_member_with_more_data_replaces_a_taker_that_has_not_served() -> None:
+    shard = taken_over_by_laggards(3, 1)
+    former, _, taker = shard.nodes
+    former.start()
+    shard.until(lambda: has_logged(former, "with less data than I have"))
+    assert b"durable_stopped:ahead" in former.command("CLUSTER", "INFO")
+    take_over_alone(shard, former)
+    shard.until(former.admits_clients)
+    assert shard.values(taker) == [1]
+
+
+def test_a_majority_that_returns_undoes_a_takeover_that_has_not_served() -> None:
+    shard = taken_over_by_laggards(3, 1)
+    for node in shard.nodes[:2]:
+        node.start()
+    shard.settle()
+    assert [shard.values(node) for node in shard.nodes] == [[1]] * 3
+
+
+@pytest.mark.parametrize("values", [[], [1]])
+def test_a_majority_that_was_only_cut_off_goes_on_and_the_taker_returns(values: list[int]) -> None:
+    shard = ShardHarness()
+    master, _, taker = shard.nodes
+    shard.cut(taker)
+    take_over_alone(shard, taker)
+    for value in values:
+        written(shard, master, value)
+    shard.mend()
+    shard.settle()
+    assert master.shard.leads and master.shard.term == 1 and shard.values(taker) == values
+
+
+def test_a_new_shard_that_has_served_stops_beside_a_living_majority_and_keeps_its_data() -> None:
+    shard = ShardHarness(5)
+    master, _, _, helper, taker = shard.nodes
+    shard.cut(helper, taker)
+    take_over_alone(shard, taker)
+    shard.until(taker.admits_clients)
+    written(shard, taker, 1)
+    written(shard, master, 2)
+    shard.mend()
+    shard.until(lambda: taker.shard.exile and helper.shard.exile and master.admits_clients())
+    shard.run(TIMEOUT_MS)
+    assert [shard.values(node) for node in shard.nodes] == [[2], [2], [2], [1], [1]]
+    assert all(node.state.owners[SLOT].node_id == master.node_id for node in shard.nodes)
+
+
+def test_a_former_master_with_a_greater_epoch_joins_the_taker() -> None:
+    shard = ShardHarness(2)
+    master, taker = shard.nodes
+    shard.cut(master)
+    take_over_alone(shard, taker)
+    take_epoch(master, 50)
+    shard.mend()
+    shard.settle()
+    assert taker.shard.leads
+
+
+def test_a_member_with_more_data_stops_also_after_the_taker_has_ended_and_begun_durable_writes() -> None:
+    shard = taken_over_by_laggards(5, 2)
+    former, second, _, helper, taker = shard.nodes
+    shard.until(lambda: taker.admits_clients() and helper.admits_clients())
+    for node in shard.nodes[:3]:
+        shard.forget(taker, node)
+        shard.forget(helper, node)
+    for mode, member in (("no", former), ("yes", second)):
+        taker.request([["CONFIG", "SET", "durable-writes", mode]], lambda _replies: None)
+        shard.run(TIMEOUT_MS)
+        assert taker.shard.is_active is (mode == "yes")
+        member.start()
+        shard.until(lambda node=member: not node.is_starting and node.shard.exile is Exile.SUPERSEDED)  # type: ignore[misc]
+        assert shard.values(member) == [1]
+
+
+# -- removal ----------------------------------------------------------------------------------------------
+
+
+def test_a_removed_master_redirects_takes_nothing_over_and_can_be_added_again() -> None:
+    shard = ShardHarness(appendfsync="always")
+    former, *others = shard.nodes
+    former.kill()
+    master = shard.elected(others)
+    shard.until(lambda: all(node.admits_clients() for node in others))
+    for node in others:
+        shard.forget(node, former)
+    written(shard, master, 1)
+    former.start()
+    shard.until(lambda: not former.is_starting and former.shard.exile is Exile.REMOVED)
+    with pytest.raises(CommandError, match="MOVED"):
+        former.command("GET", log_key(SLOT))
+    with pytest.raises(CommandError, match="I was removed"):
+        former.fail_over(FailoverMode.TAKEOVER)
+    for node in others:
+        shard.world.meet(node, former)
+    shard.settle()
+    assert shard.values(former) == [1] and not master.shard.charter.removed
