@@ -26,6 +26,7 @@ MUTATIONS = [
         "has_majority = True",
         "a stalled switch replaces the master",
         "durable-false-alarms",
+        9,
     ),
     Mutation(
         "silence-counts-own-stall",
@@ -34,6 +35,7 @@ MUTATIONS = [
         "elapsed_ms",
         "the time in which an observer has not looked counts as silence",
         "durable-false-alarms",
+        4,
     ),
     Mutation(
         "silence-waits-for-tcp",
@@ -42,6 +44,7 @@ MUTATIONS = [
         "",
         "a master is replaced because TCP repeats a probe's byte late",
         "durable-false-alarms",
+        3,
     ),
     Mutation(
         "silence-ordinary-master-serves-on",
@@ -50,6 +53,7 @@ MUTATIONS = [
         "pass",
         "an ordinary master that was replaced early accepts writes until the node timeout",
         "silent-master",
+        1,
     ),
     Mutation(
         "silence-stale-replica",
