@@ -117,6 +117,7 @@ class Takeover:
             return False
         if node_id not in self._accepted_ms:
             self._accepted_ms[node_id] = 0
+            self._until_ms = max(self._until_ms, ctx.now_ms + RECONNECT_MS)
             links.close_link(ctx, node.link)
             links.open_link(ctx, node)
         elif node.link is not None and node.link.is_accepted:

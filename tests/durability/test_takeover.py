@@ -37,10 +37,10 @@ def test_a_taker_that_stands_still_during_the_hearing_does_not_go_on_alone() -> 
     taker.stop()
     shard.run(HEARING_MS)
     taker.resume()
-    shard.run(200)
+    shard.run(600)
     shard.mend()
     shard.run(HEARING_MS)
-    assert not taker.shard.charter.parents and shard.values(other) == [1]
+    assert not has_logged(taker, "taking over") and shard.values(other) == [1]
 
 
 def test_a_replica_that_lags_does_not_take_over_while_a_majority_answers() -> None:

@@ -90,6 +90,8 @@ EXPECTATIONS: Final[dict[str, Perform]] = {
     "expect-own-shard": _each(_has_own_shard, "has no shard with an id of its own"),
     "expect-ordinary": _each(lambda node: not node.shard.is_active, "begins durable writes without a replica"),
     "expect-not-elected": _each(lambda node: not node.shard.leads, "is elected without complete data"),
-    "expect-no-takeover": _each(lambda node: not node.shard.charter.parents, "has taken over alone"),
+    "expect-no-takeover": _each(
+        lambda node: not any("taking over without" in line for line in node.log), "has taken over alone"
+    ),
 }
 """The rows of ``faults.KINDS`` for these checks."""

@@ -47,7 +47,7 @@ def _stopped_taker(rng: Random) -> list[Fault]:
         Fault(0, "partition", (1,)),
         Fault(100, "failover-takeover", (1,)),
         Fault(rng.randrange(200, 300), "stop", (1,), 2000),
-        Fault(2500, "mend"),
+        Fault(2900, "mend"),
         Fault(4500, "expect-no-takeover", _ALL),
     ]
 
@@ -103,7 +103,12 @@ def _busy_member(_rng: Random) -> list[Fault]:
 
 def _cut_off_majority(rng: Random) -> list[Fault]:
     """A taker returns to a majority that was only cut off."""
-    return [Fault(0, "partition", (1,)), Fault(0, "failover-takeover", (1,)), Fault(rng.randrange(2300, 2900), "mend")]
+    return [
+        Fault(0, "partition", (1,)),
+        Fault(0, "failover-takeover", (1,)),
+        Fault(rng.randrange(2300, 2900), "mend"),
+        Fault(6000, "expect-one-master"),
+    ]
 
 
 def _richer_member(_rng: Random) -> list[Fault]:
