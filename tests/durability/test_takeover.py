@@ -331,3 +331,18 @@ def test_a_removed_master_redirects_takes_nothing_over_and_can_be_added_again() 
         shard.world.meet(node, former)
     shard.settle()
     assert shard.values(former) == [1] and not master.shard.charter.removed
+
+
+def test_a_removal_is_remembered_through_an_end_and_a_new_beginning() -> None:
+    shard = ShardHarness()
+    master, other, removed = shard.nodes
+    removed.kill()
+    for node in (master, other):
+        shard.forget(node, removed)
+    for mode in ("no", "yes"):
+        shard.run(TIMEOUT_MS)
+        master.request([["CONFIG", "SET", "durable-writes", mode]], lambda _replies: None)
+    shard.run(TIMEOUT_MS)
+    removed.start()
+    shard.until(lambda: not removed.is_starting and removed.shard.exile is Exile.REMOVED)
+    assert removed.shard.charter.shard_id != master.shard.charter.shard_id

@@ -130,7 +130,7 @@ def _replicas(facts: Sequence[Facts]) -> Iterator[Finding]:
             yield Finding(Severity.WARNING, f"{node.address} is on the same host as its master {master.address}")
         if failure := failing_replicas.failure_of(info_fields(fact.info)):
             yield Finding(Severity.ERROR, f"{node.address} {failure}", failing_replicas.ADVICE)
-        elif fact.text("master_link_status") != "up":
+        elif fact.text("master_link_status") != "up" and not durable_shards.has_stopped(fact):
             yield _link_down(fact, facts)
 
 

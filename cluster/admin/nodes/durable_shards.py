@@ -81,6 +81,11 @@ def check_key_by_key(context: Context, node: ClusterNode, cause: str, remedy: st
     )
 
 
+def has_stopped(fact: Facts) -> bool:
+    """Return whether a node waits for an operator, and so does not replicate."""
+    return fact.text("durable_stopped") in _STOPS
+
+
 def findings(facts: Sequence[Facts]) -> Iterator[Finding]:
     """Examine the durable shards for ``doctor``."""
     with_bad_disk = {fact.node.node_id for fact in facts if fact.text("durable_failing_files")}

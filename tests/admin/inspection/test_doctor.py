@@ -58,6 +58,15 @@ def test_silent_members_of_a_durable_shard_are_found(state: str, severity: Sever
     assert finding.severity is severity and remedy in finding.advice
 
 
+@pytest.mark.parametrize(("reason", "remedy"), [("removed", "CLUSTER RESET"), ("superseded", "CLUSTER REPLICATE")])
+def test_a_node_that_has_stopped_in_its_durable_shard_gets_one_finding(reason: str, remedy: str) -> None:
+    *others, last = facts_of(healthy())
+    assert not last.node.is_master
+    last = with_info(last, "durable_state:fail", f"durable_stopped:{reason}", "master_link_status:down")
+    (finding,) = examine([*others, last])
+    assert finding.severity is Severity.ERROR and remedy in finding.advice
+
+
 @pytest.mark.parametrize("state", ["disk-error", "fail"])
 def test_check_and_doctor_name_a_failing_disk_and_advise_no_takeover(
     state: str, monkeypatch: pytest.MonkeyPatch
