@@ -184,6 +184,7 @@ MUTATIONS = [
         "False",
         "a replica keeps a stalled link after a partition",
         "durable-returns",
+        14,
     ),
     Mutation(
         "durable-uncommittable-change",
