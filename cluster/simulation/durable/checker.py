@@ -35,6 +35,8 @@ class DurableChecker(Checker):
     def __init__(self, world: AnySimulation) -> None:
         super().__init__(world)
         self._masters: dict[tuple[str, int], SimulatedNode] = {}
+        self._misled: set[DurableNode] = set()
+        """The replicas that have got a misspelled command."""
         self._ballots: dict[tuple[str, int, str], str] = {}
 
     def on_exit(self, server: SimulatedServer, output: str) -> None:
@@ -49,6 +51,10 @@ class DurableChecker(Checker):
             self.fail(f"{node} asks the masters of other shards for votes")
         if text.startswith(_FAILED_COMMAND) and _MISSPELLED in text:
             node.expected_errors += 1
+            self._misled.add(node)
+        elif text.startswith(_FAILED_COMMAND) and "EXECABORT" in text and node in self._misled:
+            node.expected_errors += not node.shard.is_active  # An ordinary replica goes on to the transaction's end.
+            self._misled.remove(node)
 
     def on_send(self, node: SimulatedNode, target: SimulatedNode, message: Message) -> None:
         if not isinstance(message.body, Module) or message.body.type == KEY_MESSAGE:

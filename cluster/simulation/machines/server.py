@@ -88,6 +88,8 @@ class SimulatedServer(Host):
         self.bad_disk_ms = 0
         """The last time at which the disk was seen with little room or failing; 0: never."""
         self._slowest_sync_ms = 0
+        self._owes_shutdown = False
+        """True after a SIGTERM that waits for the end of the start."""
         self.expected_errors = 0
         """The number of internal errors that faults have caused in the latest process on purpose."""
         self.backup: dict[str, bytes] | None = None
@@ -159,7 +161,7 @@ class SimulatedServer(Host):
 
     def process_ends(self) -> None:
         super().process_ends()
-        self.is_starting = False
+        self.is_starting = self._owes_shutdown = False
         if self.process.exit_code not in (0, -signal.SIGKILL):
             self.world.checker.on_exit(self, self.process.console.text.decode(errors="replace"))
         self.world.history.ended(self)
@@ -168,12 +170,13 @@ class SimulatedServer(Host):
         """Start the process if it is down, or as soon as the shutdown that it has begun is over."""
         if not self.is_running:
             self.start()
-        elif self.server.stopping.is_requested or self.server.stopping.in_progress:
+        elif self.server.stopping.is_requested or self.server.stopping.in_progress or self._owes_shutdown:
             self.scheduler.after(10, self.start_when_down)
 
     def shut_down(self) -> None:
         """Send SIGTERM. The process ends some time later, or refuses."""
         if self.is_running:
+            self._owes_shutdown = self.is_starting
             self.process.send_signal(signal.SIGTERM)
             self.process.run_now()
 
