@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.durability.records import Exile, format_charter
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.simulation.durable.node import DurableNode
@@ -92,6 +93,28 @@ def test_members_that_do_not_hear_of_the_end_elect_a_master_and_leave_one_later(
     shard.mend()
     shard.until(lambda: not any(node.durability.is_wanted for node in shard.nodes))
     shard.until(lambda: [node for node in shard.nodes if node.state.myself.is_master] == [heir])
+
+
+def test_a_node_that_was_removed_before_no_and_yes_is_told_so() -> None:
+    shard = ShardHarness(appendfsync="always")
+    master, replica, removed = shard.nodes
+    removed.cut_power()
+    for node in (master, replica):
+        shard.forget(node, removed)
+    assert [switch(master, mode) for mode in ("no", "yes")] == [b"OK", b"OK"]
+    removed.start()
+    shard.until(lambda: removed.shard.exile is Exile.REMOVED)
+
+
+def test_a_member_acknowledges_no_marks_of_the_next_shard_before_it_has_joined() -> None:
+    """Both shards are in term 1, and share a stream."""
+    shard = ShardHarness()
+    master, replica, _ = shard.nodes
+    shard.cut_all()
+    assert shard.mark(replica, 1, 100, 1)
+    charter = format_charter(master.shard.charter._replace(shard_id="f" * 40))
+    replica.inside(lambda: replica.durability.commits.on_mark(f"1 101 0 0 {charter}".encode(), replica.now_ms))
+    assert not shard.mark(replica, 1, 102, 1)
 
 
 def test_the_record_of_an_end_wins_over_the_configuration_file() -> None:

@@ -80,6 +80,7 @@ EXPECTATIONS: Final[dict[str, Perform]] = {
     "expect-commits": _together(_commit, "no master commits writes, although a majority is there"),
     "expect-election": _together(_elect, "two of three members have complete data, and elect no master"),
     "expect-durable": _each(lambda node: node.shard.is_active, "has ended durable writes without a majority"),
+    "expect-no-end": _each(lambda node: node.settings.durable_writes != "no", "takes the order although it is cut off"),
     "expect-no-copy": _each(_has_continued, "needs a full copy after its restart"),
     "expect-replica": _each(lambda node: node.state.myself.is_replica, "is a master without an election"),
     "expect-resigned": _each(lambda node: node.shard.has_resigned, "does not step down without a majority"),

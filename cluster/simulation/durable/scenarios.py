@@ -188,6 +188,7 @@ def _lonely_order(rng: Random, nodes: list[int]) -> list[Fault]:
         Fault(0, "partition", (nodes[0],)),
         Fault(rng.randrange(20, 280), "end-durable-writes", (nodes[0],)),
         Fault(3400, "expect-durable", (nodes[0],)),
+        Fault(3400, "expect-no-end", (nodes[0],)),
     ]
 
 

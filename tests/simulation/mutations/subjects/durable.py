@@ -141,10 +141,10 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-ends-without-majority",
-        "cluster/durability/commits.py",
-        "return self._lease_until_ms - LEASE_MS >= since_ms",
-        "return self._lease_until_ms >= since_ms",
-        "the lease is enough to end durable writes",
+        "cluster/durability/orders.py",
+        " or progress[node.node_id].marked_ms < asked_ms:",
+        ":",
+        "answers from before the order are enough to end durable writes",
         "durable-orders",
     ),
     Mutation(

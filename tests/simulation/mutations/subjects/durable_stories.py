@@ -210,6 +210,7 @@ MUTATIONS = [
         "if False:",
         "the other masters elect a replica of a durable shard",
         "durable-beginnings",
+        1,
     ),
     Mutation(
         "durable-shard-is-secret",
@@ -218,6 +219,7 @@ MUTATIONS = [
         "pass",
         "a master does not tell the other masters that its shard is durable",
         "durable-beginnings",
+        1,
     ),
     Mutation(
         "durable-begins-without-replica",
@@ -226,15 +228,7 @@ MUTATIONS = [
         "None",
         "durable writes begin while a replica is away",
         "durable-beginnings",
-    ),
-    Mutation(
-        "durable-acknowledges-next-shard",
-        "cluster/durability/commits.py",
-        'self._stream.required_replid = ""  #',
-        "pass  #",
-        "a member of an ended shard acknowledges the marks of the next one",
-        "durable-beginnings",
-        6,
+        12,
     ),
     Mutation(
         "durable-keeps-smaller-epoch",
@@ -292,5 +286,6 @@ MUTATIONS = [
         "return is_committed and any(",
         "durable writes end although a member has not stored the end",
         "durable-beginnings",
+        3,
     ),
 ]
