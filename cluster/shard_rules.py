@@ -20,6 +20,8 @@ class ShardRules(NamedTuple):
     """The stream has marks between its writes. A replica keeps its position in it, because elections compare those."""
     needs_quick_links: bool = False
     """Replies wait for the links between the shard's nodes."""
+    follows_failing_disk: bool = False
+    """A replica also synchronises with a master whose disk fails. It may need that to elect a successor."""
 
 
 ORDINARY: Final = ShardRules()

@@ -135,6 +135,10 @@ class Commits:
         is_committed = self.committed >= charter.position[1] or len(charter.members) <= 2
         return is_committed and all(ack is not None and ack.index >= charter.position[1] for ack in acks)
 
+    def is_greeted(self) -> bool:
+        """Return whether a replica waits for the mark that repeats its greeting."""
+        return bool(self._greetings)
+
     def expects_ack(self, now_ms: int) -> bool:
         """Return whether the last mark is under way, and will probably be committed in a moment."""
         is_under_way = self.committed < self._shard.position[1]

@@ -180,7 +180,7 @@ class Durability:
                 self._invariants.check_members(members)
             if shard.charter.mode == "no" and self.commits.do_all_agree():
                 shard.end()
-            elif self.commits.is_mark_due and not shard.yields_to_heirs:
+            elif self.commits.is_mark_due and (not shard.yields_to_heirs or self.commits.is_greeted()):
                 self.is_gathering = shard.charter.mode == "yes" and self.commits.expects_ack(now_ms)
                 if not self.is_gathering:
                     self.commits.mark(now_ms)

@@ -80,7 +80,7 @@ class Shard:
         self.has_resigned = False
         """True on a master that asks for a successor (resignation.py)."""
         self.yields_to_heirs = False
-        """True if the reason is its disk. It appends no mark then, because a mark delays the members' votes."""
+        """True if the reason is its disk. It only answers greetings then, because a mark delays the members' votes."""
         self.resigned_ms = self.heirs_since_ms = 0
         self.heard_ms = 0
         """The last sign of life of the master of ``term``; 0: no such master is known."""

@@ -46,6 +46,8 @@ class HandshakeOptions:
     """The destination of the snapshot in log lines: ``to disk`` or ``to parser``."""
     capabilities: tuple[bytes, ...] = ()
     """Further values of REPLCONF capa."""
+    follows_failing_disk: bool = False
+    """True if the handshake goes on after the master has answered PING with MISCONF."""
 
     def address_commands(self) -> list[tuple[bytes, ...]]:
         """Return the commands that tell the master under which address to list this replica."""
@@ -192,7 +194,8 @@ class MasterHandshake:
 
     def _ping_reply(self, line: bytes, actions: list[Action]) -> None:
         # Old versions use other texts to request a password. Such a server is a master too.
-        if not line.startswith((b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted", _YIELDS)):
+        is_master = line.startswith((b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted", _YIELDS))
+        if not is_master and not (self.options.follows_failing_disk and line.startswith(b"-MISCONF")):
             self._give_up(actions, f"Error reply to PING from master: '{_text(line)}'")
             return
         actions.append(Log("notice", "Master replied to PING, replication can continue..."))

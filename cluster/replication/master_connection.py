@@ -56,6 +56,7 @@ class MasterConnection:
                 failover=state.failover is FailoverState.IN_PROGRESS,
                 load_target="to parser" if loads_directly else "to disk",
                 capabilities=(*self._replication.guard.capabilities(), *names),
+                follows_failing_disk=state.rules.follows_failing_disk,
             )
         )
         return self.handshake.connected()

@@ -14,7 +14,7 @@ from cluster.node.durable import disk_watch
 from cluster.persistence.aof_adapter import AofState
 from cluster.simulation.durable.node import DurableNode
 from cluster.simulation.system.files import SimulatedFiles
-from tests.durability.harness import ShardHarness, adapter_of
+from tests.durability.harness import ShardHarness, adapter_of, force_copies
 
 LONG = {"cluster_node_timeout": 15_000}
 
@@ -81,6 +81,20 @@ def test_no_role_changes_without_a_majority_of_working_disks(count: int) -> None
     repair(shard, *shard.nodes)
     shard.until(lambda: reply.has_left)
     assert master.leads and master.shard.term == term
+
+
+@pytest.mark.parametrize("load_ms", [0, 500])
+def test_a_restarted_member_joins_a_master_with_a_failing_disk_and_helps_to_replace_it(load_ms: int) -> None:
+    """Its vote counts only after the master has answered its greeting. After a slow load, that master has resigned."""
+    shard = ShardHarness(3, appendfsync="everysec", **LONG)
+    master, heir, late = shard.nodes
+    late.kill()
+    fail_file(shard, master)
+    if load_ms:
+        force_copies(master)
+        shard.world.settings["key_load_delay"] = load_ms * 1000
+    late.start()
+    shard.until(lambda: any(node.leads and node.admits_clients() for node in (heir, late)))
 
 
 def test_a_member_with_a_failing_disk_is_no_candidate() -> None:
