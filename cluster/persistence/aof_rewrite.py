@@ -329,7 +329,11 @@ class AofRewriting:
             self.limited_until_unix_s = 0
             return False
         unix_s = clock.unix_ms() // 1000
+        # A member of a durable shard does not count without a file, so its pauses are seconds instead of minutes.
+        is_urgent = self._aof.state is AofState.WAIT_REWRITE and self._host.outlives_disk_errors()
         if self.limited_until_unix_s:
+            if is_urgent:
+                self.limited_until_unix_s = min(self.limited_until_unix_s, unix_s + self.limit_minutes)
             if unix_s < self.limited_until_unix_s:
                 return True
             self.limited_until_unix_s = 0
@@ -339,7 +343,7 @@ class AofRewriting:
         self._host.log(
             "warning",
             "Background AOF rewrite has repeatedly failed and triggered the limit, will retry in "
-            f"{self.limit_minutes} minutes",
+            f"{self.limit_minutes} {'seconds' if is_urgent else 'minutes'}",
         )
         return True
 

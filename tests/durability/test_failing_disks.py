@@ -11,6 +11,7 @@ import pytest
 from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.node.durable import disk_watch
+from cluster.persistence import aof_rewrite
 from cluster.persistence.aof_adapter import AofState
 from cluster.simulation.durable.node import DurableNode
 from cluster.simulation.system.files import SimulatedFiles
@@ -139,6 +140,19 @@ def test_a_file_beyond_retries_is_replaced_before_its_member_counts_again(
     member.start()
     shard.until(lambda: not member.is_loading)
     assert shard.values(member) == [1]
+
+
+def test_a_member_whose_new_file_has_often_lacked_room_returns_within_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
+    shard = ShardHarness(2, **LONG)
+    master, member = shard.nodes
+    monkeypatch.setattr(disk_watch, "UNWRITTEN_BYTES_MAX", 10)
+    member.set_disk_failing(True)
+    reply = shard.write(master, 1)
+    shard.until(lambda: member.server.aof.state is AofState.OFF)
+    member.set_disk_failing(False)
+    with mock.patch.object(aof_rewrite, "rewrite_file", return_value=False):
+        shard.until(lambda: member.server.aof.rewrites.limit_minutes == 2, 5000)
+    shard.until(lambda: reply.has_left, 3000)
 
 
 def test_no_rewrite_begins_while_writes_wait_for_the_old_file() -> None:
