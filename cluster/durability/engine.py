@@ -209,7 +209,9 @@ class Durability:
             shard.leave()
         if not shard.is_active:
             # A master that serves has made sure that it was not replaced while it was away.
-            is_ready = state.myself.is_master and state.myself.replicas and state.health is ClusterHealth.OK
+            # Without a replica it begins only to replace the record of an end, which a restart would obey.
+            has_reason = state.myself.replicas or (shard.has_ended and state.myself.slot_count)
+            is_ready = state.myself.is_master and has_reason and state.health is ClusterHealth.OK
             if not is_ready or shard.wanted_mode == "no" or self.orders.unready_replica() is not None:
                 return
             shard.log("this master begins durable writes.")

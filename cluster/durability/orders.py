@@ -21,7 +21,10 @@ NOT_IN_STEP: Final = (
     "Node {} is away or not in step, and all nodes of the shard must agree. Wait for it, or remove it with "
     "redis-cluster-cli del-node or CLUSTER FORGET"
 )
-NOT_SERVING: Final = "This master is not in step with its cluster or shard. Wait until it serves"
+NOT_SERVING: Final = (
+    "This master is not in step with its cluster or shard. Wait until it serves. If most members are gone for good, "
+    "send CLUSTER FAILOVER TAKEOVER to the node with the greatest durable_position"
+)
 
 
 class Orders:

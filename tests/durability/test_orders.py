@@ -126,6 +126,19 @@ def test_the_record_of_an_end_wins_over_the_configuration_file() -> None:
     assert master.settings.durable_writes == "no"
 
 
+def test_yes_replaces_the_record_of_an_end_also_on_a_master_without_replicas() -> None:
+    shard = ordinary_shard()
+    master, *replicas = shard.nodes
+    for replica in replicas:
+        replica.cut_power()
+        shard.forget(master, replica)
+    assert switch(master, "yes") == b"OK"
+    master.kill()
+    master.start()
+    shard.run(100)
+    assert master.settings.durable_writes == "yes"
+
+
 def test_a_replica_ignores_its_own_setting_also_after_its_promotion() -> None:
     shard = ordinary_shard()
     replica = shard.nodes[1]
