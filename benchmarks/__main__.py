@@ -1,6 +1,7 @@
 """Measure Hashslot and redis-server, and write benchmarks/*.json, benchmarks/RESULTS.md and the figures of README.md.
 
 A complete run takes about an hour on two cores. --quick makes a tenth of the requests, and writes nothing.
+`lost-machine` needs root, `ip` and `etcd`. Without them, a complete run leaves it out and says so.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from benchmarks import (
     headlines,
     key_memory,
     latency,
+    lost_machine,
     passed_on,
     persistence,
     replicated,
@@ -35,7 +37,6 @@ from benchmarks import (
 )
 from benchmarks.figures import Progress, Section, save
 from tests.support.real_servers import real_redis_missing
-from tests.support.servers import OurNode
 
 
 def main() -> int:
@@ -53,17 +54,20 @@ def main() -> int:
     if reason := real_redis_missing():
         print(f"benchmarks compare with redis-server: {reason}", file=sys.stderr)
         return 1
-    with OurNode() as node:
-        build = node.info("server")["hashslot_build"]
+    build, status = report.our_build(), 0
     for name, measure in measurements(options.quick).items():
         if options.names and name not in options.names:
+            continue
+        if name == "lost-machine" and (reason := lost_machine.missing()):
+            print(f"{name} is not measured: {reason}", file=sys.stderr)
+            status = 1 if options.names else 0
             continue
         section = measure(progress_for(name))
         print("", name, section.command, section.remark, "", *report.table(section), sep="\n", flush=True)
         if not options.quick:
             save(name, section, report.conditions(build, datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d")))
             write_pages()
-    return 0
+    return status
 
 
 def write_pages() -> None:
@@ -95,6 +99,7 @@ def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
         "persistence": lambda progress: persistence.measure(0.05 if quick else 1.0, progress),
         "outage": lambda progress: availability.measure(few, progress),
         "sentinel": lambda progress: sentinel_outage.measure(1 if quick else 10, progress),
+        "lost-machine": lambda progress: lost_machine.measure(1 if quick else 7, progress),
         "resharding": lambda progress: resharding.measure(1 if quick else 3, scale, progress),
         "whole-moves": lambda progress: resharding.measure_whole_moves(1 if quick else 3, scale, progress),
         "setslot": lambda progress: setslot.measure(few, scale, progress),

@@ -17,7 +17,7 @@ from tests.support.writers import ContinuousWriter
 NODE_TIMEOUT_MS: Final = 15_000
 """The default of both servers. Clusters of tests have a shorter one."""
 SIGNALS: Final = (signal.SIGKILL, signal.SIGTERM, signal.SIGSTOP)
-"""SIGSTOP stands for a lost machine: the master answers nothing, and no connection is closed or refused."""
+"""After SIGSTOP, the master answers nothing, and no connection is closed or refused."""
 FAILOVER_SECONDS: Final = 60.0
 MASTERS: Final = 3
 PING_SECONDS: Final = 1.0

@@ -15,7 +15,7 @@ SHOWN: Final = (
     ("processor time of a request in pipelines of 16, mean of 48 everyday cases", "everyday", "all cases, -P 16"),
     ("the same without pipelines", "everyday", "all cases, -P 1"),
     ("time without writes after a master's process dies (`kill -9`)", "outage", "SIGKILL"),
-    ("time without writes after a master falls silent, like a lost machine", "outage", "SIGSTOP"),
+    ("time without writes after an ordinary shard's master falls silent", "outage", "SIGSTOP"),
     ("memory of a key with a string of 64 bytes", "key-memory", "string of 64 bytes"),
 )
 """The rows of the table: their text, their file, and their name in this file."""

@@ -11,8 +11,10 @@ from typing import Final
 
 from benchmarks.chart import chart
 from benchmarks.figures import FOLDER, Row, Samples, Section, ratio, saved_machine, saved_row
+from tests.support.servers import OurNode
 
 COMPOUND: Final = "transactions, scripts, queues and PUBLISH"
+WORST: Final = "; longest {longest s} s; lost writes: {lost}"
 SHOWN: Final = {
     "Requests": (
         ("requests per second, mean of redis-benchmark's tests", "commands", "geometric mean, -P 1"),
@@ -60,6 +62,16 @@ SHOWN: Final = {
         ("time without writes after a master falls silent (SIGSTOP), cluster", "outage", "SIGSTOP"),
         ("time without writes after a master is killed, Sentinel", "sentinel", "down-after-milliseconds 30000"),
     ),
+    "Time without writes after the master's machine is unplugged": (
+        (f"durable shard of three, beside Redis with Sentinel{WORST}", "lost-machine", "three members"),
+        (f"the same beside `down-after-milliseconds 1000`{WORST}", "lost-machine", "beside a hasty Sentinel"),
+        (f"the same beside etcd {{etcd}} in place of redis-server{WORST}", "lost-machine", "beside etcd"),
+        (f"five members{WORST}", "lost-machine", "five members"),
+        (f"three members with TLS{WORST}", "lost-machine", "TLS"),
+        (f"two shards of three{WORST}", "lost-machine", "two shards"),
+        (f"through the plain port of each replica{WORST}", "lost-machine", "passed on"),
+        (f"redis-py's Sentinel client on the plain ports{WORST}", "lost-machine", "Sentinel client"),
+    ),
     "Moving slots": (
         ("keys moved by resharding", "resharding", "4,000 slots, 24,000 keys"),
         ("whole move, processor time per million keys; longest wait {wait ms} ms", "whole-moves", "200,000 keys"),
@@ -100,7 +112,13 @@ and writes this page. Each figure is the median of its repetitions. Clients and 
 
 Means are geometric. In the everyday cases and those for each command, all servers get the same requests, and only
 the server's processor time counts. Each such case is compared with the best of Redis 7.0, Redis 8.8 and Valkey 9.1.
-A silent master stands for a lost machine: `cluster-node-timeout`, 15 s by default, must pass first.
+After SIGSTOP the master's kernel still answers, so `cluster-node-timeout`, 15 s by default, must pass first.
+
+An unplugged machine is a network namespace whose packets the bridge drops. All servers have their default timeouts,
+unless the row names one. The time ends with the first later write of a client on another machine. The clients of
+Sentinels and of etcd repeat a request after 0.2 s. Sentinel with its default runs only three times.
+One more client is unplugged with the master, and goes on writing there. Each acknowledged write is looked up
+afterwards, and the lost ones of all runs are added up. A load above 2 means that other work kept both cores busy.
 
 The JSON files in this folder list the repetitions, further measurements, and the date of each.
 
@@ -153,6 +171,12 @@ def _figure(samples: Samples | None, unit: str) -> str:
     value = statistics.median(samples)
     digits = 0 if value >= 100 else 1 if value >= 10 else 2
     return f"{value:,.{digits}f} {unit}"
+
+
+def our_build() -> str:
+    """Return the build that our nodes run."""
+    with OurNode() as node:
+        return node.info("server")["hashslot_build"]
 
 
 def conditions(build: str, when: str) -> dict[str, object]:
