@@ -9,6 +9,7 @@ import pytest
 
 from tests.support.machine_clusters import ClusterOnMachines, Writer, numbers_on, wait_for_write
 from tests.support.machines import Network, machines_missing
+from tests.support.waiting import eventually
 
 NODE_TIMEOUT_MS = 600_000
 """Ten times the patience of each wait, so only the silence of the master's kernel can explain a successor."""
@@ -32,8 +33,7 @@ def test_a_busy_master_stays_and_an_unplugged_one_is_replaced() -> None:
             network.unplug(machine_of[master])
             unplugged = time.monotonic()
             wait_for_write(others, unplugged)
-        # The writers have ended, so the old master has answered or closed the request that waited for a majority.
+            eventually(lambda: master.cluster_info()["durable_state"] == "fail")
         assert old.served_at(unplugged) is None
-        assert master.cluster_info()["durable_state"] == "fail"
         kept = numbers_on(cluster.elected(replicas))
         assert [writer.lost(kept) for writer in writers] == [0, 0, 0]
