@@ -125,7 +125,8 @@ class Lineage:
             return True
         if shard.exile and common_id:
             self._takeover.on_note(sender, note)
-            if note.kind is Kind.LEAD and note.term >= shard.term:
+            is_end = note.kind is Kind.NEWS and theirs.mode == "no" and shard.exile is Exile.REMOVED
+            if is_end or (note.kind is Kind.LEAD and note.term >= shard.term):
                 shard.log("my shard has a master, and I take part again.")
                 shard.exile = None
                 shard.save()
@@ -136,18 +137,21 @@ class Lineage:
         shard, commits, mine, asking_id = self._shard, self._commits, self._shard.charter, note.charter.shard_id
         is_master = shard.leads and shard.position[1] > 0
         is_descendant = common_id not in ("", mine.shard_id)
-        if sender is None and is_master and (is_descendant or header.sender in mine.removed):
+        is_removed = sender is None and header.sender in mine.removed and (shard.is_active or shard.has_ended)
+        if sender is None and is_master and (is_descendant or is_removed):
             if is_descendant or commits.committed >= mine.position[1]:
                 shard.reply(link, Note(Kind.REMOVED, shard.term, mine))
         elif is_descendant and is_master and sender is not None:
             shard.tell([sender], Kind.LEAD)
-        elif is_descendant and shard.has_ended and shard.ctx.state.myself.slot_count:
+        elif (is_descendant or is_removed) and shard.has_ended and shard.ctx.state.myself.slot_count:
             shard.reply(link, Note(Kind.REMOVED if sender is None else Kind.NEWS, shard.term, mine))
         elif common_id and asking_id != mine.shard_id and is_master and sender is not None:
             if self._child[0] != asking_id:
                 self._child = (asking_id, shard.ctx.now_ms)
             if commits.has_majority_since(max(self._child[1], shard.ctx.now_ms - shard.ctx.node_timeout_ms)):
                 shard.tell([sender], Kind.LIVES)
+        elif is_removed:
+            return  # Without an answer, the sender takes nothing over while this node runs.
         elif note.is_urgent and shard.exile and asking_id == mine.shard_id:
             shard.reply(link, Note(Kind.STATUS, shard.term, mine, shard.position, is_urgent=shard.has_data))
         elif note.is_urgent and not (shard.is_active and common_id and (asking_id == mine.shard_id or shard.has_data)):

@@ -346,3 +346,34 @@ def test_a_removal_is_remembered_through_an_end_and_a_new_beginning() -> None:
     removed.start()
     shard.until(lambda: not removed.is_starting and removed.shard.exile is Exile.REMOVED)
     assert removed.shard.charter.shard_id != master.shard.charter.shard_id
+
+
+def removed_before_the_end() -> ShardHarness:
+    """Return an ordinary shard whose last node is down, and was removed while the shard was durable."""
+    shard = ShardHarness()
+    master, other, removed = shard.nodes
+    removed.kill()
+    for node in (master, other):
+        shard.forget(node, removed)
+    assert master.command("CONFIG", "SET", "durable-writes", "no", wait_ms=2000) == b"OK"
+    shard.until(lambda: not other.shard.is_active)
+    return shard
+
+
+def test_a_removal_is_remembered_after_the_end_until_the_node_is_met_again() -> None:
+    shard = removed_before_the_end()
+    master, _, removed = shard.nodes
+    removed.start()
+    shard.until(lambda: not removed.is_starting and removed.shard.exile is Exile.REMOVED)
+    shard.world.meet(master, removed)
+    shard.until(lambda: not removed.shard.is_active and removed.replication.state.link_up)
+
+
+def test_a_removed_node_takes_nothing_over_while_only_a_replica_of_its_former_shard_runs() -> None:
+    shard = removed_before_the_end()
+    master, other, removed = shard.nodes
+    master.kill()
+    removed.start()
+    shard.run(100)
+    removed.fail_over(FailoverMode.TAKEOVER)
+    shard.until(lambda: has_logged(removed, f"no takeover: member {other.node_id}"))
