@@ -176,8 +176,10 @@ class Lineage:
         else:
             have_served, position, _ = my_rank = _rank(mine, common_id)
             is_founder = shard.has_data and mine.members[0] == shard.my_id
-            has_more, may_stay = have_served or (is_founder and position > origin), False
-            if my_rank > rank and (have_served or is_founder):
+            # A node that has joined has no position until it has synchronised, but may have all of its founder's data.
+            has_origin = is_founder or not shard.ctx.facts.is_database_empty()
+            has_more, may_stay = have_served or (has_origin and position > origin), False
+            if my_rank > rank and (have_served or is_founder or not self._is_adrift()):
                 return True
         if has_more and may_stay:
             if not self.status(shard.ctx.now_ms):

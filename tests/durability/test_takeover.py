@@ -282,6 +282,21 @@ def test_a_new_shard_that_has_served_stops_beside_a_living_majority_and_keeps_it
     assert all(node.state.owners[SLOT].node_id == master.node_id for node in shard.nodes)
 
 
+def test_a_member_that_loses_its_taker_before_it_has_synchronised_keeps_its_data_from_a_poorer_taker() -> None:
+    shard = with_laggards(5, 1)
+    *gone, taker, joiner, laggard = shard.nodes
+    for node in gone:
+        node.kill()
+    taker.fail_over(FailoverMode.TAKEOVER)
+    shard.until(lambda: has_logged(joiner, "I join its shard"))
+    taker.cut_power()
+    laggard.start()
+    shard.run(100)
+    take_over_alone(shard, laggard)
+    shard.until(lambda: joiner.shard.exile is Exile.SUPERSEDED)
+    assert shard.values(joiner) == [1]
+
+
 def test_a_former_master_with_a_greater_epoch_joins_the_taker() -> None:
     shard = ShardHarness(2)
     master, taker = shard.nodes
