@@ -48,7 +48,7 @@ def found(shard: Shard) -> Charter:
     old = shard.charter
     parents = old.parents if _is_unused(old) else ((old.shard_id, shard.position), *old.parents[: PAST_MAX - 1])
     if not shard.has_data:
-        parents = tuple((shard_id, NOWHERE) for shard_id, _ in parents)
+        parents = tuple((shard_id, _least_position(shard)) for shard_id, _ in parents)
     # Acknowledgements name no shard. In a new term, those that are under way do not count.
     return Charter(new_node_id(shard.ctx.rng), (shard.term + 1, 0), old.mode, (shard.my_id,), old.slots, parents)
 
@@ -60,6 +60,11 @@ def with_past(shard: Shard, first: Charter) -> Charter:
         return first
     parents = ((old.shard_id, (shard.term + 1, 0)), *old.parents[: PAST_MAX - 1]) if old.parents else ()
     return first._replace(parents=parents, removed=old.removed)
+
+
+def _least_position(shard: Shard) -> Position:
+    """Return the position that a node has without a mark. Keys count for more than none, and for less than any mark."""
+    return NOWHERE if shard.ctx.facts.is_database_empty() or shard.ctx.has_foreign_data() else (0, 1)
 
 
 def _is_unused(charter: Charter) -> bool:
@@ -170,14 +175,14 @@ class Lineage:
             return True
         has_served, origin, _ = rank = _rank(theirs, common_id)
         if common_id == mine.shard_id:
-            has_more, may_stay = shard.position > origin, not has_served
+            has_more, may_stay = max(shard.position, _least_position(shard)) > origin, not has_served
             if not (self._is_adrift() or sender is shard.ctx.state.myself.master):
                 return True
         else:
             have_served, position, _ = my_rank = _rank(mine, common_id)
             is_founder = shard.has_data and mine.members[0] == shard.my_id
             # A node that has joined has no position until it has synchronised, but may have all of its founder's data.
-            has_origin = is_founder or not shard.ctx.facts.is_database_empty()
+            has_origin = is_founder or _least_position(shard) != NOWHERE
             has_more, may_stay = have_served or (has_origin and position > origin), False
             if my_rank > rank and (have_served or is_founder or not self._is_adrift()):
                 return True

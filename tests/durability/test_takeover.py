@@ -10,7 +10,7 @@ from cluster.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.simulation.clients.keys import entry, log_key
 from cluster.simulation.durable.node import DurableNode
-from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness, force_copies
+from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness, force_copies, set_mode
 from tests.durability.test_elections import in_memory, restart, take_epoch
 
 # -- the hearing ------------------------------------------------------------------------------------------
@@ -244,6 +244,21 @@ def test_a_member_with_more_data_replaces_a_taker_that_has_not_served() -> None:
     take_over_alone(shard, former)
     shard.until(former.admits_clients)
     assert shard.values(taker) == [1]
+
+
+def test_a_master_that_restarts_empty_in_the_middle_of_yes_does_not_erase_its_replicas() -> None:
+    shard = in_memory()
+    master, *replicas = shard.nodes
+    set_mode(master, "no")
+    shard.until(lambda: not any(node.shard.is_active for node in shard.nodes))
+    set_mode(master, "yes")
+    shard.until(lambda: all(node.shard.is_active for node in replicas))
+    restart(master)
+    take_over_alone(shard, master)
+    shard.until(lambda: all(has_logged(node, "with less data than I have") for node in replicas))
+    take_over_alone(shard, replicas[0])
+    shard.settle()
+    assert [shard.values(node) for node in shard.nodes] == [[1]] * 3
 
 
 def test_a_majority_that_returns_undoes_a_takeover_that_has_not_served() -> None:

@@ -77,7 +77,7 @@ MUTATIONS = [
     Mutation(
         "durable-richer-member-joins",
         "cluster/durability/lineage.py",
-        "shard.position > origin, not has_served",
+        "max(shard.position, _least_position(shard)) > origin, not has_served",
         "False, False",
         "a member with more data joins a taker",
         "durable-splits",
