@@ -30,7 +30,8 @@ AHEAD_MS: Final = 2000
 REMEDIES: Final = {
     Exile.SUPERSEDED: (
         "a takeover has split my shard, and I may have writes that the other part lacks. I keep them, and take no "
-        "part. To give them up and join, send me CLUSTER REPLICATE with the id of the master. Copy my files first."
+        "part. To give them up and join, send me CLUSTER REPLICATE with the id of the master. Copy my files first. "
+        "If you have removed me, send me CLUSTER RESET instead, and add me with redis-cluster-cli add-node."
     ),
     Exile.REMOVED: (
         "I was removed from my shard, and take no part. Stop me, or send me CLUSTER RESET and add me with "

@@ -27,7 +27,8 @@ _STOPS = {
     "removed": ("was removed from its durable shard", "stop it, or send it CLUSTER RESET and add it with add-node"),
     "superseded": (
         "has stopped after a takeover, and may have writes that its master lacks",
-        "copy its files if you need those writes, and send it CLUSTER REPLICATE with the id of the master",
+        "copy its files if you need those writes, and send it CLUSTER REPLICATE with the id of the master; "
+        "if you have removed it, send it CLUSTER RESET instead, and add it with add-node",
     ),
     "ahead": (
         "has more data than the node that has taken over",
