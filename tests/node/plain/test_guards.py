@@ -64,7 +64,7 @@ def test_a_bug_in_the_admission_is_only_logged(stack: ExitStack, monkeypatch: py
 def test_few_connections_to_the_master_are_opened_together(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
     server = stack.enter_context(ServerHarness(cluster_node_timeout=600_000)).server
     server.plain = PlainPort(server)
-    opening = Mock(return_value=Mock(is_unanswered=lambda now_ms: False))
+    opening = Mock(return_value=Mock(is_unanswered=lambda now_ms: False, node=Mock(is_unreachable=False)))
     monkeypatch.setattr(admission, "Opening", opening)
     monkeypatch.setattr(admission, "OPENINGS_MAX", 2)
     monkeypatch.setattr(Roles, "target", Mock())
