@@ -156,11 +156,16 @@ class Lineage:
                 self._child = (asking_id, shard.ctx.now_ms)
             if commits.has_majority_since(max(self._child[1], shard.ctx.now_ms - shard.ctx.node_timeout_ms)):
                 shard.tell([sender], Kind.LIVES)
-        elif is_removed:
-            return  # Without an answer, the sender takes nothing over while this node runs.
-        elif note.is_urgent and shard.exile and asking_id == mine.shard_id:
-            shard.reply(link, Note(Kind.STATUS, shard.term, mine, shard.position, is_urgent=shard.has_data))
-        elif note.is_urgent and not (shard.is_active and common_id and (asking_id == mine.shard_id or shard.has_data)):
+        elif note.is_urgent and not is_removed:  # Without an answer, a removed node takes nothing over.
+            self._answer_taker(link, note, common_id)
+
+    def _answer_taker(self, link: Link, note: Note, common_id: str) -> None:
+        """Tell a node that wants to take over what this one has, if it has stopped, or that it is an outsider."""
+        shard = self._shard
+        is_my_shard = note.charter.shard_id == shard.charter.shard_id
+        if shard.exile and is_my_shard:
+            shard.reply(link, Note(Kind.STATUS, shard.term, shard.charter, shard.position, is_urgent=shard.has_data))
+        elif not (shard.is_active and common_id and (is_my_shard or shard.has_data)):
             shard.reply(link, Note(Kind.LEFT, note.term, note.charter))
 
     def _on_relative(self, sender: Node, note: Note, common_id: str, claimed: int) -> bool:
