@@ -97,6 +97,11 @@ class Checker:
             return
         if server.has_had_bad_disk and (not server.has_started or server.settings.appendfsync == "always"):
             return  # As Redis, it cannot start, or cannot keep the promise of ``always``.
+        if not server.has_started and server.ip in self.world.bus.got_damaged_snapshot and "RDB CRC error" in output:
+            # As in Redis, a received snapshot has its name before it is loaded. The operator deletes the damaged file.
+            server.disk.write(f"{server.settings.dir}/{server.settings.dbfilename}", None)
+            self.world.scheduler.after(100, server.start_when_down)
+            return
         self.fail(f"{server} has exited with {server.process.exit_code}: {output[-300:]}")
 
     def note_working_masters(self, nodes: Sequence[SimulatedNode]) -> None:
