@@ -32,9 +32,9 @@ _INVALID_CONTACT: Final = (
 
 
 def run_create(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.membership.allocation import master_count
     from cluster.admin.membership.create import create_cluster
     from cluster.admin.membership.plain_hints import describe_plain_ports
+    from cluster.placement import master_count
 
     if arguments.replicas < 0:
         raise UsageError("[ERR] The number of replicas cannot be negative.")

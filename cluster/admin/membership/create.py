@@ -19,7 +19,13 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import call, call_text, info_field, raise_error
 from cluster.admin.errors import Aborted, AdminError, NodeError, Refused, ReplyError, UsageError
 from cluster.admin.inspection.check import check_cluster
-from cluster.admin.membership.allocation import (
+from cluster.admin.membership.join import introduce, wait_for_join
+from cluster.admin.nodes import durable_shards
+from cluster.admin.nodes.databases import key_counts
+from cluster.admin.nodes.node_table import slots_text
+from cluster.admin.nodes.plain_shards import require_can_follow
+from cluster.admin.nodes.view import ClusterNode, load_view, read_myself, report_absent, require_cluster_mode
+from cluster.placement import (
     MINIMUM_MASTERS,
     SAME_HOST_AS_MASTER,
     CreationPlan,
@@ -27,12 +33,6 @@ from cluster.admin.membership.allocation import (
     master_count,
     plan_creation,
 )
-from cluster.admin.membership.join import introduce, wait_for_join
-from cluster.admin.nodes import durable_shards
-from cluster.admin.nodes.databases import key_counts
-from cluster.admin.nodes.node_table import slots_text
-from cluster.admin.nodes.plain_shards import require_can_follow
-from cluster.admin.nodes.view import ClusterNode, load_view, read_myself, report_absent, require_cluster_mode
 
 _STATE_OK_TIMEOUT_MS = 15_000
 _STATE_POLL_MS = 100

@@ -18,8 +18,8 @@ from collections.abc import Sequence
 import attrs
 
 from cluster.admin.address import Address
-from cluster.admin.slots.rounding import single
 from cluster.slots.hashing import SLOT_COUNT
+from cluster.slots.rounding import single
 
 MINIMUM_MASTERS = 3
 # A replica on its master's host does not protect against the failure of that host. Two replicas of one master on one

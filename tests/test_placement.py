@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.admin.address import Address
-from cluster.admin.membership.allocation import (
+from cluster.placement import (
     SAME_HOST_AS_MASTER,
     CreationPlan,
     NewNode,
