@@ -17,7 +17,6 @@ from collections.abc import Sequence
 
 import attrs
 
-from cluster.admin.address import Address
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.rounding import single
 
@@ -32,8 +31,9 @@ _SWAPS_TRIED_PER_NODE = 500
 class NewNode:
     """A node for the new cluster."""
 
-    address: Address
     node_id: str
+    host: str
+    zone: str = ""  # Its availability-zone; empty if it has none.
 
 
 @attrs.frozen
@@ -83,6 +83,14 @@ def master_count(node_count: int, replicas_per_master: int) -> int:
     return node_count // (replicas_per_master + 1)
 
 
+def needs_durable_shards(node_count: int, replicas_per_master: int) -> bool:
+    """Return whether the masters are too few to elect one another's successors, and each shard can elect its own.
+
+    With fewer than ``MINIMUM_MASTERS`` masters, no other cluster is formed.
+    """
+    return replicas_per_master >= 2 and 0 < master_count(node_count, replicas_per_master) < MINIMUM_MASTERS
+
+
 def plan_creation(nodes: Sequence[NewNode], replicas_per_master: int, rng: random.Random) -> CreationPlan:
     """Plan a cluster of ``nodes``, which must be enough for at least one master."""
     masters_wanted = master_count(len(nodes), replicas_per_master)
@@ -120,7 +128,7 @@ def interleave_hosts(nodes: Sequence[NewNode]) -> list[NewNode]:
     """
     by_host: dict[str, list[NewNode]] = {}
     for node in nodes:
-        by_host.setdefault(node.address.host, []).append(node)
+        by_host.setdefault(node.host, []).append(node)
     rounds = max(len(of_host) for of_host in by_host.values())
     return [of_host[turn] for turn in range(rounds) for of_host in by_host.values() if turn < len(of_host)]
 
@@ -144,7 +152,7 @@ def share_slots(masters: Sequence[NewNode]) -> list[SlotShare]:
 
 def _take_replica(waiting: list[NewNode], master: NewNode) -> NewNode:
     """Remove and return the next node that is not on the master's host, or the next one if there is none."""
-    index = next((i for i, node in enumerate(waiting) if node.address.host != master.address.host), 0)
+    index = next((i for i, node in enumerate(waiting) if node.host != master.host), 0)
     return waiting.pop(index)
 
 
@@ -157,8 +165,8 @@ def affinity_score(choices: Sequence[ReplicaChoice]) -> int:
 
 
 def _score_of_master(master: NewNode, replicas: Sequence[NewNode]) -> int:
-    per_host = Counter(replica.address.host for replica in replicas)
-    beside_master = per_host.pop(master.address.host, 0)
+    per_host = Counter(replica.host for replica in replicas)
+    beside_master = per_host.pop(master.host, 0)
     return SAME_HOST_AS_MASTER * beside_master + sum(count for count in per_host.values() if count > 1)
 
 
@@ -167,7 +175,7 @@ def spread_over_hosts(choices: Sequence[ReplicaChoice], node_count: int, rng: ra
 
     redis-cli returns the last assignment instead. With a single host it changes the replicas without any benefit.
     """
-    hosts = {node.address.host for choice in choices for node in (choice.replica, choice.master)}
+    hosts = {node.host for choice in choices for node in (choice.replica, choice.master)}
     if len(hosts) == 1 or len(choices) < 2:
         return list(choices)
     state = _Assignment.of(choices)

@@ -9,7 +9,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.admin.address import Address
 from cluster.placement import (
     SAME_HOST_AS_MASTER,
     CreationPlan,
@@ -25,7 +24,7 @@ from cluster.slots.hashing import SLOT_COUNT
 
 
 def nodes_on(*hosts: str) -> list[NewNode]:
-    return [NewNode(Address(host, 7000 + index), f"{index:040x}") for index, host in enumerate(hosts)]
+    return [NewNode(f"{index:040x}", host) for index, host in enumerate(hosts)]
 
 
 def planned(hosts: list[str], replicas: int, seed: int = 1) -> CreationPlan:
@@ -63,14 +62,14 @@ def test_every_slot_is_planned_exactly_once(masters: int) -> None:
 def test_hosts_take_turns() -> None:
     nodes = nodes_on("a", "a", "a", "b", "b", "c")
 
-    assert [node.address.host for node in interleave_hosts(nodes)] == ["a", "b", "c", "a", "b", "a"]
+    assert [node.host for node in interleave_hosts(nodes)] == ["a", "b", "c", "a", "b", "a"]
 
 
 def test_replicas_on_three_hosts_never_share_one_with_their_master() -> None:
     plan = planned(["a", "a", "b", "b", "c", "c"], replicas=1)
 
     assert (plan.score, plan.was_optimised) == (0, False)
-    assert all(choice.replica.address.host != choice.master.address.host for choice in plan.replicas)
+    assert all(choice.replica.host != choice.master.host for choice in plan.replicas)
 
 
 def test_one_host_leaves_nothing_to_optimise_and_the_assignment_as_it_was_announced() -> None:

@@ -31,6 +31,7 @@ from cluster.placement import (
     CreationPlan,
     NewNode,
     master_count,
+    needs_durable_shards,
     plan_creation,
 )
 
@@ -54,16 +55,14 @@ def create_cluster(
     if master_count(len(nodes), replicas_per_master) == 1:
         for one, other in permutations(nodes, 2):  # Each node can become the master.
             require_can_follow(one, other)
-    # Fewer than three masters cannot elect one another's successors. Durable shards of three nodes elect their own.
-    is_small = replicas_per_master >= 2 and 0 < master_count(len(nodes), replicas_per_master) < MINIMUM_MASTERS
-    needs_durability = is_small and durable_shards.can_be_durable(nodes)
+    needs_durability = needs_durable_shards(len(nodes), replicas_per_master) and durable_shards.can_be_durable(nodes)
     if needs_durability:
         context.console.info(">>> With fewer than 3 masters, shards elect their own master: durable-writes will be on")
         context.console.info(">>> docs/reference/durable-shards.md has the promise of durable shards, and its limits")
     else:
         require_enough(nodes, replicas_per_master)
     context.console.info(f">>> Performing hash slots allocation on {len(nodes)} nodes...")
-    plan = plan_creation([NewNode(node.address, node.node_id) for node in nodes], replicas_per_master, rng)
+    plan = plan_creation([NewNode(node.node_id, node.address.host) for node in nodes], replicas_per_master, rng)
     show_plan(context, plan, nodes)
     if not accept and not context.console.confirm("Can I set the above configuration?"):
         raise Aborted("*** Not accepted. Nothing was changed.")
@@ -130,14 +129,15 @@ def require_enough(nodes: Sequence[ClusterNode], replicas_per_master: int) -> No
 def show_plan(context: Context, plan: CreationPlan, nodes: Sequence[ClusterNode]) -> None:
     """Print the plan in redis-cli's words."""
     console = context.console
+    address = {node.node_id: node.address for node in nodes}
     for index, share in enumerate(plan.shares):
         console.line(f"Master[{index}] -> Slots {share.first} - {share.last}")
     for choice in plan.first_choice:
-        console.line(f"Adding replica {choice.replica.address} to {choice.master.address}")
+        console.line(f"Adding replica {address[choice.replica.node_id]} to {address[choice.master.node_id]}")
     if plan.extra_choice:
         console.line("Adding extra replicas...")
     for choice in plan.extra_choice:
-        console.line(f"Adding replica {choice.replica.address} to {choice.master.address}")
+        console.line(f"Adding replica {address[choice.replica.node_id]} to {address[choice.master.node_id]}")
     if plan.was_optimised:
         console.info(">>> Trying to optimize slaves allocation for anti-affinity")
         if plan.score == 0:
@@ -153,11 +153,11 @@ def show_plan(context: Context, plan: CreationPlan, nodes: Sequence[ClusterNode]
 def _describe_planned(plan: CreationPlan, new_node: NewNode, node: ClusterNode) -> str:
     master = plan.master_of(new_node)
     if master is not None:
-        return f"S: {new_node.node_id} {new_node.address}\n   replicates {master.node_id}"
+        return f"S: {new_node.node_id} {node.address}\n   replicates {master.node_id}"
     share = plan.share_of(new_node)
     slots = share.slots if share is not None else range(0)
     flags = ",".join(flag for flag in node.flags if flag != "myself")
-    return f"M: {new_node.node_id} {new_node.address}\n   slots:{slots_text(slots)} ({len(slots)} slots) {flags}"
+    return f"M: {new_node.node_id} {node.address}\n   slots:{slots_text(slots)} ({len(slots)} slots) {flags}"
 
 
 def carry_out(context: Context, plan: CreationPlan, nodes: Sequence[ClusterNode]) -> None:
