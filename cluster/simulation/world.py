@@ -190,7 +190,8 @@ class World(Simulation[SimulatedNode]):
         took_ms = self.run_until(self.is_healed, limit_ms)
         self.checker.check_agreement()
         self.history.is_writing = False
-        self.run_until(self.history.copies_are_equal, limit_ms)
+        # A master whose disk has just been repaired may still resign meanwhile.
+        self.run_until(lambda: self.history.copies_are_equal() and self.is_healed(), limit_ms)
         self.history.check_copies()
         self.history.check_end()
         self.history.is_writing = True
