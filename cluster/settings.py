@@ -92,6 +92,19 @@ class MasterAddress:
     port: int
 
 
+NO_TOKEN: Final = b"none"
+"""The word in a list of tokens that admits links without a token."""
+TOKENS_MAX: Final = 2
+
+
+@attrs.frozen(repr=False)
+class TokenFile:
+    """The file that ``cluster-token-file`` names, as it was when the directive was set."""
+
+    path: str
+    tokens: tuple[bytes, ...]
+
+
 def _default_output_buffer_limits() -> dict[str, OutputBufferLimit]:
     return {
         "normal": OutputBufferLimit(0, 0, 0),
@@ -296,6 +309,8 @@ class Settings:
     cluster_enabled: bool = False  # be a cluster node
     cluster_config_file: str = "nodes.conf"  # file of the cluster's state, kept by the node itself
     cluster_port: int = 0  # port of the bus; 0: port + 10000
+    cluster_token: tuple[bytes, ...] = ()  # secret that every link of the bus must prove; see cluster-token.md
+    cluster_token_file: TokenFile | None = None  # file with that secret; CONFIG SET reads it again
     cluster_plain_port: int = 0  # port for clients without cluster support; 0: off; see plain-port.md
     cluster_plain_name: str = "mymaster"  # name of the master for Sentinel clients on that port
     cluster_plain_open_sentinel: bool = False  # Sentinel clients need no login there; they get only the addresses
@@ -399,3 +414,14 @@ class Settings:
     def refuses(self, exists: bool) -> bool:
         """Return whether ``strict-compatibility`` takes an option away. ``exists`` is its row in the dialect."""
         return self.strict_compatibility and not exists
+
+
+def bus_tokens(settings: Settings) -> tuple[bytes, ...]:
+    """Return the tokens of which a link of the bus needs one. NO_TOKEN is among them if a link may have none."""
+    file = settings.cluster_token_file
+    return (file.tokens if file else settings.cluster_token) or (NO_TOKEN,)
+
+
+def is_bus_protected(settings: Settings) -> bool:
+    """Return whether every link of the bus has proven a token or a certificate. Only TLS also keeps it secret."""
+    return settings.tls_cluster or NO_TOKEN not in bus_tokens(settings)

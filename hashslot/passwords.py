@@ -8,7 +8,7 @@ from typing import Final
 _HIDDEN: Final = b"(redacted)"
 _SECRET_SETTINGS: Final = (
     *(b"requirepass", b"masterauth", b"primaryauth", b"tls-key-file-pass", b"tls-client-key-file-pass"),
-    *(b"auth-pass", b"sentinel-pass"),
+    *(b"auth-pass", b"sentinel-pass", b"cluster-token"),
 )
 _Finder = Callable[[list[bytes]], Iterable[int]]
 """A function from the words of a request, in lower case, to the positions of its passwords."""

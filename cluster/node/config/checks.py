@@ -124,6 +124,7 @@ def check_whole(settings: Settings, config_path: str) -> None:
     if settings.cluster_enabled and settings.replicaof:
         raise ConfigError("replicaof directive not allowed in cluster mode")
     check_durable_writes(settings)
+    check_token_source(settings)
     if settings.cluster_plain_port and not settings.cluster_enabled:
         raise ConfigError("cluster-plain-port needs cluster-enabled yes")
     if settings.cluster_plain_port and settings.cluster_plain_port in (settings.port, settings.tls_port):
@@ -139,6 +140,12 @@ def check_durable_writes(settings: Settings) -> None:
     """Refuse durable writes outside cluster mode, at the start and in CONFIG SET."""
     if settings.durable_writes != "no" and not settings.cluster_enabled:
         raise ConfigError("durable-writes needs cluster-enabled yes")
+
+
+def check_token_source(settings: Settings) -> None:
+    """Refuse two sources of the token, at the start and in CONFIG SET."""
+    if settings.cluster_token and settings.cluster_token_file:
+        raise ConfigError("set either cluster-token or cluster-token-file, not both")
 
 
 def _check_files_differ(settings: Settings, config_path: str) -> None:

@@ -25,6 +25,7 @@ from cluster.node.config.compound_value_types import (
     Percentiles,
     SavePoints,
 )
+from cluster.node.config.token_types import TokenPath, Tokens
 from cluster.node.config.value_types import (
     INT_MAX,
     INT_MIN,
@@ -323,6 +324,8 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("cluster-enabled", _SWITCH, IMMUTABLE),
     _row("cluster-config-file", Text(check=checks.cluster_file_name), IMMUTABLE),
     _row("cluster-port", _PORT, IMMUTABLE),
+    _row("cluster-token", Tokens(), SENSITIVE | HIDDEN | Flag.OWN),
+    _row("cluster-token-file", TokenPath(), HIDDEN | Flag.OWN),
     _row("cluster-plain-port", _PORT, IMMUTABLE | HIDDEN | Flag.OWN),
     _row("cluster-plain-name", Text(check=checks.plain_name), IMMUTABLE | HIDDEN | Flag.OWN),
     _row("cluster-plain-open-sentinel", _SWITCH, HIDDEN | Flag.OWN),

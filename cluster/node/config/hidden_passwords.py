@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from typing import Final
 
 HIDDEN: Final = b"(redacted)"
-_SECRET_NAME: Final = re.compile(rb"pas|auth$|secret")
-"""Matches directives whose value is a password: requirepass, masterauth, tls-key-file-pass, auth-pass. It also matches
-most of these names with a typing error."""
+_SECRET_NAME: Final = re.compile(rb"pas|auth$|secret|tok")
+"""Matches directives whose value is a password: requirepass, masterauth, tls-key-file-pass, auth-pass, cluster-token.
+It also matches most of these names with a typing error."""
 _PASSWORD_RULES: Final = (b">", b"<")
 
 
