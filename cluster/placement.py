@@ -1,11 +1,13 @@
 """The plan of a new cluster: the slots of each master and the master of each replica.
 
-Role        Turns the list of nodes into a ``CreationPlan``. Replicas are spread over the hosts, so that the failure of
-            one host does not stop a master and all its replicas.
+Role        Turns the list of nodes into a ``CreationPlan``. Replicas are spread over zones and hosts, so that the
+            failure of one does not stop a master and all its replicas.
 Invariants  The slot ranges of the masters are disjoint and cover all slots; every other node replicates a master.
             The same input and random source give the same plan.
+Zones       With several zones, no other plan spreads a zone or a host more evenly over the shards, or the masters more
+            evenly over the zones. Nodes without a zone count as one zone.
 Source      clusterManagerCommandCreate, clusterManagerGetAntiAffinityScore and clusterManagerOptimizeAntiAffinity in
-            redis-cli.c. The ranges and the first assignment are the same as there, with its single-precision rounding.
+            redis-cli.c. The ranges, and without zones the first assignment, are the same as there.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ from __future__ import annotations
 import math
 import random
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import attrs
 
@@ -94,6 +96,8 @@ def needs_durable_shards(node_count: int, replicas_per_master: int) -> bool:
 def plan_creation(nodes: Sequence[NewNode], replicas_per_master: int, rng: random.Random) -> CreationPlan:
     """Plan a cluster of ``nodes``, which must be enough for at least one master."""
     masters_wanted = master_count(len(nodes), replicas_per_master)
+    if len({node.zone for node in nodes}) > 1:
+        return _plan_over_zones(nodes, masters_wanted)
     by_host = interleave_hosts(nodes)
     masters, others = by_host[:masters_wanted], by_host[masters_wanted:]
     # Moving the first node to the end often gives a replica another host than its master's, without any optimising.
@@ -126,11 +130,89 @@ def interleave_hosts(nodes: Sequence[NewNode]) -> list[NewNode]:
 
     The masters are taken from the beginning, and are on as many hosts as possible.
     """
-    by_host: dict[str, list[NewNode]] = {}
+    by_host = _grouped(nodes, lambda node: node.host)
+    return [of_host[turn] for turn in range(max(map(len, by_host))) for of_host in by_host if turn < len(of_host)]
+
+
+def _grouped(nodes: Sequence[NewNode], key: Callable[[NewNode], str]) -> list[list[NewNode]]:
+    groups: dict[str, list[NewNode]] = {}
     for node in nodes:
-        by_host.setdefault(node.host, []).append(node)
-    rounds = max(len(of_host) for of_host in by_host.values())
-    return [of_host[turn] for turn in range(rounds) for of_host in by_host.values() if turn < len(of_host)]
+        groups.setdefault(key(node), []).append(node)
+    return list(groups.values())
+
+
+def _plan_over_zones(nodes: Sequence[NewNode], shard_count: int) -> CreationPlan:
+    """Deal the nodes to the shards in turn, zone by zone and host by host. Then choose each shard's master.
+
+    A zone or host so gives two nodes to a shard only after it has given one to every shard.
+    """
+    zones = sorted(_grouped(nodes, lambda node: node.zone), key=len)
+    deck = [node for zone in zones for of_host in _grouped(zone, lambda node: node.host) for node in of_host]
+    shards = [deck[index::shard_count] for index in range(shard_count)]
+    master_zones = _choose_evenly([[node.zone for node in shard] for shard in shards])
+    for zone in zones:
+        name = zone[0].zone
+        led = [shard for shard, master_zone in zip(shards, master_zones, strict=True) if master_zone == name]
+        if len(zone) <= shard_count:  # Each of its nodes fits each of its shards, so the masters get different hosts.
+            seats = [(shard, index) for shard in shards for index, node in enumerate(shard) if node.zone == name]
+            seats.sort(key=lambda seat: seat[0] not in led)
+            for (shard, index), node in zip(seats, interleave_hosts(zone), strict=True):
+                shard[index] = node
+        hosts = _choose_evenly([[node.host for node in shard if node.zone == name] for shard in led])
+        for shard, host in zip(led, hosts, strict=True):
+            shard.sort(key=lambda node: (node.zone, node.host) != (name, host))
+    place = {node: index for index, node in enumerate(nodes)}
+    shards.sort(key=lambda shard: place[shard[0]])
+    replicas = tuple(ReplicaChoice(replica, master) for master, *others in shards for replica in others)
+    shares = tuple(share_slots([shard[0] for shard in shards]))
+    return CreationPlan(tuple(nodes), shares, replicas, (), replicas, False, affinity_score(replicas))
+
+
+def _choose_evenly(options: Sequence[Sequence[str]]) -> list[str]:
+    """Choose one name of each list, so that the names are used as evenly as possible (an optimal semi-matching).
+
+    Each list takes the least used name that it can reach, also by moving earlier lists to other names of theirs.
+    """
+    chosen = [""] * len(options)
+    users: dict[str, list[int]] = {name: [] for names in options for name in names}
+    for newest, names in enumerate(options):
+        taker = dict.fromkeys(names, newest)  # For each name in reach, the list that would move to it.
+        in_reach = list(taker)
+        for name in in_reach:
+            for user in users[name]:
+                further = [other for other in dict.fromkeys(options[user]) if other not in taker]
+                taker.update(dict.fromkeys(further, user))
+                in_reach += further
+        name = min(in_reach, key=lambda name: len(users[name]))
+        while (mover := taker[name]) != newest:
+            users[name].append(mover)
+            chosen[mover], name = name, chosen[mover]
+            users[name].remove(mover)
+        users[name].append(newest)
+        chosen[newest] = name
+    return chosen
+
+
+def choose_master(newcomer: NewNode, shards: Sequence[Sequence[NewNode]]) -> int:
+    """Return the index of the shard for a new replica: a smallest one, in other zones, else on other hosts."""
+    zone_sizes = Counter(node.zone for shard in shards for node in shard)
+
+    def cost(index: int) -> tuple[int, ...]:
+        shard = shards[index]
+        return (
+            len(shard),
+            sum(node.zone == newcomer.zone for node in shard),
+            sum(node.host == newcomer.host for node in shard),
+            # The next new node probably comes from the smallest zone, and will not fit the shards that are in it.
+            min(zone_sizes[node.zone] for node in shard),
+        )
+
+    return min(range(len(shards)), key=cost)
+
+
+def zone_with_majority(master_zones: Sequence[str]) -> str | None:
+    """Return a zone whose failure leaves no majority of these masters, and so no election of successors."""
+    return next((zone for zone, count in Counter(master_zones).items() if 2 * count >= len(master_zones)), None)
 
 
 def share_slots(masters: Sequence[NewNode]) -> list[SlotShare]:

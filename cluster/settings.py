@@ -339,7 +339,7 @@ class Settings:
     cluster_announce_client_ipv6: str = ""  # the same for clients with IPv6
     cluster_announce_client_port: int = 0  # port that clients are told; 0: the announced port
     cluster_announce_client_tls_port: int = 0  # the same for clients with TLS
-    availability_zone: str = ""  # zone of this node, for clients that prefer near replicas
+    availability_zone: str = ""  # zone of this node; a master and its replicas are placed in different zones
     cluster_databases: int = 1  # number of databases in cluster mode
     cluster_slot_stats_enabled: bool = False  # count time and traffic for CLUSTER SLOT-STATS
     cluster_ping_interval: int = 0  # ms between pings to a node, at least 1000; 0: set by the node timeout

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 from collections import Counter
+from collections.abc import Iterator, Sequence
 
 import pytest
 from hypothesis import given
@@ -15,12 +17,14 @@ from cluster.placement import (
     NewNode,
     ReplicaChoice,
     affinity_score,
+    choose_master,
     interleave_hosts,
     master_count,
     plan_creation,
     share_slots,
 )
 from cluster.slots.hashing import SLOT_COUNT
+from tests.support.costs import counted_calls
 
 
 def nodes_on(*hosts: str) -> list[NewNode]:
@@ -135,3 +139,90 @@ def test_the_same_input_gives_the_same_plan(hosts: list[str], replicas: int, see
         return
 
     assert planned(hosts, replicas, seed) == planned(hosts, replicas, seed)
+
+
+# Zones
+
+Shards = Sequence[Sequence[NewNode]]
+
+
+def nodes_in(*places: str) -> list[NewNode]:
+    """Return a node for each place, such as "a1" for the first host of zone a."""
+    return [NewNode(str(index), place, place[0]) for index, place in enumerate(places)]
+
+
+def shards_of(plan: CreationPlan) -> Shards:
+    masters = [share.master for share in plan.shares]
+    return [[master, *(choice.replica for choice in plan.replicas if choice.master == master)] for master in masters]
+
+
+def crowding(shards: Shards) -> tuple[int, ...]:
+    """Return the pairs of one shard in a zone and on a host, the shards in one zone, and the masters' pairs."""
+    pairs = [pair for shard in shards for pair in itertools.combinations(shard, 2)]
+    return (
+        sum(one.zone == other.zone for one, other in pairs),
+        sum(one.host == other.host for one, other in pairs),
+        sum(len({node.zone for node in shard}) == 1 for shard in shards),
+        sum(one[0].zone == other[0].zone for one, other in itertools.combinations(shards, 2)),
+    )
+
+
+def all_plans(nodes: Sequence[NewNode], sizes: Sequence[int]) -> Iterator[Shards]:
+    if not sizes:
+        yield []
+        return
+    first, *rest = nodes
+    for size in set(sizes):
+        left = list(sizes)
+        left.remove(size)
+        for others in itertools.combinations(rest, size - 1):
+            shard = [first, *others]
+            for shards in all_plans([node for node in rest if node not in others], left):
+                yield from ([[*shard[turn:], *shard[:turn]], *shards] for turn in range(size))
+
+
+PLACES = st.lists(st.sampled_from(["a1", "a2", "b1", "b2", "c1", "d1"]), min_size=1, max_size=6)
+
+
+@given(PLACES.flatmap(lambda places: st.permutations([*places, "a1", "b1"])), st.integers(0, 2))
+def test_no_plan_spreads_better_over_zones(places: list[str], replicas: int) -> None:
+    nodes = nodes_in(*places)
+    shards = shards_of(plan_creation(nodes, replicas, random.Random(0)))
+    sizes = [len(shard) for shard in shards]
+
+    assert Counter(node for shard in shards for node in shard) == Counter(nodes)
+    assert len(sizes) == master_count(len(nodes), replicas) and max(sizes) - min(sizes) <= 1
+    assert crowding(shards) == tuple(map(min, zip(*map(crowding, all_plans(nodes, sizes)), strict=True)))
+
+
+def test_the_masters_of_a_zone_get_different_hosts() -> None:
+    nodes = nodes_in(*(zone + host for zone in "abc" for host in "12" for _ in range(3)))
+
+    assert len({share.master.host for share in plan_creation(nodes, 2, random.Random(0)).shares}) == 6
+
+
+def test_a_single_zone_changes_no_plan() -> None:
+    hosts = ["a1", "a1", "a1", "a2", "a2", "a3", "a3", "a3"]
+    plans = planned(hosts, 1), plan_creation(nodes_in(*hosts), 1, random.Random(1))
+    without, within = ([[int(node.node_id) for node in shard] for shard in shards_of(plan)] for plan in plans)
+
+    assert without == within
+
+
+def test_a_thousand_nodes_are_spread_with_few_calls() -> None:
+    nodes = nodes_in(*(f"{'abc'[index % 3]}{index % 60}" for index in range(1000)))
+    with counted_calls() as calls:
+        plan = plan_creation(nodes, 1, random.Random(0))
+
+    assert all(choice.replica.zone != choice.master.zone for choice in plan.replicas)
+    assert sorted(Counter(share.master.zone for share in plan.shares).values()) == [166, 167, 167]
+    assert calls.count < 1_000_000
+
+
+@pytest.mark.parametrize("order", list(itertools.permutations(["a2", "b2", "c2"])))
+def test_replicas_that_come_one_by_one_all_find_a_master_in_another_zone(order: tuple[str, ...]) -> None:
+    shards = [[master] for master in nodes_in("a1", "b1", "c1")]
+    for newcomer in nodes_in(*order):
+        shards[choose_master(newcomer, shards)].append(newcomer)
+
+    assert [len({node.zone for node in shard}) for shard in shards] == [2, 2, 2]

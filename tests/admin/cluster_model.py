@@ -43,6 +43,7 @@ class ModelNode:
     functions: bytes = b""
     password: str | None = None
     cluster_enabled: bool = True
+    zone: str = ""
     debug_allowed: bool = True
     takes_several_slots: bool = False  # In one CLUSTER SETSLOT or GETKEYSINSLOT, unlike Redis.
     whole_moves: list[dict[str, str]] | None = None  # None: it knows none, like Redis.
@@ -78,6 +79,7 @@ class ModelNode:
 
     def do_info(self, _command: Sequence[bytes]) -> Reply:
         lines = ["# Cluster", f"cluster_enabled:{int(self.cluster_enabled)}", "# Replication", "master_link_status:up"]
+        lines += [f"availability_zone:{self.zone}"] if self.zone else []
         lines += ["# Keyspace"] + ([f"db0:keys={len(self.data)},expires=0,avg_ttl=0"] if self.data else [])
         return "\r\n".join(lines).encode() + b"\r\n"
 

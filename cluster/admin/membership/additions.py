@@ -16,12 +16,21 @@ from cluster.admin.connection import call, read_info
 from cluster.admin.errors import CannotConnect, NodeError, Refused, ReplyError
 from cluster.admin.inspection.check import check_cluster
 from cluster.admin.inspection.copy_config import copy_command, copy_config
-from cluster.admin.membership.create import connect_empty_node, wait_for_state_ok
+from cluster.admin.membership.create import connect_empty_node, to_place, wait_for_state_ok
 from cluster.admin.membership.data_checks import require_fit, require_no_rivals, require_other_copy
 from cluster.admin.membership.join import introduce, meet_command, wait_for_join
 from cluster.admin.nodes.failing_replicas import failure_of
 from cluster.admin.nodes.node_config import read_libraries, read_users
-from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_myself, read_nodes, require_cluster_mode
+from cluster.admin.nodes.view import (
+    ZONE_FIELD,
+    ClusterNode,
+    ClusterView,
+    load_view,
+    read_myself,
+    read_nodes,
+    require_cluster_mode,
+)
+from cluster.placement import choose_master
 
 _ROLE_TIMEOUT_MS = 10_000
 _SYNC_SHOWN_MS = 30_000
@@ -111,12 +120,15 @@ def add_node(context: Context, newcomer: Address, contact: Address, as_replica: 
     view = load_view(context, contact)
     if not check_cluster(context, view).is_healthy:
         return False
-    master = _choose_master(context, view, master_name) if as_replica else None
+    master = _named_master(view, master_name) if as_replica and master_name is not None else None
     try:
         node = connect_empty_node(context, newcomer)
     except CannotConnect as error:
         console.complain(str(error))
         raise Refused(f"[ERR] Sorry, can't connect to node {newcomer}") from None
+    if as_replica and master is None:
+        master = _master_by_zones(view, node) if node.zone else view.master_with_fewest_replicas()
+        console.line(f"Automatically selected master {master.address}")
     if master is None:
         _bring_functions(context, view, node)
     else:
@@ -135,11 +147,18 @@ def add_node(context: Context, newcomer: Address, contact: Address, as_replica: 
     return True
 
 
-def _choose_master(context: Context, view: ClusterView, name: str | None) -> ClusterNode:
-    if name is None:
-        master = view.master_with_fewest_replicas()
-        context.console.line(f"Automatically selected master {master.address}")
-        return master
+def _master_by_zones(view: ClusterView, newcomer: ClusterNode) -> ClusterNode:
+    for node in view.nodes:
+        node.zone = read_info(node.link, "server").get(ZONE_FIELD, "")
+    masters = view.masters
+    shards = [
+        [to_place(node) for node in view.nodes if (node.master_id or node.node_id) == master.node_id]
+        for master in masters
+    ]
+    return masters[choose_master(to_place(newcomer), shards)]
+
+
+def _named_master(view: ClusterView, name: str) -> ClusterNode:
     named = view.find(name)
     if named is None or named.is_replica:
         raise Refused(f"[ERR] No such master ID {name}")

@@ -24,7 +24,14 @@ from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import key_counts
 from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.plain_shards import require_can_follow
-from cluster.admin.nodes.view import ClusterNode, load_view, read_myself, report_absent, require_cluster_mode
+from cluster.admin.nodes.view import (
+    ZONE_FIELD,
+    ClusterNode,
+    load_view,
+    read_myself,
+    report_absent,
+    require_cluster_mode,
+)
 from cluster.placement import (
     MINIMUM_MASTERS,
     SAME_HOST_AS_MASTER,
@@ -33,6 +40,7 @@ from cluster.placement import (
     master_count,
     needs_durable_shards,
     plan_creation,
+    zone_with_majority,
 )
 
 _STATE_OK_TIMEOUT_MS = 15_000
@@ -62,7 +70,7 @@ def create_cluster(
     else:
         require_enough(nodes, replicas_per_master)
     context.console.info(f">>> Performing hash slots allocation on {len(nodes)} nodes...")
-    plan = plan_creation([NewNode(node.node_id, node.address.host) for node in nodes], replicas_per_master, rng)
+    plan = plan_creation([to_place(node) for node in nodes], replicas_per_master, rng)
     show_plan(context, plan, nodes)
     if not accept and not context.console.confirm("Can I set the above configuration?"):
         raise Aborted("*** Not accepted. Nothing was changed.")
@@ -86,6 +94,11 @@ def create_cluster(
     return is_healthy and has_members
 
 
+def to_place(node: ClusterNode) -> NewNode:
+    """Return a node as the plans see it."""
+    return NewNode(node.node_id, node.address.host, node.zone)
+
+
 def survey(context: Context, texts: Sequence[str]) -> list[ClusterNode]:
     """Connect to the nodes. Raises AdminError if one cannot be part of a new cluster."""
     nodes: list[ClusterNode] = []
@@ -106,6 +119,7 @@ def connect_empty_node(context: Context, address: Address) -> ClusterNode:
     link = context.connect(address)
     info = require_cluster_mode(link)
     node = read_myself(link)
+    node.zone = info_field(info, ZONE_FIELD) or ""
     try:
         knows_others = info_field(call_text(link, "CLUSTER", "INFO"), "cluster_known_nodes") != "1"
     except ReplyError as error:
@@ -146,8 +160,24 @@ def show_plan(context: Context, plan: CreationPlan, nodes: Sequence[ClusterNode]
             console.warn("[WARNING] Some slaves are in the same host as their master")
         else:
             console.warn("[WARNING] Some slaves of the same master are in the same host")
+    if any(node.zone for node in nodes):
+        _show_zones(context, plan, nodes)
     for new_node, node in zip(plan.nodes, nodes, strict=True):
         console.line(_describe_planned(plan, new_node, node))
+
+
+def _show_zones(context: Context, plan: CreationPlan, nodes: Sequence[ClusterNode]) -> None:
+    console = context.console
+    master_zones = [share.master.zone for share in plan.shares]
+    for zone, count in Counter(node.zone for node in nodes).items():
+        console.line(f"Zone {zone or '(none)'} -> {count} nodes, {master_zones.count(zone)} masters")
+    if unset := [str(node.address) for node in nodes if not node.zone]:
+        console.warn(f"[WARNING] These nodes have no availability-zone, and count as one zone: {', '.join(unset)}")
+    spread = {choice.master for choice in plan.replicas if choice.replica.zone != choice.master.zone}
+    if any(choice.master not in spread for choice in plan.replicas):
+        console.warn("[WARNING] Some masters have all their replicas in their own zone")
+    if len(master_zones) >= MINIMUM_MASTERS and (risky := zone_with_majority(master_zones)) is not None:
+        console.warn(f"[WARNING] Without zone {risky or '(none)'}, the other masters are no majority")
 
 
 def _describe_planned(plan: CreationPlan, new_node: NewNode, node: ClusterNode) -> str:

@@ -19,6 +19,8 @@ from cluster.admin.nodes.node_table import NodeRow, ownership, parse_nodes, slot
 
 # The field of INFO that a node has while its plain port is on.
 PLAIN_PORT_FIELD = "hashslot_plain_port"
+# The field of INFO that a node has if its availability-zone is set.
+ZONE_FIELD = "availability_zone"
 # The length from which the beginning of a node id is accepted for the id.
 SHORTEST_ID_PREFIX = 4
 # It is short, because users inspect a cluster when nodes are stopped or unreachable, and each of them adds this time.
@@ -40,6 +42,7 @@ class ClusterNode:
     importing: dict[int, str]
     replica_count: int = 0
     database_count: int | None = None  # None: not asked yet. See databases.py.
+    zone: str = ""  # Only the commands that place nodes ask for it.
 
     @classmethod
     def from_row(cls, link: Link, row: NodeRow) -> ClusterNode:

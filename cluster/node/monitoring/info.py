@@ -44,7 +44,7 @@ _OF_BOTH_NEWER = """
     eventloop_duration_sum instantaneous_eventloop_duration_usec mem_overhead_db_hashtable_rehashing Debug
 """
 _OF_VALKEY = """
-    server_name valkey_version valkey_release_stage clients_hz availability_zone paused_reason paused_actions
+    server_name valkey_version valkey_release_stage clients_hz paused_reason paused_actions
     paused_timeout_milliseconds mem_replicas_repl_buffer mem_cluster_slot_import mem_cluster_slot_export
     slot_migration_fork_in_progress total_net_cluster_slot_import_bytes total_net_cluster_slot_export_bytes
     io_threaded_freed_objects io_threaded_accept_processed io_threaded_poll_processed
@@ -119,7 +119,8 @@ def _server(server: Server) -> Iterator[Field]:
     yield "executable", MACHINE.files.abspath(sys.argv[0])
     yield "config_file", server.config.path or ""
     yield "io_threads_active", 0
-    yield "availability_zone", settings.availability_zone
+    if settings.availability_zone or settings.dialect.shows_zone:
+        yield "availability_zone", settings.availability_zone
     if server.stopping.in_progress:
         yield "shutdown_in_milliseconds", server.stopping.remaining_ms()
     addresses = "".join(f",bind={address}" for address in settings.bind)

@@ -197,3 +197,24 @@ def test_a_node_that_refuses_its_slots_stops_the_creation() -> None:
     with pytest.raises(RefusedByNode) as failed:
         create(person_at(cluster), addresses, accept=True)
     assert "Slot 7000 is already busy" in str(failed.value)
+
+
+@pytest.mark.parametrize(
+    ("zones", "warnings"),
+    [
+        ("aabbcc", []),
+        ("aaabbb", ["Without zone"]),
+        ("aaaabc", ["all their replicas in their own zone"]),
+        ("aabb  ", ["no availability-zone, and count as one zone: 10.0.0.5:7000, 10.0.0.6:7000"]),
+    ],
+)
+def test_zones_place_the_nodes_and_a_weak_plan_is_named(zones: str, warnings: list[str]) -> None:
+    cluster, addresses = given_nodes(6)
+    for node, zone in zip(cluster.nodes, zones, strict=True):
+        node.zone = zone.strip()
+    person = person_at(cluster)
+
+    assert create(person, addresses, accept=True)
+    zone_of = {node.node_id: node.zone for node in cluster.nodes}
+    assert sum(zone_of[node.master_id] == node.zone for node in cluster.nodes if node.master_id) == (zones == "aaaabc")
+    assert all(text in line for text, line in zip(warnings, person.complaints.splitlines(), strict=True))

@@ -256,3 +256,12 @@ def test_a_stranger_at_the_address_of_a_dead_node_is_not_reset() -> None:
     person.context.open_link = reach
     assert delete_node(person.context, A, str(replica.address))
     assert stranger.owners and replica.node_id not in cluster.nodes[0].known
+
+
+def test_a_new_replica_goes_to_a_master_in_another_zone() -> None:
+    cluster = three_masters()
+    for node, zone in zip(cluster.nodes, "aaba", strict=True):
+        node.zone = zone
+
+    assert add_node(person_at(cluster).context, NEW, A, as_replica=True, master_name=None)
+    assert cluster.nodes[3].master_id == cluster.nodes[2].node_id
