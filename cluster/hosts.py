@@ -1,11 +1,15 @@
-"""The hosts that a node or a Sentinel may announce to peers and clients."""
+"""The hosts that a node or a Sentinel may announce to peers and clients, and those of ``cluster-members``."""
 
 from __future__ import annotations
 
 import ipaddress
 import re
-from typing import Final
+from typing import Final, NamedTuple
 
+MEMBERS_MAX: Final = 256
+_BUS_PORT_INCREMENT: Final = 10000
+_PORT_MAX: Final = 65535
+_MEMBER: Final = re.compile(r"(?:\[([0-9a-f:.]+)\]|([\w.-]{1,253}|[0-9a-f:.]+)):(\d{1,5})(?:@(\d{1,5}))?", re.ASCII)
 _NAME: Final = re.compile(r"[\w.-]*")
 
 
@@ -18,3 +22,27 @@ def is_announceable(text: str) -> bool:
     except ValueError:
         return False
     return _NAME.fullmatch(zone or "") is not None
+
+
+class Member(NamedTuple):
+    """An entry of ``cluster-members``. Its text is the same for all spellings."""
+
+    host: str
+    port: int
+    bus_port: int
+
+    def __str__(self) -> str:
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return f"{host}:{self.port}" + f"@{self.bus_port}" * (self.bus_port != self.port + _BUS_PORT_INCREMENT)
+
+
+def parse_member(text: str) -> Member:
+    """Read ``host:port`` or ``host:port@bus-port``. Raises ValueError with the reason."""
+    found = _MEMBER.fullmatch(text.lower())
+    if found is None:
+        raise ValueError(f"The member {text!a} is not host:port or host:port@bus-port")
+    host, port = found[1] or found[2], int(found[3])
+    bus_port = int(found[4] or port + _BUS_PORT_INCREMENT)
+    if not 0 < port <= _PORT_MAX or not 0 < bus_port <= _PORT_MAX:
+        raise ValueError(f"The port or the bus port of the member {text!a} is not from 1 to {_PORT_MAX}")
+    return Member(str(ipaddress.IPv6Address(host)) if ":" in host else host, port, bus_port)

@@ -311,6 +311,8 @@ class Settings:
     cluster_port: int = 0  # port of the bus; 0: port + 10000
     cluster_token: tuple[bytes, ...] = ()  # secret that every link of the bus must prove; see cluster-token.md
     cluster_token_file: TokenFile | None = None  # file with that secret; CONFIG SET reads it again
+    cluster_members: tuple[str, ...] = ()  # nodes that form the cluster by themselves; see forming.md
+    cluster_replicas: int = 0  # replicas of each master in the shards that these members form
     cluster_plain_port: int = 0  # port for clients without cluster support; 0: off; see plain-port.md
     cluster_plain_name: str = "mymaster"  # name of the master for Sentinel clients on that port
     cluster_plain_open_sentinel: bool = False  # Sentinel clients need no login there; they get only the addresses

@@ -146,6 +146,8 @@ class Server:
         self.shard: ShardHooks = ShardHooks()
         self.moves: MoveAdapter | None = None
         """The adapter for whole moves of slots; None when cluster mode is off."""
+        self.forming: Any = None
+        """The adapter for ``cluster-members``; None without that list."""
         self.events: EventLog | None = None
         """The last failovers, moves and changes of nodes; None when cluster mode is off."""
         self.replication: ReplicationAdapter = ReplicationAdapter(self)

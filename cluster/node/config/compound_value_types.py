@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from cluster.errors import ConfigError
+from cluster.hosts import MEMBERS_MAX, parse_member
 from cluster.node.config.value_types import (
     Kind,
     RewriteLine,
@@ -199,6 +200,32 @@ class Addresses(Kind):
         if value == default:
             return []  # An old line is removed, too.
         return [(b"%b %b" % (name, b" ".join(map(_word, value)) or b'""'), True)]
+
+
+class Members(Kind):
+    """``cluster-members <host>:<port> ...``; commas separate too, and one empty argument stands for none."""
+
+    __slots__ = ()
+    takes_many = True
+    label = "host:port of each node"
+
+    def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> tuple[str, ...]:
+        words = decode_text(b" ".join(arguments)).replace(",", " ").split()
+        if len(words) > MEMBERS_MAX:
+            raise ConfigError(f"The list has more than {MEMBERS_MAX} members")
+        try:
+            members = tuple(str(parse_member(word)) for word in words)
+        except ValueError as problem:
+            raise ConfigError(str(problem)) from None
+        if twice := [member for member in members if members.count(member) > 1]:
+            raise ConfigError(f"The list has {twice[0]} twice")
+        return members
+
+    def show(self, value: tuple[str, ...]) -> bytes:
+        return encode_text(" ".join(value))
+
+    def rewrite(self, name: bytes, value: tuple[str, ...], default: tuple[str, ...]) -> list[RewriteLine]:
+        return [(b"%b %b" % (name, self.show(value)), True)] if value else []
 
 
 class Master(Kind):

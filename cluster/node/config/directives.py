@@ -14,12 +14,14 @@ from typing import Final
 import attrs
 
 from cluster.dialects.table import IN_ALL, IN_NEWER, IN_REDIS, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, Dialects
+from cluster.hosts import MEMBERS_MAX
 from cluster.node.config import checks
 from cluster.node.config.compound_value_types import (
     Addresses,
     Directory,
     EventClasses,
     Master,
+    Members,
     OomScores,
     OutputBufferLimits,
     Percentiles,
@@ -326,6 +328,8 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("cluster-port", _PORT, IMMUTABLE),
     _row("cluster-token", Tokens(), SENSITIVE | HIDDEN | Flag.OWN),
     _row("cluster-token-file", TokenPath(), HIDDEN | Flag.OWN),
+    _row("cluster-members", Members(), HIDDEN | Flag.OWN),
+    _row("cluster-replicas", Number(0, MEMBERS_MAX - 1), HIDDEN | Flag.OWN),
     _row("cluster-plain-port", _PORT, IMMUTABLE | HIDDEN | Flag.OWN),
     _row("cluster-plain-name", Text(check=checks.plain_name), IMMUTABLE | HIDDEN | Flag.OWN),
     _row("cluster-plain-open-sentinel", _SWITCH, HIDDEN | Flag.OWN),
