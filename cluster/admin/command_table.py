@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 PROGRAM = "redis-cluster-cli"
+CERTIFICATE_DAYS = 14
 _CONTACT = "<host:port> or <host> <port>"
 TLS_VALUES = {
     "--sni": ("HOST", "server name to ask for"),
@@ -168,7 +169,14 @@ def _add_node_options(parser: argparse.ArgumentParser) -> None:
     json_option(parser)
 
 
+def _doctor_options(parser: argparse.ArgumentParser) -> None:
+    text = f"fail if a certificate ends within N days (default {CERTIFICATE_DAYS})"
+    parser.add_argument("--certificate-days", type=int, default=CERTIFICATE_DAYS, metavar="N", help=text)
+    json_option(parser)
+
+
 def _backup_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--keep", type=int, metavar="N", help="save into a new folder in DIR, and keep the last N")
     parser.add_argument("--pause", type=int, metavar="MS", help="longest pause of writes (default 80)")
     parser.add_argument("--no-users", action="store_true", help="save no users")
     json_option(parser)
@@ -377,7 +385,7 @@ COMMANDS: dict[str, Command] = {
         _CONTACT,
         "look for problems on every node, with advice",
         at_most=2,
-        add_options=json_option,
+        add_options=_doctor_options,
         example="doctor 127.0.0.1:7000",
         more="Reports more than check: masters without replicas, replicas that are behind or on their master's host,\n"
         "suspected nodes, and settings, users, functions and versions that differ.",

@@ -250,9 +250,11 @@ def run_set_timeout(context: Context, arguments: argparse.Namespace) -> bool:
 def run_doctor(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection import doctor
 
+    if arguments.certificate_days < 0:
+        raise UsageError("[ERR] The number of days cannot be negative.")
     view = _load(context, arguments)
     report_absent(context, view, given_up=False)
-    return doctor.run_doctor(context, view)
+    return doctor.run_doctor(context, view, arguments.certificate_days)
 
 
 def run_backup(context: Context, arguments: argparse.Namespace) -> bool:
@@ -260,7 +262,10 @@ def run_backup(context: Context, arguments: argparse.Namespace) -> bool:
 
     if arguments.pause is not None and not 10 <= arguments.pause <= 60_000:
         raise UsageError("[ERR] The pause must be between 10 and 60000 milliseconds.")
-    return back_up(context, _address(arguments.words[0]), arguments.words[1], arguments.pause, not arguments.no_users)
+    if arguments.keep is not None and arguments.keep < 1:
+        raise UsageError("[ERR] --keep must be at least 1.")
+    contact, path = _address(arguments.words[0]), arguments.words[1]
+    return back_up(context, contact, path, arguments.pause, not arguments.no_users, arguments.keep)
 
 
 def run_history(context: Context, arguments: argparse.Namespace) -> bool:

@@ -104,6 +104,11 @@ class Connection:
         """Let later requests connect again if the node has closed the connection as idle."""
         self._credentials, self._sent_count = credentials, self._received_count
 
+    def certificate(self) -> bytes | None:
+        """Return the node's certificate in DER; None without TLS."""
+        read = getattr(self._socket, "getpeercert", None)
+        return read(binary_form=True) if read else None
+
     def send(self, *command: Argument) -> None:
         self.send_all([command])
 

@@ -52,6 +52,7 @@ class Console:
     program: str = PROGRAM  # The name of this tool in suggested commands.
     login_options: str = ""  # Added to suggested commands, with a leading blank. They never contain a password.
     is_verbose: bool = False
+    is_quiet: bool = False  # Only warnings, errors and the document of --json are printed.
     follows_redis_cli: bool = True  # redis-cli has the command too, so its lines stay on standard output.
     _json_stream: TextIO | None = None  # Standard output with --json. ``out`` is standard error then.
     _result: dict[str, object] = attrs.field(factory=dict)
@@ -207,6 +208,8 @@ class Console:
         return self._bar
 
     def _print(self, text: str, colour: str) -> None:
+        if self.is_quiet:
+            return
         self._hide_bar()
         text = printable(text)
         if colour and self.has_colours:

@@ -81,10 +81,12 @@ def test_a_report_names_a_replica_that_the_cluster_has_given_up(
     listed = ModelNode.do_cluster_nodes
     row = f"{REPLICA}@17001 slave".encode()
     monkeypatch.setattr(ModelNode, "do_cluster_nodes", lambda *words: listed(*words).replace(row, row + b",fail"))
-    _, document, errors = run(name, CONTACT)
+    status, document, errors = run(name, CONTACT)
 
     assert (document.get("left_out"), document["silent_nodes"]) == (None, [REPLICA])
     assert f"No answer from {REPLICA}" in errors
+    if name == "doctor":
+        assert status == 1 and f"{REPLICA} is marked as failed" in document["error"]
 
 
 def test_only_the_lines_of_redis_cli_stay_on_standard_output() -> None:

@@ -114,6 +114,8 @@ def test_commands_on_a_cluster_that_speaks_only_tls(
         assert two.call("GET", key) == b"bar"
         assert run("call", one.address, "PING").count("PONG") == 3
         run("doctor", two.address)
+        assert cli.main([*certificates.options(), "doctor", two.address, "--certificate-days", "3651"]) == 1
+        assert capfd.readouterr().out.count("[ERR] a certificate of") == 3
 
         options = TlsOptions(cacert=str(certificates.ca), cert=str(certificates.certificate), key=str(certificates.key))
         poller = Poller(Credentials(tls=options))

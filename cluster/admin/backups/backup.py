@@ -1,7 +1,7 @@
 """``backup``: one moment of a cluster or of a single server, as RDB files with functions, users and a manifest.
 
 Reading order: ``backup_moment`` (the pause), ``backup_sources`` (one master), ``backup_plan`` (the slots of each file),
-``backup_folder`` and ``backup_manifest`` (the result).
+``backup_folder`` and ``backup_manifest`` (the result), ``series`` (``--keep``).
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from cluster.admin.backups.manifest import (
 )
 from cluster.admin.backups.moment import Moment, catch_moment, cause_of
 from cluster.admin.backups.plan import ShardPlan
+from cluster.admin.backups.series import Series
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import Link, call, call_keys, call_text, info_field
@@ -43,9 +44,31 @@ _POLL_S: Final = 0.01
 
 
 def back_up(
-    context: Context, contact: Address, path: str, pause_ms: int | None = None, with_users: bool = True
+    context: Context,
+    contact: Address,
+    path: str,
+    pause_ms: int | None = None,
+    with_users: bool = True,
+    keep: int | None = None,
 ) -> bool:
-    """Save the cluster or the single server at ``contact`` into a new folder."""
+    """Save the cluster or the single server at ``contact`` into a new folder. With ``keep``, ``path`` is its parent."""
+    console = context.console
+    if keep is None:
+        _report(context, contact, path, *_save(context, contact, path, pause_ms, with_users))
+        return True
+    console.is_quiet = not (console.is_terminal or console.is_verbose)  # cron mails all output.
+    with Series(path) as series:
+        moment, manifest = _save(context, contact, series.unfinished, pause_ms, with_users)
+        path = series.finish(is_complete=not console.has_left_out)
+        _report(context, contact, path, moment, manifest)
+        if not console.has_left_out:
+            series.prune(console, keep, {row.node_id for plan, _ in moment.shards for row in plan.state.rows}, contact)
+    return True
+
+
+def _save(
+    context: Context, contact: Address, path: str, pause_ms: int | None, with_users: bool
+) -> tuple[Moment, Manifest]:
     console = context.console
     with interrupted_by_signals(), NewFolder(path) as folder:
         console.info(f">>> Taking one moment of {contact}")
@@ -65,6 +88,11 @@ def back_up(
         folder.publish()
     if users is not None:
         _name_users_of_other_nodes(context, moment, saved_users)
+    return moment, manifest
+
+
+def _report(context: Context, contact: Address, path: str, moment: Moment, manifest: Manifest) -> None:
+    console, shards = context.console, manifest.shards
     for shard in shards:
         keys, slots = sum(shard.keys.values()), len(shard.owned_slots)
         console.line(f"{shard.address} -> {shard.file.name} | {keys} keys | {slots} slots | {shard.file.size} bytes")
@@ -76,9 +104,13 @@ def back_up(
         console.ok(f"[OK] {saved}.")
     console.verbose(f"All masters had paused and forked after {moment.pause_ms} ms.")
     console.hint(f"To load it: {PROGRAM} restore {contact} {path}")
-    totals = {"folder": folder.path, "keys": manifest.key_count, "bytes": size, "pause_ms": moment.pause_ms}
+    totals = {
+        "folder": MACHINE.files.realpath(path),
+        "keys": manifest.key_count,
+        "bytes": size,
+        "pause_ms": moment.pause_ms,
+    }
     console.result({**totals, **attrs.asdict(manifest)})
-    return True
 
 
 def _describe(plan: ShardPlan, file: File) -> ShardFile:

@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from cluster.admin.cli_context import Context
+from cluster.admin.command_table import CERTIFICATE_DAYS
 from cluster.admin.connection import info_fields
 from cluster.admin.inspection.doctor_differences import differences
 from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity, gather
@@ -21,10 +22,12 @@ from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.node_table import ALL_SLOTS, NodeRow, ownership, slot_ranges, slots_text
 from cluster.admin.nodes.versions import version_text
-from cluster.admin.nodes.view import ClusterNode, ClusterView
+from cluster.admin.nodes.view import ZONE_FIELD, ClusterNode, ClusterView
+from cluster.placement import zone_with_majority
 
 _LAG_REPORTED_BYTES = 10 * 1024 * 1024
 _MEMORY_NEARLY_FULL = 0.9
+_DAY_S = 86_400
 
 
 def node_timeout_ms(node: ClusterNode) -> int | None:
@@ -35,9 +38,12 @@ def node_timeout_ms(node: ClusterNode) -> int | None:
 # Examinations
 
 
-def examine(facts: Sequence[Facts], unreachable_masters: int = 0) -> list[Finding]:
+def examine(
+    facts: Sequence[Facts], unreachable_masters: int = 0, certificate_days: int = CERTIFICATE_DAYS
+) -> list[Finding]:
     """Run all examinations, and return their findings with the errors first."""
     findings = [finding for examination in _EXAMINATIONS for finding in examination(facts)]
+    findings += _certificates(facts, certificate_days)
     if unreachable_masters:
         findings.append(
             Finding(
@@ -89,7 +95,7 @@ def _links(facts: Sequence[Facts]) -> Iterator[Finding]:
         if not (row.is_connected or row.is_myself or {"fail", "fail?", "handshake", "noaddr"} & set(row.flags))
     )
     for name, count in failed.items():
-        yield Finding(Severity.WARNING, f"{name} is marked as failed by {count} nodes", "start it, or del-node it")
+        yield Finding(Severity.ERROR, f"{name} is marked as failed by {count} nodes", "start it, or del-node it")
     for name, count in suspected.items():
         yield Finding(Severity.WARNING, f"{name} is suspected by {count} nodes", "is it busy, stopped or cut off?")
     for name, count in cut_off.items():
@@ -111,19 +117,62 @@ def _epochs(facts: Sequence[Facts]) -> Iterator[Finding]:
             )
 
 
+def _missing_replicas(facts: Sequence[Facts]) -> Iterator[Finding]:
+    """Find masters with too few working replicas. That is no error in a cluster that has no replicas by intent."""
+    wanted = max((fact.wanted_replicas for fact in facts), default=0)
+    has_replicas = wanted > 0 or any(row.is_replica for fact in facts for row in fact.rows)
+    counts = Counter(fact.node.master_id for fact in facts)
+    for node in (fact.node for fact in facts if fact.node.is_master and fact.node.slots):
+        advice = f"add-node <new node> {node.address} --master-id {node.address}"
+        if not counts[node.node_id]:
+            text = f"{node.address} has no replica: if it dies, its {len(node.slots)} slots are gone"
+            yield Finding(Severity.ERROR if has_replicas else Severity.WARNING, text, advice)
+        elif counts[node.node_id] < wanted:
+            text = f"{node.address} has {counts[node.node_id]} of the {wanted} replicas that cluster-replicas asks for"
+            yield Finding(Severity.ERROR, text, advice)
+
+
+def _zones(facts: Sequence[Facts]) -> Iterator[Finding]:
+    zones = {fact.text(ZONE_FIELD) for fact in facts}
+    if len(zones) < 2:
+        return
+    if "" in zones:
+        unset = ", ".join(str(fact.node.address) for fact in facts if not fact.text(ZONE_FIELD))
+        yield Finding(Severity.WARNING, f"zones are not examined, because {unset} have no availability-zone")
+        return
+    masters = {fact.node: fact.text(ZONE_FIELD) for fact in facts if fact.node.is_master and fact.node.slots}
+    for master, zone in masters.items():
+        if {fact.text(ZONE_FIELD) for fact in facts if fact.node.master_id == master.node_id} == {zone}:
+            yield Finding(
+                Severity.WARNING,
+                f"{master.address} and all its replicas are in zone {zone}",
+                "give it a replica in another zone, with replicate or add-node",
+            )
+    master_zones = list(masters.values())
+    if (crowded := zone_with_majority(master_zones)) is not None:
+        count = master_zones.count(crowded)
+        if (count - 1) * len(zones) >= len(masters):  # It has more than an even share.
+            yield Finding(
+                Severity.WARNING,
+                f"zone {crowded} has {count} of the {len(masters)} masters: without it, the others are no majority",
+                "send CLUSTER FAILOVER to one of their replicas in another zone",
+            )
+
+
+def _certificates(facts: Sequence[Facts], days: int) -> Iterator[Finding]:
+    for fact in facts:
+        if (left_s := fact.certificate_left_s) is not None and left_s <= days * _DAY_S:
+            when = f"ends in {left_s / _DAY_S:.1f} days" if left_s > 0 else "has ended"
+            advice = "renew the files, and load them with CONFIG SET tls-cert-file <path>"
+            yield Finding(Severity.ERROR, f"a certificate of {fact.node.address} {when}", advice)
+
+
 def _replicas(facts: Sequence[Facts]) -> Iterator[Finding]:
     hosts = {fact.node.address.host for fact in facts}
     by_id = {fact.node.node_id: fact.node for fact in facts}
-    followed = {fact.node.master_id for fact in facts}
     for fact in facts:
         node = fact.node
         if node.is_master:
-            if node.slots and node.node_id not in followed:
-                yield Finding(
-                    Severity.WARNING,
-                    f"{node.address} has no replica: if it dies, its {len(node.slots)} slots are gone",
-                    f"add-node <new node> {node.address} --master-id {node.address}",
-                )
             continue
         master = by_id.get(node.master_id or "")
         if master is not None and master.address.host == node.address.host and len(hosts) > 1:
@@ -217,8 +266,10 @@ _EXAMINATIONS = (
     _open_slots,
     _state,
     durable_shards.findings,
-    _replicas,
     _links,
+    _missing_replicas,
+    _replicas,
+    _zones,
     _epochs,
     _lag,
     _unexamined,
@@ -278,14 +329,14 @@ def table(facts: Sequence[Facts]) -> list[str]:
     return ["  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip() for row in rows]
 
 
-def run_doctor(context: Context, view: ClusterView) -> bool:
+def run_doctor(context: Context, view: ClusterView, certificate_days: int = CERTIFICATE_DAYS) -> bool:
     """Run the command ``doctor``. Return False if a finding is an error."""
     console = context.console
     facts = gather(context, view)
     console.info(f">>> {len(facts)} nodes, seen from {view.contact.address}")
     for line in table(facts):
         console.line(line)
-    findings = examine(facts, view.unreachable_masters) + examine_installation()
+    findings = examine(facts, view.unreachable_masters, certificate_days) + examine_installation()
     console.info(">>> Findings")
     for finding in findings:
         console.finding(f"[{finding.severity.value}] {finding.text}", is_error=finding.severity is Severity.ERROR)

@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import contextlib
 import enum
+import re
 from collections.abc import Callable, Mapping
 
 import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import Link, call_text, info_field, info_fields
+from cluster.admin.connection import Connection, Link, call_text, info_field, info_fields
 from cluster.admin.errors import NodeError, ReplyError
-from cluster.admin.nodes.node_config import read_categories, read_libraries, read_settings, read_users
+from cluster.admin.nodes.node_config import read_categories, read_libraries, read_setting, read_settings, read_users
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.versions import release
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
 from cluster.admin.slots.open_moves import moves_of, slots_in
+from cluster.certificates import end_unix_s
+from cluster.clock import unix_ms
 
 _LOOPBACK = ("::1", "localhost")
 
@@ -54,6 +57,8 @@ class Facts:
     libraries: Mapping[str, str] | None = None
     categories: Mapping[str, frozenset[str]] = attrs.field(factory=dict)  # Only the oldest server is asked for them.
     refusals: Mapping[str, str] = attrs.field(factory=dict)  # Such as "users" → the node's error.
+    wanted_replicas: int = 0  # Its cluster-replicas, if it has cluster-members.
+    certificate_left_s: int | None = None  # The time until the first of its certificates ends; None: it shows none.
 
     def text(self, field: str) -> str:
         """Return a field of INFO or CLUSTER INFO; empty if the node has no such field."""
@@ -107,7 +112,23 @@ def _facts_of(view: ClusterView, node: ClusterNode) -> Facts:
         users=ask("users", read_users, (6, 0)),
         libraries=ask("functions", read_libraries, (7, 0)) if node.is_master else None,
         refusals=refusals,
+        wanted_replicas=_wanted_replicas(node.link),
+        certificate_left_s=_certificate_left_s(node.link, info),
     )
+
+
+def _wanted_replicas(link: Link) -> int:
+    text = read_setting(link, "cluster-members") and read_setting(link, "cluster-replicas")
+    return int(text) if text and text.isdecimal() else 0
+
+
+def _certificate_left_s(link: Link, info: str) -> int | None:
+    """Read the ends in the INFO of Valkey and Hashslot, and in the handshake, where Redis shows its only one."""
+    left = [int(text) for text in re.findall(r"^tls_\w+_expires_in_seconds:(-?[1-9]\d*)", info, re.MULTILINE)]
+    der = link.certificate() if isinstance(link, Connection) else None
+    ends = [end_unix_s(der or b""), *map(int, re.findall(r"^hashslot_certificate_end:(\d+)", info, re.MULTILINE))]
+    left += [end - unix_ms() // 1000 for end in ends if end is not None]
+    return min(left, default=None)
 
 
 def _has_open_bus(settings: Mapping[str, str]) -> bool:

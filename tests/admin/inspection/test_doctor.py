@@ -127,7 +127,7 @@ def colliding(cluster: ModelCluster) -> None:
         (disagreeing, "ERR: the nodes name different owners for some slots"),
         (half_migrated, "ERR: slots are left open by a migration: [7]"),
         (uncovered, "ERR: 10.0.0.1:7000 refuses queries: cluster_state is fail"),
-        (unprotected, "WARNING: 10.0.0.1:7000 has no replica: if it dies, its 5461 slots are gone"),
+        (unprotected, "ERR: 10.0.0.1:7000 has no replica: if it dies, its 5461 slots are gone"),
         (side_by_side, "WARNING: 10.0.0.1:7001 is on the same host as its master 10.0.0.1:7000"),
         (colliding, "WARNING: 2 masters share the config epoch 2"),
     ],
@@ -142,7 +142,7 @@ def test_what_is_wrong_is_found(damage: Callable[[ModelCluster], None], expected
 @pytest.mark.parametrize(
     ("flags", "is_connected", "expected"),
     [
-        (("master", "fail"), False, "WARNING: 10.0.0.2:7000 is marked as failed by 1 nodes"),
+        (("master", "fail"), False, "ERR: 10.0.0.2:7000 is marked as failed by 1 nodes"),
         (("master", "fail?"), True, "WARNING: 10.0.0.2:7000 is suspected by 1 nodes"),
         (("master",), False, "WARNING: 1 nodes have no bus link to 10.0.0.2:7000"),
     ],
@@ -253,7 +253,7 @@ def test_the_bus_is_open_beyond_loopback_addresses_without_tls(
 
 def test_errors_come_first() -> None:
     cluster = healthy()
-    unprotected(cluster)
+    colliding(cluster)
     half_migrated(cluster)
     found = examine(facts_of(cluster), unreachable_masters=1)
 
@@ -287,3 +287,59 @@ def test_the_command_prints_advice_as_commands_and_fails_on_errors() -> None:
 
 def test_this_installation_is_looked_at() -> None:
     assert all(finding.severity is Severity.WARNING for finding in examine_installation())
+
+
+@pytest.mark.parametrize(("wanted", "severity"), [(0, Severity.WARNING), (1, Severity.ERROR)])
+def test_a_cluster_without_any_replica_fails_only_if_it_asks_for_replicas(wanted: int, severity: Severity) -> None:
+    masters = [
+        attrs.evolve(fact, wanted_replicas=wanted, rows=tuple(row for row in fact.rows if not row.is_replica))
+        for fact in facts_of(healthy())[:3]
+    ]
+
+    assert [finding.severity for finding in examine(masters)] == [severity] * 3
+
+
+def test_fewer_replicas_than_cluster_replicas_are_an_error() -> None:
+    found = texts(examine([attrs.evolve(fact, wanted_replicas=2) for fact in facts_of(healthy())]))
+
+    assert found[0] == "ERR: 10.0.0.1:7000 has 1 of the 2 replicas that cluster-replicas asks for"
+
+
+@pytest.mark.parametrize(
+    ("zones", "expected"),
+    [
+        ("abcabc", []),
+        ("aaaaaa", []),
+        ("abacaa", ["10.0.0.1:7000 and all its replicas are in zone a", "10.0.0.3:7000 and", "zone a has 2 of the 3"]),
+        ("aabbab", []),  # Two zones cannot share three masters more evenly.
+        ("aaabbb", ["zone a has 3 of the 3 masters"]),
+        ("abcab ", ["because 10.0.0.3:7001 have no availability-zone"]),
+    ],
+)
+def test_the_zones_of_shards_and_masters_are_examined(zones: str, expected: list[str]) -> None:
+    cluster = healthy()
+    for node, zone in zip(cluster.nodes, zones, strict=True):
+        node.zone = zone.strip()
+
+    assert all(part in text for part, text in zip(expected, texts(examine(facts_of(cluster))), strict=True))
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        (b"tls_ca_cert_expires_in_seconds:0", []),
+        (b"tls_ca_cert_expires_in_seconds:1300000", []),
+        (b"tls_ca_cert_expires_in_seconds:86400", ["ends in 1.0 days"]),
+        (b"hashslot_certificate_end:1000", ["has ended"]),
+        (b"hashslot_certificate_end:99999999999", []),
+    ],
+)
+def test_a_certificate_that_ends_soon_is_an_error(
+    line: bytes, expected: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster, usual = healthy(), ModelNode.do_info
+    monkeypatch.setattr(
+        ModelNode, "do_info", lambda node, words: usual(node, words) + line * (node is cluster.nodes[0])
+    )
+
+    assert texts(examine(facts_of(cluster))) == [f"ERR: a certificate of 10.0.0.1:7000 {end}" for end in expected]

@@ -1,0 +1,113 @@
+"""``backup --keep`` with a running node: the backups that count, and the folders that are never deleted."""
+
+from __future__ import annotations
+
+import errno
+import shutil
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from cluster.admin.backups.folder import NewFolder
+from cluster.admin.backups.series import Series
+from tests.support import disk_faults
+from tests.support.clusters import ClusterFixture
+from tests.support.servers import OurNode, Server
+from tools.redis_cluster_cli import main
+
+pytestmark = pytest.mark.slow
+
+Run = Callable[..., tuple[int, str]]
+
+
+@pytest.fixture(scope="module")
+def node() -> Iterator[Server]:
+    with ClusterFixture(1) as cluster:
+        cluster.nodes[0].call("ACL", "SETUSER", "saver", "on", ">secret", "+@all", "-acl")
+        yield cluster.nodes[0]
+
+
+@pytest.fixture
+def run(node: Server, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Run:
+    """Provide the command. It returns the exit status and all output."""
+
+    def back_up(keep: int, *options: str, address: str = node.address) -> tuple[int, str]:
+        status = main(["backup", address, str(tmp_path), "--keep", str(keep), "--pause", "20000", *options])
+        return status, "".join(capsys.readouterr())
+
+    return back_up
+
+
+def folders(parent: Path) -> list[Path]:
+    return sorted(path for path in parent.iterdir() if path.name != ".backup.lock")
+
+
+def copy_for_day(backup: Path, day: int, end: str = "") -> Path:
+    return Path(shutil.copytree(backup, backup.with_name(f"backup-200001{day:02}T000000Z{end}")))
+
+
+def test_the_last_whole_backups_stay_and_nothing_is_printed(run: Run, tmp_path: Path) -> None:
+    assert run(3) == (0, "")
+    (first,) = folders(tmp_path)
+    *_, whole, damaged = (copy_for_day(first, day) for day in (1, 2, 3, 4))
+    incomplete = copy_for_day(first, 5, ".incomplete")
+    shutil.copytree(first, tmp_path / f".{incomplete.name}.0a1b.partial")
+    (damaged / "shard-1.rdb").write_bytes(b"REDIS")
+
+    assert run(3) == (0, f"*** WARNING: {damaged} is damaged, and does not count.\n")
+    *older, second = folders(tmp_path)
+    assert older == [whole, damaged, incomplete, first]
+    assert run(2) == (0, "")
+    assert folders(tmp_path)[:-1] == [second]
+    assert main(["restore", "--check", str(folders(tmp_path)[-1])]) == 0
+
+
+def test_only_backups_of_this_cluster_are_deleted(run: Run, node: Server, tmp_path: Path) -> None:
+    run(1)
+    (first,) = folders(tmp_path)
+    other, annotated, unreadable = (copy_for_day(first, day) for day in (1, 2, 3))
+    manifest = other / "manifest.json"
+    manifest.write_text(manifest.read_text().replace(node.call("CLUSTER", "MYID").decode(), "0" * 40))
+    (annotated / "notes.txt").touch()
+    (unreadable / "manifest.json").write_text("{")
+    (tmp_path / "backup-20000104T000000Z").symlink_to(copy_for_day(first, 5, "-keep"))
+    foreign = set(folders(tmp_path)) - {first}
+
+    assert run(1) == (0, "")
+    assert set(folders(tmp_path)[:-1]) == foreign
+
+
+def test_a_single_server_keeps_its_own_backups(run: Run, tmp_path: Path) -> None:
+    run(1)
+    with OurNode() as single:
+        assert [run(1, address=single.address) for _ in range(2)] == [(0, "")] * 2
+
+    assert sorted('"node_id": ""' in (path / "manifest.json").read_text() for path in folders(tmp_path)) == [
+        False,
+        True,
+    ]
+
+
+def test_a_run_that_fails_deletes_nothing(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fails(text: str, *options: str, keep: int = 1) -> list[str]:
+        status, output = run(keep, *options)
+        assert status == 1 and text in output and old.exists()
+        return [path.suffix for path in folders(tmp_path) if path != old]
+
+    def publish_damaged(folder: NewFolder, publish: Callable[[NewFolder], None] = NewFolder.publish) -> None:
+        publish(folder)
+        Path(folder.path, "shard-1.rdb").write_bytes(b"REDIS")
+
+    run(1)
+    (old,) = folders(tmp_path)
+    assert fails("at least 1", keep=0) == []
+    with Series(str(tmp_path)):
+        assert fails("is still running") == []
+    with monkeypatch.context() as patch:
+        disk_faults.fail(patch, "fsync", errno.ENOSPC)
+        assert fails("No space left") == []
+    with monkeypatch.context() as patch:
+        patch.setattr(NewFolder, "publish", publish_damaged)
+        assert fails("has 5 bytes") == []
+    assert fails("not all users", "--user", "saver", "-a", "secret") == [".incomplete"]
