@@ -21,6 +21,8 @@ ENGINES = ("durability", "failover", "gossip", "replication", "sentinel", "slots
 SHELLS = (
     "gossip/actions.py",  # The interface for performing effects.
     "gossip/bus.py",
+    "gossip/dialing.py",
+    "gossip/entrance.py",
     "gossip/nodes_conf_file.py",  # Syncs its file.
     "gossip/sockets.py",
 )

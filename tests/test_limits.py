@@ -21,7 +21,9 @@ import pytest
 from cluster.errors import BusError, CommandError, ConfigError, HashslotError, RdbError
 from cluster.gossip import nodes_conf_parser
 from cluster.gossip.effects import CloseLink
+from cluster.gossip.entrance import Entrance
 from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
+from cluster.gossip.seal import Seal
 from cluster.gossip.wire import MAX_PACKET_BYTES, MAX_SHORT_PACKET_BYTES, Discarded, FrameDecoder, encode
 from cluster.history import events, journal
 from cluster.native.rdb_strings import encode_length
@@ -341,6 +343,31 @@ def _packet_from_an_unknown_node() -> None:
     decoder = FrameDecoder()
     assert list(decoder.feed(packet(MessageType.PUBLISH, MAX_PACKET_BYTES))) == []
     assert decoder.sender == PEER  # The bus compares it with the known nodes, see test_bus.py.
+
+
+@row("connections to the bus that have not proven their token or certificate")
+def _unproven_connections() -> None:
+    member, *strangers = [Mock(**{"getsockname.return_value": ("10.0.0.1", 1)}) for _ in range(259)]
+    arrivals = [(member, ("10.0.0.2", 1)), *((sock, ("10.0.0.3", 1)) for sock in strangers), BlockingIOError]
+    for sock in (member, *strangers):
+        sock.recv.side_effect = BlockingIOError
+    listener = Mock(**{"accept.side_effect": arrivals})
+    entrance = Entrance(Mock(nodes=["myself"]), Settings(cluster_token=(b"a" * 16,)), Mock(), [listener], None, Mock())
+    entrance.open(Mock())
+    entrance.pump()
+    assert [sock for sock in (member, *strangers) if sock.close.called] == strangers[:1]
+
+
+@raises("record on a link with a [token](cluster-token.md)", BusError)
+def _record() -> None:
+    Seal(b"a", b"b").unwrap(struct.pack(">I", 64 * 1024 + 1))
+
+
+@raises("`cluster-token-file`", ConfigError)
+def _token_file() -> None:
+    with TemporaryDirectory() as folder:
+        Path(folder, "token").write_bytes(b"a" * 4097)
+        loaded(f"cluster-token-file {folder}/token")
 
 
 @row("extension of a packet")

@@ -6,6 +6,7 @@ Invariants  * State is on disk before it is sent: the bus effects of a batch sta
               are not sent until then, and a client's order that cannot be saved is undone.
             * A link has one socket, one reader, and at most one write per wake-up. Bytes that the kernel does not take
               are sent later, in order. Invalid bytes or a broken socket close the link, and never end the node.
+            * With a cluster token, the engine gets no link and no byte before the proof (entrance.py, dialing.py).
             * Every link that the engine knows ends with exactly one of: CloseLink, link_failed, link_closed.
 Source      Redis 7.0.15, cluster.c: clusterInit, clusterAcceptHandler, clusterReadHandler, clusterWriteHandler,
             clusterLinkConnectHandler, and the 100 ms of clusterCron.
@@ -17,16 +18,17 @@ import contextlib
 import errno
 import os
 import socket
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol, TypeVar
 
 import trio
 
 from cluster import clock
-from cluster.errors import BusError, reason_of
+from cluster.errors import BusError, ConfigError, reason_of
 from cluster.gossip.actions import NodeActions
 from cluster.gossip.checkpoint import Checkpoint, Scope
-from cluster.gossip.connection import Connection
+from cluster.gossip.connection import READ_BYTES, Connection
+from cluster.gossip.dialing import Dialer
 from cluster.gossip.effects import (
     NEEDS_DISK,
     CloseLink,
@@ -38,29 +40,25 @@ from cluster.gossip.effects import (
     Send,
     is_routine,
 )
+from cluster.gossip.entrance import Arrival, Encryption, Entrance
+from cluster.gossip.handshake import DEMANDING, MAGIC
 from cluster.gossip.messages import Message
 from cluster.gossip.nodes import Link
 from cluster.gossip.nodes_conf import format_nodes_conf, persistent_fields
 from cluster.gossip.nodes_conf_file import NodesConfFile
 from cluster.gossip.probes import BUS_HEAD, READ_PAUSE_SECONDS, Probes
-from cluster.gossip.sockets import OUT_OF_DESCRIPTORS, open_connection, prepare_connection
+from cluster.gossip.refusals import PEER_DEMANDS
 from cluster.gossip.state import ClusterState, Todo
-from cluster.gossip.wire import MAX_SHORT_PACKET_BYTES, Discarded, FrameDecoder, encode
+from cluster.gossip.wire import MAX_SHORT_PACKET_BYTES, Discarded, encode
 from cluster.housekeeping import attempt, next_beat
 from cluster.machine import MACHINE
-from cluster.settings import Settings
+from cluster.settings import Settings, bus_tokens
 
 TICK_MS: Final = 100
 REST_TICK_MS: Final = 1000
 """The time between ticks while the cluster is healthy and nothing changes. It saves an idle node most of its work."""
 SYNC_MS: Final = 1000
 """A save without fsync is on disk after this time at the latest. A failed save is tried again after the same time."""
-READ_BYTES: Final = 64 * 1024
-ACCEPTS_PER_WAKE_UP: Final = 1000
-ACCEPT_RETRY_SECONDS: Final = 0.1
-"""The time that a listener waits if the process has no descriptor left for another connection."""
-HANDSHAKES_MAX: Final = 1000
-"""The most accepted connections whose TLS handshake may be unfinished."""
 
 _NOT_SAVING: Final = ~(Todo.SAVE_CONFIG | Todo.FSYNC_CONFIG)
 _Outcome = TypeVar("_Outcome")
@@ -84,13 +82,6 @@ class BusEngine(Protocol):
     def checkpoint(self, scope: Scope | None = None) -> Checkpoint: ...
 
 
-class Encryption(Protocol):
-    """The function that performs a TLS handshake on a connected socket, for ``tls-cluster``."""
-
-    def __call__(self, sock: socket.socket, *, is_server: bool) -> Awaitable[socket.socket]:
-        """Take over ``sock``; return the non-blocking socket to use instead. Raises OSError."""
-
-
 class ClusterBus:
     """The running bus of one node. Start ``run`` in the node's nursery; it waits for ``data_loaded``."""
 
@@ -111,9 +102,10 @@ class ClusterBus:
         self._settings = settings
         self._nodes_conf = nodes_conf
         self._actions = actions
-        self._listeners = list(listeners)
-        self._encrypt = encrypt
-        self._handshakes = 0
+        self._entrance = Entrance(engine.state, settings, actions, listeners, encrypt, self._admit)
+        self._dialer = Dialer(settings, encrypt, self._entrance.refuse)
+        self._tokens = bus_tokens(settings)
+        """The tokens with which the present links were opened."""
         self._probes = Probes(settings)
         self._connections: dict[int, Connection] = {}
         self._to_write: dict[int, Connection] = {}
@@ -149,8 +141,7 @@ class ClusterBus:
             # UPDATE messages can delete keys, so accept no peer before the data is loaded.
             try:
                 await self._loaded.wait()
-                for listener in self._listeners:
-                    nursery.start_soon(self._accept_links, listener)
+                self._entrance.open(nursery)
                 await self._tick_forever()
             finally:
                 self._nursery = None
@@ -246,14 +237,37 @@ class ClusterBus:
         """Return whether term, vote and charter of the durable shard are on disk."""
         return self._synced_record == self._engine.state.durable_record
 
+    def tokens_changed(self) -> None:
+        """Open all links anew, with the tokens of the settings. Raises ConfigError if that would cut off a node.
+
+        New links also show each peer which tokens this node has now, so that the peer can make the same check.
+        """
+        tokens = bus_tokens(self._settings)
+        if tokens == self._tokens:
+            return
+        for connection in self._connections.values():
+            node = connection.link.node
+            if connection.sock and node and not node.is_suspected and set(tokens).isdisjoint(connection.shared):
+                raise ConfigError(
+                    f"that would cut off the node {node.ip}:{node.port}. First give all nodes both values, as in "
+                    'cluster-token "NEW OLD", where none stands for no token. Then give them NEW alone'
+                )
+        self._tokens = tokens
+        self._entrance.drop_arrivals()
+        for connection in list(self._connections.values()):
+            self._end(connection.link)
+
+    def token_info(self) -> str:
+        """Return the lines of CLUSTER INFO about the token."""
+        return "".join(f"{line}\r\n" for line in self._entrance.refusals.info_lines(self._tokens, clock.monotonic_ms()))
+
     def connection_count(self) -> int:
         """Return the number of descriptors that maxclients counts for the bus: two links for each other node."""
         return 2 * (len(self._engine.state.nodes) - 1)
 
     def close(self) -> None:
         """Close every socket and unlock nodes.conf. ``run`` must have been cancelled."""
-        for listener in self._listeners:
-            listener.close()
+        self._entrance.close()
         for connection in list(self._connections.values()):
             self._close(connection.link)
         self._probes.close()
@@ -336,6 +350,11 @@ class ClusterBus:
             sock.close()
         connection.scope.cancel()
 
+    def _end(self, link: Link, *, in_order: bool = False) -> None:
+        """Close a link that the engine has not closed, and tell the engine."""
+        self._close(link)
+        self.perform(self._engine.link_closed(link, clock.monotonic_ms(), in_order=in_order))
+
     # -- writing --------------------------------------------------------------------------------------------------
 
     def _flush(self) -> None:
@@ -350,18 +369,14 @@ class ClusterBus:
         """Write all queued bytes. If the kernel does not take all, a task waits until the socket is writable."""
         assert connection.sock is not None
         try:
-            while connection.unsent or connection.chunks:
-                if not connection.unsent:
-                    connection.unsent = memoryview(b"".join(connection.chunks))
-                    connection.chunks.clear()
+            while connection.unsent or connection.refill():
                 connection.unsent = connection.unsent[connection.sock.send(connection.unsent) :]
                 if connection.unsent:
                     break
         except BlockingIOError:
             pass
         except OSError as error:
-            connection.unsent = memoryview(b"")
-            connection.chunks.clear()
+            connection.drop_queue()
             self._log_io_error("writing to", error)
             # This makes the reader notice the broken socket too, and report it to the engine.
             with contextlib.suppress(OSError):
@@ -400,22 +415,27 @@ class ClusterBus:
                     in_order = True
                     self._actions.log(LogLevel.DEBUG, "I/O error reading from node link: connection closed")
                     break
-                if not self._receive(link, decoder, chunk):
+                if not self._receive(connection, chunk):
                     break
                 if link.node is None and decoder.begins_with(BUS_HEAD):
                     await trio.sleep(READ_PAUSE_SECONDS)
         if connection.link.link_id in self._connections:
-            self._close(link)
-            self.perform(self._engine.link_closed(link, clock.monotonic_ms(), in_order=in_order))
+            self._end(link, in_order=in_order)
             self.before_sleep()
 
-    def _receive(self, link: Link, decoder: FrameDecoder, chunk: bytes) -> bool:
+    def _receive_or_end(self, connection: Connection, chunk: bytes) -> None:
+        if chunk and not self._receive(connection, chunk):
+            self._end(connection.link)
+            self.before_sleep()
+
+    def _receive(self, connection: Connection, chunk: bytes) -> bool:
         """Process the bytes of one read. Return False if the link must be closed."""
+        link, decoder, seal = connection.link, connection.decoder, connection.seal
         now_ms = clock.monotonic_ms()
         self.keep_alive(now_ms)
         is_sound = True
         try:
-            for item in decoder.feed(chunk):
+            for item in decoder.feed(chunk if seal is None else seal.unwrap(chunk)):
                 if isinstance(item, Discarded):
                     self._discard(item)
                     continue
@@ -430,7 +450,11 @@ class ClusterBus:
                 # The engine would ignore the message, whose rest may take a gigabyte of memory.
                 raise BusError("Received a long message from an unknown node in the Cluster bus.")
         except BusError as error:
-            self._actions.log(LogLevel.WARNING, str(error))
+            if decoder.begins_with(DEMANDING):
+                port = None if link.inbound or link.node is None else link.node.bus_port
+                self._entrance.refuse(link.peer_ip, port, PEER_DEMANDS)
+            elif not decoder.begins_with(MAGIC):  # The peer of another greeting connects again, without a token.
+                self._actions.log(LogLevel.WARNING, str(error))
             is_sound = False
         self.before_sleep()
         if self.on_input is not None:
@@ -451,8 +475,7 @@ class ClusterBus:
             self._engine.state.is_in_command = False
 
     def _read_all_links(self) -> None:
-        for listener in self._listeners:
-            self._accept_ready(listener)
+        self._entrance.pump()
         for connection in list(self._connections.values()):
             sock = connection.sock
             if sock is None:
@@ -461,10 +484,7 @@ class ClusterBus:
                 chunk = sock.recv(READ_BYTES)
             except OSError:
                 continue
-            if chunk and not self._receive(connection.link, connection.decoder, chunk):
-                self._close(connection.link)
-                self.perform(self._engine.link_closed(connection.link, clock.monotonic_ms()))
-                self.before_sleep()
+            self._receive_or_end(connection, chunk)
 
     def _discard(self, item: Discarded) -> None:
         self._actions.log(item.level, item.text)
@@ -476,63 +496,14 @@ class ClusterBus:
 
     # -- links come up --------------------------------------------------------------------------------------------
 
-    async def _accept_links(self, listener: socket.socket) -> None:
-        while True:
-            await MACHINE.loop.wait_readable(listener)
-            if self._accept_ready(listener) in OUT_OF_DESCRIPTORS:
-                await trio.sleep(ACCEPT_RETRY_SECONDS)
-
-    def _accept_ready(self, listener: socket.socket) -> int | None:
-        """Accept the waiting connections. Return the number of the error that stopped this, if there was one."""
-        for _ in range(ACCEPTS_PER_WAKE_UP):
-            try:
-                sock, address = listener.accept()
-            except BlockingIOError:
-                break
-            except OSError as error:
-                reason = os.strerror(error.errno or 0)
-                self._actions.log(LogLevel.VERBOSE, f"Error accepting cluster node: {reason}")
-                return error.errno
-            self._accepted(sock, str(address[0]), int(address[1]))
-        return None
-
-    def _accepted(self, sock: socket.socket, peer_ip: str, peer_port: int) -> None:
-        self._actions.log(LogLevel.VERBOSE, f"Accepting cluster node connection from {peer_ip}:{peer_port}")
-        try:
-            prepare_connection(sock, keepalive_seconds=self._settings.cluster_node_timeout // 1000 * 2)
-            local_ip = str(sock.getsockname()[0])
-        except OSError:  # The peer has closed the connection already.
-            sock.close()
+    def _admit(self, arrival: Arrival) -> None:
+        if self._nursery is None:  # The node is shutting down.
+            arrival.sock.close()
             return
-        assert self._nursery is not None
-        if self._settings.tls_cluster:
-            self._nursery.start_soon(self._accept_encrypted, sock, peer_ip, local_ip)
-        else:
-            self._nursery.start_soon(self._serve, self._begin_link(sock, peer_ip, local_ip))
-
-    async def _accept_encrypted(self, sock: socket.socket, peer_ip: str, local_ip: str) -> None:
-        """Perform the TLS handshake of an accepted connection, then serve the link."""
-        if self._handshakes >= HANDSHAKES_MAX:
-            sock.close()
-            return
-        self._handshakes += 1
-        try:
-            sock = await self._encrypted(sock, is_server=True)
-        except OSError as error:
-            self._actions.log(LogLevel.VERBOSE, f"Error accepting cluster node connection: {reason_of(error)}")
-            return
-        finally:
-            self._handshakes -= 1
-        await self._serve(self._begin_link(sock, peer_ip, local_ip))
-
-    async def _encrypted(self, sock: socket.socket, *, is_server: bool) -> socket.socket:
-        assert self._encrypt is not None
-        return await self._encrypt(sock, is_server=is_server)
-
-    def _begin_link(self, sock: socket.socket, peer_ip: str, local_ip: str) -> Connection:
-        link = self._engine.link_accepted(peer_ip, local_ip, clock.monotonic_ms())
-        connection = self._connections[link.link_id] = Connection(link, sock)
-        return connection
+        link = self._engine.link_accepted(arrival.peer_ip, arrival.local_ip, clock.monotonic_ms())
+        connection = self._connections[link.link_id] = Connection(link, arrival.sock)
+        self._nursery.start_soon(self._serve, connection)
+        self._receive_or_end(connection, connection.adopt(arrival.handshake))
 
     async def _serve(self, connection: Connection) -> None:
         with connection.scope:
@@ -545,11 +516,8 @@ class ClusterBus:
                 if port in self.refused_ports:
                     raise OSError(errno.EHOSTUNREACH, os.strerror(errno.EHOSTUNREACH))
                 is_urgent = self._engine.state.rules.needs_quick_links
-                sock = await open_connection(host, port, self._settings.bind_source_addr, is_urgent=is_urgent)
-                link.is_accepted = True
-                if self._settings.tls_cluster:
-                    sock = await self._encrypted(sock, is_server=False)
-                connection.sock = sock
+                sock, handshake = await self._dialer.dial(connection, host, port, is_urgent=is_urgent)
+                connection.sock, early = sock, connection.adopt(handshake)
                 peer_ip, local_ip = str(sock.getpeername()[0]), str(sock.getsockname()[0])
             except OSError as error:
                 reason = error.strerror or str(error)
@@ -565,6 +533,7 @@ class ClusterBus:
             self.perform(self._engine.link_connected(link, peer_ip, local_ip, clock.monotonic_ms()))
             self._to_write[link.link_id] = connection  # Messages were queued while it was connecting.
             self.before_sleep()
+            self._receive_or_end(connection, early)
             await self._read_until_closed(connection)
 
     # -- time -----------------------------------------------------------------------------------------------------
@@ -595,10 +564,9 @@ class ClusterBus:
     def _close_stalled_links(self) -> None:
         """Close the links whose bytes do not arrive. A new link works as soon as a partition ends."""
         for connection in list(self._connections.values()):
-            link, sock = connection.link, connection.sock
+            link, sock = connection.link, connection.sock or connection.proving
             if sock is not None and not link.inbound and MACHINE.network.is_retransmitting(sock):
-                self._close(link)
-                self.perform(self._engine.link_closed(link, clock.monotonic_ms()))
+                self._end(link)
 
     def _tick(self) -> None:
         if self._engine.state.rules.needs_quick_links:

@@ -3,34 +3,87 @@
 from __future__ import annotations
 
 import socket
+from typing import Final
 
 import trio
 
+from cluster.gossip.handshake import Handshake
 from cluster.gossip.nodes import Link
+from cluster.gossip.seal import RECORD_BYTES_MAX, Seal
 from cluster.gossip.wire import FrameDecoder
+from cluster.settings import NO_TOKEN
+
+READ_BYTES: Final = 64 * 1024
+_NOTHING: Final = memoryview(b"")
 
 
 class Connection:
     """The socket of one link, with the bytes that are still to be sent."""
 
-    __slots__ = ("chunks", "decoder", "link", "scope", "sock", "unsent", "waits_for_room")
+    __slots__ = (
+        "chunks",
+        "decoder",
+        "link",
+        "proving",
+        "scope",
+        "seal",
+        "shared",
+        "sock",
+        "unsealed",
+        "unsent",
+        "waits_for_room",
+    )
 
     def __init__(self, link: Link, sock: socket.socket | None = None) -> None:
         self.link = link
         self.sock = sock
         """None while connecting, and after closing."""
+        self.proving: socket.socket | None = None
+        """The socket of an outbound link during the handshake of the token."""
+        self.seal: Seal | None = None
+        self.shared = [NO_TOKEN]
+        """The tokens that both ends are known to admit."""
         self.scope = trio.CancelScope()
         """The scope of the task that connects and then reads."""
         self.decoder = FrameDecoder()
         self.chunks: list[bytes] = []
         """Packets queued since the last write."""
-        self.unsent = memoryview(b"")
-        """Bytes that the kernel did not take. They are sent before ``chunks``."""
+        self.unsealed = _NOTHING
+        """Bytes that did not fit into the last record. They are sent before ``chunks``."""
+        self.unsent = _NOTHING
+        """Bytes that the kernel did not take. They are sent first."""
         self.waits_for_room = False
+
+    def adopt(self, handshake: Handshake | None) -> bytes:
+        """Take over the result of a handshake. Return the bytes that have arrived after it."""
+        if handshake is None:
+            return b""
+        if handshake.seal is not None:
+            self.seal, self.shared = handshake.seal, handshake.shared
+        return handshake.rest
+
+    def refill(self) -> bool:
+        """Move the next queued bytes into the empty ``unsent``. Return False if there are none."""
+        data = self.unsealed
+        if not data:
+            if not self.chunks:
+                return False
+            data = memoryview(b"".join(self.chunks))
+            self.chunks.clear()
+        if self.seal is None:
+            self.unsent = data
+        else:  # One record at a time, so that a large message does not hold up the node.
+            self.unsent = memoryview(self.seal.wrap(data[:RECORD_BYTES_MAX]))
+            self.unsealed = data[RECORD_BYTES_MAX:] or _NOTHING
+        return True
+
+    def drop_queue(self) -> None:
+        self.unsent = self.unsealed = _NOTHING
+        self.chunks.clear()
 
     def note_buffer(self) -> None:
         """Update the size of the send buffer, for CLUSTER LINKS and cluster-link-sendbuf-limit."""
         link = self.link
-        link.send_buffer_bytes = len(self.unsent) + sum(map(len, self.chunks))
+        link.send_buffer_bytes = len(self.unsent) + len(self.unsealed) + sum(map(len, self.chunks))
         link.send_buffer_allocated_bytes = link.send_buffer_bytes
         link.has_write_handler = self.waits_for_room or bool(self.chunks)

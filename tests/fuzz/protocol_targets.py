@@ -12,6 +12,7 @@ import hiredis
 from cluster.errors import BusError
 from cluster.gossip import messages as bus
 from cluster.gossip import wire
+from cluster.gossip.handshake import DEMAND, MAGIC, NONCE_BYTES, Handshake, Outcome
 from cluster.gossip.nodes import NodeFlags
 from cluster.resp.parser import BIG_BULK_BYTES, FastParser, ParserLimits, RequestParser
 from cluster.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
@@ -202,3 +203,51 @@ def _without_extension_flag(item: bus.Message) -> bus.Message:
     """Return the message without the flag that the encoder sets only if there are extensions."""
     flags = item.header.mflags & ~bus.MessageFlags.EXT_DATA
     return bus.Message(attrs.evolve(item.header, mflags=flags), item.body)
+
+
+def handshake_target() -> Target:
+    """Return the target for all that one end of a link with a token receives: greeting, proofs and records."""
+    tokens, contents = (b"a" * 16, b"b" * 16), (b"first", b"second")
+
+    def end(is_caller: bool) -> Handshake:
+        return Handshake(tokens, bytes([is_caller]) * NONCE_BYTES, is_caller=is_caller)
+
+    caller, listener = end(True), end(False)
+    to_caller = listener.feed(caller.greeting)
+    proofs = caller.feed(to_caller)
+    answer = listener.feed(proofs)
+    caller.feed(answer)
+    assert caller.seal is not None
+    assert listener.seal is not None
+    samples = (
+        caller.greeting + proofs + b"".join(map(caller.seal.wrap, contents)),
+        to_caller + answer + b"".join(map(listener.seal.wrap, contents)),
+        DEMAND,
+    )
+
+    def outcome(chunks: Iterable[bytes], is_caller: bool) -> tuple[Outcome, bytes]:
+        handshake, received = end(is_caller), b""
+        for chunk in chunks:
+            records = chunk
+            if handshake.outcome is Outcome.OPEN:
+                handshake.feed(chunk)
+                records = handshake.rest
+            if handshake.seal is not None:
+                received += handshake.seal.unwrap(records)
+        return handshake.outcome, received
+
+    def parse(data: bytes) -> object:
+        return outcome((data,), False), outcome((data,), True)
+
+    def compare(data: bytes) -> None:
+        for is_caller in (False, True):
+            results: list[tuple[Outcome, bytes] | None] = []
+            for chunks in ((data,), halves(data, crc32(data))):
+                try:
+                    results.append(outcome(chunks, is_caller))
+                except BusError:
+                    results.append(None)
+            assert results[0] == results[1]
+            assert results[0] is None or results[0][1] in (b"", contents[0], b"".join(contents))
+
+    return Target("handshake", samples, (MAGIC, b"?", b"!", bytes(32), b"\0\1\0\1"), parse, (BusError,), compare)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from tests.fuzz.data_file_targets import aof_target, encodings_target, lzf_target, manifest_target, rdb_target
-from tests.fuzz.protocol_targets import bus_target, replies_target, resp_target
+from tests.fuzz.protocol_targets import bus_target, handshake_target, replies_target, resp_target
 from tests.fuzz.target import Target
 from tests.fuzz.text_file_targets import acl_target, config_target, nodes_target, sentinel_target
 from tests.fuzz.value_targets import hyperloglog_target, numbers_target
@@ -15,6 +15,7 @@ TARGETS: Final[dict[str, Callable[[], Target]]] = {
     "resp": resp_target,
     "replies": replies_target,
     "bus": bus_target,
+    "handshake": handshake_target,
     "rdb": rdb_target,
     "encodings": encodings_target,
     "lzf": lzf_target,

@@ -41,6 +41,8 @@ def copy_config(
     settings = [name.lower() for name in settings]
     if own := [name for name in settings if _OF_ONE_NODE.fullmatch(name)]:
         raise Refused(f"[ERR] Each node needs its own {' and '.join(own)}. Nothing was copied.")
+    if "cluster-token" in settings:
+        raise Refused("[ERR] No node shows its cluster-token. Nothing was copied.", hint="Set it on each node.")
     link = context.connect(source)
     values = {name: value for name in settings if (value := read_setting(link, name)) is not None}
     if len(values) < len(set(settings)):

@@ -237,7 +237,7 @@ def _bus(facts: Sequence[Facts]) -> Iterator[Finding]:
     else:
         dports = ",".join(map(str, ports))
         advice = (
-            "set tls-cluster yes, or let only the nodes reach it, for example if their network is 10.0.0.0/24:\n"
+            "set cluster-token or tls-cluster yes, or let only the nodes reach it, such as from 10.0.0.0/24:\n"
             f"         iptables -I INPUT -p tcp -m multiport --dports {dports} ! -s 10.0.0.0/24 -j DROP"
         )
     yield Finding(

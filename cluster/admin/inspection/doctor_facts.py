@@ -15,6 +15,7 @@ from cluster.admin.connection import Connection, Link, call_text, info_field, in
 from cluster.admin.errors import NodeError, ReplyError
 from cluster.admin.nodes.node_config import read_categories, read_libraries, read_setting, read_settings, read_users
 from cluster.admin.nodes.node_table import NodeRow
+from cluster.admin.nodes.tokens import demands_token
 from cluster.admin.nodes.versions import release
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
 from cluster.admin.slots.open_moves import moves_of, slots_in
@@ -101,12 +102,13 @@ def _facts_of(view: ClusterView, node: ClusterNode) -> Facts:
             return None
 
     settings = ask("settings", read_settings, ()) or {}
+    cluster_info = call_text(node.link, "CLUSTER", "INFO")
     return Facts(
         node,
         info=info,
-        cluster_info=call_text(node.link, "CLUSTER", "INFO"),
+        cluster_info=cluster_info,
         rows=tuple(read_nodes(node.link)),
-        has_open_bus=_has_open_bus(settings),
+        has_open_bus=_has_open_bus(settings) and not demands_token(cluster_info),
         moving=slots_in(moves_of(view, node)),
         settings=settings,
         users=ask("users", read_users, (6, 0)),

@@ -15,6 +15,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import Argument, raise_error
 from cluster.admin.errors import Refused, UsageError
 from cluster.admin.nodes.node_table import NodeRow, Ownership, ownership
+from cluster.admin.nodes.tokens import require_one_token
 from cluster.admin.nodes.view import ClusterNode, read_nodes
 
 _POLL_MS = 100
@@ -50,24 +51,29 @@ def wait_for_join(context: Context, nodes: Sequence[ClusterNode], must_agree: bo
     console.line("Waiting for the cluster to join")
     warn_after_ms = _WARN_AFTER_MS + _WARN_AFTER_MS_PER_NODE * len(nodes)
     give_up_after_ms = warn_after_ms * _GIVE_UP_FACTOR
-    dots = 0
-    has_warned = False
+    has_warned = is_shut_out = False
+    seconds = 0
     ids = {node.node_id for node in nodes}
 
     with console.progress("Joining", len(nodes)) as bar:
 
         def has_joined() -> bool:
+            nonlocal is_shut_out
             tables = [read_nodes(node.link) for node in nodes]
             owners: set[Ownership] = {ownership(rows) for rows in tables}
             knowing = sum(ids <= _known_ids(rows) for rows in tables)
             bar.show(knowing)
+            is_shut_out = any(len(_known_ids(rows)) == 1 or any(row.is_in_handshake for row in rows) for rows in tables)
             return knowing == len(nodes) and (len(owners) == 1 or not must_agree)
 
         def on_wait(waited_ms: int) -> None:
-            nonlocal dots, has_warned
-            if not bar.replaces_lines and waited_ms // 1000 > dots:
-                dots += 1
-                console.part(".")
+            nonlocal seconds, has_warned
+            if waited_ms // 1000 > seconds:
+                seconds += 1
+                if not bar.replaces_lines:
+                    console.part(".")
+                if is_shut_out:
+                    require_one_token(context, nodes)
             if waited_ms > warn_after_ms and not has_warned:
                 has_warned = True
                 _warn_of_missing_links(context, nodes)

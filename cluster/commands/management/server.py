@@ -50,6 +50,7 @@ def config_set(client: Session, argv: list[bytes]) -> bytes:
         client.redact_after(argv, *(word.lower() for word in argv[2:] if server.config.is_sensitive(word)))
         raise CommandError(errors.SYNTAX)
     client.redact(argv, *(index + 1 for index in range(2, len(argv), 2) if server.config.is_sensitive(argv[index])))
+    client.redact_after(argv, b"cluster-token")  # Without quotes, further tokens stand in the place of names.
     pairs = list(zip(argv[2::2], argv[3::2], strict=True))
     loading = server.loader.progress is not None  # True also while the old data set is served.
     server.config.set(pairs, is_local_client=client.is_local(), loading=loading)

@@ -22,7 +22,7 @@ from cluster.node.clients.listening import (
     listen_on_tls,
     raise_descriptor_limit,
 )
-from cluster.node.config.checks import check_durable_writes
+from cluster.node.config.checks import check_durable_writes, check_token_source
 from cluster.node.process.proc_title import set_title
 from cluster.node.tls.context import contexts_for
 
@@ -113,6 +113,8 @@ class SettingsListeners:
         on_change("aof-disable-auto-gc", server.aof.rewrites.remove_history)
         on_change("notify-keyspace-events", server.keyspace_events.settings_changed)
         on_change("durable-writes", lambda: check_durable_writes(server.settings))
+        for name in ("cluster-token", "cluster-token-file"):
+            on_change(name, self._token)
         on_change("requirepass", server.access.password_changed)
         on_change("repl-backlog-size", server.replication.feed.resize_backlog)
         for name in ("min-replicas-to-write", "min-replicas-max-lag"):
@@ -234,6 +236,11 @@ class SettingsListeners:
     def _good_replicas(self) -> None:
         self._server.replication.feed.refresh_good_replicas(clock.monotonic_ms())
         self._server.conditions.refresh()
+
+    def _token(self) -> None:
+        check_token_source(self._server.settings)
+        if self._server.bus is not None:
+            self._server.bus.tokens_changed()
 
     def _cluster(self) -> None:
         server = self._server

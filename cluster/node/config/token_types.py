@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import stat
 from collections.abc import Sequence
 from typing import Any, Final
@@ -18,11 +19,14 @@ from cluster.text_files import normalized_text
 TOKEN_BYTES_MIN: Final = 16
 """A recorded proof lets a stranger try tokens on its own machines, so a short token protects nothing."""
 TOKEN_FILE_BYTES_MAX: Final = 4096
+_CHARACTERS: Final = re.compile(rb"[\s!#-&(-~]*")
 
 
 def _tokens(text: bytes) -> tuple[bytes, ...]:
     """Return the different words of ``text``. Raises ConfigError if they are no list of tokens."""
     words = tuple(dict.fromkeys(NO_TOKEN if word.lower() == NO_TOKEN else word for word in text.split()))
+    if not _CHARACTERS.fullmatch(text):
+        raise ConfigError("a token may have only printable ASCII characters, and no quotes")
     if len(words) > TOKENS_MAX:
         raise ConfigError("a token has no blanks, and only one more token or the word none may follow it")
     if any(len(word) < TOKEN_BYTES_MIN and word != NO_TOKEN for word in words):
@@ -40,7 +44,7 @@ class Tokens(Kind):
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> tuple[bytes, ...]:
         if not b"".join(arguments).strip():  # A variable that is not set must not leave the bus open unnoticed.
-            raise ConfigError("the token is empty. For a bus without a token, write: none")
+            raise ConfigError("the token is empty, or has a quote. For a bus without a token, write: none")
         return _tokens(b" ".join(arguments))
 
     def show(self, value: tuple[bytes, ...]) -> bytes:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, system
+from cluster.settings import is_bus_protected
 from cluster.system import disable_huge_pages, read_setting
 
 if TYPE_CHECKING:
@@ -122,13 +123,13 @@ def warn_of_backlog(settings: Settings, log: Log) -> None:
 
 def warn_of_open_bus(settings: Settings, hosts: Iterable[str], port: int, log: Log) -> None:
     """Warn if other machines can connect to the cluster bus. ``hosts`` are the addresses on which it listens."""
-    if settings.tls_cluster or all(host.startswith("127.") or host == "::1" for host in hosts):
+    if is_bus_protected(settings) or all(host.startswith("127.") or host == "::1" for host in hosts):
         return
     log.warning(
         f"WARNING: The cluster bus has no password, and listens for other machines on port {port}. Unless a firewall "
         "closes it, any machine can join this cluster and change it. If all nodes are on this machine, set: "
-        "bind 127.0.0.1 -::1. Otherwise set tls-cluster yes, or let only the nodes' network through, for example: "
-        f"iptables -I INPUT -p tcp --dport {port} ! -s 10.0.0.0/24 -j DROP"
+        "bind 127.0.0.1 -::1. Otherwise set cluster-token or tls-cluster yes, or let only the nodes' network through, "
+        f"for example: iptables -I INPUT -p tcp --dport {port} ! -s 10.0.0.0/24 -j DROP"
     )
 
 

@@ -5,13 +5,36 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from cluster.gossip.handshake import GREETING_BYTES, MAGIC, PROOFS_BYTES
 from cluster.gossip.messages import Message, MessageType
+from cluster.gossip.seal import LENGTH, MAC_BYTES
 from cluster.gossip.wire import FRAME_HEAD, FRAME_TYPE, HEADER_BYTES, SIGNATURE, decode
 from cluster.simulation.machines.node import BUS_PORT, SimulatedNode
 from cluster.simulation.system.network import Endpoint
 
 if TYPE_CHECKING:
     from cluster.simulation.base import AnySimulation
+
+
+class _Records:
+    """A reader of what one end of a link with a token sends. It has no key, and checks nothing."""
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+        self._start = GREETING_BYTES + PROOFS_BYTES
+
+    def contents(self, data: bytes) -> bytes:
+        """Return the content of the records that ``data`` completes."""
+        buffer, found = self._buffer, b""
+        buffer += data
+        while len(buffer) >= (begin := self._start + LENGTH.size):
+            end = begin + LENGTH.unpack_from(buffer, self._start)[0]
+            if len(buffer) < end + MAC_BYTES:
+                break
+            found += buffer[begin:end]
+            del buffer[: end + MAC_BYTES]
+            self._start = 0
+        return found
 
 
 class Bus:
@@ -30,6 +53,8 @@ class Bus:
         self.got_damaged_snapshot: set[str] = set()
         self._unfinished: dict[Endpoint, bytes] = {}
         """The first part of a packet for whose rest the connection has had no room."""
+        self._records: dict[Endpoint, _Records] = {}
+        """The readers for the ends that have begun to prove a token. Their messages are not delayed or doubled."""
         world.network.on_send, world.network.tamper = self._show, self._tamper
 
     def skew(self, late_ms_max: int) -> None:
@@ -45,6 +70,8 @@ class Bus:
 
     def _show(self, end: Endpoint, data: bytes) -> None:
         checker = self._world.checker
+        if end.port == BUS_PORT and (end in self._records or data.startswith(MAGIC)):
+            data = self._records.setdefault(end, _Records()).contents(data)
         for kind, packet in _packets(end, self._unfinished.pop(end, b"") + data):
             if kind < 0 and end.port == BUS_PORT:
                 self._unfinished[end] = packet

@@ -128,6 +128,8 @@ def test_a_node_does_without_huge_pages_where_they_are_forced() -> None:
         (["127.0.0.1", "192.168.0.7"], Settings(), True),
         (["127.0.0.1", "::1"], Settings(), False),
         (["0.0.0.0"], Settings(tls_cluster=True), False),
+        (["0.0.0.0"], Settings(cluster_token=(b"a" * 16,)), False),
+        (["0.0.0.0"], Settings(cluster_token=(b"a" * 16, b"none")), True),
     ],
 )
 def test_a_cluster_bus_that_is_open_to_other_machines(

@@ -1,0 +1,43 @@
+"""The facts about ``cluster-token`` in CLUSTER INFO. No node shows the token itself."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import product
+
+from cluster.admin.address import BUS_PORT_OFFSET, resolve_ip
+from cluster.admin.cli_context import Context
+from cluster.admin.connection import info_field
+from cluster.admin.errors import Refused
+from cluster.admin.nodes.view import ClusterNode
+
+
+def demands_token(cluster_info: str) -> bool:
+    return info_field(cluster_info, "cluster_token") in ("required", "changing")
+
+
+def require_one_token(context: Context, nodes: Sequence[ClusterNode]) -> None:
+    """Raise Refused if their tokens keep two of the nodes apart."""
+    for one, other in _kept_apart(nodes):
+        context.console.line()
+        raise Refused(
+            f"[ERR] {one.address} and {other.address} do not have the same cluster-token.",
+            hint="Give all nodes the same token. Redis, Valkey and Hashslot 0.1 can have none.",
+        )
+
+
+def _kept_apart(nodes: Sequence[ClusterNode]) -> Iterator[tuple[ClusterNode, ClusterNode]]:
+    infos: list[tuple[ClusterNode, str]] = []
+    for node in nodes:
+        node.link.send("CLUSTER", "INFO")
+        if isinstance(reply := node.link.receive(), bytes):  # The user may lack the permission.
+            infos.append((node, reply.decode(errors="replace")))
+    without = [node for node, info in infos if info_field(info, "cluster_token") in (None, "none")]
+    yield from product([node for node, info in infos if demands_token(info)], without)
+    for node, info in infos:
+        if addresses := info_field(info, "cluster_token_refused_by"):
+            yield from ((node, other) for other in nodes if _bus_address(other) in addresses.split(","))
+
+
+def _bus_address(node: ClusterNode) -> str:
+    return f"{resolve_ip(node.address.host)}:{node.bus_port or node.address.port + BUS_PORT_OFFSET}"

@@ -1,0 +1,98 @@
+"""The cluster token in running clusters. Clients write during all stories."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.simulation.durable.world import DurableWorld
+from cluster.simulation.machines.node import SimulatedNode
+from cluster.simulation.machines.server import PORT
+from cluster.simulation.world import World
+
+pytestmark = pytest.mark.slow
+
+OLD, NEW = "secret-old-0123456789", "secret-new-0123456789"
+STEPS = (f"{OLD} none", OLD, f"{NEW} {OLD}", NEW, f"{NEW} none", "none")
+
+
+def started(is_durable: bool, **settings: str) -> World:
+    world = DurableWorld(1, 0, **settings) if is_durable else World(1, 0, **settings)
+    world.start_cluster(*((1, 2) if is_durable else (3, 1)))
+    world.history.run_clients()
+    world.run(300)
+    return world
+
+
+def roles(world: World) -> list[tuple[bool, int]]:
+    return [(node.state.myself.is_master, node.state.current_epoch) for node in world.nodes]
+
+
+def refusals(node: SimulatedNode) -> list[str]:
+    return [line for line in node.log if "Refused a link" in line]
+
+
+@pytest.mark.parametrize("is_durable", [False, True])
+def test_config_set_introduces_changes_and_removes_the_token_without_a_failover(is_durable: bool) -> None:
+    world = started(is_durable)
+    before = roles(world)
+    for value in STEPS:
+        first, *others = world.nodes
+        first.command("CONFIG", "SET", "cluster-token", value)
+        world.run(1200)  # Longer than the node timeout.
+        for node in others:
+            node.command("CONFIG", "SET", "cluster-token", value)
+            world.run(30)
+        world.run(200)
+    world.check_healed()
+
+    assert roles(world) == before
+    assert not any(refusals(node) or "secret-" in "".join(node.log) for node in world.nodes)
+
+
+def test_config_set_refuses_a_step_that_comes_too_early() -> None:
+    world = started(True)
+    first, second, third = world.nodes
+    assert not first.order("CONFIG", "SET", "cluster-token", NEW)
+    for node in (first, second):
+        assert node.order("CONFIG", "SET", "cluster-token", f"{NEW} none")
+    world.run(300)
+    assert not first.order("CONFIG", "SET", "cluster-token", NEW)
+    assert third.order("CONFIG", "SET", "cluster-token", f"{NEW} none")
+    world.run(300)
+    assert first.order("CONFIG", "SET", "cluster-token", NEW)
+
+
+@pytest.mark.parametrize(("is_durable", "first"), [(False, 0), (True, 2)])
+def test_rolling_restarts_introduce_or_change_the_token(is_durable: bool, first: int) -> None:
+    world = started(is_durable, appendonly="yes", cluster_token=STEPS[first - 1])
+    for value in STEPS[first : first + 2]:
+        for node in world.nodes:
+            world.own_settings[node.index] = {"cluster_token": value}
+            node.shut_down()
+            node.start_when_down()
+            world.run_until(
+                lambda node=node, value=value: node.settings.cluster_token == tuple(value.encode().split()), 20_000
+            )  # type: ignore[misc]
+            world.run_until(world.is_healed, 20_000)
+            world.run(300)
+    world.check_healed()
+
+    assert not any(map(refusals, world.nodes))
+
+
+@pytest.mark.parametrize("token", [OLD, "none"])
+def test_a_node_with_another_token_learns_and_changes_nothing(token: str) -> None:
+    world = World(1, 3, cluster_token=NEW)
+    world.create_cluster(3, 0)
+    world.own_settings[3] = {"cluster_token": token}
+    member, stranger = world.nodes[0], world.add_node()
+    stranger.command("CLUSTER", "SET-CONFIG-EPOCH", 100)
+    before = roles(world)
+    stranger.command("CLUSTER", "MEET", member.ip, PORT)
+    member.command("CLUSTER", "MEET", stranger.ip, PORT)
+    world.run(2000)
+
+    assert [len(node.state.nodes) for node in world.nodes] == [3, 3, 3, 1]
+    assert roles(world) == before
+    assert not any(stranger.state.messages_received)
+    assert [len(refusals(node)) for node in world.nodes] == [2, 0, 0, 2]
