@@ -69,6 +69,8 @@ def shown_command(words: Sequence[str]) -> list[str]:
         name = word.lower()
         if name in ("auth", "auth2"):
             hidden = 2
+        elif "token" in name and not name.endswith("-file"):  # Without quotes, several tokens can follow.
+            hidden = len(words)
         elif not hidden and ("pass" in name or "auth" in name):  # A directive or option, such as requirepass.
             hidden = 1
         else:

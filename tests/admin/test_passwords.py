@@ -38,6 +38,7 @@ def test_arguments_are_shown_without_passwords(words: str, shown: str) -> None:
         ("AUTH secret", "AUTH *"),
         ("HELLO 3 AUTH ann secret", "HELLO 3 AUTH * *"),
         ("config set masterauth secret requirepass secret hz 10", "config set masterauth * requirepass * hz 10"),
+        ("CONFIG SET cluster-token new old", "CONFIG SET cluster-token * *"),
         ("ACL SETUSER ann on >secret ~*", "ACL SETUSER ann on * ~*"),
         ("MIGRATE h 1 k 0 5000 AUTH2 ann secret", "MIGRATE h 1 k 0 5000 AUTH2 * *"),
         ("SENTINEL SET one auth-pass secret", "SENTINEL SET one auth-pass *"),
