@@ -43,7 +43,7 @@ from cluster.gossip.effects import (
 from cluster.gossip.entrance import Arrival, Encryption, Entrance
 from cluster.gossip.handshake import DEMANDING, MAGIC
 from cluster.gossip.messages import Message
-from cluster.gossip.nodes import Link
+from cluster.gossip.nodes import Link, Node
 from cluster.gossip.nodes_conf import format_nodes_conf, persistent_fields
 from cluster.gossip.nodes_conf_file import NodesConfFile
 from cluster.gossip.probes import BUS_HEAD, READ_PAUSE_SECONDS, Probes
@@ -245,9 +245,13 @@ class ClusterBus:
         tokens = bus_tokens(self._settings)
         if tokens == self._tokens:
             return
+        # Only the link of the node that has changed last is sure to know all shared tokens, so both links count.
+        shared: dict[Node, list[bytes]] = {}
         for connection in self._connections.values():
-            node = connection.link.node
-            if connection.sock and node and not node.is_suspected and set(tokens).isdisjoint(connection.shared):
+            if connection.sock is not None and connection.link.node is not None:
+                shared.setdefault(connection.link.node, []).extend(connection.shared)
+        for node, admitted in shared.items():
+            if not node.is_suspected and set(tokens).isdisjoint(admitted):
                 raise ConfigError(
                     f"that would cut off the node {node.ip}:{node.port}. First give all nodes both values, as in "
                     'cluster-token "NEW OLD", where none stands for no token. Then give them NEW alone'

@@ -62,6 +62,16 @@ def test_config_set_refuses_a_step_that_comes_too_early() -> None:
     assert first.order("CONFIG", "SET", "cluster-token", NEW)
 
 
+def test_a_link_that_has_just_missed_the_first_step_does_not_stop_the_second() -> None:
+    """A node falls back to a link without a token at the moment at which its peer gets one."""
+    world = started(True)
+    for value in (f"{NEW} none", NEW):
+        for node in world.nodes:
+            assert node.order("CONFIG", "SET", "cluster-token", value)
+            world.run(2)
+        world.run(300)
+
+
 @pytest.mark.parametrize(("is_durable", "first"), [(False, 0), (True, 2)])
 def test_rolling_restarts_introduce_or_change_the_token(is_durable: bool, first: int) -> None:
     world = started(is_durable, appendonly="yes", cluster_token=STEPS[first - 1])
