@@ -80,7 +80,7 @@ def _loading_rival(_rng: Random) -> list[Fault]:
 def _loading_taker(_rng: Random) -> list[Fault]:
     """A node does not take over during a load."""
     return [
-        _SHORT_HEARING,
+        Fault(0, "set-failover-timeout", _ALL, 1200),  # The order outlasts the hearing, and ends before the load.
         Fault(0, "new-history", (0,)),
         Fault(0, "slow-disk", (1,), 1000),  # Only until it has synced the snapshot does the node accept the order.
         Fault(0, "await-load", (1,)),
