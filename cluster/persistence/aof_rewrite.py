@@ -56,6 +56,8 @@ class AofRewriting:
         self.last_duration_s = -1
         self.last_ok = True
         self.count = 0
+        self.failures = 0
+        """The number of all rewrites that have failed, or could not start."""
         self.consecutive_failures = 0
         self.limit_minutes = 0
         self.limited_until_unix_s = 0
@@ -115,8 +117,7 @@ class AofRewriting:
         except OSError as failure:
             text = f"Can't open or create append-only dir {folder.name}: {failure.strerror}"
             self._host.log("warning", text)
-            self.last_ok = False
-            return False
+            return self._not_started()
         self._aof.forget_selected_database()
         if self._settings.appendfsync != "always":
             self._aof.make_durable()  # A power cut must not keep the next file and lose the end of this one.
@@ -125,13 +126,11 @@ class AofRewriting:
         # The new base and the next file would both get the effects that could not be written.
         has_rest = self._aof.buffer_bytes and self._aof.state is AofState.ON and self._host.outlives_disk_errors()
         if has_rest or not self._open_next_incr():
-            self.last_ok = False
-            return False
+            return self._not_started()
         self.count += 1
         child = self._saver.start_child(ChildKind.AOF, self._work(), "redis-aof-rewrite")
         if child is None:
-            self.last_ok = False
-            return False
+            return self._not_started()
         self._host.log("notice", f"Background append only file rewriting started by pid {child.pid}")
         self.scheduled = False
         self.started_unix_s = clock.unix_ms() // 1000
@@ -308,8 +307,14 @@ class AofRewriting:
         self._host.log("notice", f"Starting automatic rewriting of AOF on {growth}% growth")
         return True
 
+    def _not_started(self) -> bool:
+        self.last_ok = False
+        self.failures += 1
+        return False
+
     def _failed(self) -> None:
         self.last_ok = False
+        self.failures += 1
         self.consecutive_failures += 1
 
     def cron(self) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable
+from contextlib import nullcontext
 from unittest import mock
 
 import pytest
@@ -153,6 +154,23 @@ def test_a_member_whose_new_file_has_often_lacked_room_returns_within_seconds(mo
     with mock.patch.object(aof_rewrite, "rewrite_file", return_value=False):
         shard.until(lambda: member.server.aof.rewrites.limit_minutes == 2, 5000)
     shard.until(lambda: reply.has_left, 3000)
+
+
+@pytest.mark.parametrize("fails_again", [False, True])
+def test_a_rewrite_that_has_failed_before_a_full_copy_is_no_disk_error(fails_again: bool) -> None:
+    shard = ShardHarness(3, **LONG)
+    master, member, _ = shard.nodes
+    aof = member.server.aof
+    with mock.patch.object(aof_rewrite, "rewrite_file", return_value=False):
+        member.command("BGREWRITEAOF")
+        shard.until(lambda: not aof.rewrites.last_ok)
+    shard.write(master, 1)
+    shard.slow_down_loads(500)
+    with mock.patch.object(aof_rewrite, "rewrite_file", return_value=False) if fails_again else nullcontext():
+        force_copies(master)
+        shard.until(lambda: aof.state is not AofState.ON)
+        shard.until(lambda: aof.state is AofState.ON or member.state.failing_files)
+    assert any("my disk fails" in line for line in member.log) is fails_again
 
 
 def test_no_rewrite_begins_while_writes_wait_for_the_old_file() -> None:

@@ -29,6 +29,8 @@ class DiskWatch:
         self._engine = engine
         self.file_error = 0
         """The number of the error of the append-only file, also while a new file replaces it; otherwise 0."""
+        self._old_failures = 0
+        """The failed rewrites from the time when the node needed no new file. They say nothing about the next one."""
 
     def look(self) -> None:
         """Examine the files. Call this with each tick, and after a failed write before any reply leaves."""
@@ -48,6 +50,8 @@ class DiskWatch:
     def _find_file_error(self) -> int:
         aof = self._server.aof
         if aof.write_error or aof.state is AofState.ON or not self._server.settings.appendonly:
+            self._old_failures = aof.rewrites.failures
             return aof.write_error
-        is_file_overdue = not aof.rewrites.last_ok and self._engine.shard.storage is not Memory.LOST
+        has_failed = not aof.rewrites.last_ok and aof.rewrites.failures > self._old_failures
+        is_file_overdue = has_failed and self._engine.shard.storage is not Memory.LOST
         return self.file_error or (errno.EIO if is_file_overdue else 0)
