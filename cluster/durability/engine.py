@@ -55,6 +55,7 @@ NO_REPLICA: Final = b"CLUSTERDOWN A durable shard needs a synchronized replica"
 NOT_IN_STEP: Final = b"CLUSTERDOWN This replica is not in step with the master of a durable shard"
 HALTED: Final = b"CLUSTERDOWN This node has left its durable shard after an internal error"
 STOPPED: Final = b"CLUSTERDOWN This node takes no part in its durable shard. See durable_stopped in CLUSTER INFO"
+ON_REPLICA: Final = "A replica of a durable shard has the value of its master. Send this command to the master"
 OPEN_SLOT: Final = "Slot {} is moving key by key. Finish that first, for example with redis-cluster-cli fix"
 FOREIGN_NODE: Final = "Node {} of this shard is not Hashslot, and cannot take part in durable writes"
 

@@ -37,6 +37,15 @@ def test_the_switch_is_refused_until_an_absent_node_is_removed(mode: str) -> Non
     assert switch(master, mode) == b"OK"
 
 
+def test_a_member_refuses_any_value_but_that_of_its_master() -> None:
+    master, replica, _ = ShardHarness().nodes
+    for mode in ("no", "on-request"):
+        with pytest.raises(CommandError, match="Send this command to the master"):
+            switch(replica, mode)
+    assert replica.settings.durable_writes == "yes"
+    assert [switch(replica, "yes"), switch(master, "no"), switch(replica, "no")] == [b"OK"] * 3
+
+
 def test_at_the_ok_of_yes_all_nodes_have_stored_one_charter_under_a_new_id() -> None:
     shard = ordinary_shard()
     master, *replicas = shard.nodes

@@ -142,7 +142,7 @@ def test_a_successor_keeps_the_mode_of_the_shard() -> None:
     world = started()
     master, *replicas = world.durable_nodes
     for node in replicas:
-        node.command("CONFIG", "SET", "durable-writes", "no")
+        node.server.config.note("durable-writes", "no")  # CONFIG SET would refuse it.
     master.kill()
     world.run_until(lambda: any(node.leads and node.admits_clients() for node in replicas), 3000)
     assert [node.shard.charter.mode for node in replicas if node.shard.leads] == ["yes"]

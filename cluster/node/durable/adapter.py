@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, cast
 
 from cluster import clock
-from cluster.durability.engine import FOREIGN_NODE, OPEN_SLOT, Durability
+from cluster.durability.engine import FOREIGN_NODE, ON_REPLICA, OPEN_SLOT, Durability
 from cluster.durability.held import HeldMessages, Publication
 from cluster.durability.records import MODES, Memory, parse_number
 from cluster.errors import CommandError, ConfigError
@@ -98,11 +98,14 @@ class DurableMode(ShardHooks):
 
     def _apply_setting(self) -> None:
         """Apply ``durable-writes``. Raises ConfigError if this shard cannot keep the promise."""
-        if self._server.settings.durable_writes != "no":
+        shard, mode = self.engine.shard, self._server.settings.durable_writes
+        state = shard.ctx.state
+        if shard.is_active and state.myself.is_replica and mode != shard.charter.mode:
+            raise ConfigError(ON_REPLICA)
+        if mode != "no":
             if node_id := self.engine.foreign_node_id():
                 raise ConfigError(FOREIGN_NODE.format(node_id))
-            state = self.engine.shard.ctx.state
-            if not self.engine.shard.is_active and state.myself.is_master and (state.importing or state.migrating):
+            if not shard.is_active and state.myself.is_master and (state.importing or state.migrating):
                 raise ConfigError(OPEN_SLOT.format(min([*state.importing, *state.migrating])))
         self.wake()
 
