@@ -20,6 +20,7 @@ from cluster.durability.records import NOWHERE, PAST_MAX, Charter, Exile, Kind, 
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.gossip import slot_config
+from cluster.gossip.failure_detector import is_answering
 from cluster.gossip.messages import Header
 from cluster.gossip.nodes import Link, Node, new_node_id
 from cluster.slots.ranges import ranges_to_bits
@@ -90,6 +91,8 @@ class Lineage:
         self._polled_ms = 0
         self._ahead_ms = 0
         """The last call of a child that has less data than this node, and has not served."""
+        self._stopped_ms = 0
+        """The last note of another shard that has stopped this node, or would have."""
         self._child = ("", 0)
         """The id of the last child that has polled this master, and the time of its first poll."""
 
@@ -100,9 +103,14 @@ class Lineage:
         return "ahead" if self._ahead_ms and now_ms - self._ahead_ms < AHEAD_MS else ""
 
     def objection(self, is_takeover: bool) -> str:
-        """Return the error for CLUSTER FAILOVER, or nothing."""
-        exile = self._shard.exile
-        return f"ERR {REMEDIES[exile]}" if exile and not (is_takeover and exile is Exile.SUPERSEDED) else ""
+        """Return the error for CLUSTER FAILOVER, or nothing. A superseded node may take over from a silent shard."""
+        exile, ctx = self._shard.exile, self._shard.ctx
+        if is_takeover and exile is Exile.SUPERSEDED:
+            master, is_recent = ctx.state.myself.master, ctx.age_ms(self._stopped_ms) <= 2 * POLL_MS
+            if master is None or not (is_recent and is_answering(ctx, master)):
+                return ""
+            return f"ERR No takeover while node {master.node_id} answers: {REMEDIES[exile]}"
+        return f"ERR {REMEDIES[exile]}" if exile else ""
 
     def tick(self) -> None:
         """Let a stopped node ask whether its shard wants it back."""
@@ -234,6 +242,7 @@ class Lineage:
     def _stop(self, exile: Exile, master: Node, claimed: int) -> None:
         shard = self._shard
         self._takeover.refuse(f"the shard goes on at node {master.node_id}")
+        self._stopped_ms = shard.ctx.now_ms
         if shard.exile is exile and shard.ctx.state.myself.master is master:
             return
         shard.log(REMEDIES[exile])

@@ -21,6 +21,10 @@ NOT_IN_STEP: Final = (
     "Node {} is away or not in step, and all nodes of the shard must agree. Wait for it, or remove it with "
     "redis-cluster-cli del-node or CLUSTER FORGET"
 )
+IN_OTHER_SHARD: Final = (
+    "Node {} is not in step, because it is still in an earlier durable shard. If it shows durable_stopped in CLUSTER "
+    "INFO, drop its data with CLUSTER REPLICATE, or remove it with redis-cluster-cli del-node"
+)
 NOT_SERVING: Final = (
     "This master is not in step with its cluster or shard. Wait until it serves. If most members are gone for good, "
     "send CLUSTER FAILOVER TAKEOVER to the node with the greatest durable_position"
@@ -92,7 +96,10 @@ class Orders:
             return NOT_SERVING
         if not shard.is_active:
             node = self.unready_replica() or self._silent_replica(asked_ms)
-            return "" if node is None else NOT_IN_STEP.format(node.node_id)
+            if node is None:
+                return ""
+            is_elsewhere = Condition.IS_DURABLE in node.condition and not node.is_suspected
+            return (IN_OTHER_SHARD if is_elsewhere else NOT_IN_STEP).format(node.node_id)
         for node in shard.audience():
             if node.node_id not in progress or progress[node.node_id].marked_ms < asked_ms:
                 return NOT_IN_STEP.format(node.node_id)

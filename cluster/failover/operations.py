@@ -25,6 +25,10 @@ from cluster.gossip.state import Todo
 from cluster.slots.hashing import SLOT_COUNT
 
 PORT_MAX: Final = 65535
+_DURABLE_NEIGHBOUR: Final = (
+    "ERR Node {} is up, and is in a durable shard that I have not joined. Wait until I am a member. If that node shows "
+    "durable_stopped in CLUSTER INFO, shut it down, or drop its data with CLUSTER REPLICATE"
+)
 _BY_COMMAND: Final = Motive(Cause.COMMAND)
 
 
@@ -308,9 +312,7 @@ class ClusterOperations:
             raise CommandError(b"ERR Master is down or failed, please use CLUSTER FAILOVER FORCE")
         for node in (master, *master.replicas) if mode is FailoverMode.TAKEOVER else ():
             if Condition.IS_DURABLE in node.condition and not node.is_suspected:
-                raise CommandError(
-                    f"ERR I have not yet joined the durable shard of {node.node_id}, which is up".encode()
-                )
+                raise CommandError(_DURABLE_NEIGHBOUR.format(node.node_id).encode())
         has_data = election.has_data_of_shard(ctx)
         if not has_data and mode is not FailoverMode.TAKEOVER and not is_down(ctx, master):
             raise CommandError(

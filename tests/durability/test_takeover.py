@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.durability.lineage import POLL_MS
 from cluster.durability.records import Exile
 from cluster.durability.takeover import HEARING_MS
 from cluster.errors import CommandError
@@ -106,12 +107,12 @@ def test_a_new_replica_takes_over_before_it_is_in_the_shard_only_if_all_members_
     shard.until(lambda: master.shard.my_id in taker.state.nodes)
     shard.run(TIMEOUT_MS)
     taker.replicate(master)
-    with pytest.raises(CommandError, match="not yet joined"):
+    with pytest.raises(CommandError, match="not joined"):
         taker.fail_over(FailoverMode.TAKEOVER)
     for node in (master, others[0]):
         node.cut_power()
     shard.run(3 * TIMEOUT_MS)
-    with pytest.raises(CommandError, match=f"not yet joined the durable shard of {others[1].shard.my_id}"):
+    with pytest.raises(CommandError, match=f"Node {others[1].shard.my_id} is up.*not joined"):
         taker.fail_over(FailoverMode.TAKEOVER)
     others[1].cut_power()
     shard.run(3 * TIMEOUT_MS)
@@ -228,11 +229,38 @@ def test_a_member_with_more_data_keeps_it_until_the_operator_gives_it_a_master()
         shard.run(TIMEOUT_MS)
         assert shard.values(former) == [1] and not former.state.myself.slot_count
     assert b"durable_stopped:superseded" in former.command("CLUSTER", "INFO")
+    with pytest.raises(CommandError, match=f"No takeover while node {taker.node_id} answers.*CLUSTER REPLICATE"):
+        former.fail_over(FailoverMode.TAKEOVER)
+    shard.cut(former)
+    shard.run(3 * POLL_MS)
     former.fail_over(FailoverMode.TAKEOVER)
+    shard.mend()
     shard.until(lambda: has_logged(former, "no takeover"))
     former.command("CLUSTER", "REPLICATE", taker.node_id)
     shard.until(lambda: former.node_id in taker.shard.charter.members)
     assert shard.values(former) == [2]
+
+
+def test_the_refusals_of_an_ordinary_shard_name_its_stopped_node_and_the_remedy() -> None:
+    shard = taken_over_by_laggards(5, 2)
+    former, *absent, helper, taker = shard.nodes
+    shard.until(lambda: taker.admits_clients() and helper.admits_clients())
+    for node in absent:
+        shard.forget(taker, node)
+    former.start()
+    shard.until(lambda: not former.is_starting and former.shard.exile is Exile.SUPERSEDED)
+    shard.forget(taker, former)
+    assert taker.command("CONFIG", "SET", "durable-writes", "no", wait_ms=2000) == b"OK"
+    shard.world.meet(taker, former)
+    shard.until(lambda: len(taker.state.myself.replicas) == 2)
+    remedy = f"{former.node_id}.*durable_stopped.*CLUSTER REPLICATE"
+    with pytest.raises(CommandError, match=remedy):
+        helper.fail_over(FailoverMode.TAKEOVER)
+    with pytest.raises(CommandError, match=remedy):
+        taker.command("CONFIG", "SET", "durable-writes", "yes", wait_ms=2000)
+    former.command("CLUSTER", "REPLICATE", taker.node_id)
+    shard.until(lambda: former.replication.state.link_up)
+    assert taker.command("CONFIG", "SET", "durable-writes", "yes", wait_ms=2000) == b"OK"
 
 
 def test_a_member_with_more_data_replaces_a_taker_that_has_not_served() -> None:
