@@ -186,9 +186,12 @@ class Durability:
                 if not self.is_gathering:
                     self.commits.mark(now_ms)
         stream.awaits_election = shard.is_active and not shard.leads and stream.master_host is None
-        is_answered = self.commits.committed and now_ms - self.commits.answered_ms <= 2 * HEARTBEAT_MS_MAX
-        needed = max(shard.charter.quorum - 1, 1) if is_answered else len(shard.charter.members)
-        stream.replicas_needed = needed if shard.leads else 0
+        if not shard.leads:
+            stream.replicas_needed = 0
+        elif self.commits.committed and now_ms - self.commits.answered_ms <= 2 * HEARTBEAT_MS_MAX:
+            stream.replicas_needed = shard.charter.quorum - 1 or 1
+        else:
+            stream.replicas_needed = len(shard.charter.members)
         if stream.has_own_writes and shard.is_active and shard.charter.mode == "yes":
             stream.has_own_writes = False  # No client got a reply for them, so they are no lost writes.
 

@@ -33,8 +33,7 @@ class HeldQueue(Generic[Item]):
 
     def hold(self, items: list[Item], now_ms: int) -> None:
         """Let items wait until a majority has all that is in the stream now."""
-        if items:
-            self._batches.append((self._commits.ticket(now_ms), items))
+        self._batches.append((self._commits.ticket(now_ms), items))
 
     def line_up(self, item: Item) -> None:
         """Let an item wait only for the items before it."""

@@ -111,6 +111,8 @@ class ClusterBus:
         self._to_write: dict[int, Connection] = {}
         self._nursery: trio.Nursery | None = None
         self._loaded = trio.Event()
+        self.has_started = False
+        """True after ``data_loaded``."""
         self._written: object = None
         """The persistent fields that nodes.conf holds; None: not known."""
         self._durable: object = None
@@ -151,11 +153,7 @@ class ClusterBus:
         self.perform(self._engine.verify_config_with_data(clock.monotonic_ms()))
         self.before_sleep()
         self._loaded.set()
-
-    @property
-    def has_started(self) -> bool:
-        """True after ``data_loaded``."""
-        return self._loaded.is_set()
+        self.has_started = True
 
     def keep_alive(self, now_ms: int) -> None:
         """Let the engine notice a stall of the process. Call this before clients are served."""

@@ -170,8 +170,10 @@ class Database:
 
     def set_string(self, key: bytes, text: bytes, at_ms: int | None = None, keep_ttl: bool = False) -> None:
         """Store a string as SET does, with its expiry time and its keyspace events."""
-        self.put(key, text, keep_ttl=keep_ttl)
-        self.notify("$", b"set", key)
+        self.store(key, text, keep_ttl)
+        self.changed(key)
+        if self.keyspace.notifier is not None:
+            self.notify("$", b"set", key)
         if at_ms is not None:
             self.set_expiry(key, at_ms)
             self.notify("g", b"expire", key)

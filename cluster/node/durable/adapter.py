@@ -236,7 +236,6 @@ class DurableMode(ShardHooks):
             self._server.replication.feed.acknowledge(replica, parse_number(argv[2].decode()), now_ms)
         except ValueError:
             pass  # REPLCONF ACK has no reply, not even for an invalid offset.
-        self._server.passes.has_changes = True
         return True
 
     def info(self) -> str:
@@ -279,10 +278,11 @@ class DurableMode(ShardHooks):
         engine, now_ms = self.engine, clock.monotonic_ms()
         if not engine.is_gathering:
             self._store(now_ms)
-        if self._is_look_due or self._server.aof.write_error or not engine.is_wanted:
+        aof, has_ended = self._server.aof, not engine.is_wanted
+        if self._is_look_due or (aof.wants_effects and aof.write_error) or has_ended:
             self._is_look_due = False
             self._disk.look()
-        if not engine.is_wanted:
+        if has_ended:
             self._end(now_ms)
         if self.output.switching:
             self.output.answer_orders(engine.orders, now_ms)
@@ -293,16 +293,12 @@ class DurableMode(ShardHooks):
         server, aof = self._server, self._server.aof
         assert server.bus is not None
         is_stored = server.bus.has_synced_durable_record()
+        file = Memory.LOST
         if aof.wants_effects:
             self._write_file()
-        is_stored = self.engine.storage.note_file(self._state_of_file()) and is_stored
-        self.engine.after_saving(now_ms, is_stored=is_stored)
-
-    def _state_of_file(self) -> Memory:
-        aof = self._server.aof
-        if aof.state is not AofState.ON or not aof.last_write_ok:
-            return Memory.LOST
-        return Memory.INTACT if aof.has_synced(aof.position) else Memory.WRITTEN
+            if aof.state is AofState.ON and aof.last_write_ok:
+                file = Memory.INTACT if aof.has_synced(aof.position) else Memory.WRITTEN
+        self.engine.after_saving(now_ms, is_stored=self.engine.storage.note_file(file) and is_stored)
 
     def _publish(self, messages: list[Publication], now_ms: int) -> None:
         assert self._server.engine is not None

@@ -64,7 +64,7 @@ class HeldOutput:
     def exchange(self, clients: list[Client]) -> list[Client]:
         """Take the output that must wait, and give back the output whose wait is over. Return the clients to serve."""
         now_ms, reactor = clock.monotonic_ms(), self._server.reactor
-        is_safe = self._queue.is_safe(now_ms)
+        is_safe = bool(clients) and self._queue.is_safe(now_ms)
         ready: list[Client] = []
         held: list[tuple[Client, bytes]] = []
         if self.switching:
@@ -79,7 +79,8 @@ class HeldOutput:
             else:
                 ready.append(client)
             client.is_durable_once = False
-        self._queue.hold(held, now_ms)
+        if held:
+            self._queue.hold(held, now_ms)
         released, dropped = self._queue.release(now_ms)
         for client, _ in dropped:
             reactor.disconnect(client)

@@ -113,7 +113,7 @@ class CommandChecks:
         if row.is_exec and transaction is not None:
             for queued_row, queued_argv in transaction.queue:
                 flags |= self._flags_of(queued_row, queued_argv) & _OF_ANY_QUEUED
-        is_write = bool(flags & Flag.WRITE)
+        is_write = flags & Flag.WRITE != 0
 
         if not client.authenticated and not flags & Flag.NO_AUTH and not server.acl.default.needs_no_password:
             return self._admit_guest(client, row, argv)
@@ -149,7 +149,9 @@ class CommandChecks:
                     return False
         elif is_write and (conditions.is_read_only or conditions.min_replicas > self._feed.good_replicas):
             self._check_replication(client, row)
-        if row.uses_data and not self._may_use_data(client, row):
+        if row.uses_data and not conditions.refuses_data:
+            client.shows_data = True
+        elif row.uses_data and not self._may_use_data(client, row):
             return not client.close_after_reply and self._postpone(client, argv)
         if server.orders is not None and (row.is_exec or (transaction is None and flags & Flag.ADMIN)):
             try:
@@ -258,7 +260,7 @@ class CommandChecks:
     def _may_use_data(self, client: Client, row: Command) -> bool:
         """Return False if a request must wait for the master of a durable shard. Raises CommandError."""
         mode = self._server.durable
-        if mode is not None and self._conditions.refuses_data and not client.is_master_link:
+        if mode is not None and not client.is_master_link:
             if not row.has_keys and mode.is_outside_of_shards():
                 return True  # The reply must not wait: there is no majority that could confirm it.
             try:

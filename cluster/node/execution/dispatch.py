@@ -119,7 +119,8 @@ class Dispatcher:
                 self._process(client, requests[index])
         finally:
             self._handlers.end_series()
-            self._end_batch(encoded if len(self._batch) == count else None)
+            if self._batch_writer is not None:
+                self._end_batch(encoded if len(self._batch) == count else None)
 
     def resume(self, client: Client) -> None:
         """Run the requests that a client sent while it was blocked."""

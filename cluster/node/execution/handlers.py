@@ -113,7 +113,10 @@ class Handlers:
         """Read the clock. This ends a series."""
         began_ns = self._now_ns
         self._now_ns = self._clock_ns()
-        row, session, argv, calls = self._series_row, self._series_session, self._series_request, self._series_calls
+        row = self._series_row
+        if row is None and not self._series_calls:
+            return
+        session, argv, calls = self._series_session, self._series_request, self._series_calls
         self._series_row = self._series_session = self._series_request = None
         self._series_calls = 0
         if row is not None and session is not None and argv is not None:
