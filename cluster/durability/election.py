@@ -78,6 +78,8 @@ class Election:
         if self._shard.leads:
             return False
         silent_ms, crash_ms = ctx.age_ms(self._shard.heard_ms), ctx.settings.cluster_crash_timeout
+        if master is not None and master.has_lost_disk and silent_ms >= BALLOT_MS:
+            return True
         if master is not None and master.refused_since_ms and 0 < crash_ms <= ctx.age_ms(master.refused_since_ms):
             return silent_ms >= crash_ms
         is_lost = master is not None and silence.is_lost(ctx, master) and silence.is_long(ctx, silent_ms)

@@ -349,6 +349,19 @@ class ClusterOperations:
         if myself.is_master and not ctx.facts.is_database_empty():
             raise CommandError(b"ERR CLUSTER RESET can't be called with master nodes containing keys")
         self._require_dispensable(myself)
+        self.leave_cluster()
+        if hard:
+            state.current_epoch = state.last_vote_epoch = myself.config_epoch = 0
+            ctx.log(LogLevel.WARNING, "configEpoch set to 0 via CLUSTER RESET HARD")
+            state.rename_node(myself, new_node_id(ctx.rng))
+            myself.own_shard_id = ""
+            ctx.log(LogLevel.NOTICE, f"Node hard reset, now I'm {myself.node_id}")
+        ctx.todo(SAVE_UPDATE_FSYNC)
+        return ctx.take_local()
+
+    def leave_cluster(self) -> None:
+        """Become a master without slots that knows no other node. The caller checks that nothing is lost, and saves."""
+        ctx, state, myself = self._ctx, self._ctx.state, self._ctx.state.myself
         state.durable_members = ()
         self._leave_shard()
         state.close_slots()
@@ -359,14 +372,6 @@ class ClusterOperations:
         for node in list(state.nodes.values()):
             if node is not myself:
                 membership.delete_node(ctx, node)
-        if hard:
-            state.current_epoch = state.last_vote_epoch = myself.config_epoch = 0
-            ctx.log(LogLevel.WARNING, "configEpoch set to 0 via CLUSTER RESET HARD")
-            state.rename_node(myself, new_node_id(ctx.rng))
-            myself.own_shard_id = ""
-            ctx.log(LogLevel.NOTICE, f"Node hard reset, now I'm {myself.node_id}")
-        ctx.todo(SAVE_UPDATE_FSYNC)
-        return ctx.take_local()
 
     # -- helpers ----------------------------------------------------------------------------------
 

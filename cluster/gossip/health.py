@@ -65,7 +65,7 @@ def update_health(ctx: Context) -> None:
     in_majority = sum(_is_reachable(ctx, node) for node in voters) >= state.quorum
     if not in_majority and (voters or not clock.is_newborn):
         clock.among_minority_ms = ctx.now_ms
-    has_right_data = not state.lacks_data and state.backup is not Backup.SURE
+    has_right_data = not state.lacks_data and not state.is_held and state.backup is not Backup.SURE
     health = ClusterHealth.OK if in_majority and has_right_data and _is_covered(ctx) else ClusterHealth.FAIL
     if health is state.health:
         return

@@ -187,6 +187,8 @@ class Node:
     """True if the last connection to it was ended by its side, and not by this node."""
     has_hung_up: bool = False
     """True if it closed its connection to this node, and has made no new one."""
+    has_lost_disk: bool = False
+    """True for this node's master while it is silent, and an empty node has its entry in ``cluster-members``."""
     was_suspected_early: bool = False
     """True if the latest PFAIL is due to its absence, not to the node timeout. See :attr:`is_early_suspect`."""
 

@@ -121,6 +121,8 @@ def format_nodes_conf(state: ClusterState, settings: Settings | None = None) -> 
     epochs = f"vars currentEpoch {state.current_epoch} lastVoteEpoch {state.last_vote_epoch}\n"
     if state.durable_record:
         epochs = f"vars durableShard {state.durable_record}\n{epochs}"
+    if state.members_record:
+        epochs = f"vars members {state.members_record}\n{epochs}"
     if state.lender_id:
         stop = f" lastStop {state.stop_record}" if state.stop_record else ""
         epochs = f"vars lender {state.lender_id}{stop}\n{epochs}"
@@ -178,7 +180,8 @@ def persistent_fields(state: ClusterState, settings: Settings | None = None) -> 
         tuple((slot, peer.node_id) for slot, peer in table.items()) for table in (state.migrating, state.importing)
     )
     records = (state.durable_record, state.lender_id, state.stop_record, state.has_foreign_data, state.departed)
-    return nodes, moving_slots, state.myself.shard_id, state.current_epoch, state.last_vote_epoch, state.grants, records
+    epochs = (state.current_epoch, state.last_vote_epoch)
+    return nodes, moving_slots, state.myself.shard_id, epochs, state.grants, state.members_record, records
 
 
 @functools.lru_cache(maxsize=4096)  # Each save needs the addresses of all nodes.

@@ -105,6 +105,8 @@ class _Reader:
                 self.shard_id = value
             elif name.lower() == "durableshard":
                 self.variables["durable_record"] = value
+            elif name.lower() == "members":
+                self.variables["members_record"] = value
             elif name.lower() == "lender" and is_node_id(value):
                 self.variables["lender_id"] = value
             elif name.lower() == "laststop" and _STOP_RECORD.fullmatch(value):

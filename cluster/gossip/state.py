@@ -201,6 +201,10 @@ class ClusterState:
     """True while a busy script reads the bus. A durable shard does not change this node's role then."""
     durable_record: str = ""
     """The state of cluster.durability, as one word for nodes.conf."""
+    members_record: str = ""
+    """The state of cluster.forming, as one word for nodes.conf."""
+    is_held: bool = False
+    """True while this node must not serve, because it is new in its cluster or was replaced (cluster.forming)."""
     health_clock: HealthClock = attrs.field(factory=HealthClock)
     forgotten: dict[str, int] = attrs.field(factory=dict)
     """Node ids that gossip may not add again, each with the time at which that ends (monotonic ms)."""

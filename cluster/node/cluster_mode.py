@@ -193,6 +193,10 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
     host.durable = DurableMode(server, Durability(engine.context, server.replication.engine, secret))
     server.moves = MoveAdapter(server, engine.context, host.durable.engine)
     server.bus = ClusterBus(engine, settings, nodes_conf, host, listeners, partial(encrypt_link, server))
+    if settings.cluster_members:
+        from cluster.node.forming import FormingAdapter  # noqa: PLC0415  # Other nodes need none of it.
+
+        server.forming = FormingAdapter(server, host.durable.engine)
     if loaded is None:
         try:
             server.bus.save_config(fsync=True)
@@ -224,6 +228,9 @@ def join_cluster(server: Server) -> None:
             is_copy = server.engine.loaded_files.is_copy  # An operator may be restoring a backup from before a move.
             server.moves.engine.files_loaded(lambda: not is_copy or save_replaced_data(server))
         server.bus.data_loaded()
+        if server.forming is not None:
+            server.forming.tick()  # An empty node must refuse replicas from its first request on.
+            server.bus.before_sleep()
         if server.moves is not None and server.moves.engine.is_busy:
             server.moves.advance()  # No request may see the keys of an open move.
             server.moves.wake()

@@ -72,6 +72,7 @@ if TYPE_CHECKING:
     from cluster.node.clients.migrate_connections import MigrateConnections
     from cluster.node.config.live import Config
     from cluster.node.durable.adapter import DurableMode
+    from cluster.node.forming import FormingAdapter
     from cluster.node.monitoring.event_log import EventLog
     from cluster.node.monitoring.log import Log
     from cluster.node.moves.adapter import MoveAdapter
@@ -146,7 +147,7 @@ class Server:
         self.shard: ShardHooks = ShardHooks()
         self.moves: MoveAdapter | None = None
         """The adapter for whole moves of slots; None when cluster mode is off."""
-        self.forming: Any = None
+        self.forming: FormingAdapter | None = None
         """The adapter for ``cluster-members``; None without that list."""
         self.events: EventLog | None = None
         """The last failovers, moves and changes of nodes; None when cluster mode is off."""

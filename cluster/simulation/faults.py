@@ -22,6 +22,7 @@ from cluster.simulation.durable.expectations import EXPECTATIONS
 from cluster.simulation.durable.steps import DURABLE_STEPS
 from cluster.simulation.machines.node import SimulatedNode
 from cluster.simulation.machines.server import PORT, SimulatedServer
+from cluster.simulation.members.world import MEMBERS_STEPS
 from cluster.simulation.moves.faults import MOVE_FAULTS
 from cluster.simulation.operators.key_by_key import KeyByKeyMove
 from cluster.simulation.operators.steps import OPERATOR_STEPS
@@ -466,5 +467,6 @@ KINDS: Final[dict[str, Perform]] = {
     "await-successor": _await_successor,
     "drop-master-link": _order("CLIENT", "KILL", "TYPE", "master"),
     **STORAGE_STEPS,
+    **MEMBERS_STEPS,
 }
 """The function for each kind of fault. It gets the simulation, the machines and the value of the fault."""

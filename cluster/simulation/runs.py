@@ -19,6 +19,8 @@ from cluster.simulation.durable.dense_world import DenseWorld
 from cluster.simulation.durable.scenarios import DURABLE_SCENARIOS, SHAPES
 from cluster.simulation.durable.world import DurableWorld
 from cluster.simulation.faults import Fault, inject
+from cluster.simulation.members import plans as members
+from cluster.simulation.members.world import MembersWorld
 from cluster.simulation.moves.scenarios import MOVE_SCENARIOS, plan_moves
 from cluster.simulation.moves.world import MoveWorld
 from cluster.simulation.operators.promises import Promises
@@ -35,7 +37,7 @@ from cluster.simulation.world import World
 
 ALL_SCENARIOS: Final = (
     SCENARIOS | ROUTINES | RESTARTS | TOOL_SCENARIOS | DURABLE_SCENARIOS | MOVE_SCENARIOS | storage.SCENARIOS
-)
+) | members.MEMBERS_SCENARIOS
 
 DURATION_MS: Final = 20_000
 HEAL_MS: Final = 90_000
@@ -109,6 +111,8 @@ class Run:
     def _new_world(self) -> World:
         if any(fault.kind in TOOL_STEPS for fault in self.faults):
             return ToolWorld(self.seed, 0, **self.settings)
+        if "cluster_replicas" in self.settings:
+            return MembersWorld(self.seed, **self.settings)
         if self.storage_world:
             return storage.WORLDS[self.storage_world](self.seed, **self.settings)
         if self.modes:
@@ -162,6 +166,10 @@ def plan_run(
         return Run(seed, shard, plan.faults, 0, plan.load_ms, plan.settings, storage_world=plan.world)
     if scenario in MOVE_SCENARIOS:
         return _plan_moves(scenario, rng, seed, duration_ms)
+    if scenario in members.MEMBERS_SCENARIOS:
+        cluster = members.SHAPES[seed % len(members.SHAPES)] if nodes is None else cluster_of(nodes)
+        settings = {"cluster_replicas": cluster.replicas_each, "cluster_node_timeout": rng.choice((1000, 1000, 3000))}
+        return Run(seed, cluster, tuple(row.plan(rng, cluster, 0)), duration_ms, 0, settings | row.settings)
     if row.has_operator:
         return _plan_routine(row, rng, seed, nodes, sentinels if row.has_sentinels else 0)
     if row.has_sentinels:

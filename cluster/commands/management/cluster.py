@@ -84,7 +84,10 @@ def asking(client: Session, argv: list[bytes]) -> bytes:
 @command("cluster|info")
 def cluster_info(client: Session, argv: list[bytes]) -> bytes:
     token_lines = client.server.bus.token_info() if client.server.bus is not None else ""
-    return _reporter(client).info(client.server.shard.info() + token_lines)
+    forming = client.server.forming
+    return _reporter(client).info(
+        client.server.shard.info() + ("" if forming is None else forming.info()) + token_lines
+    )
 
 
 @command("cluster|nodes")

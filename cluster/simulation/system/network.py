@@ -146,6 +146,10 @@ class Network:
         self.scheduler = scheduler
         self.rng = rng
         self.hosts: dict[str, Host] = {}
+        self.names: dict[str, str] = {}
+        """The address that the resolver gives for each name."""
+        self.lookup_ms = 0
+        """The time that it takes for that."""
         self.cut: set[tuple[str, str]] = set()
         self.rejected: dict[tuple[str, str], bool] = {}
         """The pairs whose packets a firewall rejects. Connections are refused. True: it also resets existing ones;

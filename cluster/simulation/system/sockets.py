@@ -1,4 +1,4 @@
-"""The calls for sockets of a simulated process. It has IPv4 without TLS, and no names."""
+"""The calls for sockets of a simulated process. It has IPv4 without TLS."""
 
 from __future__ import annotations
 
@@ -176,7 +176,11 @@ class SimulatedNetwork(Network):
 
     def getaddrinfo(self, host: bytes | str, port: int | None, family: int = 0, flags: int = 0) -> list[Any]:
         ip = host if isinstance(host, str) else host.decode()
-        if ip != LOOPBACK and ip not in self._process.host.network.hosts:
+        network = self._process.host.network
+        if ip[:1].isalpha():
+            self._process.sleep(network.lookup_ms / 1000)
+            ip = network.names.get(ip, "")
+        if ip != LOOPBACK and ip not in network.hosts:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
         return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (ip, port or 0))]
 

@@ -1,0 +1,259 @@
+"""The forming engine of one node: it founds a cluster with the other members, joins one, and keeps it together.
+
+Founding    The node at the first entry, in sorted order, founds the cluster when all members have answered as empty
+            nodes in two rounds of calls. The others take their places from the table of any node that has one.
+            The second round makes each member drop the answers that are on their way to it. So no table of an earlier
+            founder, which has lost its disk since, arrives afterwards.
+            A founding node serves when all nodes know it, and its shard has its copies. If a disk is lost while no node
+            has got that far, all leave the cluster, and found it anew.
+Invariants  An empty node answers no PING and feeds no replica. So no node takes it for the one that had its address.
+            A node that was replaced gets no answer either. So it neither serves, nor follows a master that would
+            replace its data.
+            Only an empty node changes its cluster. The list removes no node; only an heir does.
+Usage       Call :meth:`Forming.tick` with each tick, and :meth:`Forming.on_card` for the messages of MODULE_ID.
+Units       Monotonic milliseconds.
+"""
+
+from __future__ import annotations
+
+import zlib
+from typing import Final
+
+from cluster.durability.engine import Durability
+from cluster.errors import ConfigError
+from cluster.failover.election import has_data_of_shard
+from cluster.failover.operations import ClusterOperations
+from cluster.forming import places, table
+from cluster.forming.calls import ANSWER, QUESTION, Calls
+from cluster.forming.cards import GONE_MAX, IN_CLUSTER, SHORT_ID_LENGTH, Card, Record, Stage, decode_card, parse_record
+from cluster.forming.places import Place
+from cluster.forming.survey import Survey
+from cluster.forming.upkeep import Upkeep
+from cluster.gossip import links
+from cluster.gossip.effects import LogLevel, RefuseReplicas
+from cluster.gossip.engine_context import SAVE, SAVE_UPDATE_FSYNC, Context
+from cluster.gossip.messages import Header, Message, MessageType, Module
+from cluster.gossip.nodes import Link, Node
+from cluster.gossip.nodes_conf_parser import CORRUPTED
+from cluster.placement import master_count
+
+SEARCH_MS: Final = 500
+"""The time between two calls of an entry whose node is silent."""
+REST_MS: Final = 30_000
+"""The same for a node that answers on the bus. These calls correct what an outdated name has shown."""
+LOG_MS: Final = 2000
+"""The least time between two reasons in the log."""
+
+_OUTSIDE: Final = {
+    Stage.OCCUPIED: "this node has keys or slots, and is in no cluster. Empty its directory to let it join",
+    Stage.REMOVED: "this node was reset. Add it with redis-cluster-cli add-node, or empty its directory",
+    Stage.REPLACED: "an empty node has replaced this one, which keeps its data and does not serve. Copy its files if "
+    "you need them, and empty its directory",
+}
+
+
+class Forming:
+    """The forming engine of one node."""
+
+    def __init__(self, ctx: Context, operations: ClusterOperations, durability: Durability) -> None:
+        """Join the cluster engine of ``ctx``. Raises ConfigError if the record in nodes.conf is damaged."""
+        self._ctx = ctx
+        self._operations = operations
+        self._durability = durability
+        self.calls = Calls(ctx)
+        self.reason = "this node has not yet called the members"
+        """The cause for which this node waits, or the cluster does; empty if there is none."""
+        self._upkeep: Upkeep | None = None
+        """The work of a node that is in a cluster, or has been."""
+        self._round: tuple[tuple[str, ...], int] | None = None
+        """On the founder: the ids of its first complete round of calls, and the end of that round."""
+        self._refuses_replicas = False
+        self._logged, self._logged_ms = "", ctx.now_ms
+        if ctx.state.members_record:
+            try:
+                self._remember(parse_record(ctx.state.members_record))
+            except ValueError as damage:
+                raise ConfigError(f"{CORRUPTED} (members: {damage})") from damage
+        self._answer_ping = ctx.handlers[MessageType.PING]
+        ctx.handlers[MessageType.PING] = self._on_ping
+
+    def _remember(self, record: Record) -> Upkeep:
+        self._upkeep = Upkeep(self._ctx, self._durability, record)
+        return self._upkeep
+
+    @property
+    def stage(self) -> Stage:
+        state = self._ctx.state
+        has_peers = any(not node.is_myself and not node.in_handshake for node in state.nodes.values())
+        if self._upkeep is not None:
+            return self._upkeep.record.stage if has_peers else Stage.REMOVED
+        if has_peers:
+            return Stage.MEMBER  # An operator has made its cluster.
+        is_empty = len(state.nodes) == 1 and not state.myself.slot_count and self._ctx.facts.is_database_empty()
+        return Stage.EMPTY if is_empty else Stage.OCCUPIED
+
+    @property
+    def entry(self) -> str:
+        """The entry of the list that this node is; empty while that is not known."""
+        my_id = self._ctx.state.myself.node_id
+        if self._upkeep is not None:
+            return self._upkeep.record.entries.get(my_id, "")
+        found = (entry for entry, one in self.calls.contacts.items() if one.answer and one.answer.card.node_id == my_id)
+        return next(found, "")
+
+    def _card(self) -> Card:
+        ctx, state, settings, shard = self._ctx, self._ctx.state, self._ctx.settings, self._durability.shard
+        record = Record() if self._upkeep is None else self._upkeep.record
+        is_one_shard = master_count(len(settings.cluster_members), settings.cluster_replicas) == 1
+        terms = (sorted(settings.cluster_members), settings.cluster_replicas, is_one_shard and settings.database_count)
+        return Card(
+            state.myself.node_id,
+            self.stage,
+            self.entry,
+            f"{zlib.crc32(repr(terms).encode()):x}",
+            settings.availability_zone,
+            is_confirming=self._round is not None,
+            has_keys=not ctx.facts.is_database_empty(),
+            has_data=state.myself.is_master or has_data_of_shard(ctx) or shard.is_loading,
+            mode=shard.charter.mode if shard.is_active else record.mode,
+            voters=state.durable_members,
+            epoch=state.current_epoch,
+            known=tuple(node_id[:SHORT_ID_LENGTH] for node_id in state.nodes),
+            gone=tuple(record.gone[-GONE_MAX:]),
+        )
+
+    # -- messages -----------------------------------------------------------------------------------
+
+    def _on_ping(self, link: Link, sender: Node | None, message: Message) -> None:
+        upkeep = self._upkeep
+        if self.stage is Stage.EMPTY if upkeep is None else message.header.sender in upkeep.record.gone:
+            links.close_link(self._ctx, link)
+        else:
+            self._answer_ping(link, sender, message)
+
+    def on_card(self, link: Link, header: Header, body: Module) -> None:
+        """Answer a call, or take the answer to one."""
+        try:
+            card = decode_card(body.payload)
+        except ValueError:
+            return
+        is_mine = card.node_id == self._ctx.state.myself.node_id
+        if body.type == QUESTION:
+            self._answer(link, card, is_mine=is_mine)
+        elif body.type != ANSWER or not self.calls.note_answer(link, header, card):
+            return
+        elif not is_mine:
+            self._learn_my_address(link)
+        if self._upkeep is not None and not is_mine and self.stage in IN_CLUSTER:
+            self._upkeep.on_card(link, header, card)
+
+    def _answer(self, link: Link, asker: Card, *, is_mine: bool) -> None:
+        card = self._card()
+        if asker.stage is Stage.EMPTY and card.stage in IN_CLUSTER:
+            record = Record() if self._upkeep is None else self._upkeep.record
+            card = card._replace(rows=table.describe(self._ctx, record))
+        if card.stage is Stage.EMPTY and asker.is_confirming and not is_mine:
+            self.calls.drop_all()
+        contact = self.calls.contacts.get(asker.entry)
+        if contact is not None and (contact.answer is None or contact.answer.card[:2] != asker[:2]):
+            self.calls.call_soon(asker.entry)
+        self.calls.send(link, ANSWER, card)
+
+    def _learn_my_address(self, link: Link) -> None:
+        """Take the address from which this node calls, unless its links use the known one. No MEET tells it."""
+        ctx, myself = self._ctx, self._ctx.state.myself
+        if ctx.settings.cluster_announce_ip or link.local_ip in ("", myself.ip):
+            return
+        for node in ctx.state.nodes.values():
+            if node.link is not None and node.link.local_ip == myself.ip and table.is_heard(ctx, node):
+                return
+        myself.ip = link.local_ip
+        ctx.state.routing_version += 1
+        ctx.log(LogLevel.NOTICE, f"IP address for this node updated to {myself.ip}")
+        ctx.todo(SAVE)
+
+    # -- time ---------------------------------------------------------------------------------------
+
+    def tick(self) -> None:
+        """Take the next step, and make the calls that are due."""
+        ctx, stage = self._ctx, self.stage
+        self.calls.follow_settings()
+        survey = Survey(self.calls, ctx.now_ms)
+        if stage is Stage.EMPTY:
+            self.reason = self._seek(survey)
+        elif stage in IN_CLUSTER:
+            upkeep = self._upkeep or self._remember(Record())
+            self.reason = upkeep.advance(survey)
+            if upkeep.must_begin_anew(survey, self._card):
+                self._begin_anew()
+        elif self._upkeep is not None and stage is Stage.REMOVED:
+            self._upkeep.record.stage, self._upkeep.record.mode = Stage.MEMBER, "no"  # For its return by add-node.
+        stage = self.stage
+        self.reason = _OUTSIDE.get(stage, self.reason)
+        if self._upkeep is not None:
+            self._upkeep.save()
+        if self._refuses_replicas != (stage is Stage.EMPTY):
+            self._refuses_replicas = stage is Stage.EMPTY
+            ctx.emit(RefuseReplicas(self._refuses_replicas))
+        if stage not in _OUTSIDE:
+            self._call(stage)
+        if self.reason != self._logged and ctx.age_ms(self._logged_ms) >= LOG_MS:
+            self._logged, self._logged_ms = self.reason, ctx.now_ms
+            if self.reason:
+                ctx.log(LogLevel.WARNING, f"Cluster members: {self.reason}.")
+
+    def _call(self, stage: Stage) -> None:
+        upkeep, hurried_ms = self._upkeep, self.calls.hurried_ms
+        if upkeep is None or stage is not Stage.MEMBER or upkeep.has_vacancy:
+            self.calls.advance(lambda _entry: hurried_ms, self._card)
+        else:
+            heard = upkeep.heard_entries()
+            self.calls.advance(lambda entry: max(hurried_ms, REST_MS if entry in heard else SEARCH_MS), self._card)
+
+    def _seek(self, survey: Survey) -> str:
+        """Found the cluster, or take a place in it. Return why this empty node cannot do that yet."""
+        settings, me = self._ctx.settings, self._card()
+        last_round, self._round = self._round, None
+        entries = survey.entries_of(me.node_id)
+        if len(entries) > 1:
+            return f"{entries[0]} and {entries[1]} both lead to this node"
+        if not entries:
+            return survey.gaps() or "no entry of cluster-members leads to this node"
+        if any(card.rows for card in survey.members()):
+            place = places.find_place(survey, me, settings.cluster_replicas)
+        elif objection := places.objection_to_founding(survey, me, settings.cluster_replicas):
+            return objection
+        elif me.entry != min(survey.contacts):
+            return f"waiting for {min(survey.contacts)} to found the cluster; it must reach all members"
+        else:
+            ids = tuple(survey.cards)
+            self._round = last_round if last_round and last_round[0] == ids else (ids, self._ctx.now_ms)
+            if any(answer.asked_ms < self._round[1] for answer in survey.answers.values()):
+                return "waiting for all members to confirm the founding"
+            place = places.found(survey, settings.cluster_replicas, self._durability.shard.wanted_mode)
+        if isinstance(place, str):
+            return place
+        self._enter(place, survey)
+        return "waiting for the other nodes to connect"
+
+    def _enter(self, place: Place, survey: Survey) -> None:
+        ctx, myself = self._ctx, self._ctx.state.myself
+        entries = {row.node_id: row.entry for row in place.rows if row.entry}
+        self._round = None
+        self._remember(Record(place.stage, place.mode, entries, gone=list(place.gone)))
+        table.enter(ctx, place, survey)
+        self.calls.call_all()
+        role = f"a replica of {myself.master.node_id}" if myself.master else f"a master with {myself.slot_count} slots"
+        formers = "".join(f", in place of {node_id}" for node_id in place.former_ids)
+        ctx.log(LogLevel.WARNING, f"Cluster members: {place.stage.value} as {self.entry}, {role}{formers}.")
+        if place.lost_master_id:
+            text = f"master {place.lost_master_id} has lost its disk, and no replica has a copy. All its keys are lost."
+            ctx.log(LogLevel.WARNING, f"Cluster members: {text}")
+
+    def _begin_anew(self) -> None:
+        ctx = self._ctx
+        ctx.log(LogLevel.WARNING, "Cluster members: a member has lost its disk during the founding. It begins anew.")
+        self._operations.leave_cluster()
+        self._upkeep, ctx.state.members_record, ctx.state.is_held = None, "", False
+        self.calls.drop_all()
+        ctx.todo(SAVE_UPDATE_FSYNC)

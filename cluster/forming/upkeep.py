@@ -1,0 +1,235 @@
+"""The work of a node that is in a cluster: it begins to serve, follows addresses, and makes room for heirs.
+
+Invariants  A replaced node is forgotten only when it has no slots, and its durable shard can do without it.
+            A replica whose master has lost its disk is elected as usual, only without the wait for the node timeout.
+Units       Monotonic milliseconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from cluster.causes import Cause
+from cluster.durability.engine import Durability
+from cluster.failover import election
+from cluster.forming import table
+from cluster.forming.cards import IN_CLUSTER, Card, Record, Stage
+from cluster.forming.places import LOST_MASTERS
+from cluster.forming.survey import Survey
+from cluster.gossip import health, links, membership, outgoing, slot_config
+from cluster.gossip.effects import LogLevel
+from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
+from cluster.gossip.messages import Header
+from cluster.gossip.nodes import NO_FLAGS, Link, Node
+from cluster.replication.replica import ReplicaState
+
+HEARING_MS: Final = 200
+"""The time in which the replicas of a lost master report their offsets."""
+TURN_MS: Final = 1000
+"""The time that each of them has for its election, before the next one tries."""
+
+
+class Upkeep:
+    """The part of one node in keeping its cluster together."""
+
+    def __init__(self, ctx: Context, durability: Durability, record: Record) -> None:
+        self._ctx = ctx
+        self._durability = durability
+        self.record = record
+        self.has_vacancy = False
+        """True while a node of the list is silent, and an empty one answers."""
+        self._orphaned_ms = self._forced_ms = 0
+        self._hold()
+
+    def save(self) -> None:
+        """Let the next ``before_sleep`` save the record, if it has changed."""
+        self._hold()
+        state, word = self._ctx.state, str(self.record)
+        if word != state.members_record:
+            state.members_record = word
+            self._ctx.todo(SAVE_UPDATE_FSYNC)
+
+    def _hold(self) -> None:
+        """Keep the cluster down for clients. A durable shard can only begin on a master that serves."""
+        must_begin = self._durability.is_wanted and not self._durability.shard.is_active
+        stage, state = self.record.stage, self._ctx.state
+        is_held = stage is Stage.REPLACED or (stage is not Stage.MEMBER and not must_begin)
+        if is_held != state.is_held:
+            state.is_held = is_held
+            self._ctx.todo(SAVE_UPDATE)
+
+    def heard_entries(self) -> set[str]:
+        """Return the entries whose nodes all answer on the bus."""
+        heard: dict[str, bool] = {}
+        for node_id, entry in self.record.entries.items():
+            node = self._ctx.state.find(node_id)
+            heard[entry] = heard.get(entry, True) and node is not None and table.is_heard(self._ctx, node)
+        return {entry for entry, is_heard in heard.items() if is_heard}
+
+    # -- cards --------------------------------------------------------------------------------------
+
+    def on_card(self, link: Link, header: Header, card: Card) -> None:
+        """Learn from the card of another node, in a question or in an answer."""
+        ctx, state, record = self._ctx, self._ctx.state, self.record
+        if state.myself.node_id in card.gone:
+            record.stage = Stage.REPLACED
+            self.save()
+            return
+        if card.stage is Stage.EMPTY:
+            for holder in [state.find(node_id) for node_id, entry in record.entries.items() if entry == card.entry]:
+                if holder is not None:
+                    outgoing.ping_unless_pending(ctx, holder)  # A machine that has lost its power closes no link.
+        node = state.find(card.node_id)
+        if card.stage not in IN_CLUSTER or card.node_id in record.gone or not card.knows(state.myself.node_id):
+            return
+        gone = [node_id for node_id in card.gone if node_id in state.nodes and node_id not in record.gone]
+        if node is None:
+            if not (gone or card.stage is Stage.JOINING) or membership.is_forgotten(ctx, card.node_id):
+                return
+            node = Node(card.node_id, NO_FLAGS, created_ms=ctx.now_ms)
+            state.add_node(node)
+        record.gone += gone
+        if card.entry and (card.entry not in ctx.settings.cluster_members or node.node_id not in record.entries):
+            record.entries[node.node_id] = card.entry
+        if not table.is_heard(ctx, node) and membership.update_address(ctx, node, link, header):
+            links.open_link(ctx, node)
+            ctx.todo(SAVE)
+
+    # -- time ---------------------------------------------------------------------------------------
+
+    def advance(self, survey: Survey) -> str:
+        """Do the work of a tick. Return the cause for which this node or the cluster waits, or nothing."""
+        self._note_entries(survey)
+        self._turn_on_durable_writes()
+        reasons = (self._take_over(survey), self._forget_replaced(), self._settle(survey), self._misfit(survey))
+        return next(filter(None, reasons), "")
+
+    def _note_entries(self, survey: Survey) -> None:
+        ctx, record = self._ctx, self.record
+        for node_id in survey.cards:
+            found = {entry: survey.answers[entry].asked_ms for entry in survey.entries_of(node_id)}
+            if node_id in ctx.state.nodes and record.entries.get(node_id) not in found:
+                record.entries[node_id] = max(found, key=found.__getitem__)
+        record.entries = {node_id: entry for node_id, entry in record.entries.items() if node_id in ctx.state.nodes}
+        record.shards = {node_id: table.shard_of(ctx, record, ctx.state.nodes[node_id]) for node_id in record.entries}
+
+    def _turn_on_durable_writes(self) -> None:
+        shard, record = self._durability.shard, self.record
+        if shard.is_active and record.stage is Stage.MEMBER:
+            record.mode = "no"
+        elif record.mode != "no" and shard.wanted_mode == "no" and self._ctx.state.myself.is_master:
+            shard.want_mode(record.mode)
+
+    def _misfit(self, survey: Survey) -> str:
+        """Name an entry that leads to another cluster."""
+        state = self._ctx.state
+        for entry, answer in survey.answers.items():
+            card = answer.card
+            if card.stage is Stage.MEMBER and not any(map(card.knows, state.nodes)):
+                return f"{entry} is in another cluster"
+        return ""
+
+    # -- the beginning ------------------------------------------------------------------------------
+
+    def _settle(self, survey: Survey) -> str:
+        """Let a new node serve when that is safe."""
+        ctx, record, myself = self._ctx, self.record, self._ctx.state.myself
+        if record.stage not in (Stage.FOUNDING, Stage.JOINING):
+            return ""
+        peers = [node for node in ctx.state.nodes.values() if not node.is_myself and not node.in_handshake]
+        serves = any(card.stage is Stage.MEMBER and card.knows(myself.node_id) for card in survey.cards.values())
+        if record.stage is Stage.JOINING or serves:
+            peers = [node for node in peers if table.is_heard(ctx, node)] or peers
+        lacking = [node for node in peers if node.inbound_link is None]
+        copies = self._lacking_copies() if record.stage is Stage.FOUNDING else ""
+        if lacking:
+            return f"waiting for {record.entries.get(lacking[0].node_id, lacking[0].node_id)} to connect"
+        if not copies:
+            record.stage = Stage.MEMBER
+            self._durability.shard.replication.state.replicas_needed = 0
+            ctx.log(LogLevel.NOTICE, "Cluster members: this node has its place in the cluster.")
+        return copies
+
+    def _lacking_copies(self) -> str:
+        ctx, shard, myself = self._ctx, self._durability.shard, self._ctx.state.myself
+        replicas = [node for node in (myself.master or myself).replicas if node.node_id not in self.record.gone]
+        if self.record.mode != "no" or shard.is_active:
+            is_done = len(ctx.state.durable_members) > len(replicas) or not replicas
+        elif myself.is_replica:
+            is_done = ctx.facts.is_in_sync()
+        else:
+            needed = shard.replication.state.replicas_needed = sum(not node.is_suspected for node in replicas)
+            is_done = sum(link.state is ReplicaState.ONLINE for link in shard.replication.feed.replicas) >= needed
+        return "" if is_done else "waiting for the first copy to each replica of my shard. Passwords need masterauth"
+
+    def must_begin_anew(self, survey: Survey, my_card: Callable[[], Card]) -> bool:
+        """Return whether a node of the founding is lost, and none has served or has a key."""
+        if self.record.stage is not Stage.FOUNDING or survey.gaps():
+            return False
+        is_broken = any(node_id not in survey.cards for node_id in self.record.entries)
+        return is_broken and all(card.is_void for card in (my_card(), *survey.members()))
+
+    # -- lost disks ---------------------------------------------------------------------------------
+
+    def _take_over(self, survey: Survey) -> str:
+        """Replace this replica's master, if that has lost its disk."""
+        ctx, master = self._ctx, self._ctx.state.myself.master
+        has_empty = any(card.stage is Stage.EMPTY for card in survey.cards.values())
+        rows = table.describe(ctx, self.record) if has_empty else ()
+        self.has_vacancy = bool(survey.missing(rows))
+        if master is None:
+            return ""
+        master.has_lost_disk = self.has_vacancy and master.node_id in survey.heirs(rows)
+        if not master.has_lost_disk or not master.slot_count:
+            self._orphaned_ms = 0
+        elif not ctx.state.rules.is_elected_by_masters:
+            cards = [survey.cards.get(node.node_id) for node in master.replicas]
+            if all(card is not None and card.is_void for card in cards) and ctx.facts.is_database_empty():
+                ctx.state.durable_members = ()  # The shard has never served. The heir begins it anew.
+        elif not master.rules.is_elected_by_masters or not election.has_data_of_shard(ctx):
+            pass
+        elif not health.has_heard_majority(ctx):
+            return LOST_MASTERS
+        else:
+            self._stand_for_election(master)
+        return ""
+
+    def _stand_for_election(self, master: Node) -> None:
+        ctx, myself = self._ctx, self._ctx.state.myself
+        if not self._orphaned_ms:
+            self._orphaned_ms = ctx.now_ms
+            outgoing.pong_replicas_of_my_shard(ctx)
+        mine = (myself.is_nofailover, -ctx.facts.replication_offset(), myself.node_id)
+        rivals = [node for node in master.replicas if not node.is_myself and table.is_heard(ctx, node)]
+        rank = sum((node.is_nofailover, -node.repl_offset, node.node_id) < mine for node in rivals)
+        is_due = ctx.age_ms(self._orphaned_ms) >= HEARING_MS + rank * TURN_MS
+        if is_due and ctx.age_ms(self._forced_ms) >= (len(rivals) + 2) * TURN_MS:
+            self._forced_ms = ctx.now_ms - ctx.rng.randrange(TURN_MS)  # Elections of several shards spoil each other.
+            ctx.log(LogLevel.WARNING, "Cluster members: my master has lost its disk. Replacing it.")
+            election.force(ctx, Cause.EMPTY_MASTER)
+
+    def _forget_replaced(self) -> str:
+        ctx, myself = self._ctx, self._ctx.state.myself
+        reason = ""
+        for node in filter(None, map(ctx.state.find, self.record.gone)):
+            if node is myself.master and not node.slot_count:
+                self._follow_heir(node)
+            if node.slot_count or node is myself.master or node is myself:
+                continue
+            if objection := ctx.hooks.objection_to_removal(node):
+                reason = objection.removeprefix("ERR ")
+                continue
+            ctx.log(LogLevel.WARNING, f"Cluster members: forgetting node {node.node_id}, which an empty node replaces.")
+            membership.forget(ctx, node.node_id, ctx.settings.cluster_blacklist_ttl)
+            membership.delete_node(ctx, node)
+            ctx.todo(SAVE_UPDATE_FSYNC)
+        return reason
+
+    def _follow_heir(self, master: Node) -> None:
+        """Leave a replaced master without slots for the new master of its shard."""
+        ctx = self._ctx
+        heads = [node for node in ctx.state.nodes.values() if node.is_master and node.shard_id == master.shard_id]
+        heir = next((node for node in heads if node.node_id not in self.record.gone), None)
+        if heir is not None and (heir.slot_count or ctx.facts.is_database_empty()):
+            slot_config.follow_successor(ctx, heir, is_successor=True)

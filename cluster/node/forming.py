@@ -1,0 +1,81 @@
+"""Connects the forming engine (cluster/forming/) with the bus, the resolver and CLUSTER INFO.
+
+Lookups     Each runs in a thread that the node does not wait for at its stop. A name has one lookup at a time, and at
+            most LOOKUPS_MAX run together. So a resolver that hangs costs a fixed number of threads.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from cluster.forming.calls import MODULE_ID
+from cluster.forming.cards import Stage
+from cluster.forming.engine import Forming
+from cluster.gossip.messages import Message, MessageType, Module
+from cluster.gossip.sockets import host_bytes
+from cluster.machine import MACHINE
+
+if TYPE_CHECKING:
+    from cluster.durability.engine import Durability
+    from cluster.gossip.nodes import Link, Node
+    from cluster.node.server import Server
+
+LOOKUPS_MAX: Final = 16
+
+
+class FormingAdapter:
+    """``server.forming`` of a node with ``cluster-members``."""
+
+    def __init__(self, server: Server, durability: Durability) -> None:
+        """Raises ConfigError if the record in nodes.conf is damaged."""
+        assert server.engine is not None and server.bus is not None
+        self._server, self._bus, self._ctx = server, server.bus, server.engine.context
+        self.engine = Forming(self._ctx, server.engine.operations, durability)
+        self._asked: set[str] = set()
+        self._threads = trio.Semaphore(LOOKUPS_MAX)
+        self._on_other_module = self._ctx.handlers[MessageType.MODULE]
+        self._ctx.handlers[MessageType.MODULE] = self._on_module
+        self._ctx.hooks.on_tick.append(self.tick)
+
+    def reason_to_wait(self) -> str | None:
+        """Return why this node is not ready for clients, or None."""
+        return None if self.engine.stage is Stage.MEMBER else self.engine.reason or "this node is in no cluster"
+
+    def info(self) -> str:
+        """Return the lines for CLUSTER INFO."""
+        engine = self.engine
+        fields = {"state": engine.stage.value, "entry": engine.entry, "waits": engine.reason}
+        return "".join(f"cluster_members_{name}:{value}\r\n" for name, value in fields.items())
+
+    def tick(self) -> None:
+        """Run the engine, and begin the lookups that it wants."""
+        if self._bus.cannot_save:
+            self.engine.reason = "this node cannot save its nodes.conf"
+            return
+        self.engine.tick()
+        names, self.engine.calls.lookups = self.engine.calls.lookups, []
+        for name in names:
+            if name not in self._asked:
+                self._asked.add(name)
+                self._server.nursery.start_soon(self._look_up, name)
+
+    def _on_module(self, link: Link, sender: Node | None, message: Message) -> None:
+        assert isinstance(message.body, Module)
+        if message.body.module_id != MODULE_ID:
+            self._on_other_module(link, sender, message)
+        elif not self._bus.cannot_save:  # A card must not promise what a restart would lose.
+            self.engine.on_card(link, message.header, message.body)
+
+    async def _look_up(self, name: str) -> None:
+        network, found = MACHINE.network, []
+        async with self._threads:
+            with contextlib.suppress(OSError, RuntimeError):  # The second: the system has no thread left.
+                found = await MACHINE.loop.in_thread(
+                    lambda: network.getaddrinfo(host_bytes(name), None), abandon_on_cancel=True
+                )
+        self._asked.remove(name)
+        self.engine.calls.note_addresses(name, tuple(dict.fromkeys(str(info[4][0]) for info in found)))
+        self._bus.tick_soon()
