@@ -105,7 +105,8 @@ class Forming:
         ctx, state, settings, shard = self._ctx, self._ctx.state, self._ctx.settings, self._durability.shard
         record = Record() if self._upkeep is None else self._upkeep.record
         is_one_shard = master_count(len(settings.cluster_members), settings.cluster_replicas) == 1
-        terms = (sorted(settings.cluster_members), settings.cluster_replicas, is_one_shard and settings.database_count)
+        databases = settings.database_count() if is_one_shard else 0
+        terms = (sorted(settings.cluster_members), settings.cluster_replicas, databases)
         return Card(
             state.myself.node_id,
             self.stage,

@@ -115,6 +115,7 @@ class SettingsListeners:
         on_change("durable-writes", lambda: check_durable_writes(server.settings))
         for name in ("cluster-token", "cluster-token-file"):
             on_change(name, self._token)
+        on_change("cluster-members", self._members)
         on_change("requirepass", server.access.password_changed)
         on_change("repl-backlog-size", server.replication.feed.resize_backlog)
         for name in ("min-replicas-to-write", "min-replicas-max-lag"):
@@ -241,6 +242,10 @@ class SettingsListeners:
         check_token_source(self._server.settings)
         if self._server.bus is not None:
             self._server.bus.tokens_changed()
+
+    def _members(self) -> None:
+        if bool(self._server.settings.cluster_members) != (self._server.forming is not None):
+            raise ConfigError("Only a restart in cluster mode turns the list of members on or off")
 
     def _cluster(self) -> None:
         server = self._server

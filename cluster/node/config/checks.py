@@ -124,6 +124,8 @@ def check_whole(settings: Settings, config_path: str) -> None:
     if settings.cluster_enabled and settings.replicaof:
         raise ConfigError("replicaof directive not allowed in cluster mode")
     check_durable_writes(settings)
+    if settings.cluster_members and not settings.cluster_enabled:
+        raise ConfigError("cluster-members needs cluster-enabled yes")
     check_token_source(settings)
     if settings.cluster_plain_port and not settings.cluster_enabled:
         raise ConfigError("cluster-plain-port needs cluster-enabled yes")
