@@ -55,6 +55,7 @@ class Upkeep:
         must_begin = self._durability.is_wanted and not self._durability.shard.is_active
         stage, state = self.record.stage, self._ctx.state
         is_held = stage is Stage.REPLACED or (stage is not Stage.MEMBER and not must_begin)
+        self._durability.shard.replication.state.is_founding = stage is Stage.FOUNDING
         if is_held != state.is_held:
             state.is_held = is_held
             self._ctx.todo(SAVE_UPDATE)
@@ -147,7 +148,6 @@ class Upkeep:
             return f"waiting for {record.entries.get(lacking[0].node_id, lacking[0].node_id)} to connect"
         if not copies:
             record.stage = Stage.MEMBER
-            self._durability.shard.replication.state.replicas_needed = 0
             ctx.log(LogLevel.NOTICE, "Cluster members: this node has its place in the cluster.")
         return copies
 
@@ -159,7 +159,7 @@ class Upkeep:
         elif myself.is_replica:
             is_done = ctx.facts.is_in_sync()
         else:
-            needed = shard.replication.state.replicas_needed = sum(not node.is_suspected for node in replicas)
+            needed = sum(not node.is_suspected for node in replicas)
             is_done = sum(link.state is ReplicaState.ONLINE for link in shard.replication.feed.replicas) >= needed
         return "" if is_done else "waiting for the first copy to each replica of my shard. Passwords need masterauth"
 

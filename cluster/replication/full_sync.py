@@ -105,9 +105,10 @@ class FullSync:
             self._start(replica.announced.capabilities, self._kind(replica))
 
     def _delay_s(self) -> int:
-        """Return the time to wait for further replicas. A durable shard that cannot serve does not wait."""
+        """Return the time to wait for further replicas. A shard that cannot serve without them does not wait."""
         online = sum(replica.state is ReplicaState.ONLINE for replica in self.feed.replicas)
-        return 0 if online < self.state.replicas_needed else self.settings.repl_diskless_sync_delay
+        is_urgent = self.state.is_founding or online < self.state.replicas_needed
+        return 0 if is_urgent else self.settings.repl_diskless_sync_delay
 
     def _join_disk_snapshot(self, replica: Replica) -> None:
         wanted = replica.announced

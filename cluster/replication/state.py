@@ -149,6 +149,8 @@ class ReplicationState:
     places: Places = attrs.field(factory=Places, eq=False, repr=False)
     replicas_needed: int = 0
     """In a durable shard: the number of online replicas below which a full synchronisation begins without a delay."""
+    is_founding: bool = False
+    """True while a new cluster waits for its first copies. They begin without a delay too."""
     failed_command: bytes = b""
     """For a replica: the first command that failed on this data set. A durable shard does not accept that data set."""
     failed_snapshot: str = ""
