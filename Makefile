@@ -189,7 +189,7 @@ clean:  ## remove caches, build results and the example's data
 distclean: clean  ## also remove .venv
 	rm -rf $(VENV) .venvs
 
-redis: $(VENV)/.development  ## unpack Redis 7.0, 8.0 and 8.8, Valkey 9.1 and HAProxy into ~/.cache/hashslot; nothing is installed
+redis: $(VENV)/.development  ## unpack Redis 7.0, 8.0 and 8.8, Valkey 9.1, HAProxy and Prometheus's tools into ~/.cache/hashslot; nothing is installed
 	@$(BIN)/python -m tests.support.fetch_servers
 
 $(BIN)/python:

@@ -44,7 +44,7 @@ TIMEOUT_S = 60
 
 _PROGRAM_FOLDER = re.compile(r"(usr/)?s?bin")
 _LIBRARY_FOLDER = re.compile(r"(usr/)?lib(/\w+-linux-gnu)?")
-_LIBRARY_PACKAGE = re.compile(r"(?:^|, )(z?lib[^ ,:]+)")
+_LIBRARY_PACKAGE = re.compile(r"(?:^|, )(z?lib(?!js-)[^ ,:]+)")
 
 
 class FetchError(Exception):
@@ -126,7 +126,7 @@ def _unpack(product: Product, programs: Path, libraries: Path) -> None:
             raise FetchError(f"the package has no {file}")
         if name != file:
             (programs / name).symlink_to(file)
-    if isinstance(source, Debian):  # Programs of conda-forge look into ../lib by themselves.
+    if isinstance(source, Debian) and any(libraries.iterdir()):  # Programs of conda-forge look into ../lib by themselves.
         for file in files:
             use_libraries(programs / file, libraries)
 
@@ -208,7 +208,7 @@ def _fields(index: Mapping[str, str], package: str) -> dict[str, str]:
 
 def _upstream(version: str) -> str:
     """Return a Debian version without epoch and revision: 7.0.15 for 5:7.0.15-1~deb12u7."""
-    return version.rpartition(":")[2].rpartition("-")[0]
+    return version.rpartition(":")[2].rpartition("-")[0].removesuffix("+ds")
 
 
 def _machine_has_glibc(wanted: str) -> bool:

@@ -76,14 +76,17 @@ def _programs(product: str, server_file: str) -> dict[str, str]:
 _OPENSSL = {"openssl-3.6.5-h781a0a9_0.conda": "9c1533f1cf784f0e250919c0c9762d0b0e6bc727a79290ffb7cea1ceca1d038c"}
 _VALKEY = {"valkey-server-9.1.0-h519b1b1_0.conda": "0246587170f378baf8f72175e680b049abe39cf5ce412b6f1635fa12f93a1806"}
 _REDIS = {"redis-server-8.8.0-h9a70dda_0.conda": "5b3e688329464e616cb933e24486ddb267390a742d37a4a72be98ddf586f51a7"}
+_EXPORTER = "prometheus-redis-exporter"
 
 REDIS_7_0 = Product("redis", "7.0.15", Debian("bookworm", "redis-tools"), _programs("redis", "redis-check-rdb"))
 HAPROXY = Product("haproxy", "2.6.12", Debian("bookworm", "haproxy"), {"haproxy": "haproxy"})
 REDIS_8_0 = Product("redis", "8.0.2", Debian("trixie", "redis-tools"), _programs("redis", "redis-check-rdb"))
 VALKEY_9_1 = Product("valkey", "9.1.0", CondaForge(_VALKEY | _OPENSSL), _programs("valkey", "valkey-server"))
 REDIS_8_8 = Product("redis", "8.8.0", CondaForge(_REDIS | _OPENSSL), _programs("redis", "redis-server"))
+PROMTOOL = Product("promtool", "2.42.0", Debian("bookworm", "prometheus"), {"promtool": "promtool"})
+EXPORTER = Product("redis_exporter", "1.45.0", Debian("bookworm", _EXPORTER), {_EXPORTER: _EXPORTER})
 
-PRODUCTS = (REDIS_7_0, HAPROXY, REDIS_8_0, VALKEY_9_1, REDIS_8_8)
+PRODUCTS = (REDIS_7_0, HAPROXY, REDIS_8_0, VALKEY_9_1, REDIS_8_8, PROMTOOL, EXPORTER)
 ON_PATH = (REDIS_7_0, HAPROXY)
 NEWER = (REDIS_8_0, VALKEY_9_1)
 
@@ -118,11 +121,12 @@ def newer_program(name: str) -> str:
 
 def reported_version(server: str | Path) -> str:
     """Return the version that a server's program prints, such as 7.0.15. If it prints none, return the error."""
+    option = "--version" if Path(server).name.startswith("prom") else "-v"
     try:
-        done = subprocess.run([server, "-v"], capture_output=True, text=True, check=False)
+        done = subprocess.run([server, option], capture_output=True, text=True, check=False)
     except OSError as error:
         return str(error)
-    found = re.search(r"(?: v=|HAProxy version )(\d+\.\d+\.\d+)", done.stdout)
+    found = re.search(r"(?: v=|(?:HAProxy|promtool,) version |Exporter )(\d+\.\d+\.\d+)", done.stdout + done.stderr)
     return found[1] if found else f"status {done.returncode}: {done.stdout}{done.stderr}".strip()
 
 
