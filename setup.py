@@ -49,6 +49,8 @@ COMPILED = {
         "cluster/node/server.py",
         "cluster/node/tls/stream.py",
         "cluster/slots/hashing.py",
+        # Monitors and client libraries ask for INFO all the time.
+        "cluster/node/monitoring/info.py",
     ],
     "commands": ["cluster/commands/*.py"],
     "values": ["cluster/keyspace/*.py", "cluster/keyspace/access/*.py"],

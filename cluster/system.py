@@ -21,6 +21,7 @@ import sys
 from collections.abc import Collection
 from typing import Any, Final, Protocol
 
+_PAGE_BYTES: Final = resource.getpagesize()
 IS_LINUX: Final = sys.platform == "linux"
 POLLING_CALL: Final = "epoll" if IS_LINUX else "kqueue"
 UNIX_PATH_BYTES: Final = 108 if IS_LINUX else 104
@@ -202,13 +203,15 @@ def stop_listening(sock: socket.socket) -> None:
 def resident_bytes() -> tuple[int, int]:
     """Return the resident set size, and the part of it that belongs to no file. Without /proc, both are its peak."""
     try:
-        with open("/proc/self/statm", "rb", buffering=0) as statm:
-            pages = [int(word) for word in statm.read(256).split()]
+        statm = os.open("/proc/self/statm", os.O_RDONLY)
+        try:
+            _, resident, of_files, _ = os.read(statm, 256).split(b" ", 3)
+        finally:
+            os.close(statm)
+        return int(resident) * _PAGE_BYTES, (int(resident) - int(of_files)) * _PAGE_BYTES
     except (OSError, ValueError):
         peak = _peak_resident_bytes()
         return peak, peak
-    page_bytes = os.sysconf("SC_PAGESIZE")
-    return pages[1] * page_bytes, (pages[1] - pages[2]) * page_bytes
 
 
 def _peak_resident_bytes() -> int:

@@ -133,6 +133,8 @@ def check_whole(settings: Settings, config_path: str) -> None:
         raise ConfigError("cluster-plain-port must differ from port and tls-port")
     if settings.cluster_plain_port and settings.tls_port and not (settings.port or settings.tls_cluster):
         raise ConfigError("cluster-plain-port would be the only port without TLS. Set tls-cluster yes")
+    if settings.metrics_port and settings.metrics_port in (settings.port, settings.tls_port):
+        raise ConfigError("metrics-port must differ from port and tls-port")
     if max(settings.databases, settings.cluster_databases) > DATABASES_MAX:
         raise ConfigError(f"more than {DATABASES_MAX} databases")
     _check_files_differ(settings, config_path)

@@ -6,8 +6,6 @@ import os
 from functools import cache
 from typing import TYPE_CHECKING
 
-import attrs
-
 from cluster.keyspace.database import ENTRY_BYTES, EXPIRY_BYTES
 from cluster.system import resident_bytes
 
@@ -25,7 +23,6 @@ def total_system_bytes() -> int:
         return 0
 
 
-@attrs.frozen
 class AllocatorView:
     """The memory of the process, including the program itself.
 
@@ -34,14 +31,15 @@ class AllocatorView:
     interpreter.
     """
 
-    allocated: int
-    """The used memory and that of the program."""
-    active: int
-    """Bytes that the allocators hold, free parts included. Only the resident ones are known."""
-    resident: int
-    """Resident bytes that belong to no file."""
-    process: int
-    """All resident bytes, including the pages of executables and libraries."""
+    def __init__(self, allocated: int, resident: int, process: int) -> None:
+        self.allocated = allocated
+        """The used memory and that of the program."""
+        self.active = resident
+        """Bytes that the allocators hold, free parts included. Only the resident ones are known."""
+        self.resident = resident
+        """Resident bytes that belong to no file."""
+        self.process = process
+        """All resident bytes, including the pages of executables and libraries."""
 
     @property
     def fragmentation_ratio(self) -> float:
@@ -64,42 +62,46 @@ class AllocatorView:
         return self.process - self.resident
 
 
-@attrs.frozen
 class DatabaseOverhead:
     """The memory of one database's tables, without keys and values."""
 
-    index: int
-    keys: int
-    main_bytes: int
-    expires_bytes: int
+    def __init__(self, database: Database) -> None:
+        self.index = database.index
+        self.keys = len(database)
+        self.main_bytes = ENTRY_BYTES * self.keys
+        self.expires_bytes: int = EXPIRY_BYTES * database.table.expiring
 
 
-@attrs.frozen
 class MemoryOverview:
     """The memory of one server by purpose, for INFO and MEMORY STATS (getMemoryOverheadData in object.c)."""
 
-    used: int
-    peak: int
-    allocator: AllocatorView
-    startup: int
-    backlog: int
-    replicas: int
-    clients: int
-    client_count: int
-    replica_count: int
-    cluster_links: int
-    databases: list[DatabaseOverhead]
+    def __init__(self, server: Server) -> None:
+        meter, sessions, in_use = server.memory, server.sessions.by_id, server.keyspace.used
+        used = meter.used_bytes()
+        self.used = used
+        self.peak = meter.peak_bytes
+        process, anonymous = resident_bytes()
+        self.allocator = AllocatorView(used + meter.program_bytes, anonymous or used, process or used)
+        self.startup = min(meter.startup_bytes, used)
+        self.replica_count = len([client for client in sessions.values() if client.replica is not None])
+        self.client_count = len(sessions) - self.replica_count
+        shared = server.replication.feed.buffer_bytes
+        # The backlog and all replicas share one buffer. The part beyond the backlog's size is kept for slow replicas.
+        self.replicas = max(shared - server.settings.repl_backlog_size, 0) if self.replica_count else 0
+        self.backlog = shared - self.replicas
+        self.clients = meter.clients_bytes()
+        self.cluster_links = meter.links_bytes()
+        shows_all = server.settings.dialect.shows_emptied_databases
+        databases = [DatabaseOverhead(in_use[index]) for index in sorted(in_use)]
+        self.databases = [database for database in databases if database.keys or shows_all]
+        tables = sum(database.main_bytes + database.expires_bytes for database in self.databases)
+        self.overhead = min(self.startup + shared + self.clients + self.cluster_links + tables, used)
+        """The memory that is not data, at most all used memory."""
 
     @property
     def keys(self) -> int:
         """The number of keys in all databases."""
         return sum(database.keys for database in self.databases)
-
-    @property
-    def overhead(self) -> int:
-        """The memory that is not data, at most all used memory."""
-        tables = sum(database.main_bytes + database.expires_bytes for database in self.databases)
-        return min(self.startup + self.backlog + self.replicas + self.clients + self.cluster_links + tables, self.used)
 
     @property
     def dataset(self) -> int:
@@ -124,39 +126,4 @@ class MemoryOverview:
 
 def overview(server: Server) -> MemoryOverview:
     """Return the memory of a server by purpose."""
-    used = server.memory.used_bytes()
-    sessions = server.sessions.by_id.values()
-    replicas = [client for client in sessions if client.replica is not None]
-    shared = server.replication.feed.buffer_bytes
-    # The backlog and all replicas share one buffer. The part beyond the backlog's size is kept for slow replicas.
-    excess = max(shared - server.settings.repl_backlog_size, 0) if replicas else 0
-    process, anonymous = (size or used for size in resident_bytes())
-    return MemoryOverview(
-        used=used,
-        peak=server.memory.peak_bytes,
-        allocator=AllocatorView(used + server.memory.program_bytes, anonymous, anonymous, process),
-        startup=min(server.memory.startup_bytes, used),
-        backlog=shared - excess,
-        replicas=excess,
-        clients=server.memory.clients_bytes(),
-        client_count=len(sessions) - len(replicas),
-        replica_count=len(replicas),
-        cluster_links=server.memory.links_bytes(),
-        databases=[_tables(database) for database in server.keyspace.databases if _has_tables(server, database)],
-    )
-
-
-def _has_tables(server: Server, database: Database) -> bool:
-    return bool(len(database)) or (
-        database.index in server.keyspace.used and server.settings.dialect.shows_emptied_databases
-    )
-
-
-def _tables(database: Database) -> DatabaseOverhead:
-    keys = len(database)
-    return DatabaseOverhead(
-        index=database.index,
-        keys=keys,
-        main_bytes=ENTRY_BYTES * keys,
-        expires_bytes=EXPIRY_BYTES * database.table.expiring,
-    )
+    return MemoryOverview(server)

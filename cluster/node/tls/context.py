@@ -22,6 +22,7 @@ import trio
 from cluster.errors import ConfigError
 from cluster.machine import MACHINE
 from cluster.node.tls.ciphersuites import choose_ciphersuites
+from cluster.node.tls.expiry import end_of_certificate
 from cluster.node.tls.reasons import CERTIFICATE, LOST_REASONS, PRIVATE_KEY, reason_for
 from cluster.node.tls.socket import HANDSHAKE_SECONDS, TlsSocket, text_of
 from cluster.settings import encode_text
@@ -85,6 +86,9 @@ class TlsContexts:
         """For accepted links of the cluster bus. Other nodes always need a certificate."""
         self.client: ssl.SSLContext = _client_context(settings, versions)
         """For outgoing connections: to the master, to other nodes, and from a Sentinel to its instances."""
+        ends = map(end_of_certificate, filter(None, (settings.tls_cert_file, settings.tls_client_cert_file)))
+        self.end_unix_s: int | None = min(filter(None, ends), default=None)
+        """The time at which the first of this node's own certificates ends."""
         self.demand_certificates(settings)
 
     def demand_certificates(self, settings: Settings) -> None:
