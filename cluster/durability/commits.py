@@ -79,6 +79,7 @@ class Commits:
         # On a replica:
         self._owes_ack = False
         self._process_name = b""
+        self._acknowledged_data_set = -1
 
     def needed_index(self) -> int:
         """Return the index of the mark that covers the present data set. The mark may not exist yet."""
@@ -245,10 +246,15 @@ class Commits:
             term, index = shard.position
             text = b"%b %d %d %d %d" % (shard.my_id.encode(), term, index, self.marked_ms, self._awaited)
             shard.promised_until_ms = now_ms + PROMISE_MS
+            self._acknowledged_data_set = shard.data_set
         else:
             return b""
         self._owes_ack = False
         return format_ack(self._stream.master_repl_offset, text)
+
+    def has_acknowledged(self) -> bool:
+        """Return whether this replica has stored and acknowledged a mark with its present data set."""
+        return self._shard.has_data and self._acknowledged_data_set == self._shard.data_set
 
     def _greeting(self) -> bytes:
         if not self._process_name:

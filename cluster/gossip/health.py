@@ -188,6 +188,7 @@ def note_rival_claim(ctx: Context) -> None:
 def _set_health(ctx: Context, health: ClusterHealth) -> None:
     ctx.log(LogLevel.WARNING, f"Cluster state changed: {health.name.lower()}")
     ctx.state.set_health(health)
+    ctx.state.health_clock.has_been_ok |= health is ClusterHealth.OK
     if health is ClusterHealth.OK and ctx.state.myself.is_master:
         broadcast_pong(ctx)  # A master that serves is not replaced and counts as reachable, even if marked as FAIL.
 

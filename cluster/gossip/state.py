@@ -116,6 +116,8 @@ class HealthClock:
     first_evaluated_ms: int = 0
     is_newborn: bool = False
     """True if the first evaluation knew no owner of any slot. Then this node has no slots that it could have lost."""
+    has_been_ok: bool = False
+    """True if the state has been ``ok`` in this process."""
     among_minority_ms: int = 0
     """The last time at which less than a majority of masters was reachable."""
     outbid_ms: int = 0

@@ -73,6 +73,7 @@ if TYPE_CHECKING:
     from cluster.node.config.live import Config
     from cluster.node.durable.adapter import DurableMode
     from cluster.node.forming import FormingAdapter
+    from cluster.node.metrics.port import MetricsPort
     from cluster.node.monitoring.event_log import EventLog
     from cluster.node.monitoring.log import Log
     from cluster.node.moves.adapter import MoveAdapter
@@ -182,6 +183,8 @@ class Server:
         self.topologies: dict[object, tuple[object, bytes]] = {}
         """The last replies of CLUSTER SLOTS and SHARDS for each kind of client, with the facts that they show."""
         self.debug = DebugSettings()
+        self.metrics: MetricsPort | None = None
+        """The HTTP port for metrics and probes; None while it is off."""
 
         # Files
         self.ledger_records: LedgerRecords = LedgerRecords(self)

@@ -12,6 +12,7 @@ Units       Monotonic milliseconds. Sets of slots are numbers with one bit for e
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
@@ -48,6 +49,8 @@ class Moves:
         """The work of a master, by the name of the move."""
         self.finished: dict[str, Export | Import] = {}
         """The jobs that this process has ended, for reports."""
+        self.ended_exports: Counter[Phase] = Counter()
+        """The moves that this process has ended as their source, by their last phase."""
         self.restriction = Restrict()
         self._old_files = OldFiles(self._ctx)
         self.debug = self._ctx.debug
@@ -96,6 +99,7 @@ class Moves:
             name, entry = job.entry.name, job.entry
             del self.jobs[name]
             self.finished[name] = job
+            self.ended_exports[entry.phase] += entry.is_export
             if len(self.finished) > ENDED_MAX:
                 del self.finished[next(iter(self.finished))]
             if entry.is_export and entry.phase is Phase.SUCCESS and not self._ctx.ledger.open:

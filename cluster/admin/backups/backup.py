@@ -14,6 +14,7 @@ from typing import Final, cast
 import attrs
 
 from cluster.admin.address import Address
+from cluster.admin.backups.announcement import announce
 from cluster.admin.backups.folder import NewFolder
 from cluster.admin.backups.manifest import (
     FORMAT_VERSION,
@@ -86,6 +87,7 @@ def _save(
         manifest = Manifest(FORMAT_VERSION, moment.unix_ms, shards, functions, users)
         folder.write(MANIFEST_NAME, [manifest_text(manifest).encode()])
         folder.publish()
+    announce(context, moment)
     if users is not None:
         _name_users_of_other_nodes(context, moment, saved_users)
     return moment, manifest

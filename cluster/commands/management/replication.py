@@ -256,7 +256,7 @@ def _backup(client: Session, name: bytes, value: bytes) -> bytes | None:
         return server.backups.resume(client)
     if name == b"backup" and value == b"read":
         return server.backups.read(client)
-    if name == b"backup" and value != b"supported":
+    if name == b"backup" and value not in (b"supported", b"done"):
         raise CommandError(errors.SYNTAX)
     for words in ([b"psync", b"?", b"-1"], [b"client", b"pause", b"0"]):
         row = server.commands.resolve(words)
@@ -266,6 +266,8 @@ def _backup(client: Session, name: bytes, value: bytes) -> bytes | None:
             server.access.note_denial(client, denial.reason, denial.subject(words))
             raise CommandError(denial.reply_text())
     if name == b"backup":
+        if value == b"done" and server.metrics is not None:
+            server.metrics.last_backup.note()
         return OK
     pause_ms = parse_integer(value)
     if not 0 < pause_ms <= _BACKUP_PAUSE_MS_MAX:

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from cluster.settings import Settings
 
 RESERVED_DESCRIPTORS: Final = 32  # CONFIG_MIN_RESERVED_FDS
+METRICS_CONNECTIONS_MAX: Final = 32
 _ASSUMED_DESCRIPTORS: Final = 1024
 
 
@@ -103,7 +104,19 @@ def start_listening(server: Server) -> bool:
     listeners = listen_at_start(server.settings, log)
     for sock in listeners or ():
         server.reactor.acceptor.listen(sock)
-    return listeners is not None
+    return listeners is not None and (not server.settings.metrics_port or _listen_for_metrics(server))
+
+
+def _listen_for_metrics(server: Server) -> bool:
+    from cluster.node.metrics.port import MetricsPort  # noqa: PLC0415 - Other nodes do not wait for this import.
+
+    server.metrics = MetricsPort(server)
+    try:
+        server.metrics.listen()
+    except ConfigError as failure:
+        server.log.warning(f"{failure}, aborting.")
+        return False
+    return True
 
 
 def listen_at_start(settings: Settings, log: Log) -> list[socket.socket] | None:
@@ -177,8 +190,9 @@ def raise_descriptor_limit(settings: Settings, log: Log) -> None:
     Raises ConfigError if the limit does not even cover the server's own files.
     """
     wanted = settings.maxclients + RESERVED_DESCRIPTORS
-    if settings.cluster_plain_port:
-        _try_descriptor_limit(wanted + settings.maxclients)  # A connection that is passed on has two descriptors.
+    passed_on = settings.maxclients if settings.cluster_plain_port else 0  # Such a connection has two descriptors.
+    if extra := passed_on + (METRICS_CONNECTIONS_MAX if settings.metrics_port else 0):
+        _try_descriptor_limit(wanted + extra)
     try:
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     except OSError as failure:

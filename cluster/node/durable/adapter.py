@@ -238,6 +238,15 @@ class DurableMode(ShardHooks):
             pass  # REPLCONF ACK has no reply, not even for an invalid offset.
         return True
 
+    def reason_to_wait(self) -> str | None:
+        if self.is_outside_of_shards():
+            return None
+        shard = self.engine.shard
+        if shard.is_halted or shard.exile or not self._server.replication.state.is_replica:
+            return self._refusal.decode().removeprefix("CLUSTERDOWN ") or None
+        counts = shard.is_bound and self.engine.commits.has_acknowledged() and not shard.ctx.state.failing_files
+        return None if counts else "this node does not count for the majority of its durable shard"
+
     def info(self) -> str:
         shard = self.engine.shard
         fields = {

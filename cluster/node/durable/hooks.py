@@ -17,6 +17,10 @@ class ShardHooks:
         """Return the lines for CLUSTER INFO."""
         return ""
 
+    def reason_to_wait(self) -> str | None:
+        """Return why this node does not count for a majority, or None."""
+        return None
+
     def check_promise(self) -> None:
         """Raise CommandError if no client can ask for replies that wait for a majority."""
         raise CommandError(b"ERR CLIENT DURABLE needs durable-writes on-request or yes")

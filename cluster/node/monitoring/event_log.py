@@ -7,12 +7,13 @@ the messages of that pass have left. A thread writes the file. A failure to read
 from __future__ import annotations
 
 import codecs
+from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from cluster import clock
-from cluster.causes import Motive
+from cluster.causes import Cause, Motive
 from cluster.errors import reason_of
 from cluster.history import wording
 from cluster.history.events import Kind
@@ -43,6 +44,8 @@ class EventLog:
         self._shard = shard
         self._path = nodes_conf_path + SUFFIX
         self.journal = Journal()
+        self.promotions: Counter[Cause] = Counter()
+        """The failovers that this process has won."""
         try:
             earlier = [] if is_new_node else read_events(self._path)
             if all(event.node.node_id == shard.my_id for event in earlier if event.kind is Kind.STARTED):
@@ -70,6 +73,7 @@ class EventLog:
         """Bring the journal up to date, and log the failovers in it."""
         for event in attempt(self._server.report_exception, self._observer.look, clock.monotonic_ms()) or ():
             if event.is_account:
+                self.promotions[event.cause] += 1
                 facts = "; ".join(f"{label}: {text}" for label, text in wording.details(event).items())
                 self._server.log.warning(_escaped(f"Failover: {wording.headline(event)}; {facts}."))
             else:

@@ -20,7 +20,7 @@ from cluster.resp.encode import EMPTY_ARRAY, OK, array, bulk, bulk_array, intege
 from cluster.sentinel import hello_message
 from cluster.sentinel.context import numeric_ip
 from cluster.sentinel.operations import global_options
-from cluster.sentinel.state import DataInstance, Instance, Replica
+from cluster.sentinel.state import DataInstance, Instance, Master, Replica
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import Handler
@@ -171,15 +171,10 @@ class SentinelCommands:
     def ckquorum(self, client: Session, argv: list[bytes]) -> bytes:
         operations = self._adapter.engine.operations
         master = operations.master(decode_text(argv[2]))
-        usable = operations.usable_sentinels(master)
-        missing = []
-        if usable < master.quorum:
-            missing.append(b"Not enough available Sentinels to reach the specified quorum for this master")
-        if usable < (len(master.sentinels) + 1) // 2 + 1:
-            missing.append(b"Not enough available Sentinels to reach the majority and authorize a failover")
-        if missing:
-            raise CommandError(b"NOQUORUM %d usable Sentinels. %b" % (usable, b". ".join(missing)))
-        return simple(b"OK %d usable Sentinels. Quorum and failover authorization can be reached" % usable)
+        has_quorum, message = quorum_report(operations.usable_sentinels(master), master)
+        if not has_quorum:
+            raise CommandError(message)
+        return simple(message)
 
     def info_cache(self, client: Session, argv: list[bytes]) -> bytes:
         masters = self._adapter.state.masters
@@ -331,3 +326,15 @@ class SentinelCommands:
 def _map(client: Session, fields: Iterable[Field]) -> bytes:
     """Encode fields as a map of strings."""
     return client.encoder.map([bulk(encode_text(str(part))) for field in fields for part in field])
+
+
+def quorum_report(usable: int, master: Master) -> tuple[bool, bytes]:
+    """Return whether this many usable Sentinels can fail a master over, and the text of SENTINEL CKQUORUM."""
+    missing = []
+    if usable < master.quorum:
+        missing.append(b"Not enough available Sentinels to reach the specified quorum for this master")
+    if usable < (len(master.sentinels) + 1) // 2 + 1:
+        missing.append(b"Not enough available Sentinels to reach the majority and authorize a failover")
+    if missing:
+        return False, b"NOQUORUM %d usable Sentinels. %b" % (usable, b". ".join(missing))
+    return True, b"OK %d usable Sentinels. Quorum and failover authorization can be reached" % usable

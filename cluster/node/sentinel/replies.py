@@ -111,13 +111,17 @@ def info_fields(ctx: Context) -> Iterator[Field]:
     yield "sentinel_scripts_queue_length", len(ctx.scripts.jobs)
     yield "sentinel_simulate_failure_flags", _failure_flags(state)
     for number, master in enumerate(state.masters.values()):
-        status = "odown" if master.flags & Flag.O_DOWN else "sdown" if master.flags & Flag.S_DOWN else "ok"
         address = f"{state.shown(master.address)}:{master.address.port}"
         yield (
             f"master{number}",
-            f"name={master.name},status={status},address={address},slaves={len(master.replicas)},"
+            f"name={master.name},status={status_of(master)},address={address},slaves={len(master.replicas)},"
             f"sentinels={len(master.sentinels) + 1}",
         )
+
+
+def status_of(master: Master) -> str:
+    """Return the status of a master in INFO."""
+    return "odown" if master.flags & Flag.O_DOWN else "sdown" if master.flags & Flag.S_DOWN else "ok"
 
 
 def _failure_flags(state: SentinelState) -> int:

@@ -1,0 +1,1 @@
+"""The HTTP port of ``metrics-port``. A node imports this folder only if that port is on."""

@@ -1,0 +1,70 @@
+"""The metrics that redis_exporter lacks. Their names begin with ``hashslot_``; docs/reference/metrics.md lists them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from cluster import __version__
+from cluster.causes import Cause
+from cluster.node.metrics.exporter import labelled_replicas
+from cluster.node.metrics.page import Page, labels
+from cluster.node.metrics.readiness import reason_to_wait
+from cluster.slots.ledger import ENDS
+
+if TYPE_CHECKING:
+    from cluster.gossip.state import ClusterState
+    from cluster.node.server import Server
+
+_CAUSES: Final = {labels(cause=cause.value): cause for cause in Cause}
+_RESULTS: Final = {labels(result=phase.value): phase for phase in sorted(ENDS, key=str)}
+_STATES: Final = {labels(state=state): state for state in ("ok", "fail", "disk-error")}
+_OUT, _IN = labels(direction="out"), labels(direction="in")
+
+
+def add_own_metrics(page: Page, server: Server) -> None:
+    """Add the metrics of the features that are on."""
+    page.add("hashslot_build_info", "The version of Hashslot.", {labels(version=__version__): 1})
+    page.add("hashslot_ready", "1 while /ready answers 200.", reason_to_wait(server) is None)
+    if server.tls is not None and server.tls.end_unix_s is not None:
+        page.add("hashslot_certificate_end_timestamp_seconds", "End of the node's certificate.", server.tls.end_unix_s)
+    if server.sentinel is not None:
+        return
+    assert server.metrics is not None
+    stream = server.replication.state
+    replicas = labelled_replicas(server).items()
+    lags = {name: max(stream.master_repl_offset - each.acknowledged_offset, 0) for name, each in replicas}
+    page.add("hashslot_replica_lag_bytes", "Bytes of the stream that a replica has not acknowledged.", lags)
+    page.add("hashslot_lost_writes_total", "Writes that this node has lost as a master.", stream.lost_writes, "counter")
+    backup_s = server.metrics.last_backup.unix_s
+    page.add("hashslot_last_backup_timestamp_seconds", "End of the last complete backup, or 0.", backup_s)
+    if server.forming is not None:
+        page.add("hashslot_forming", "1 while the node waits for members.", server.forming.reason_to_wait() is not None)
+    if server.cluster is not None:
+        _add_changes(page, server, server.cluster)
+        _add_durable_shard(page, server.shard.info())
+
+
+def _add_changes(page: Page, server: Server, state: ClusterState) -> None:
+    assert server.events is not None and server.moves is not None
+    promotions, moves = server.events.promotions, server.moves.engine
+    failovers = {name: promotions[cause] for name, cause in _CAUSES.items()}
+    page.add("hashslot_failovers_total", "Failovers that this node has won, by cause.", failovers, "counter")
+    exports = sum(entry.is_export for entry in moves.ledger.open.values())
+    open_moves = {_OUT: exports, _IN: len(moves.ledger.open) - exports}
+    page.add("hashslot_open_moves", "Whole moves of this shard that have not ended.", open_moves)
+    ended = {name: moves.ended_exports[phase] for name, phase in _RESULTS.items()}
+    page.add("hashslot_moves_total", "Whole moves that this node has ended as their source.", ended, "counter")
+    open_slots = {_OUT: len(state.migrating), _IN: len(state.importing)}
+    page.add("hashslot_open_slots", "Slots that move key by key.", open_slots)
+
+
+def _add_durable_shard(page: Page, info: str) -> None:
+    fields = {name: value for name, _, value in (line.removeprefix("durable_").partition(":") for line in info.split())}
+    if not fields:
+        return
+    states = {name: fields["state"] == state for name, state in _STATES.items()}
+    members, silent = (fields[name].count(",") + bool(fields[name]) for name in ("members", "silent_members"))
+    page.add("hashslot_durable_state", "1 for the present durable_state.", states)
+    page.add("hashslot_durable_term", "The term of the durable shard.", int(fields["term"]))
+    page.add("hashslot_durable_members", "Members of the durable shard.", members)
+    page.add("hashslot_durable_silent_members", "Members that do not answer.", silent)
