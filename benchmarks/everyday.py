@@ -136,7 +136,7 @@ def _costs_us(
     for server in servers:
         with _prepared(server, case, data) as connections:
             supply = itertools.cycle(batches)
-            requests, end, before_ns = 0, time.monotonic() + seconds, _processor_ns(server)
+            requests, end, before_ns = 0, time.monotonic() + seconds, processor_ns(server)
             try:
                 while requests < first_requests if first_requests else time.monotonic() < end:
                     requests += _exchange(connections, supply)
@@ -144,7 +144,7 @@ def _costs_us(
                 if server.kind == "ours" or not str(refusal).startswith("ERR unknown"):
                     raise
                 continue
-            yield server.kind, (_processor_ns(server) - before_ns) / 1000 / requests
+            yield server.kind, (processor_ns(server) - before_ns) / 1000 / requests
         first_requests = requests
 
 
@@ -174,7 +174,7 @@ def _exchange(connections: Sequence[RawConnection], batches: Iterable[Batch]) ->
     return sum(batch.requests for _, batch in pairs)
 
 
-def _processor_ns(server: Server) -> int:
+def processor_ns(server: Server) -> int:
     """Return the processor time of all threads. The ticks of /proc/<pid>/stat are too coarse for short samples."""
     return sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{server.pid}/task").glob("*/schedstat"))
 

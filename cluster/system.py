@@ -203,15 +203,17 @@ def stop_listening(sock: socket.socket) -> None:
 def resident_bytes() -> tuple[int, int]:
     """Return the resident set size, and the part of it that belongs to no file. Without /proc, both are its peak."""
     try:
-        statm = os.open("/proc/self/statm", os.O_RDONLY)
-        try:
-            _, resident, of_files, _ = os.read(statm, 256).split(b" ", 3)
-        finally:
-            os.close(statm)
+        _, resident, of_files, _ = os.pread(_statm_of(os.getpid()), 256, 0).split(b" ", 3)
         return int(resident) * _PAGE_BYTES, (int(resident) - int(of_files)) * _PAGE_BYTES
     except (OSError, ValueError):
         peak = _peak_resident_bytes()
         return peak, peak
+
+
+@functools.cache
+def _statm_of(pid: int) -> int:
+    """Return a descriptor that stays open, because opening takes longer than reading. A child needs its own."""
+    return os.open("/proc/self/statm", os.O_RDONLY)
 
 
 def _peak_resident_bytes() -> int:

@@ -1,6 +1,6 @@
 """INFO: the sections and fields of the dialect's server, in the same order (genRedisInfoString in server.c).
 
-A section is a function that yields its lines, many at once; the table at the end lists all sections. Values are
+A section is a function that appends its lines to a text; the table at the end lists all sections. Values are
 measured. An f-string has no format specification here, because mypyc would then build all of its text slowly.
 A field about a feature that does not exist here (active defragmentation, I/O threads) has the value that Redis shows
 for "none". Units are in the fields' names, as in Redis.
@@ -11,7 +11,7 @@ from __future__ import annotations
 import platform
 import resource
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from functools import cache
 from typing import TYPE_CHECKING, Final
 
@@ -34,7 +34,7 @@ from cluster.settings import decode_text, encode_text
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
-Section = Callable[["Server"], "Iterator[str]"]
+Section = Callable[["Server", list[str]], None]
 
 _SHOWN: Final[dict[str, Dialects]] = {
     "Threads": IN_REDIS_8,
@@ -43,6 +43,7 @@ _SHOWN: Final[dict[str, Dialects]] = {
     "sentinel_total_tilt": IN_VALKEY,
 }
 """The sections, and the fields of a Sentinel, that only some dialects have."""
+_SCALES: Final = [10**places for places in range(7)]
 _ARCH_BITS: Final = 64 if sys.maxsize > 2**32 else 32
 _PYTHON_VERSION: Final = platform.python_version()
 
@@ -52,8 +53,11 @@ def is_shown(name: str, server: Server) -> bool:
     return name not in _SHOWN or server.settings.compatible_with in _SHOWN[name]
 
 
-def _decimals(value: float, places: str = ".2f") -> str:
-    return format(value, places)
+def _decimals(value: float, places: int = 2) -> str:
+    """Return a number that is not negative, with up to six decimals."""
+    scale = _SCALES[places]
+    units = int(value * scale + 0.5)
+    return f"{units // scale}.{str(units % scale + scale)[1:]}"
 
 
 def _lines(fields: Iterable[tuple[str, object]]) -> str:
@@ -82,16 +86,16 @@ def _executable() -> str:
     return path if path.startswith("/") else MACHINE.files.abspath(path)
 
 
-def _server(server: Server) -> Iterator[str]:
+def _server(server: Server, text: list[str]) -> None:
     dialect = server.settings.compatible_with
     uptime = (clock.monotonic_ms() - server.started_ms) // 1000
     settings = server.settings
-    yield f"redis_version:{settings.dialect.redis_version}\r\n"
+    text.append(f"redis_version:{settings.dialect.redis_version}\r\n")
     if dialect in IN_VALKEY:
-        yield (f"server_name:valkey\r\nvalkey_version:{settings.dialect.version}\r\nvalkey_release_stage:ga\r\n")
-    yield ("redis_git_sha1:00000000\r\nredis_git_dirty:0\r\nredis_build_id:0\r\n")
+        text.append(f"server_name:valkey\r\nvalkey_version:{settings.dialect.version}\r\nvalkey_release_stage:ga\r\n")
+    text.append("redis_git_sha1:00000000\r\nredis_git_dirty:0\r\nredis_build_id:0\r\n")
     mode = "cluster" if server.cluster is not None else "sentinel" if server.config.sentinel_mode else "standalone"
-    yield (
+    text.append(
         f"{'server_mode' if calls_itself_valkey(settings) else 'redis_mode'}:{mode}\r\n"
         f"os:{_operating_system()}\r\n"
         f"arch_bits:{_ARCH_BITS}\r\n"
@@ -99,8 +103,8 @@ def _server(server: Server) -> Iterator[str]:
         f"multiplexing_api:{system.POLLING_CALL}\r\n"
     )
     if dialect in IN_REDIS:
-        yield "atomicvar_api:python-gil\r\n"
-    yield (
+        text.append("atomicvar_api:python-gil\r\n")
+    text.append(
         "gcc_version:0.0.0\r\n"
         f"process_id:{MACHINE.process.pid()}\r\n"
         f"process_supervised:{server.supervisor.kind}\r\n"
@@ -113,42 +117,42 @@ def _server(server: Server) -> Iterator[str]:
         f"configured_hz:{settings.hz}\r\n"
     )
     if dialect in IN_VALKEY:
-        yield f"clients_hz:{settings.hz}\r\n"
-    yield (
+        text.append(f"clients_hz:{settings.hz}\r\n")
+    text.append(
         f"lru_clock:{(clock.unix_ms() // 1000) & 0xFFFFFF}\r\n"
         f"executable:{_executable()}\r\n"
         f"config_file:{server.config.path or ''}\r\n"
         "io_threads_active:0\r\n"
     )
     if settings.availability_zone or settings.dialect.shows_zone:
-        yield f"availability_zone:{settings.availability_zone}\r\n"
+        text.append(f"availability_zone:{settings.availability_zone}\r\n")
     if server.stopping.in_progress:
-        yield f"shutdown_in_milliseconds:{server.stopping.remaining_ms()}\r\n"
+        text.append(f"shutdown_in_milliseconds:{server.stopping.remaining_ms()}\r\n")
     if dialect in IN_NEWER:
         addresses = "".join([f",bind={address}" for address in settings.bind])
         if settings.port:
-            yield f"listener0:name=tcp{addresses},port={settings.port}\r\n"
+            text.append(f"listener0:name=tcp{addresses},port={settings.port}\r\n")
         if settings.unixsocket:
-            yield f"listener1:name=unix,bind={settings.unixsocket}\r\n"
+            text.append(f"listener1:name=unix,bind={settings.unixsocket}\r\n")
         if settings.tls_port:
-            yield f"listener2:name=tls{addresses},port={settings.tls_port}\r\n"
-    yield (
+            text.append(f"listener2:name=tls{addresses},port={settings.tls_port}\r\n")
+    text.append(
         f"hashslot_version:{__version__}\r\n"
         f"hashslot_build:{'plain' if str(dispatch.__file__).endswith('.py') else 'compiled'}\r\n"
     )
     if settings.cluster_plain_port:
-        yield (
+        text.append(
             f"hashslot_plain_port:{settings.cluster_plain_port}\r\n"
             f"hashslot_client_port:{settings.tls_port if settings.tls_cluster else settings.port}\r\n"
         )
     if settings.metrics_port:
-        yield f"hashslot_metrics_port:{settings.metrics_port}\r\n"
+        text.append(f"hashslot_metrics_port:{settings.metrics_port}\r\n")
     if server.tls is not None and server.tls.end_unix_s is not None:
-        yield f"hashslot_certificate_end:{server.tls.end_unix_s}\r\n"
-    yield f"python_version:{_PYTHON_VERSION}\r\n"
+        text.append(f"hashslot_certificate_end:{server.tls.end_unix_s}\r\n")
+    text.append(f"python_version:{_PYTHON_VERSION}\r\n")
 
 
-def _clients(server: Server) -> Iterator[str]:
+def _clients(server: Server, text: list[str]) -> None:
     dialect = server.settings.compatible_with
     connected = blocked = timed = subscribed = watching = input_bytes = output_bytes = 0
     for client in server.sessions.by_id.values():
@@ -164,7 +168,7 @@ def _clients(server: Server) -> Iterator[str]:
             subscribed += 1
         if client.watching:
             watching += 1
-    yield (
+    text.append(
         f"connected_clients:{connected}\r\n"
         f"cluster_connections:{server.bus.connection_count() if server.bus is not None else 0}\r\n"
         f"maxclients:{server.settings.maxclients}\r\n"
@@ -174,29 +178,31 @@ def _clients(server: Server) -> Iterator[str]:
         f"tracking_clients:{len(server.tracking.clients)}\r\n"
     )
     if dialect in IN_NEWER:
-        yield (f"pubsub_clients:{subscribed}\r\nwatching_clients:{watching}\r\n")
-    yield f"clients_in_timeout_table:{timed}\r\n"
+        text.append(f"pubsub_clients:{subscribed}\r\nwatching_clients:{watching}\r\n")
+    text.append(f"clients_in_timeout_table:{timed}\r\n")
     if dialect in IN_NEWER:
         on_nokey = sum(any(each.if_gone for each in of_key) for of_key in server.blocking.waiters.values())
-        yield (
+        text.append(
             f"total_watched_keys:{server.watches.key_count}\r\n"
             f"total_blocking_keys:{len(server.blocking.waiters)}\r\n"
             f"total_blocking_keys_on_nokey:{on_nokey}\r\n"
         )
     if server.plain is not None:
-        yield _lines(server.plain.admission.info())
+        text.append(_lines(server.plain.admission.info()))
     if dialect in IN_VALKEY:
         reason, actions, remaining_ms = server.pauses.describe()
-        yield (f"paused_reason:{reason}\r\npaused_actions:{actions}\r\npaused_timeout_milliseconds:{remaining_ms}\r\n")
+        text.append(
+            f"paused_reason:{reason}\r\npaused_actions:{actions}\r\npaused_timeout_milliseconds:{remaining_ms}\r\n"
+        )
 
 
-def _memory(server: Server) -> Iterator[str]:
+def _memory(server: Server, text: list[str]) -> None:
     dialect = server.settings.compatible_with
     memory = overview(server)
     used, peak, startup, allocator = memory.used, memory.peak, memory.startup, memory.allocator
     total = total_system_bytes()
     maximum = server.settings.maxmemory
-    yield (
+    text.append(
         f"used_memory:{used}\r\n"
         f"used_memory_human:{human(used)}\r\n"
         f"used_memory_rss:{allocator.process}\r\n"
@@ -213,13 +219,13 @@ def _memory(server: Server) -> Iterator[str]:
         f"allocator_resident:{allocator.resident}\r\n"
     )
     if dialect in IN_NEWER:
-        yield "allocator_muzzy:0\r\n"
-    yield (f"total_system_memory:{total}\r\ntotal_system_memory_human:{human(total)}\r\n")
+        text.append("allocator_muzzy:0\r\n")
+    text.append(f"total_system_memory:{total}\r\ntotal_system_memory_human:{human(total)}\r\n")
     scripting = server.scripting
     scripting.sweep()
     eval_vm, function_vm = scripting.eval_bytes(), scripting.functions.used_bytes()
     scripts, libraries = scripting.cached_bytes(), scripting.library_bytes()
-    yield (
+    text.append(
         f"used_memory_lua:{eval_vm}\r\n"
         f"used_memory_vm_eval:{eval_vm}\r\n"
         f"used_memory_lua_human:{human(eval_vm)}\r\n"
@@ -249,43 +255,43 @@ def _memory(server: Server) -> Iterator[str]:
         f"mem_total_replication_buffers:{memory.backlog + memory.replicas}\r\n"
     )
     if dialect in IN_REDIS_8:
-        yield "mem_replica_full_sync_buffer:0\r\n"
+        text.append("mem_replica_full_sync_buffer:0\r\n")
     if dialect in IN_VALKEY:
-        yield "mem_replicas_repl_buffer:0\r\n"
-    yield (
+        text.append("mem_replicas_repl_buffer:0\r\n")
+    text.append(
         f"mem_clients_slaves:{memory.replicas}\r\n"
         f"mem_clients_normal:{memory.clients}\r\n"
         f"mem_cluster_links:{memory.cluster_links}\r\n"
     )
     if dialect in IN_VALKEY:
-        yield ("mem_cluster_slot_import:0\r\nmem_cluster_slot_export:0\r\n")
-    yield (f"mem_aof_buffer:{server.aof.buffer_bytes}\r\nmem_allocator:python\r\n")
+        text.append("mem_cluster_slot_import:0\r\nmem_cluster_slot_export:0\r\n")
+    text.append(f"mem_aof_buffer:{server.aof.buffer_bytes}\r\nmem_allocator:python\r\n")
     if dialect in IN_NEWER:
-        yield "mem_overhead_db_hashtable_rehashing:0\r\n"
-    yield (
+        text.append("mem_overhead_db_hashtable_rehashing:0\r\n")
+    text.append(
         "active_defrag_running:0\r\n"
         f"lazyfree_pending_objects:{RECLAIMER.pending_objects}\r\n"
         f"lazyfreed_objects:{RECLAIMER.freed_objects}\r\n"
     )
 
 
-def _persistence(server: Server) -> Iterator[str]:
+def _persistence(server: Server, text: list[str]) -> None:
     dialect = server.settings.compatible_with
     saving, loader = server.saving, server.loader
     saver = saving.saver
     child = saver.child
     disk_child = child if child is not None and child.kind is not ChildKind.AOF else None
     now_s = clock.unix_ms() // 1000
-    yield (
+    text.append(
         f"loading:{int(server.loader.is_loading)}\r\n"
         f"async_loading:{int(loader.progress is not None and loader.progress.is_async)}\r\n"
         f"current_cow_peak:{child.cow_peak_bytes if child else 0}\r\n"
         f"current_cow_size:{child.cow_bytes if child else 0}\r\n"
     )
     measured_ms = child.cow_updated_ms if child else 0
-    yield f"current_cow_size_age:{(clock.monotonic_ms() - measured_ms) // 1000 if measured_ms else 0}\r\n"
+    text.append(f"current_cow_size_age:{(clock.monotonic_ms() - measured_ms) // 1000 if measured_ms else 0}\r\n")
     done, total = (child.keys_processed, child.keys_total) if child else (0, 0)
-    yield (
+    text.append(
         f"current_fork_perc:{_decimals(100 * done / total if total else 0)}\r\n"
         f"current_save_keys_processed:{done}\r\n"
         f"current_save_keys_total:{total}\r\n"
@@ -302,7 +308,7 @@ def _persistence(server: Server) -> Iterator[str]:
     )
     aof = server.aof
     rewrites = aof.rewrites
-    yield (
+    text.append(
         f"aof_enabled:{int(aof.wants_effects)}\r\n"
         f"aof_rewrite_in_progress:{int(rewrites.is_in_progress)}\r\n"
         f"aof_rewrite_scheduled:{int(rewrites.scheduled)}\r\n"
@@ -317,9 +323,9 @@ def _persistence(server: Server) -> Iterator[str]:
         "module_fork_last_cow_size:0\r\n"
     )
     if dialect in IN_VALKEY:
-        yield "slot_migration_fork_in_progress:0\r\n"
+        text.append("slot_migration_fork_in_progress:0\r\n")
     if server.settings.appendonly:
-        yield (
+        text.append(
             f"aof_current_size:{aof.current_size}\r\n"
             f"aof_base_size:{aof.rewrite_base_size}\r\n"
             f"aof_pending_rewrite:{int(rewrites.scheduled)}\r\n"
@@ -330,7 +336,7 @@ def _persistence(server: Server) -> Iterator[str]:
     if loader.progress is not None:
         progress = loader.progress
         percent = 100 * progress.loaded_bytes / progress.total_bytes if progress.total_bytes else 0.0
-        yield (
+        text.append(
             f"loading_start_time:{progress.started_unix_s}\r\n"
             f"loading_total_bytes:{progress.total_bytes}\r\n"
             "loading_rdb_used_mem:0\r\n"
@@ -340,16 +346,16 @@ def _persistence(server: Server) -> Iterator[str]:
         )
 
 
-def _threads(server: Server) -> Iterator[str]:
+def _threads(server: Server, text: list[str]) -> None:
     reads, writes = server.statistics.reads_processed, server.statistics.writes_processed
-    yield f"io_thread_0:clients={len(server.sessions.by_id)},reads={reads},writes={writes}\r\n"
+    text.append(f"io_thread_0:clients={len(server.sessions.by_id)},reads={reads},writes={writes}\r\n")
 
 
-def _stats(server: Server) -> Iterator[str]:
+def _stats(server: Server, text: list[str]) -> None:
     dialect = server.settings.compatible_with
     statistics, keyspace, meters = server.statistics, server.keyspace, server.meters
     replication = server.replication.engine
-    yield (
+    text.append(
         f"total_connections_received:{statistics.connections_received}\r\n"
         f"total_commands_processed:{statistics.commands}\r\n"
         f"instantaneous_ops_per_sec:{int(meters['commands'].per_second())}\r\n"
@@ -359,8 +365,8 @@ def _stats(server: Server) -> Iterator[str]:
         f"total_net_repl_output_bytes:{statistics.net_repl_output_bytes}\r\n"
     )
     if dialect in IN_VALKEY:
-        yield ("total_net_cluster_slot_import_bytes:0\r\ntotal_net_cluster_slot_export_bytes:0\r\n")
-    yield (
+        text.append("total_net_cluster_slot_import_bytes:0\r\ntotal_net_cluster_slot_export_bytes:0\r\n")
+    text.append(
         f"instantaneous_input_kbps:{_decimals(meters['input'].per_second() / 1024)}\r\n"
         f"instantaneous_output_kbps:{_decimals(meters['output'].per_second() / 1024)}\r\n"
         f"instantaneous_input_repl_kbps:{_decimals(meters['input_repl'].per_second() / 1024)}\r\n"
@@ -371,11 +377,11 @@ def _stats(server: Server) -> Iterator[str]:
         f"sync_partial_err:{replication.sync_partial_err}\r\n"
     )
     if dialect in IN_REDIS_8:
-        yield f"expired_subkeys:{keyspace.expired_fields}\r\n"
-    yield f"expired_keys:{keyspace.expired_keys}\r\n"
+        text.append(f"expired_subkeys:{keyspace.expired_fields}\r\n")
+    text.append(f"expired_keys:{keyspace.expired_keys}\r\n")
     if dialect in IN_VALKEY:
-        yield f"expired_fields:{keyspace.expired_fields}\r\n"
-    yield (
+        text.append(f"expired_fields:{keyspace.expired_fields}\r\n")
+    text.append(
         "expired_stale_perc:0.00\r\n"
         f"expired_time_cap_reached_count:{statistics.expired_time_cap_reached}\r\n"
         f"expire_cycle_cpu_milliseconds:{statistics.expire_cycle_us // 1000}\r\n"
@@ -383,16 +389,16 @@ def _stats(server: Server) -> Iterator[str]:
         f"evicted_clients:{statistics.evicted_clients}\r\n"
     )
     if dialect in IN_NEWER:
-        yield f"evicted_scripts:{statistics.evicted_scripts}\r\n"
+        text.append(f"evicted_scripts:{statistics.evicted_scripts}\r\n")
     current_us = server.memory_limit.current_exceeded_us()
-    yield (
+    text.append(
         f"total_eviction_exceeded_time:{(server.memory_limit.exceeded_us + current_us) // 1000}\r\n"
         f"current_eviction_exceeded_time:{current_us // 1000}\r\n"
         f"keyspace_hits:{keyspace.hits}\r\n"
         f"keyspace_misses:{keyspace.misses}\r\n"
     )
     subscribers = server.channels.subscribers
-    yield (
+    text.append(
         f"pubsub_channels:{len(subscribers[Kind.CHANNEL])}\r\n"
         f"pubsub_patterns:{len(subscribers[Kind.PATTERN])}\r\n"
         f"pubsubshard_channels:{len(subscribers[Kind.SHARD])}\r\n"
@@ -400,9 +406,7 @@ def _stats(server: Server) -> Iterator[str]:
         f"total_forks:{server.saving.saver.total_forks}\r\n"
         f"migrate_cached_sockets:{len(server.migrate_connections)}\r\n"
         f"slave_expires_tracked_keys:{len(server.keyspace.own_expiries)}\r\n"
-    )
-    yield "active_defrag_hits:0\r\nactive_defrag_misses:0\r\nactive_defrag_key_hits:0\r\nactive_defrag_key_misses:0\r\n"
-    yield (
+        "active_defrag_hits:0\r\nactive_defrag_misses:0\r\nactive_defrag_key_hits:0\r\nactive_defrag_key_misses:0\r\n"
         "total_active_defrag_time:0\r\n"
         "current_active_defrag_time:0\r\n"
         f"tracking_total_keys:{len(server.tracking.keys)}\r\n"
@@ -417,7 +421,7 @@ def _stats(server: Server) -> Iterator[str]:
         "io_threaded_writes_processed:0\r\n"
     )
     if dialect in IN_VALKEY:
-        yield (
+        text.append(
             "io_threaded_freed_objects:0\r\n"
             "io_threaded_accept_processed:0\r\n"
             "io_threaded_poll_processed:0\r\n"
@@ -425,14 +429,14 @@ def _stats(server: Server) -> Iterator[str]:
             "io_threaded_total_prefetch_entries:0\r\n"
         )
     if dialect in IN_NEWER:
-        yield (
+        text.append(
             f"client_query_buffer_limit_disconnections:{statistics.query_limit_disconnections}\r\n"
             f"client_output_buffer_limit_disconnections:{statistics.output_limit_disconnections}\r\n"
         )
-    yield ("reply_buffer_shrinks:0\r\nreply_buffer_expands:0\r\n")
+    text.append("reply_buffer_shrinks:0\r\nreply_buffer_expands:0\r\n")
     if dialect in IN_NEWER:
         passes, passes_ns = meters["passes"].per_second(), meters["passes_ns"].per_second()
-        yield (
+        text.append(
             f"eventloop_cycles:{statistics.passes}\r\n"
             f"eventloop_duration_sum:{statistics.passes_ns // 1000}\r\n"
             f"eventloop_duration_cmd_sum:{sum(row.usec for row in server.commands.used_rows())}\r\n"
@@ -444,80 +448,82 @@ def _stats(server: Server) -> Iterator[str]:
             f"acl_access_denied_channel:{statistics.denials.get(Reason.CHANNEL, 0)}\r\n"
         )
     if dialect in IN_VALKEY:
-        yield (f"acl_access_denied_tls_cert:0\r\nacl_access_denied_db:{statistics.denials.get(Reason.DATABASE, 0)}\r\n")
+        text.append(
+            f"acl_access_denied_tls_cert:0\r\nacl_access_denied_db:{statistics.denials.get(Reason.DATABASE, 0)}\r\n"
+        )
 
 
-def _replication(server: Server) -> Iterator[str]:
+def _replication(server: Server, text: list[str]) -> None:
     server.replication.notice_end_of_link()
     replication = server.replication
-    yield _lines(info_replication(replication.state, replication.feed, server.settings, clock.monotonic_ms()))
+    text.append(_lines(info_replication(replication.state, replication.feed, server.settings, clock.monotonic_ms())))
 
 
-def _cpu(server: Server) -> Iterator[str]:
+def _cpu(server: Server, text: list[str]) -> None:
     own = MACHINE.process.usage(resource.RUSAGE_SELF)
     children = MACHINE.process.usage(resource.RUSAGE_CHILDREN)
-    in_system, in_user = _decimals(own.ru_stime, ".6f"), _decimals(own.ru_utime, ".6f")
-    yield (
+    in_system, in_user = _decimals(own.ru_stime, 6), _decimals(own.ru_utime, 6)
+    text.append(
         f"used_cpu_sys:{in_system}\r\n"
         f"used_cpu_user:{in_user}\r\n"
-        f"used_cpu_sys_children:{_decimals(children.ru_stime, '.6f')}\r\n"
-        f"used_cpu_user_children:{_decimals(children.ru_utime, '.6f')}\r\n"
+        f"used_cpu_sys_children:{_decimals(children.ru_stime, 6)}\r\n"
+        f"used_cpu_user_children:{_decimals(children.ru_utime, 6)}\r\n"
         f"used_cpu_sys_main_thread:{in_system}\r\n"
         f"used_cpu_user_main_thread:{in_user}\r\n"
     )
     if server.settings.compatible_with in IN_VALKEY:
-        yield f"used_active_time_main_thread:{_decimals(server.statistics.passes_ns / 1e9, '.6f')}\r\n"
+        text.append(f"used_active_time_main_thread:{_decimals(server.statistics.passes_ns / 1e9, 6)}\r\n")
 
 
-def _modules(server: Server) -> Iterator[str]:
-    yield from ()
+def _modules(server: Server, text: list[str]) -> None:
+    """Add nothing, because Hashslot has no modules."""
 
 
-def _command_stats(server: Server) -> Iterator[str]:
+def _command_stats(server: Server, text: list[str]) -> None:
     for row in server.commands.used_rows():
         each = row.usec / row.calls if row.calls else 0.0
-        yield (
+        text.append(
             f"cmdstat_{row.name.decode()}:calls={row.calls},usec={row.usec},usec_per_call={_decimals(each)},"
             f"rejected_calls={row.rejected_calls},failed_calls={row.failed_calls}\r\n"
         )
 
 
-def _error_stats(server: Server) -> Iterator[str]:
+def _error_stats(server: Server, text: list[str]) -> None:
     for code, count in sorted(server.statistics.errors_by_code.items()):
-        yield f"errorstat_{decode_text(code)}:count={count}\r\n"
+        text.append(f"errorstat_{decode_text(code)}:count={count}\r\n")
 
 
-def _latency_stats(server: Server) -> Iterator[str]:
+def _latency_stats(server: Server, text: list[str]) -> None:
     percentiles = server.settings.latency_tracking_info_percentiles
     named = [(f"p{share:.6f}".rstrip("0").rstrip("."), share) for share in percentiles]
     for row in server.commands.used_rows():
         if row.latencies:
-            pairs = [f"{name}={_decimals(percentile_us(row.latencies, share), '.3f')}" for name, share in named]
-            yield f"latency_percentiles_usec_{row.name.decode()}:{','.join(pairs)}\r\n"
+            pairs = [f"{name}={_decimals(percentile_us(row.latencies, share), 3)}" for name, share in named]
+            text.append(f"latency_percentiles_usec_{row.name.decode()}:{','.join(pairs)}\r\n")
 
 
-def _cluster(server: Server) -> Iterator[str]:
-    yield f"cluster_enabled:{int(server.cluster is not None)}\r\n"
+def _cluster(server: Server, text: list[str]) -> None:
+    text.append(f"cluster_enabled:{int(server.cluster is not None)}\r\n")
 
 
-def _cluster_info(server: Server) -> Iterator[str]:
+def _cluster_info(server: Server, text: list[str]) -> None:
     for line in info_lines(server.cluster, server.settings.dialect) if server.cluster is not None else ():
-        yield f"{line}\r\n"
+        text.append(f"{line}\r\n")
 
 
-def _keyspace(server: Server) -> Iterator[str]:
+def _keyspace(server: Server, text: list[str]) -> None:
     for index in sorted(server.keyspace.used):
         database = server.keyspace.databases[index]
         count = database.count_visible()
         if count:
             expiring = server.keyspace.hidden.count_visible_expiring(database.table)
             hashes = server.settings.dialect.expiring_hashes_field.format(expiring_hashes(database))
-            yield f"db{index}:keys={count},expires={expiring},avg_ttl={database.avg_ttl_ms}{hashes}\r\n"
+            text.append(f"db{index}:keys={count},expires={expiring},avg_ttl={database.avg_ttl_ms}{hashes}\r\n")
 
 
-def _debug(server: Server) -> Iterator[str]:
+def _debug(server: Server, text: list[str]) -> None:
     statistics = server.statistics
-    yield (
+    text.append(
         f"eventloop_duration_aof_sum:{statistics.aof_us}\r\n"
         f"eventloop_duration_cron_sum:{statistics.cron_ns // 1000}\r\n"
         f"eventloop_duration_max:{statistics.longest_pass_ns // 1000}\r\n"
@@ -525,9 +531,9 @@ def _debug(server: Server) -> Iterator[str]:
     )
 
 
-def _unsaved(server: Server) -> Iterator[str]:
-    """Yield the changes that the next start undoes."""
-    yield (
+def _unsaved(server: Server, text: list[str]) -> None:
+    """Add the changes that the next start undoes."""
+    text.append(
         f"unsaved_directives:{','.join(server.config.unsaved())}\r\n"
         f"unsaved_users:{int(server.access.has_unsaved_changes())}\r\n"
         f"snapshot_for_one_start:{int(server.stop_snapshot.is_for_one_start)}\r\n"
@@ -570,7 +576,7 @@ def info_text(server: Server, wanted: set[bytes], plain: Callable[[str, object],
         if (is_implied or name in wanted) and is_shown(title, server):
             parts.append(f"\r\n# {title}\r\n" if parts else f"# {title}\r\n")
             if plain is None:
-                parts.extend(section(server))
+                section(server, parts)
             elif name != b"cluster_info":
                 parts.append(_lines([(field, plain(field, value)) for field, value in section_fields(server, name)]))
     return encode_text("".join(parts))
@@ -578,5 +584,7 @@ def info_text(server: Server, wanted: set[bytes], plain: Callable[[str, object],
 
 def section_fields(server: Server, name: bytes) -> list[tuple[str, str]]:
     """Return the fields of one section with their values."""
-    lines = [line.partition(":") for line in "".join(SECTIONS[name][1](server)).split("\r\n")]
+    text: list[str] = []
+    SECTIONS[name][1](server, text)
+    lines = [line.partition(":") for line in "".join(text).split("\r\n")]
     return [(field, value) for field, colon, value in lines if colon]
