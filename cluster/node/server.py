@@ -150,6 +150,8 @@ class Server:
         """The adapter for whole moves of slots; None when cluster mode is off."""
         self.forming: FormingAdapter | None = None
         """The adapter for ``cluster-members``; None without that list."""
+        self.sharing: Any = None
+        """The adapter for shared users and functions; None while they are not shared."""
         self.events: EventLog | None = None
         """The last failovers, moves and changes of nodes; None when cluster mode is off."""
         self.replication: ReplicationAdapter = ReplicationAdapter(self)

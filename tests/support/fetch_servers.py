@@ -126,7 +126,9 @@ def _unpack(product: Product, programs: Path, libraries: Path) -> None:
             raise FetchError(f"the package has no {file}")
         if name != file:
             (programs / name).symlink_to(file)
-    if isinstance(source, Debian) and any(libraries.iterdir()):  # Programs of conda-forge look into ../lib by themselves.
+    if isinstance(source, Debian) and any(
+        libraries.iterdir()
+    ):  # Programs of conda-forge look into ../lib by themselves.
         for file in files:
             use_libraries(programs / file, libraries)
 

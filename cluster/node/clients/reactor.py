@@ -78,7 +78,7 @@ class Reactor:
         self._diverted: dict[int, tuple[Client, Callable[[bytes], None]]] = {}
         """The clients whose input is no requests, each with the function that takes it, by fd."""
         self._relayed: dict[int, tuple[Callable[[], None], Callable[[], None]]] = {}
-        """The functions that serve and that close the relays of the plain port and the metrics port's sockets, by fd."""
+        """The functions that serve and that close the plain port's relays and the metrics port's sockets, by fd."""
         self._resting_fd = -1
         self._in_pass = False
         self._served_fd = -1

@@ -41,7 +41,11 @@ def _ready(server: Server, ip: str) -> Answer:
     return (HTTPStatus.OK, "ready\n") if reason is None else (HTTPStatus.SERVICE_UNAVAILABLE, f"not ready: {reason}\n")
 
 
-_PATHS: Final[dict[bytes, Callable[[Server, str], Answer]]] = {b"/metrics": _metrics, b"/live": _live, b"/ready": _ready}
+_PATHS: Final[dict[bytes, Callable[[Server, str], Answer]]] = {
+    b"/metrics": _metrics,
+    b"/live": _live,
+    b"/ready": _ready,
+}
 
 
 def answer(server: Server, request: bytes, ip: str) -> bytes | None:

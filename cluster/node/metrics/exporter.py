@@ -13,9 +13,9 @@ from cluster.node.metrics.exporter_names import BEGINNINGS, beginning
 from cluster.node.metrics.page import Page, labels
 from cluster.node.monitoring.info import section_fields
 from cluster.node.sentinel.commands import INFO_SECTIONS, quorum_report
+from cluster.node.sentinel.replies import info_fields, status_of
 from cluster.replication.info import info_replication
 from cluster.replication.replica import Replica, ReplicaState
-from cluster.node.sentinel.replies import info_fields, status_of
 from cluster.settings import decode_text
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ def add_exporter_metrics(page: Page, server: Server) -> None:
 
 def _add_settings(page: Page, server: Server) -> None:
     settings = server.settings
-    page.add("redis_config_io_threads", "The directive io-threads.", settings.io_threads)
+    page.add("redis_config_io_threads", "The threads that serve clients.", 1)
     page.add("redis_config_maxclients", "The directive maxclients.", settings.maxclients)
     page.add("redis_config_maxmemory", "The directive maxmemory.", settings.maxmemory)
 
@@ -146,7 +146,7 @@ def _add_cluster(page: Page, server: Server) -> None:
     """Add each line of CLUSTER INFO that begins with ``cluster_`` and has a number."""
     if server.cluster is None or server.bus is None:
         return
-    for line in info_lines(server.cluster, server.settings.dialect):
+    for line in [*info_lines(server.cluster, server.settings.dialect), *server.bus.token_info().split()]:
         field, _, value = line.partition(":")
         value = _NUMBERS.get(value, value)
         if field.startswith("cluster_") and value.isdecimal():

@@ -34,24 +34,31 @@ class MetricsPort:
     def __init__(self, server: Server) -> None:
         self._server = server
         self.last_backup = LastBackup(server)
+        self._bind: list[str] = []
         self._listeners: list[socket.socket] = []
         self._connections: dict[_Connection, None] = {}
         """The open connections, the oldest first."""
         server.config.on_change("bind", self.listen)
 
     def listen(self) -> None:
-        """Listen on the addresses of ``bind``, and on no others. Raises ConfigError."""
+        """Listen on the addresses of ``bind``, and on no others. Raises ConfigError, and keeps the former ones."""
+        settings = self._server.settings
+        if not self._listen_on(settings.bind):
+            self._listen_on(self._bind)
+            raise ConfigError(f"Failed listening on port {settings.metrics_port} (metrics-port)")
+        self._bind = settings.bind
+
+    def _listen_on(self, bind: list[str]) -> bool:
         server, settings = self._server, self._server.settings
         for listener in self._listeners:
             self._poll(listener, 0)
             listener.close()
         port, backlog, mark = settings.metrics_port, settings.tcp_backlog, settings.socket_mark_id
-        listeners = sockets.listen_everywhere(settings.bind, port, backlog=backlog, mark=mark, warn=server.log.warning)
+        listeners = sockets.listen_everywhere(bind, port, backlog=backlog, mark=mark, warn=server.log.warning)
         self._listeners = listeners or []
-        if listeners is None:
-            raise ConfigError(f"Failed listening on port {port} (metrics-port)")
-        for listener in listeners:
+        for listener in self._listeners:
             self._poll(listener, READ)
+        return listeners is not None
 
     def _poll(self, listener: socket.socket, events: int) -> None:
         if listener in self._listeners:
