@@ -89,3 +89,16 @@ class Statistics:
         self.passes_ns += elapsed_ns
         self.longest_pass_ns = max(self.longest_pass_ns, elapsed_ns)
         self.most_commands_in_pass = max(self.most_commands_in_pass, commands)
+
+
+def percentile_us(buckets: list[int], percentile: float) -> float:
+    """Return the duration in µs that ``percentile`` percent of the calls did not exceed; 0 without calls."""
+    calls = sum(buckets)
+    wanted = max(calls * min(percentile, 100.0) / 100, 1.0)
+    below = 0
+    for bucket, count in enumerate(buckets):
+        if count and below + count >= wanted:
+            low, high = (1 << bucket) >> 1, 1 << bucket
+            return (low + (high - low) * (wanted - below) / count) / 1000
+        below += count
+    return 0.0

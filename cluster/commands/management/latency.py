@@ -7,7 +7,7 @@ two; in Redis they are exact to one percent.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any
 
@@ -32,19 +32,6 @@ _GRAPH_CHARACTERS = "_o#"
 
 
 # Histograms -----------------------------------------------------------------------------------------------------
-
-
-def percentile_us(buckets: Sequence[int], percentile: float) -> float:
-    """Return the duration in µs that ``percentile`` percent of the calls did not exceed; 0 without calls."""
-    calls = sum(buckets)
-    wanted = max(calls * min(percentile, 100.0) / 100, 1)
-    below = 0
-    for bucket, count in enumerate(buckets):
-        if count and below + count >= wanted:
-            low, high = (1 << bucket) >> 1, 1 << bucket
-            return (low + (high - low) * (wanted - below) / count) / 1000
-        below += count
-    return 0.0
 
 
 def _bucket_end_us(bucket: int) -> int:

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.commands.management.cluster_reports import info_lines
-from cluster.commands.management.latency import percentile_us
 from cluster.node.metrics.exporter_names import BEGINNINGS, beginning
 from cluster.node.metrics.page import Page, labels
 from cluster.node.monitoring.info import section_fields
@@ -16,6 +15,7 @@ from cluster.node.sentinel.commands import INFO_SECTIONS, quorum_report
 from cluster.node.sentinel.replies import info_fields, status_of
 from cluster.replication.info import info_replication
 from cluster.replication.replica import Replica, ReplicaState
+from cluster.sessions.statistics import percentile_us
 from cluster.settings import decode_text
 
 if TYPE_CHECKING:

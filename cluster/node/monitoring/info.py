@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Final
 from cluster import __version__, clock, system
 from cluster.acl.checks import Reason
 from cluster.commands.management.cluster_reports import info_lines
-from cluster.commands.management.latency import percentile_us
 from cluster.dialects.table import IN_NEWER, IN_REDIS, IN_REDIS_8, IN_VALKEY, Dialects
 from cluster.dialects.wording import calls_itself_valkey
 from cluster.keyspace.field_expiry import expiring_hashes
@@ -29,6 +28,7 @@ from cluster.node.memory.overview import overview, total_system_bytes
 from cluster.persistence.child import ChildKind
 from cluster.replication.info import info_replication
 from cluster.sessions.channels import Kind
+from cluster.sessions.statistics import percentile_us
 from cluster.settings import decode_text, encode_text
 
 if TYPE_CHECKING:

@@ -6,11 +6,10 @@ import sys
 
 import pytest
 
-from cluster.commands.management.latency import percentile_us
 from cluster.node.monitoring.info import human
 from cluster.node.monitoring.latency_monitor import SAMPLES_MAX, LatencyMonitor
 from cluster.sessions.registry import LATENCY_BUCKETS
-from cluster.sessions.statistics import Statistics
+from cluster.sessions.statistics import Statistics, percentile_us
 from cluster.settings import Settings
 from tests.support.replication import follow, in_step
 from tests.support.servers import OurNode
