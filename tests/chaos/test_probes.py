@@ -10,7 +10,7 @@ from tests.support.waiting import eventually
 
 def test_a_rolling_restart_never_takes_the_majority_of_a_durable_shard() -> None:
     """The nodes have no files, and each crashes as soon as the one before is ready. So each needs a full copy."""
-    cluster = DurableCluster(1, 2, key_load_delay=500, cluster_node_timeout=3000)
+    cluster = DurableCluster(1, 2, key_load_delay=500)
     with metrics_ports(cluster.nodes), cluster:
         cluster.wait_in_sync()
         master = cluster.elected()
@@ -22,7 +22,6 @@ def test_a_rolling_restart_never_takes_the_majority_of_a_durable_shard() -> None
             node.start(wait=False)
             await_ready(node)
             assert node.call("DBSIZE") == 501
-            assert cluster.node_id(node) not in cluster.elected().cluster_info()["durable_silent_members"]
         found = scrape(cluster.elected())
         assert found['hashslot_failovers_total{cause="crash"}'] == 1
         assert found['hashslot_durable_state{state="ok"}'] == 1

@@ -106,10 +106,14 @@ def test_a_cluster_has_the_metrics_of_the_rules_and_the_manual() -> None:
         master, replica = cluster.nodes
         found = compare_with_exporter(master) | scrape(replica)
     secure = OurNode(
-        cluster=True, cluster_members="a:1 b:1 c:1", tls_replication="yes", **shared_certificates().directives()
+        cluster=True,
+        cluster_members="127.0.0.1:1 127.0.0.1:2 127.0.0.1:3",
+        tls_replication="yes",
+        **shared_certificates().directives(),
     )
     with metrics_ports([secure]), secure:
         found |= scrape(secure)
+        assert (found["hashslot_forming"], get(secure, "/ready")[0]) == (1, 503)
     names = {name.partition("{")[0] for name in found}
     assert set(re.findall(r"\b(?:redis|hashslot)_\w+", RULES.read_text())) <= names
     manual = (ROOT / "docs" / "reference" / "metrics.md").read_text()
