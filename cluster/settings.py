@@ -319,6 +319,8 @@ class Settings:
     cluster_plain_open_sentinel: bool = False  # Sentinel clients need no login there; they get only the addresses
     cluster_plain_replica_role: str = "master"  # role that a replica reports there; requests run on the master anyway
     cluster_announce_plain_port: int = 0  # plain port that Sentinel clients are told, behind NAT; 0: the real one
+    cluster_share_users: str = "auto"  # same users on all nodes; auto: with cluster-members; see shared-users.md
+    cluster_share_functions: str = "auto"  # the same for function libraries
     cluster_node_timeout: int = 15_000  # ms of silence after which a node is suspected to have failed
     cluster_crash_timeout: int = 500  # ms for which a crashed master refuses connections before it is suspected; 0: off
     cluster_silence_timeout: int = -1  # ms until a silent machine is lost; 0: off; -1: 1000 only in durable shards
@@ -413,6 +415,17 @@ class Settings:
         if not self.cluster_enabled:
             return self.databases
         return max(self.databases, self.cluster_databases) if self.cluster_plain_port else self.cluster_databases
+
+    @property
+    def shares_users(self) -> bool:
+        return self._is_on(self.cluster_share_users)
+
+    @property
+    def shares_functions(self) -> bool:
+        return self._is_on(self.cluster_share_functions)
+
+    def _is_on(self, choice: str) -> bool:
+        return choice == "yes" or (choice == "auto" and bool(self.cluster_members))
 
     def refuses(self, exists: bool) -> bool:
         """Return whether ``strict-compatibility`` takes an option away. ``exists`` is its row in the dialect."""

@@ -49,6 +49,7 @@ from cluster.resp.replies import NESTING_MAX, InvalidReply, ReplyReader
 from cluster.scripting import engine
 from cluster.sentinel.hello_message import parse as parse_hello
 from cluster.settings import OutputBufferLimit, Settings
+from cluster.sharing.records import LimitError, Records
 from cluster.slots.moves import Moves
 from tests.node.config.config_support import loaded
 from tests.support.cluster_bus import PEER, message
@@ -562,6 +563,24 @@ def _file_of_events() -> None:
     with TemporaryDirectory() as folder:
         event_file.write_events(f"{folder}/file", [line, bytes(4 * MIB), line])
         assert len(event_file.read_events(f"{folder}/file")) == 1
+
+
+@row("[shared](shared-users.md) users, or libraries")
+def _shared_records() -> None:
+    records = Records()
+    records.put(records.changed({b"%d" % number: b"" for number in range(10_000)}, "a"))
+    with pytest.raises(LimitError, match="10000"):
+        records.changed({b"more": b""}, "a")
+    assert records.changed({b"0": None, b"more": b""}, "a")
+
+
+@row("one shared user or library; all of a kind")
+def _shared_bytes() -> None:
+    records = Records()
+    records.put(records.changed({b"%d" % number: bytes(MIB) for number in range(7)}, "a"))
+    for value, limit in ((bytes(MIB + 1), MIB), (bytes(MIB), 8 * MIB)):
+        with pytest.raises(LimitError, match=str(limit)):
+            records.changed({b"more": value}, "a")
 
 
 @raises("`databases`", ConfigError)

@@ -46,14 +46,15 @@ class AccessControl:
         self.catalog = Catalog(read_records, settings.dialect)
         self._checker = Checker(find_keys, database_count)
         self.log = AccessLog()
-        self.default = self._all_powerful(DEFAULT_NAME)
-        self.superuser = self._all_powerful(b"(superuser)")
+        self.default = self.all_powerful(DEFAULT_NAME)
+        self.superuser = self.all_powerful(b"(superuser)")
         """The user for commands from our master and from files being loaded. Clients cannot log in as this user."""
         self._users: dict[bytes, User] = {DEFAULT_NAME: self.default}
         self.on_change: UserListener = lambda user, before: None
         self.on_removal: Callable[[User], None] = lambda user: None
 
-    def _all_powerful(self, name: bytes) -> User:
+    def all_powerful(self, name: bytes) -> User:
+        """Create a user that may do everything, without adding it to the users of the server."""
         user = User.create(name, self.catalog)
         for rule in _ALL_POWERFUL:
             user.apply(rule)
@@ -74,8 +75,8 @@ class AccessControl:
         user = self._users.get(name)
         return user if user is not None and user.accepts_password(password) else None
 
-    def define(self, name: bytes, words: Iterable[bytes]) -> None:
-        """Create or change a user as ACL SETUSER does. On DefinitionError nothing has changed."""
+    def with_rules(self, name: bytes, words: Iterable[bytes]) -> User:
+        """Return a separate user as ACL SETUSER would make it. Raises DefinitionError."""
         user = self._users.get(name)
         staged = user.copy() if user is not None else self.new_user(name)
         for rule in merge_selectors(words):
@@ -85,7 +86,7 @@ class AccessControl:
                 raise DefinitionError(
                     b"Error in ACL SETUSER modifier '%b': %b" % (c_string(rule), str(refusal).encode())
                 ) from None
-        self.add(staged)
+        return staged
 
     def new_user(self, name: bytes) -> User:
         """Create a user without adding it to the users of the server."""
@@ -123,7 +124,7 @@ class AccessControl:
         In Redis 7.0, ``on_removal`` is called for every old user except ``default``, also if a new user has the same
         name. The clients of all these users are therefore disconnected.
         """
-        new = {DEFAULT_NAME: self._all_powerful(DEFAULT_NAME)} | {user.name: user for user in users}
+        new = {DEFAULT_NAME: self.all_powerful(DEFAULT_NAME)} | {user.name: user for user in users}
         kept = new.keys() if self._settings.dialect.acl_load_keeps_clients else {DEFAULT_NAME}
         removed = [self._users.pop(name) for name in list(self._users) if name not in kept]
         for user in new.values():
@@ -133,10 +134,14 @@ class AccessControl:
 
     def set_default_password(self, password: bytes) -> None:
         """Apply the requirepass directive; an empty password means that none is needed."""
+        self._replace_rules(self.default, self.default_with_password(password))
+
+    def default_with_password(self, password: bytes) -> User:
+        """Return a separate user ``default`` as the requirepass directive would make it."""
         staged = self.default.copy()
         staged.apply(b"resetpass")
         staged.apply(b">" + password if password else b"nopass")
-        self._replace_rules(self.default, staged)
+        return staged
 
     def check(self, user: User, row: Command, argv: list[bytes], database: int = 0) -> Denial | None:
         """Return why ``user`` may not run ``argv`` in the selected database, or None if it may."""

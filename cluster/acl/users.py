@@ -1,19 +1,18 @@
 """A user: whether it may log in, its passwords and its permissions.
 
-The object stays the same when the user's rules change, because sessions refer to it. Passwords are kept as hexadecimal
-SHA-256, the form that ``#`` rules and descriptions show. Source: ACLSetUser in acl.c.
+The object stays the same when the user's rules change, because sessions refer to it. Passwords are kept as hashes
+(passwords.py), which ``#`` rules and descriptions show. Source: ACLSetUser in acl.c.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from hashlib import sha256
-from hmac import compare_digest
 from typing import Final
 
 from cluster.acl import errors
 from cluster.acl.catalog import Catalog
 from cluster.acl.errors import DefinitionError, RuleError
+from cluster.acl.passwords import hash_password, is_salted, matches
 from cluster.acl.selectors import Selector, c_string
 from cluster.resp.parser import split_inline
 
@@ -33,6 +32,7 @@ class User:
         """True after ``sanitize-payload``, False after ``skip-sanitize-payload``, None before either."""
         self.passwords: dict[bytes, None] = {}
         """The hashed passwords in the order in which they were added."""
+        self._may_have_salted = False
         self.is_unrestricted = False
         """True when one selector allows everything, so that no request needs a check."""
         self._has_unrestricted_addition = False
@@ -67,7 +67,7 @@ class User:
     def take_over(self, other: User) -> None:
         """Replace the rules by those of ``other``; the name stays."""
         self.enabled, self.nopass, self.sanitizes_payload = other.enabled, other.nopass, other.sanitizes_payload
-        self.passwords = dict(other.passwords)
+        self.passwords, self._may_have_salted = dict(other.passwords), other._may_have_salted
         self.selectors = [selector.copy() for selector in other.selectors]
         self.is_unrestricted, self.description = other.is_unrestricted, None
         self._has_unrestricted_addition = other._has_unrestricted_addition
@@ -78,8 +78,10 @@ class User:
             return False
         if self.nopass:
             return True
-        hashed = hash_password(password)
-        return sum(compare_digest(hashed, known) for known in self.passwords) > 0  # No early exit: all are compared.
+        return len(self._stored_forms(hash_password(password))) > 0
+
+    def _stored_forms(self, hashed: bytes) -> list[bytes]:
+        return [known for known in self.passwords if matches(known, hashed)]  # No early exit: all are compared.
 
     # Rules --------------------------------------------------------------------------------------------------
 
@@ -139,7 +141,9 @@ class User:
 
     def _add_hash(self, hashed: bytes) -> None:
         _check_hash(hashed)
-        self.passwords[hashed] = None
+        if not (self._may_have_salted and self._stored_forms(hashed)):
+            self.passwords[hashed] = None
+        self._may_have_salted |= is_salted(hashed)
         self.nopass = False
 
     def _remove_password(self, password: bytes) -> None:
@@ -147,9 +151,11 @@ class User:
 
     def _remove_hash(self, hashed: bytes) -> None:
         _check_hash(hashed)
-        if hashed not in self.passwords:
+        forms = [hashed] if hashed in self.passwords else self._stored_forms(hashed)
+        if not forms:
             raise RuleError(errors.NO_SUCH_PASSWORD)
-        del self.passwords[hashed]
+        for known in forms:
+            del self.passwords[known]
 
     def _add_selector(self, rule: bytes, all_channels: bool) -> None:
         selector = Selector(self.root.catalog, all_channels=all_channels)
@@ -175,11 +181,6 @@ _PASSWORD_RULES: Final[dict[bytes, Callable[[User, bytes], None]]] = {
     b"<": User._remove_password,
     b"!": User._remove_hash,
 }
-
-
-def hash_password(password: bytes) -> bytes:
-    """Hash a password to the form in which it is stored and shown."""
-    return sha256(password).hexdigest().encode()
 
 
 def _check_hash(hashed: bytes) -> None:

@@ -109,11 +109,15 @@ def _authenticate(client: Session, argv: list[bytes], name: bytes, password: byt
 
 
 @command("auth")
-def auth(client: Session, argv: list[bytes]) -> bytes:
+def auth(client: Session, argv: list[bytes]) -> bytes | None:
     client.redact(argv, *range(1, len(argv)))
     if len(argv) > 3:
         raise CommandError(errors.SYNTAX)
     if len(argv) == 3:
+        sharing = client.server.sharing
+        if sharing is not None and sharing.is_login_of_node(client, argv[1]):
+            sharing.log_node_in(client, argv[2])
+            return None
         _authenticate(client, argv, argv[1], argv[2])
     elif not client.server.acl.default.nopass:
         _authenticate(client, argv, DEFAULT_NAME, argv[1])

@@ -5,6 +5,7 @@ cluster.scripting stores the functions, cluster.node.execution.scripts runs them
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from cluster import clock
@@ -30,11 +31,12 @@ def _syntax_error(subcommand: bytes) -> CommandError:
     )
 
 
-def _require_data(client: Session) -> None:
-    """Refuse a change of libraries on a master that waits for its replicas, because their data would replace it."""
-    cluster = client.server.cluster
+def _change(client: Session, argv: list[bytes], run: Callable[[Session, list[bytes]], bytes]) -> bytes | None:
+    """Run a change of libraries. A master that waits for its replicas refuses, because their data would replace it."""
+    cluster, sharing = client.server.cluster, client.server.sharing
     if cluster is not None and cluster.lacks_data and cluster.myself.is_master:
         raise CommandError(Refusal.CLUSTER_DOWN.value)
+    return run(client, argv) if sharing is None else sharing.change_libraries(client, argv, run)
 
 
 @command("fcall", Flag.MAY_REPLICATE, Flag.RUNS_SCRIPT)
@@ -59,8 +61,11 @@ def _fcall(client: Session, argv: list[bytes], *, is_read_only: bool) -> bytes:
 
 
 @command("function|load")
-def function_load(client: Session, argv: list[bytes]) -> bytes:
-    _require_data(client)
+def function_load(client: Session, argv: list[bytes]) -> bytes | None:
+    return _change(client, argv, _load)
+
+
+def _load(client: Session, argv: list[bytes]) -> bytes:
     replace = False
     for option in argv[2:-1]:
         if option.lower() != b"replace":
@@ -79,8 +84,11 @@ def function_load(client: Session, argv: list[bytes]) -> bytes:
 
 
 @command("function|delete")
-def function_delete(client: Session, argv: list[bytes]) -> bytes:
-    _require_data(client)
+def function_delete(client: Session, argv: list[bytes]) -> bytes | None:
+    return _change(client, argv, _delete)
+
+
+def _delete(client: Session, argv: list[bytes]) -> bytes:
     collection: Collection = client.server.scripting.functions.current
     library = collection.libraries.get(argv[2])
     if library is None:
@@ -91,8 +99,11 @@ def function_delete(client: Session, argv: list[bytes]) -> bytes:
 
 
 @command("function|flush")
-def function_flush(client: Session, argv: list[bytes]) -> bytes:
-    _require_data(client)
+def function_flush(client: Session, argv: list[bytes]) -> bytes | None:
+    return _change(client, argv, _flush)
+
+
+def _flush(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 3:
         raise _syntax_error(argv[1])
     if len(argv) == 3 and argv[2].lower() not in (b"sync", b"async"):
@@ -202,8 +213,11 @@ def function_dump(client: Session, argv: list[bytes]) -> bytes:
 
 
 @command("function|restore")
-def function_restore(client: Session, argv: list[bytes]) -> bytes:
-    _require_data(client)
+def function_restore(client: Session, argv: list[bytes]) -> bytes | None:
+    return _change(client, argv, _restore)
+
+
+def _restore(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 4:
         raise _syntax_error(argv[1])
     policy = argv[3].lower() if len(argv) == 4 else b"append"

@@ -94,6 +94,8 @@ def _my_condition(ctx: Context) -> Condition:
     condition = NO_CONDITION if state.backup is Backup.NONE else Condition.HOLDS_BACKUP
     if state.durable_members:
         condition |= Condition.IS_DURABLE
+    if state.shares_records:
+        condition |= Condition.SHARES_RECORDS
     if state.failing_files:
         condition |= Condition.HAS_BAD_DISK
     if master is None:

@@ -187,6 +187,8 @@ class ClusterState:
     """True while this master reports Condition.FEEDS_ALL."""
     failing_files: str = ""
     """The files that this member of a durable shard cannot write. It reports Condition.HAS_BAD_DISK meanwhile."""
+    shares_records: bool = False
+    """True if this node reports Condition.SHARES_RECORDS."""
     lacks_data: bool = False
     """True while this master waits for a replica that may have the data that it has lost."""
     backup: Backup = Backup.NONE

@@ -205,6 +205,10 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
     else:
         with contextlib.suppress(OSError):  # The next save reports a disk that fails.
             nodes_conf.sync()  # A process that was killed may have left its last save unsynced.
+    if settings.shares_users or settings.shares_functions:
+        from cluster.node.sharing.adapter import Sharing  # noqa: PLC0415 - Other nodes start without it.
+
+        server.sharing = Sharing(server, engine.context)
     server.events = EventLog(server, host.durable.engine.shard, MACHINE.files.abspath(path), is_new_node=loaded is None)
     server.bus.on_save = server.events.look_soon
     server.events.start(nursery)
@@ -231,6 +235,8 @@ def join_cluster(server: Server) -> None:
         if server.forming is not None:
             server.forming.tick()  # An empty node must refuse replicas from its first request on.
             server.bus.before_sleep()
+        if server.sharing is not None:
+            server.sharing.start()
         if server.moves is not None and server.moves.engine.is_busy:
             server.moves.advance()  # No request may see the keys of an open move.
             server.moves.wake()

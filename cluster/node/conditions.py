@@ -67,6 +67,7 @@ class Conditions:
             and server.loader.progress is None
             and not server.scripting.is_busy
             and not self.has_faults
+            and not (server.sharing is not None and server.sharing.is_behind)
             and not self.counts_slot_usage
             and (replication.state.serves_fresh_data or settings.replica_serve_stale_data)
         )

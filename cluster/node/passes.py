@@ -53,6 +53,8 @@ class Passes:
         if server.bus is not None and self.now_ms - self._kept_alive_ms >= KEEP_ALIVE_MS:
             self._kept_alive_ms = self.now_ms
             server.bus.keep_alive(self.now_ms)
+            if server.sharing is not None:
+                server.sharing.keep_alive(self.now_ms)
 
     def before_sleep(self) -> None:
         """Finish a pass before its replies are sent: save cluster state and AOF, then feed the replicas."""

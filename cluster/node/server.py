@@ -77,6 +77,7 @@ if TYPE_CHECKING:
     from cluster.node.monitoring.event_log import EventLog
     from cluster.node.monitoring.log import Log
     from cluster.node.moves.adapter import MoveAdapter
+    from cluster.node.sharing.adapter import Sharing
 
 
 class Server:
@@ -150,8 +151,8 @@ class Server:
         """The adapter for whole moves of slots; None when cluster mode is off."""
         self.forming: FormingAdapter | None = None
         """The adapter for ``cluster-members``; None without that list."""
-        self.sharing: Any = None
-        """The adapter for shared users and functions; None while they are not shared."""
+        self.sharing: Sharing | None = None
+        """The adapter for shared users and functions; None while neither is shared."""
         self.events: EventLog | None = None
         """The last failovers, moves and changes of nodes; None when cluster mode is off."""
         self.replication: ReplicationAdapter = ReplicationAdapter(self)

@@ -17,7 +17,6 @@ from cluster.replication.link import Action, ContinueStream, ExpectSnapshot, Giv
 from cluster.replication.manager import Replication
 from cluster.replication.replica import NODE_ID_PREFIX
 from cluster.replication.state import NO_OFFSET, FailoverState, LinkState
-from cluster.settings import encode_text
 
 
 class MasterConnection:
@@ -37,8 +36,8 @@ class MasterConnection:
 
     # --- the handshake -----------------------------------------------------------------------------------------------
 
-    def opened(self, *, loads_directly: bool) -> list[Action]:
-        """Begin the handshake. ``loads_directly``: a snapshot is parsed as it arrives, without a file."""
+    def opened(self, login: tuple[bytes, bytes], *, loads_directly: bool) -> list[Action]:
+        """Begin the handshake with a user and a password. ``loads_directly``: a snapshot is parsed without a file."""
         settings, state = self._replication.settings, self._replication.state
         cached = state.cached_master
         node_id = self._replication.state.node_id
@@ -49,8 +48,8 @@ class MasterConnection:
                 or (settings.tls_replication and settings.tls_port)
                 or settings.port,
                 announced_ip=settings.replica_announce_ip,
-                user=encode_text(settings.masteruser),
-                password=encode_text(settings.masterauth),
+                user=login[0],
+                password=login[1],
                 replid=cached.replid if cached is not None else None,
                 next_offset=cached.applied_offset + 1 if cached is not None else NO_OFFSET,
                 failover=state.failover is FailoverState.IN_PROGRESS,

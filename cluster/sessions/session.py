@@ -118,7 +118,8 @@ class BlockedState:
         ``wait``, ``list``, ``zset``, ``stream`` (CLIENT_UNBLOCK_KINDS); ``shutdown``; ``migrate`` (until the target has
         loaded large values); ``postponed`` (until CLIENT PAUSE or a MIGRATE ends); ``resuming`` (unblocked, but its
         queued requests still have to run before the loop sleeps); ``late reply`` (DEBUG FAULT); ``import`` (the
-        connection is the link of a whole move); ``backup`` (until a child has written more of its snapshot).
+        connection is the link of a whole move); ``backup`` (until a child has written more of its snapshot);
+        ``sharing`` (until other nodes have a change of users or functions).
         """
         self.deadline_ms = deadline_ms
         self.on_timeout = on_timeout

@@ -10,6 +10,7 @@ from cluster.gossip.messages import MessageType
 from cluster.simulation.clients.requests import Clients
 from cluster.simulation.judges.checker import Checker
 from cluster.simulation.judges.history import History
+from cluster.simulation.judges.sharing import SharingJudge
 from cluster.simulation.machines.bus import Bus
 from cluster.simulation.machines.server import Configuration, SimulatedServer
 from cluster.simulation.system.loop import seed_trio
@@ -44,6 +45,7 @@ class Simulation(Generic[ServerT]):
         self.clients = Clients(self)
         self.checker = Checker(self)
         self.history = History(self)
+        self.shared = SharingJudge(self)
         self.on_trace: Callable[[str], None] | None = None
         """Called with each line of the trace."""
         self.settings: Configuration = {"appendonly": True, "repl_diskless_sync_delay": 0} | settings

@@ -27,6 +27,7 @@ from cluster.simulation.moves.faults import MOVE_FAULTS
 from cluster.simulation.operators.key_by_key import KeyByKeyMove
 from cluster.simulation.operators.steps import OPERATOR_STEPS
 from cluster.simulation.operators.tool_world import TOOL_STEPS
+from cluster.simulation.sharing.steps import SHARING_STEPS
 from cluster.simulation.storage.steps import STORAGE_STEPS
 from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
@@ -468,5 +469,6 @@ KINDS: Final[dict[str, Perform]] = {
     "drop-master-link": _order("CLIENT", "KILL", "TYPE", "master"),
     **STORAGE_STEPS,
     **MEMBERS_STEPS,
+    **SHARING_STEPS,
 }
 """The function for each kind of fault. It gets the simulation, the machines and the value of the fault."""

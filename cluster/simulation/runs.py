@@ -32,12 +32,15 @@ from cluster.simulation.operators.tool_world import TOOL_STEPS, ToolWorld
 from cluster.simulation.scenarios import SCENARIOS, Cluster, Scenario, Settings
 from cluster.simulation.sentinel import plans as sentinel_plans
 from cluster.simulation.sentinel.world import DOWN_AFTER_MS, SentinelWorld
+from cluster.simulation.sharing.plans import SHARING_SCENARIOS
 from cluster.simulation.storage import plans as storage
 from cluster.simulation.world import World
 
 ALL_SCENARIOS: Final = (
-    SCENARIOS | ROUTINES | RESTARTS | TOOL_SCENARIOS | DURABLE_SCENARIOS | MOVE_SCENARIOS | storage.SCENARIOS
-) | members.MEMBERS_SCENARIOS
+    (SCENARIOS | ROUTINES | RESTARTS | TOOL_SCENARIOS | DURABLE_SCENARIOS | MOVE_SCENARIOS | storage.SCENARIOS)
+    | members.MEMBERS_SCENARIOS
+    | SHARING_SCENARIOS
+)
 
 DURATION_MS: Final = 20_000
 HEAL_MS: Final = 90_000
@@ -240,6 +243,7 @@ def run(plan: Run, on_trace: Callable[[str], None] | None = None) -> Outcome:
     if isinstance(world, DenseWorld):
         repair(world, world.now_ms)
     healed_ms = world.check_healed(HEAL_MS)
+    world.shared.check_end()
     world.clients.compare_all()
     outcome = Outcome(healed_ms, sum(map(len, world.history.writes.values())), world.history.losses())
     world.trace("world", str(outcome))

@@ -16,7 +16,7 @@ ROWS = {row.name.decode(): row for row in load_command_table(REDIS_7_0).all_rows
 
 def denial(rules: str, request: str, *, row: str | None = None) -> Denial | None:
     acl = AccessControl(Settings(), read_records, key_positions_or_none)
-    acl.define(b"someone", rules.encode().split())
+    acl.add(acl.with_rules(b"someone", rules.encode().split()))
     user = acl.find(b"someone")
     assert user is not None
     argv = request.encode().split()
@@ -123,7 +123,7 @@ def test_the_words_of_refusals() -> None:
 )
 def test_sort_may_read_everything_or_use_no_patterns(rules: str, may: bool) -> None:
     acl = AccessControl(Settings(), read_records, key_positions_or_none)
-    acl.define(b"someone", rules.encode().split())
+    acl.add(acl.with_rules(b"someone", rules.encode().split()))
     user = acl.find(b"someone")
     assert user is not None
     assert acl.may_read_all_keys(user, ROWS["sort"], [b"SORT", b"a", b"BY", b"x*"]) == may

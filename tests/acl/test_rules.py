@@ -10,8 +10,9 @@ from cluster.acl import errors
 from cluster.acl.catalog import ALL_COMMANDS, CATEGORIES, Catalog
 from cluster.acl.describe import describe_user
 from cluster.acl.errors import DefinitionError, RuleError, UnknownCommandError
+from cluster.acl.passwords import hash_password
 from cluster.acl.selectors import READ_AND_WRITE
-from cluster.acl.users import User, hash_password, merge_selectors
+from cluster.acl.users import User, merge_selectors
 from cluster.dialects.table import DIALECTS, REDIS_7_0
 from cluster.sessions.registry import read_records
 from tests.support.differential.acl import user_rules

@@ -24,8 +24,8 @@ def acl() -> AccessControl:
 
 
 def test_what_is_written_is_read_again(acl: AccessControl) -> None:
-    acl.define(b"alice", b"on >secret +@read ~a (+set %W~b)".split())
-    acl.define(b"bob", b"nopass allkeys +select|0".split())
+    acl.add(acl.with_rules(b"alice", b"on >secret +@read ~a (+set %W~b)".split()))
+    acl.add(acl.with_rules(b"bob", b"nopass allkeys +select|0".split()))
     text = users_text(acl.users())
 
     assert text.splitlines()[0].startswith(b"user alice on #")
@@ -88,9 +88,9 @@ def test_a_new_set_of_users(acl: AccessControl) -> None:
     """The default user is the same object, with the rules of the file or those of a new server. All others are new."""
     removed = []
     acl.on_removal = removed.append
-    acl.define(b"alice", [b"on"])
-    acl.define(b"bob", [b"on"])
-    acl.define(b"default", [b"-@all"])
+    acl.add(acl.with_rules(b"alice", [b"on"]))
+    acl.add(acl.with_rules(b"bob", [b"on"]))
+    acl.add(acl.with_rules(b"default", [b"-@all"]))
     alice, bob, default = acl.find(b"alice"), acl.find(b"bob"), acl.default
 
     acl.replace_all(parse_users(acl, b"user alice on", b"f"))

@@ -22,7 +22,7 @@ from cluster.simulation.faults import Fault
 from cluster.simulation.runs import ALL_SCENARIOS, Run, as_test, failure_of, plan_run, run, shorten
 from cluster.simulation.scenarios import Cluster
 
-BROAD = ("sentinels", "operator", "tool", "durable", "moves-mixed")
+BROAD = ("sentinels", "operator", "tool", "durable", "moves-mixed", "shared-users")
 """The scenarios that mix many faults. Dense faults, files and the fixed stories have test files of their own."""
 
 

@@ -46,24 +46,25 @@ def _hide_names(client: Session, argv: list[bytes]) -> None:
 
 
 @command("acl|setuser")
-def setuser(client: Session, argv: list[bytes]) -> bytes:
+def setuser(client: Session, argv: list[bytes]) -> bytes | None:
     client.redact(argv, *range(2, len(argv)))
     if has_blanks(argv[2]):
         raise CommandError(b"ERR Usernames can't contain spaces or null characters")
     try:
-        client.server.acl.define(argv[2], argv[3:])
+        user = client.server.acl.with_rules(argv[2], argv[3:])
     except DefinitionError as refusal:
         raise CommandError(b"ERR " + refusal.message) from None
-    return OK
+    return client.server.access.change(client, [user], [], OK)
 
 
 @command("acl|deluser")
-def deluser(client: Session, argv: list[bytes]) -> bytes:
+def deluser(client: Session, argv: list[bytes]) -> bytes | None:
     _hide_names(client, argv)
     names = argv[2:]
     if any(errors.quoted(name) == DEFAULT_NAME for name in names):
         raise CommandError(b"ERR The 'default' user cannot be removed")
-    return integer(sum(client.server.acl.remove(name) for name in names))
+    known = [name for name in dict.fromkeys(names) if client.server.acl.find(name) is not None]
+    return client.server.access.change(client, [], known, integer(len(known)))
 
 
 @command("acl|getuser")
@@ -109,9 +110,8 @@ def whoami(client: Session, argv: list[bytes]) -> bytes:
 
 
 @command("acl|load")
-def load(client: Session, argv: list[bytes]) -> bytes:
-    client.server.access.load()
-    return OK
+def load(client: Session, argv: list[bytes]) -> bytes | None:
+    return client.server.access.load(client)
 
 
 @command("acl|save")

@@ -366,6 +366,8 @@ def cluster_reset(client: Session, argv: list[bytes]) -> bytes:
     refuse_during_move(client)
     carry_out(client, lambda: operations.reset(hard, clock.monotonic_ms()))
     client.server.ledger_records.shard_left()
+    if client.server.sharing is not None:
+        client.server.sharing.cluster_left()
     if client.server.events is not None:
         client.server.events.clear()
     return OK

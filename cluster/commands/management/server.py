@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
@@ -44,7 +45,7 @@ def config_get(client: Session, argv: list[bytes]) -> bytes:
 
 
 @command("config|set")
-def config_set(client: Session, argv: list[bytes]) -> bytes:
+def config_set(client: Session, argv: list[bytes]) -> bytes | None:
     server = client.server
     if len(argv) % 2:
         client.redact_after(argv, *(word.lower() for word in argv[2:] if server.config.is_sensitive(word)))
@@ -53,9 +54,17 @@ def config_set(client: Session, argv: list[bytes]) -> bytes:
     client.redact_after(argv, b"cluster-token")  # Without quotes, further tokens stand in the place of names.
     pairs = list(zip(argv[2::2], argv[3::2], strict=True))
     loading = server.loader.progress is not None  # True also while the old data set is served.
+    old_password = server.settings.requirepass
     server.config.set(pairs, is_local_client=client.is_local(), loading=loading)
     server.conditions.refresh()
     server.shard.config_was_set(client, argv)
+    if server.access.are_shared and any(name.lower() == b"requirepass" for name, _value in pairs):
+        default = server.acl.default_with_password(os.fsencode(server.settings.requirepass))
+        try:
+            return server.access.change(client, [default], [], OK)
+        except CommandError:
+            server.config.note("requirepass", old_password)
+            raise
     return OK
 
 

@@ -20,6 +20,7 @@ from cluster.durable_files import Replacement, Step
 from cluster.errors import CommandError, ConfigError
 from cluster.machine import MACHINE
 from cluster.node.config.hidden_passwords import shown_rule
+from cluster.resp.encode import OK
 from cluster.sessions.channels import Kind
 from cluster.settings import decode_text, encode_text
 
@@ -57,6 +58,8 @@ class UserChanges:
         self._server = server
         self._acl = server.acl
         self._acl.catalog.warn = server.log.warning
+        self.are_shared = False
+        """True while ``server.sharing`` has the users."""
         self.password_changed()
         self._acl.on_change = self._rules_changed
         self._acl.on_removal = self._removed
@@ -66,7 +69,32 @@ class UserChanges:
 
     def password_changed(self) -> None:
         """Apply the requirepass directive: it is the password of the default user."""
-        self._acl.set_default_password(os.fsencode(self._server.settings.requirepass))
+        if not self.are_shared:
+            self._acl.set_default_password(os.fsencode(self._server.settings.requirepass))
+
+    def change(self, client: Session, users: list[User], removed: list[bytes], reply: bytes) -> bytes | None:
+        """Define and remove users for a client. Return ``reply``, or None if it waits for other nodes."""
+        sharing = self._server.sharing
+        if sharing is not None and sharing.shares_any([user.name for user in users] + removed):
+            return sharing.change_users(client, users, removed, reply)
+        for user in users:
+            self._acl.add(user)
+        for name in removed:
+            self._acl.remove(name)
+        return reply
+
+    def login_at(self, host: str, port: int) -> tuple[bytes, bytes]:
+        """Return the user and the password with which this server logs in at another. Both can be empty."""
+        sharing, settings = self._server.sharing, self._server.settings
+        own = None if sharing is None or sharing.users is None else sharing.users.login_at(host, port)
+        return own or (encode_text(settings.masteruser), encode_text(settings.masterauth))
+
+    def login_commands(self, host: str, port: int) -> list[tuple[bytes, ...]]:
+        """Return the AUTH for another server, if this one has a password for it."""
+        user, password = self.login_at(host, port)
+        if not password:
+            return []
+        return [(b"AUTH", user, password)] if user else [(b"AUTH", password)]
 
     # Clients ------------------------------------------------------------------------------------------------
 
@@ -106,6 +134,9 @@ class UserChanges:
 
     def _disconnect(self, client: Client) -> None:
         """Disconnect a client at once, or after its reply if its request is running."""
+        sharing = self._server.sharing
+        if sharing is not None and sharing.closes_later(client):
+            return
         is_served = client.request is not None and client.blocked is None
         self._server.sessions.close(client, after_reply=is_served)
 
@@ -145,14 +176,14 @@ class UserChanges:
                 raise ConfigError(_CRITICAL) from None
         if settings.aclfile:
             try:
-                self._load_file()
+                self._acl.replace_all(self._read_file())
             except DefinitionError as refusal:
                 raise ConfigError(f"Aborting Redis startup because of ACL errors: {_text(refusal.message)}") from None
         self._saved = self._lines()
 
     def has_unsaved_changes(self) -> bool:
         """Return whether the next start creates other users than the present ones."""
-        return self._saved != self._lines()
+        return not self.are_shared and self._saved != self._lines()
 
     def _lines(self) -> frozenset[bytes]:
         return frozenset(users_text(self._acl.users()).splitlines())
@@ -184,15 +215,22 @@ class UserChanges:
             )
         self._acl.add(user)
 
-    def load(self) -> None:
+    def load(self, client: Session) -> bytes | None:
         """Replace all users by those of the ACL file (ACL LOAD). Raises CommandError."""
         self._require_file()
         try:
-            self._load_file()
+            users = self._read_file()
         except DefinitionError as refusal:
             raise CommandError(b"ERR " + refusal.message) from None
+        if self.are_shared:
+            # A file without ``default`` must not take the password from all nodes.
+            kept = {self._acl.default.name, *[user.name for user in users]}
+            return self.change(client, users, [user.name for user in self._acl.users() if user.name not in kept], OK)
+        self._acl.replace_all(users)
+        self._saved = self._lines()
+        return OK
 
-    def _load_file(self) -> None:
+    def _read_file(self) -> list[User]:
         path = os.fsencode(self._server.settings.aclfile)
         try:
             with MACHINE.files.open_file(path, "rb") as file:
@@ -200,8 +238,7 @@ class UserChanges:
         except OSError as failure:
             reason = os.fsencode(failure.strerror or str(failure))
             raise DefinitionError(b"Error loading ACLs, opening file '%b': %b" % (path, reason)) from None
-        self._acl.replace_all(parse_users(self._acl, text, path))
-        self._saved = self._lines()
+        return parse_users(self._acl, text, path)
 
     def save(self) -> None:
         """Replace the ACL file in one step (ACL SAVE). Raises CommandError; the reason is logged."""

@@ -331,6 +331,8 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("cluster-members", Members(), HIDDEN | Flag.OWN),
     _row("cluster-replicas", Number(0, MEMBERS_MAX - 1), HIDDEN | Flag.OWN),
     _row("metrics-port", _PORT, IMMUTABLE | HIDDEN | Flag.OWN),
+    _row("cluster-share-users", Choice(("auto", "yes", "no")), IMMUTABLE | HIDDEN | Flag.OWN),
+    _row("cluster-share-functions", Choice(("auto", "yes", "no")), IMMUTABLE | HIDDEN | Flag.OWN),
     _row("cluster-plain-port", _PORT, IMMUTABLE | HIDDEN | Flag.OWN),
     _row("cluster-plain-name", Text(check=checks.plain_name), IMMUTABLE | HIDDEN | Flag.OWN),
     _row("cluster-plain-open-sentinel", _SWITCH, HIDDEN | Flag.OWN),

@@ -360,6 +360,9 @@ class DurableMode(ShardHooks):
     def outlives_disk_errors(self) -> bool:
         return self.engine.shard.is_active
 
+    def voters(self) -> tuple[str, ...]:
+        return self.engine.shard.ctx.state.durable_members
+
     def file_error(self) -> int:
         return self._disk.file_error
 

@@ -21,6 +21,10 @@ class ShardHooks:
         """Return why this node does not count for a majority, or None."""
         return None
 
+    def voters(self) -> tuple[str, ...]:
+        """Return the ids of the nodes of which a majority must store a change; none in an ordinary shard."""
+        return ()
+
     def check_promise(self) -> None:
         """Raise CommandError if no client can ask for replies that wait for a majority."""
         raise CommandError(b"ERR CLIENT DURABLE needs durable-writes on-request or yes")

@@ -115,6 +115,8 @@ class CommandChecks:
                 flags |= self._flags_of(queued_row, queued_argv) & _OF_ANY_QUEUED
         is_write = flags & Flag.WRITE != 0
 
+        if not conditions.is_ordinary and server.sharing is not None and server.sharing.holds(client, row, argv):
+            return self._postpone(client, argv)
         if not client.authenticated and not flags & Flag.NO_AUTH and not server.acl.default.needs_no_password:
             return self._admit_guest(client, row, argv)
         if transaction is not None and flags & Flag.NO_MULTI:

@@ -28,6 +28,11 @@ if TYPE_CHECKING:
     from cluster.sessions.session import Session
 
 
+def _next_unless_blocked(client: Client) -> list[bytes] | None:
+    """Return a client's next request. The input behind a login that waits is parsed after that login."""
+    return client.parser.next() if client.blocked is None else None
+
+
 class Dispatcher:
     """The runner of one server's requests."""
 
@@ -77,7 +82,7 @@ class Dispatcher:
                 self.run_requests(client, [request])
                 if client.close_after_reply:
                     return
-                request = parser.next()
+                request = _next_unless_blocked(client)
         if parser.error is not None or parser.pending or (self._limits_whole_input and client.transaction is not None):
             self._check_input(client)
 

@@ -31,7 +31,6 @@ from cluster.persistence.child import ChildProcess
 from cluster.persistence.slot_snapshot import SlotOrder, UnfitValue
 from cluster.replication.unit_encoding import encode_command
 from cluster.resp.replies import INCOMPLETE, LINE_BYTES_MAX, InvalidReply, ReplyReader
-from cluster.settings import encode_text
 from cluster.slots.move_effects import ABORT, ACK, REQUEST_PAUSE, SNAPSHOT_EOF, Link
 
 if TYPE_CHECKING:
@@ -263,9 +262,8 @@ class _Connection:
         self._socket, self._address = sock, (node.ip, port)
         server.reactor.watch(sock.fileno(), self._read)
         self.link.heard_ms = clock.monotonic_ms()
-        if settings.masterauth:
-            words = filter(None, (settings.masteruser, settings.masterauth))
-            self._ready.add(encode_command((b"AUTH", *map(encode_text, words))))
+        if login := server.access.login_commands(node.ip, port):
+            self._ready.add(encode_command(login[0]))
         else:
             self.link.is_connected = True
             self._wake()

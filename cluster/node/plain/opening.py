@@ -61,8 +61,7 @@ class Opening:
         assert cluster is not None
         addresses, node_id = f"{address} {local_address}".encode(), cluster.myself.node_id.encode()
         requests: list[tuple[bytes, ...]] = [(b"REPLCONF", OPTION, addresses, NODE_OPTION, node_id)]
-        login = (b"AUTH", *map(encode_text, filter(None, (settings.masteruser, settings.masterauth))))
-        commands = [login, *requests] if settings.masterauth else requests
+        commands = self._server.access.login_commands(self.node.ip, self.node.port) + requests
         self._unsent, self._replies = b"".join(map(encode_command, commands)), len(commands)
         try:
             if self.node.port in self._server.faults.refused_ports:

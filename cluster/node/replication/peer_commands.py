@@ -12,7 +12,6 @@ from cluster.machine import MACHINE
 from cluster.node.tls.context import encrypt_link
 from cluster.replication.unit_encoding import encode_command
 from cluster.resp.replies import INCOMPLETE, LINE_BYTES_MAX, REPLY_BYTES_MAX, InvalidReply, ReplyReader
-from cluster.settings import encode_text
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -41,9 +40,7 @@ class PeerConnection:
         if uses_tls:
             sock = await encrypt_link(server, sock, is_server=False)
         connection = cls(server, sock)
-        if settings.masterauth:
-            words = filter(None, (settings.masteruser, settings.masterauth))
-            await connection.ask((b"AUTH", *map(encode_text, words)))
+        await connection.ask(*server.access.login_commands(host, port))
         return connection
 
     async def ask(self, *commands: Sequence[bytes]) -> list[Reply]:

@@ -10,8 +10,8 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
-from cluster.durability.identities import KEY_MESSAGE
 from cluster.durability.records import Kind, decode_note
+from cluster.durability.shard import MODULE_ID
 from cluster.gossip.messages import Message, MessageType, Module
 from cluster.simulation.durable.clients import BUSY_SLOTS
 from cluster.simulation.durable.node import DurableNode
@@ -57,7 +57,7 @@ class DurableChecker(Checker):
             self._misled.remove(node)
 
     def on_send(self, node: SimulatedNode, target: SimulatedNode, message: Message) -> None:
-        if not isinstance(message.body, Module) or message.body.type == KEY_MESSAGE:
+        if not isinstance(message.body, Module) or (message.body.module_id, message.body.type) != (MODULE_ID, 0):
             return
         note, voter = decode_note(message.body.payload), message.header.sender
         if note.kind in (Kind.VOTE, Kind.REQUEST):

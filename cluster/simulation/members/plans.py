@@ -8,6 +8,8 @@ from typing import Final, TypeAlias
 
 from cluster.simulation.faults import Fault
 from cluster.simulation.scenarios import Cluster, Scenario
+from cluster.simulation.sharing.plans import changes
+from cluster.simulation.sharing.steps import USER_LINES
 
 SHAPES: Final = (
     Cluster(3, 1),
@@ -89,14 +91,14 @@ def _founding(rng: Random, cluster: Cluster, _duration_ms: int) -> list[Fault]:
     faults = _starts(rng, tuple(range(cluster.nodes)), 0, 400)
     for mishap in rng.choices(_MISHAPS, k=rng.randint(1, 4)):
         faults += mishap(rng, cluster, rng.randrange(400, rng.choice((1300, 2500))))
-    return faults
+    return faults + changes(rng, cluster, 2500)
 
 
 def _healing(rng: Random, cluster: Cluster, _duration_ms: int) -> list[Fault]:
     faults = _starts(rng, tuple(range(cluster.nodes)), 0, 100)
     for mishap in rng.choices(_MISHAPS, k=rng.randint(2, 4)):
         faults += mishap(rng, cluster, rng.randrange(2000, 4000))
-    return faults
+    return faults + changes(rng, cluster, 4000)
 
 
 def _in_time(rng: Random, cluster: Cluster, _duration_ms: int) -> list[Fault]:
@@ -111,9 +113,12 @@ MEMBERS_SCENARIOS: Final = {
     "members-founding": Scenario(
         "nodes found a cluster from their list, among crashes, lost disks, new addresses and partitions",
         _founding,
+        {"user": USER_LINES},
         duration_ms=0,
     ),
-    "members-healing": Scenario("the same faults, and a longer list, after the founding", _healing, duration_ms=0),
+    "members-healing": Scenario(
+        "the same faults, and a longer list, after the founding", _healing, {"user": USER_LINES}, duration_ms=0
+    ),
     "members-in-time": Scenario(
         "a cluster is whole within five seconds of its last start, of new addresses and of a lost disk",
         _in_time,

@@ -71,6 +71,7 @@ class MembersWorld(World):
         machine.disk.replace_files(DIR, {})
         machine.has_started, self.has_empty_disk = False, True
         self.history.emptied(machine)
+        self.shared.disk_was_lost()
 
     def new_address(self) -> str:
         self._next_address += 1

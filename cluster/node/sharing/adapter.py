@@ -1,0 +1,297 @@
+"""``server.sharing``: connects the engines for shared records with the bus, the time, and the clients that wait.
+
+Invariants  Records are in effect and on disk before a note tells of them, unless the disk fails. Notes are processed
+            between commands, and never inside the cluster engine.
+Units       Monotonic ms.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from cluster import clock, errors
+from cluster.acl.checks import Reason
+from cluster.errors import CommandError
+from cluster.gossip import outgoing
+from cluster.gossip.messages import Header, Message, MessageType, Module
+from cluster.node.sharing.libraries import SharedLibraries
+from cluster.node.sharing.users import NODE_USER, SharedUsers, is_shared
+from cluster.resp.encode import OK, error
+from cluster.sessions.blocking import may_block
+from cluster.sessions.session import BlockedState
+from cluster.sharing.engine import SILENT_PEER_MS
+from cluster.sharing.notes import MODULE_ID, Note, decode_note, encode_note
+
+if TYPE_CHECKING:
+    from cluster.acl.users import User
+    from cluster.gossip.engine_context import Context
+    from cluster.gossip.nodes import Link, Node
+    from cluster.node.clients.timers import Timer
+    from cluster.node.server import Server
+    from cluster.node.sharing.kind import SharedKind
+    from cluster.sessions.registry import Command
+    from cluster.sessions.session import Session
+
+SPREAD_MS: Final = 2000
+"""The longest time for which the reply to a change waits for other nodes."""
+PAUSE_MS: Final = 1000
+"""A process that has stood still so long may have missed a change. Ticks come twice in this time."""
+BUSY_TICK_MS: Final = 50
+"""The time between ticks while clients wait."""
+_NEVER_HELD: Final = frozenset({b"ping", b"info"})
+_NOT_COMMITTED: Final = (
+    b"NOREPLICAS The change is not committed: no majority of this shard has stored it. It may still take effect."
+)
+_IN_TRANSACTION: Final = b"ERR In a durable shard, a transaction cannot change shared users or functions"
+
+
+class Sharing:
+    """The shared records of one server."""
+
+    def __init__(self, server: Server, ctx: Context) -> None:
+        """Read the files, and join the cluster engine. Raises ConfigError."""
+        self._server = server
+        self._ctx = ctx
+        self.users = SharedUsers(server) if server.settings.shares_users else None
+        server.access.are_shared = self.users is not None
+        self.libraries = SharedLibraries(server) if server.settings.shares_functions else None
+        self.kinds: dict[int, SharedKind] = {kind.number: kind for kind in (self.users, self.libraries) if kind}
+        self.is_behind = False
+        """True while this node catches up, and requests wait."""
+        self._inbox: list[tuple[Node, Link, int, Note]] = []
+        self._waiting: dict[Session, Callable[[int], bytes | None]] = {}
+        """The blocked clients. Each function gets the time, and returns the reply when the wait is over."""
+        self._leaving: set[Session] = set()
+        """Those of them that are disconnected after their reply."""
+        self._changing: Session | None = None
+        self._alive_ms = 0
+        """The last time at which the process ran; 0: its data is not loaded yet."""
+        self._step_timer: Timer | None = None
+        self._tick_timer: Timer | None = None
+        self._tick_ms = 0
+        ctx.state.shares_records = True
+        self._other_handler = ctx.handlers[MessageType.MODULE]
+        ctx.handlers[MessageType.MODULE] = self._on_message
+        ctx.hooks.on_header.append(self._on_header)
+        ctx.hooks.on_promotion.append(lambda: self._catch_up(ctx.now_ms))
+
+    def start(self) -> None:
+        """Begin to catch up. Called when the data is loaded."""
+        self._alive_ms = clock.monotonic_ms()
+        self._catch_up(self._alive_ms)
+        self._tick()
+
+    def reason_to_wait(self) -> str | None:
+        """Return why this node is not ready for clients, or None."""
+        if self.is_behind or not self._alive_ms:
+            return f"catching up on shared {' and '.join(kind.name for kind in self.kinds.values())}"
+        return None
+
+    def cluster_left(self) -> None:
+        """Take note of CLUSTER RESET."""
+        for kind in self.kinds.values():
+            kind.engine.leave_cluster()
+        self._step_soon()
+
+    # Clients ------------------------------------------------------------------------------------------------
+
+    def holds(self, client: Session, row: Command, argv: list[bytes]) -> bool:
+        """Return whether a request must wait until this node has caught up."""
+        if not self.is_behind or client.is_master_link or client.replica is not None or self._server.scripting.is_busy:
+            return False
+        is_node = self.users is not None and client.user is self.users.node_user
+        return not (is_node or row.name in _NEVER_HELD or (row.name == b"auth" and argv[1] == NODE_USER))
+
+    def shares_any(self, names: list[bytes]) -> bool:
+        """Return whether a change of the users with these names is for :meth:`change_users`."""
+        return self.users is not None and any(map(is_shared, names))
+
+    def change_users(self, client: Session, users: list[User], removed: list[bytes], reply: bytes) -> bytes | None:
+        """Define and remove users for a client. Return ``reply``, or block the client. Raises CommandError."""
+        assert self.users is not None
+        self._refuse_uncommitted(client)
+        self._changing = client if may_block(client) else None
+        try:
+            self.users.change(users, removed)
+        finally:
+            self._changing = None
+        return self._confirm(client, self.users, reply)
+
+    def closes_later(self, client: Session) -> bool:
+        """Return True if a client that must be disconnected waits for the reply to a change, and gets that first."""
+        is_waiting = client is self._changing or client in self._waiting
+        if is_waiting:
+            self._leaving.add(client)
+        return is_waiting
+
+    def change_libraries(
+        self, client: Session, argv: list[bytes], run: Callable[[Session, list[bytes]], bytes]
+    ) -> bytes | None:
+        """Run a command that changes libraries. Return its reply, or block the client. Raises CommandError."""
+        libraries = self.libraries
+        if libraries is None or client.is_master_link or self._server.sessions.by_id.get(client.id) is not client:
+            return run(client, argv)  # The command comes from the master, from a file or from a whole move.
+        self._refuse_uncommitted(client)
+        libraries.begin_change()
+        reply = libraries.repeated_reply(argv) or run(client, argv)
+        libraries.end_change()
+        return self._confirm(client, libraries, reply)
+
+    def _refuse_uncommitted(self, client: Session) -> None:
+        if self._server.shard.voters() and not may_block(client):
+            raise CommandError(_IN_TRANSACTION)
+        if not self._alive_ms:
+            raise CommandError(errors.LOADING)
+
+    def _confirm(self, client: Session, kind: SharedKind, reply: bytes) -> bytes | None:
+        """Let the reply wait for the reachable nodes, and in a durable shard for a majority of its members."""
+        self._step_soon()
+        if not may_block(client):
+            return reply
+        engine, revision, members = kind.engine, kind.engine.records.revision, self._server.shard.voters()
+        end_ms = clock.monotonic_ms() + SPREAD_MS
+
+        def answer(now_ms: int) -> bytes | None:
+            if members and not engine.is_stored_by_majority(revision, members):
+                return error(_NOT_COMMITTED) if now_ms >= end_ms else None
+            return reply if now_ms >= end_ms or engine.has_spread(revision) else None
+
+        self._block(client, answer)
+        return None
+
+    def is_login_of_node(self, client: Session, name: bytes) -> bool:
+        """Return whether AUTH with this name is for :meth:`log_node_in`."""
+        return name == NODE_USER and self.users is not None and may_block(client)
+
+    def log_node_in(self, client: Session, secret: bytes) -> None:
+        """Block a client until its secret is known as that of a peer. The peer's note may come after its AUTH."""
+        server, users, end_ms = self._server, self.users, clock.monotonic_ms() + SILENT_PEER_MS
+        assert users is not None
+
+        def answer(now_ms: int) -> bytes | None:
+            if users.is_secret_of_peer(secret):
+                client.user = users.node_user
+                server.sessions.set_authenticated(client, authenticated=True)
+                return OK
+            if now_ms < end_ms:
+                return None
+            server.access.note_denial(client, Reason.AUTH, b"AUTH", user_name=NODE_USER)
+            return error(errors.WRONGPASS)
+
+        self._block(client, answer)
+        self._step_soon()
+
+    def _block(self, client: Session, answer: Callable[[int], bytes | None]) -> None:
+        def cancel() -> None:
+            self._waiting.pop(client, None)
+            self._leaving.discard(client)
+
+        self._waiting[client] = answer
+        self._server.sessions.block(client, BlockedState("sharing", None, lambda: None, cancel))
+
+    def _answer_clients(self, now_ms: int) -> None:
+        server = self._server
+        for client, answer in list(self._waiting.items()):
+            if (reply := answer(now_ms)) is not None:
+                del self._waiting[client]
+                if reply.startswith(b"-"):
+                    server.statistics.count_error(reply[1:-2])
+                server.sessions.unblock(client, reply)
+                if client in self._leaving:
+                    self._leaving.remove(client)
+                    server.sessions.close(client, after_reply=True)
+        if self.is_behind and not any(kind.engine.away_ms for kind in self.kinds.values()):
+            self.is_behind = False
+            server.pauses.retry_postponed()
+
+    # The bus ------------------------------------------------------------------------------------------------
+
+    def _on_header(self, sender: Node, _header: Header) -> None:
+        now_ms = self._ctx.now_ms
+        for kind in self.kinds.values():
+            if kind.engine.hear(sender, now_ms):
+                self._step_soon()
+            if kind.engine.away_ms:
+                self._hold_requests()
+
+    def _on_message(self, link: Link, sender: Node | None, message: Message) -> None:
+        body = message.body
+        assert isinstance(body, Module)
+        if body.module_id != MODULE_ID:
+            self._other_handler(link, sender, message)
+        elif sender is not None and not sender.is_myself and not self._ctx.state.is_in_command:
+            try:
+                self._inbox.append((sender, link, body.type, decode_note(body.payload)))
+            except ValueError:
+                return
+            self._step_soon()
+
+    def _send(self, link: Link, number: int, note: Note) -> None:
+        header = outgoing.build_header(self._ctx, MessageType.MODULE)
+        outgoing.send(self._ctx, [link], header, Module(MODULE_ID, number, encode_note(note)))
+
+    # Time ---------------------------------------------------------------------------------------------------
+
+    @property
+    def _pause_ms(self) -> int:
+        return max(min(PAUSE_MS, self._ctx.node_timeout_ms), 4 * BUSY_TICK_MS)
+
+    def keep_alive(self, now_ms: int) -> None:
+        """Notice that the process has stood still. Call this before clients are served."""
+        if self._alive_ms:
+            if now_ms - self._alive_ms >= self._pause_ms:
+                self._catch_up(now_ms)
+            self._alive_ms = now_ms
+
+    def _catch_up(self, now_ms: int) -> None:
+        for kind in self.kinds.values():
+            kind.engine.catch_up(now_ms)
+        self._hold_requests()
+        self._step_soon()
+
+    def _hold_requests(self) -> None:
+        if not self.is_behind:
+            self.is_behind = True
+            self._server.conditions.refresh()
+
+    def _step_soon(self) -> None:
+        if self._step_timer is None or not self._step_timer.is_pending:
+            self._step_timer = self._server.timers.call_at(clock.monotonic_ms(), self._step)
+
+    def _tick(self) -> None:
+        self._step(is_tick=True)
+
+    def _plan_tick(self, at_ms: int) -> None:
+        if self._tick_timer is None or not self._tick_timer.is_pending or at_ms < self._tick_ms:
+            if self._tick_timer is not None:
+                self._tick_timer.cancel()
+            self._tick_ms, self._tick_timer = at_ms, self._server.timers.call_at(at_ms, self._tick)
+
+    def _step(self, *, is_tick: bool = False) -> None:
+        """Process the notes that have arrived, save the records, send notes, and answer clients."""
+        server, now_ms = self._server, clock.monotonic_ms()
+        self.keep_alive(now_ms)
+        self._plan_tick(now_ms + (BUSY_TICK_MS if self.is_behind or self._waiting else self._pause_ms // 2))
+        if self._alive_ms and not server.scripting.is_busy:
+            self._exchange(now_ms, is_tick=is_tick)
+        has_waited = self.is_behind or self._waiting
+        self._answer_clients(now_ms)
+        if has_waited or self._ctx.bus_effects:
+            server.passes.has_changes = True
+            server.reactor.request_flush()
+
+    def _exchange(self, now_ms: int, *, is_tick: bool) -> None:
+        inbox, self._inbox = self._inbox, []
+        for sender, link, number, note in inbox:
+            if (kind := self.kinds.get(number)) is not None:
+                kind.apply(kind.engine.receive(sender, link, note))
+            elif not note.is_answer:
+                self._send(link, number, Note(True, note.asked_ms, note.revision))
+        for kind in self.kinds.values():
+            if is_tick:
+                kind.engine.tick()
+            kind.tend()
+            kind.save(tries_again=is_tick)
+            for link, note in kind.engine.take_notes(now_ms, is_tick=is_tick):
+                self._send(link, kind.number, note)

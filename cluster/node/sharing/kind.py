@@ -1,0 +1,92 @@
+"""One kind of shared records on a server: its engine and its file. A subclass puts the records into effect."""
+
+from __future__ import annotations
+
+import os
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, ClassVar
+
+from cluster.durable_files import Replacement
+from cluster.errors import CommandError, ConfigError, reason_of
+from cluster.machine import MACHINE
+from cluster.sharing.engine import SharingEngine
+from cluster.sharing.notes import decode_file, encode_file
+from cluster.sharing.records import Changes, LimitError, Record
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+
+class SharedKind(ABC):
+    """The records of one kind on one server."""
+
+    number: ClassVar[int]
+    """The number of the kind on the bus."""
+    name: ClassVar[str]
+    """The word for the records in messages, and the end of the name of their file."""
+
+    def __init__(self, server: Server, key: str = "") -> None:
+        """Read the file. Raises ConfigError."""
+        assert server.cluster is not None
+        self._server = server
+        self.engine = SharingEngine(server.cluster, key)
+        self.path = MACHINE.files.abspath(
+            os.path.join(server.settings.dir, f"{server.settings.cluster_config_file}.{self.name}")
+        )
+        self._cannot_save = False
+        try:
+            with MACHINE.files.open_file(self.path, "rb") as file:
+                self.engine.records.put(decode_file(file.read()))
+            self.engine.stored_revision = self.engine.records.revision
+        except FileNotFoundError:
+            pass
+        except (OSError, ValueError) as failure:
+            raise ConfigError(
+                f"Can't read the shared {self.name} in {self.path}: {reason_of(failure)}. Without this file, the node "
+                "gets them from the other nodes."
+            ) from None
+        self.engine.leave_cluster()
+
+    @abstractmethod
+    def apply(self, names: Iterable[bytes]) -> None:
+        """Put the records with these names into effect."""
+
+    @abstractmethod
+    def tend(self) -> None:
+        """Do the work that a change of the server's role or settings has caused. Called often."""
+
+    def commit(self, changes: Changes) -> None:
+        """Save a client's changes, and offer them to the peers. On CommandError nothing has changed."""
+        engine = self.engine
+        try:
+            records = engine.prepare(changes)
+            self._write(engine.records.by_name | records)
+        except LimitError as limit:
+            raise CommandError(f"ERR The change exceeds a limit for shared {self.name}: {limit}".encode()) from None
+        except OSError as failure:
+            engine.stored_revision = 0  # The new file may be in place.
+            raise CommandError(f"MISCONF Can't save the shared {self.name}: {reason_of(failure)}".encode()) from None
+        engine.publish(records)
+        engine.stored_revision = engine.records.revision
+
+    def save(self, *, tries_again: bool) -> None:
+        """Save the records if they have changed. After a failure, only a call with ``tries_again`` does so."""
+        engine = self.engine
+        if engine.stored_revision == engine.records.revision or (self._cannot_save and not tries_again):
+            return
+        try:
+            self._write(engine.records.by_name)
+        except OSError as failure:
+            if not self._cannot_save:
+                self._server.log.warning(f"Can't save the shared {self.name} in {self.path}: {reason_of(failure)}")
+            self._cannot_save = True
+        else:
+            engine.stored_revision = engine.records.revision
+
+    def _write(self, records: Mapping[bytes, Record]) -> None:
+        with Replacement(self.path, f"{self.path}.tmp", has_secrets=True) as file:
+            file.write(encode_file(records))
+        if self._cannot_save:
+            self._cannot_save = False
+            self._server.log.warning(f"The shared {self.name} can be saved again.")

@@ -1,0 +1,148 @@
+"""The ACL users as shared records, and the logins of nodes at one another.
+
+Records     The value of a record is the user's line of ACL LIST, without its name.
+Open bus    On a bus without token and TLS, the records have only salted passwords (cluster/acl/passwords.py).
+Logins      Each process draws a secret, and its notes carry the secret's hash. Peers accept that secret for NODE_USER.
+            So no change of a user breaks replication, and no node needs ``masterauth``.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
+
+from cluster.acl.access import DEFAULT_NAME
+from cluster.acl.describe import describe_user
+from cluster.acl.errors import DefinitionError, RuleError, UnknownCommandError
+from cluster.acl.passwords import SALT_BYTES, hash_password, salted
+from cluster.acl.users import User, merge_selectors
+from cluster.errors import CommandError
+from cluster.machine import MACHINE
+from cluster.node.sharing.kind import SharedKind
+from cluster.settings import decode_text, is_bus_protected
+from cluster.sharing.records import new_record
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+LOCAL_PREFIX: Final = b"local:"
+"""Users whose names begin so are not shared. They let an operator in who has lost all other passwords."""
+NODE_USER: Final = b"(node)"
+_PASSWORD: Final = re.compile(rb"(?<= #)[0-9a-f]{64}")
+
+
+class SharedUsers(SharedKind):
+    """The shared users of one server."""
+
+    number = 0
+    name = "users"
+
+    def __init__(self, server: Server) -> None:
+        """Replace the users of the configuration by those of the file. Raises ConfigError."""
+        self._secret = MACHINE.process.random_bytes(32).hex().encode()
+        super().__init__(server, hash_password(self._secret).decode())
+        self._acl = server.acl
+        self.node_user = server.acl.all_powerful(NODE_USER)
+        self._salted_revision = 0
+        """The last revision that had no bare hash."""
+        self._has_warned = False
+        records = self.engine.records
+        if records.by_name:
+            server.log.notice(f"Shared users loaded from {self.path}. They replace configured users of the same names.")
+        new = [user for user in self._acl.users() if is_shared(user.name) and user.name not in records.by_name]
+        self.engine.propose({user.name: describe_user(user) for user in new})
+        self.apply(records.by_name)
+
+    # Changes ------------------------------------------------------------------------------------------------
+
+    def change(self, users: list[User], removed: list[bytes]) -> None:
+        """Make a client's changes. On CommandError nothing has changed."""
+        changes: dict[bytes, bytes | None] = dict.fromkeys(filter(is_shared, removed))
+        changes |= {user.name: self._value_of(user) for user in users if is_shared(user.name)}
+        self.commit(changes)
+        for user in users:
+            if not is_shared(user.name):
+                self._acl.add(user)
+        for name in removed:
+            self._acl.remove(name)
+        self.apply(changes)
+
+    def _value_of(self, user: User) -> bytes:
+        value = describe_user(user)
+        if describe_user(self._parse(user.name, value)) != value:
+            raise CommandError(b"ERR These rules cannot be shared, because their line in ACL LIST means other rules")
+        return value if is_bus_protected(self._server.settings) else _salted(value)
+
+    def apply(self, names: Iterable[bytes]) -> None:
+        for name in filter(is_shared, names):
+            value, present = self.engine.records.by_name[name].value, self._acl.find(name)
+            if value is None and name != DEFAULT_NAME:
+                self._acl.remove(name)
+            elif value is not None and (present is None or describe_user(present) != value):
+                self._acl.add(self._parse(name, value))
+
+    def _parse(self, name: bytes, value: bytes) -> User:
+        """Return the user of a record. A node of another dialect may name commands that do not exist here."""
+        user = User.create(name, self._acl.catalog)
+        try:
+            for rule in merge_selectors(value.split(b" ")):
+                try:
+                    user.apply(rule)
+                except UnknownCommandError:
+                    self._server.log.warning(f"The shared user {_shown(name)} lacks the rule {_shown(rule)} here.")
+        except (DefinitionError, RuleError):
+            self._server.log.warning(f"The shared user {_shown(name)} is off here, because a rule is not understood.")
+            user.apply(b"off")
+        return user
+
+    def tend(self) -> None:
+        """Salt the passwords of all records while the bus is open. The salted record wins only against the bare one."""
+        records = self.engine.records
+        if records.revision == self._salted_revision or is_bus_protected(self._server.settings):
+            return
+        if not self._has_warned:
+            self._has_warned = True
+            self._server.log.warning(
+                "WARNING: Users are shared on a cluster bus without cluster-token and TLS. Any host that reaches the "
+                "bus port can change them."
+            )
+        news = {
+            name: new_record(version.generation, version.counter, version.origin + "+", hidden)
+            for name, (version, value) in records.by_name.items()
+            if value is not None and (hidden := _salted(value)) != value
+        }
+        records.put(news)
+        self._salted_revision = records.revision
+        self.apply(news)
+
+    # Logins of nodes ----------------------------------------------------------------------------------------
+
+    def login_at(self, host: str, port: int) -> tuple[bytes, bytes] | None:
+        """Return this node's own login for the server at an address, or None if ``masterauth`` applies."""
+        server, default = self._server, self._acl.default
+        assert server.cluster is not None
+        if default.needs_no_password and default.is_unrestricted and not server.settings.masterauth:
+            return None
+        for node in server.cluster.nodes.values():
+            if node.ip == host and port in (node.port, node.plain_port) and self.engine.shares(node):
+                return NODE_USER, self._secret
+        return None
+
+    def is_secret_of_peer(self, secret: bytes) -> bool:
+        """Return whether a known node has sent the hash of this secret."""
+        key = hash_password(secret).decode()
+        return any(peer.key == key for peer in self.engine.peers.values())
+
+
+def is_shared(name: bytes) -> bool:
+    """Return whether a user with this name is shared."""
+    return not name.startswith(LOCAL_PREFIX)
+
+
+def _salted(value: bytes) -> bytes:
+    return _PASSWORD.sub(lambda match: salted(match[0], lambda: MACHINE.process.random_bytes(SALT_BYTES)), value)
+
+
+def _shown(word: bytes) -> str:
+    return repr(decode_text(word[:128]))

@@ -1,0 +1,228 @@
+"""The engine that makes the records of one kind equal on all nodes.
+
+Protocol    A node asks each peer on every new link, after every change of its records, and when it was away. The
+            question has its digest. If the peer's digest differs, the answer lists the peer's versions. The next
+            question then brings the records that the peer lacks, and requests the others. Nodes with equal records
+            send nothing. A question without an answer is repeated.
+Away        A node was away if it has started, has stood still, or hears a peer again while it reaches no majority. It
+            then catches up with the peers that it can reach, and its clients wait.
+Adapter     After its inputs, the adapter saves the records, sets ``stored_revision``, and sends ``take_notes``.
+Units       Monotonic ms.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+import attrs
+
+from cluster.gossip.nodes import ClusterHealth, Condition, Link, Node
+from cluster.gossip.state import ClusterState
+from cluster.sharing.notes import Note
+from cluster.sharing.records import PROPOSED, Changes, Record, Records
+
+RETRY_MS: Final = 500
+SILENT_PEER_MS: Final = 1000
+"""The time for which a node that catches up waits for a peer from which it hears nothing."""
+CATCH_UP_MS_MAX: Final = 5000
+"""The time for which it waits for any peer."""
+
+
+@attrs.define
+class Peer:
+    """The knowledge about another node."""
+
+    heard_ms: int = 0
+    link: Link | None = None
+    """The link of the last question."""
+    asked_ms: int = 0
+    asked_revision: int = 0
+    is_shared: bool = True
+    """False after it has answered that it does not share this kind."""
+    key: str = ""
+    has_revision: int = 0
+    """The latest revision of this node's records that the peer has."""
+    stored_revision: int = 0
+    """The latest one that it has on its disk."""
+    copied_ms: int = 0
+    """The latest time from which this node has all records of the peer."""
+
+
+class SharingEngine:
+    """The records of one kind, and their exchange with the other nodes."""
+
+    def __init__(self, state: ClusterState, key: str = "") -> None:
+        self._state = state
+        self._key = key
+        self.records = Records()
+        self.stored_revision = 0
+        self.peers: dict[str, Peer] = {}
+        self.away_ms = 0
+        """The time since which this node catches up; 0: it has done so."""
+        self._answers: list[tuple[Link, Note]] = []
+        self._offers: dict[str, tuple[Mapping[bytes, Record], tuple[bytes, ...]]] = {}
+        """The records and the wanted names for the next question to a peer, which leaves at once."""
+
+    # -- this node's changes --------------------------------------------------------------------------
+
+    def propose(self, values: Mapping[bytes, bytes]) -> None:
+        """Add the values whose names have no record."""
+        new = {name: value for name, value in values.items() if name not in self.records.by_name}
+        self.records.put(self.records.proposed(new, self._state.myself.node_id))
+
+    def prepare(self, changes: Changes) -> dict[bytes, Record]:
+        """Return the records for a client's changes. Raises LimitError. Outside a cluster they are proposals."""
+        origin = self._state.myself.node_id
+        records = self.records.changed(changes, origin)
+        return self.records.proposed(changes, origin) if self._is_alone() else records
+
+    def publish(self, records: Mapping[bytes, Record]) -> None:
+        """Store the records of :meth:`prepare`, and offer them to all peers."""
+        self.records.put(records)
+        for node, _peer in self._sharing_peers():
+            earlier, wanted = self._offers.get(node.node_id, ({}, ()))
+            self._offers[node.node_id] = ({**earlier, **records}, wanted)
+
+    def leave_cluster(self) -> None:
+        """Turn all records into proposals if this node is in no cluster, so that they replace none of the next one."""
+        if self._is_alone():
+            values = {name: one.value for name, one in self.records.by_name.items() if one.version.counter > PROPOSED}
+            self.records.put(self.records.proposed(values, self._state.myself.node_id))
+
+    def _is_alone(self) -> bool:
+        return len(self._state.nodes) == 1 and not self._state.myself.slot_count
+
+    def has_spread(self, revision: int) -> bool:
+        """Return whether all peers that this node can reach have a revision."""
+        return all(peer.has_revision >= revision or _is_down(node) for node, peer in self._sharing_peers())
+
+    def is_stored_by_majority(self, revision: int, members: tuple[str, ...]) -> bool:
+        """Return whether most of these nodes have a revision on their disks."""
+        stored = {node_id: peer.stored_revision for node_id, peer in self.peers.items()}
+        stored[self._state.myself.node_id] = self.stored_revision
+        return 2 * sum(stored.get(node_id, 0) >= revision for node_id in members) > len(members)
+
+    # -- other nodes ----------------------------------------------------------------------------------
+
+    def shares(self, node: Node) -> bool:
+        """Return whether a node shares this kind, or may do so because it has not been heard yet."""
+        peer = self.peers.get(node.node_id)
+        if peer is None or not peer.heard_ms:
+            return True
+        return Condition.SHARES_RECORDS in node.condition and (peer.is_shared or peer.link is not node.link)
+
+    def _sharing_peers(self) -> Iterator[tuple[Node, Peer]]:
+        for node in self._state.nodes.values():
+            if not node.is_myself and not node.in_handshake and self.shares(node):
+                yield node, self._peer(node)
+
+    def _peer(self, node: Node) -> Peer:
+        return self.peers.get(node.node_id) or self.peers.setdefault(node.node_id, Peer())
+
+    def hear(self, node: Node, now_ms: int) -> bool:
+        """Note any message of a peer, before gossip clears a suspicion. Return whether there may be notes to send."""
+        peer = self._peer(node)
+        is_back = not peer.heard_ms or (node.is_suspected and now_ms - peer.heard_ms > RETRY_MS)
+        was_cut_off = is_back and self._is_cut_off()
+        peer.heard_ms = now_ms
+        if not self.shares(node):
+            return bool(self.away_ms)
+        if was_cut_off and not self.away_ms:
+            self.catch_up(now_ms)
+        return is_back or peer.link is not node.link
+
+    def _is_cut_off(self) -> bool:
+        nodes = self._state.nodes.values()
+        heard = sum(not node.is_myself and not _is_down(node) and self._peer(node).heard_ms > 0 for node in nodes)
+        return self._state.health is ClusterHealth.FAIL or 2 * (heard + 1) <= len(nodes)
+
+    def catch_up(self, now_ms: int) -> None:
+        """Begin to compare the records with all peers, because this node may have missed a change."""
+        self.away_ms = now_ms
+
+    def receive(self, node: Node, link: Link, note: Note) -> list[bytes]:
+        """Process a note. Return the names whose records have changed."""
+        records, peer = self.records, self._peer(node)
+        peer.is_shared, peer.key = bool(note.digest), note.key
+        news = {name: one for name, one in note.records.items() if records.lacks(name, one.version)}
+        records.put(news)
+        if not note.is_answer:
+            self._answers.append((link, note))
+        elif peer.is_shared:
+            self._take_answer(node, peer, note)
+        return list(news)
+
+    def _take_answer(self, node: Node, peer: Peer, note: Note) -> None:
+        records = self.records
+        lacking = {} if note.versions is None else records.newer_than(note.versions)
+        wanted = tuple(name for name, version in (note.versions or {}).items() if records.lacks(name, version))
+        if not lacking:
+            revision = note.revision if note.versions is None else records.revision
+            peer.has_revision = max(peer.has_revision, revision)
+            if note.is_stored:
+                peer.stored_revision = max(peer.stored_revision, revision)
+        if not wanted:
+            peer.copied_ms = max(peer.copied_ms, note.asked_ms)
+        if lacking or wanted:
+            self._offers[node.node_id] = (lacking, wanted)
+
+    # -- time and output ------------------------------------------------------------------------------
+
+    def tick(self) -> None:
+        """Forget removed nodes, and adopt proposals."""
+        state = self._state
+        for node_id in self.peers.keys() - state.nodes.keys():
+            del self.peers[node_id]
+        if state.myself.slot_count and not self.away_ms:
+            self.records.put(self.records.adopted(state.myself.node_id))
+
+    def awaited(self, now_ms: int) -> list[Node]:
+        """Return the peers for which this node waits while it catches up."""
+        waited_ms = now_ms - self.away_ms
+        return [
+            node
+            for node, peer in self._sharing_peers()
+            if peer.copied_ms < self.away_ms
+            and waited_ms < CATCH_UP_MS_MAX
+            and (peer.heard_ms >= self.away_ms or (waited_ms < SILENT_PEER_MS and not _is_down(node)))
+        ]
+
+    def take_notes(self, now_ms: int, *, is_tick: bool) -> list[tuple[Link, Note]]:
+        """Return the notes to send. Records from a peer are passed on only at ticks, because their origin is faster."""
+        if self.away_ms and not self.awaited(now_ms):
+            self.away_ms = 0
+        notes = [(link, self._answer(question)) for link, question in self._answers]
+        for node, peer in self._sharing_peers():
+            if node.link is not None and peer.heard_ms and self._is_due(node, peer, now_ms, is_tick=is_tick):
+                notes.append((node.link, self._question(node, peer, now_ms)))
+        self._answers, self._offers = [], {}
+        return notes
+
+    def _is_due(self, node: Node, peer: Peer, now_ms: int, *, is_tick: bool) -> bool:
+        if node.node_id in self._offers or peer.link is not node.link or peer.asked_ms < self.away_ms:
+            return True
+        revision = self.records.revision
+        is_open = peer.stored_revision < revision or peer.copied_ms < peer.asked_ms
+        return is_tick and is_open and (peer.asked_revision < revision or now_ms - peer.asked_ms >= RETRY_MS)
+
+    def _question(self, node: Node, peer: Peer, now_ms: int) -> Note:
+        if peer.link is not node.link:  # The peer may have started with other files or directives.
+            peer.link, peer.is_shared, peer.has_revision, peer.stored_revision = node.link, True, 0, 0
+        peer.asked_ms, peer.asked_revision = now_ms, self.records.revision
+        offered, wanted = self._offers.get(node.node_id, ({}, ()))
+        records = {name: self.records.by_name[name] for name in offered}
+        return Note(False, now_ms, self.records.revision, self.records.digest, self._key, False, records, wanted)
+
+    def _answer(self, question: Note) -> Note:
+        records = self.records
+        return Note(
+            *(True, question.asked_ms, question.revision, records.digest, self._key),
+            is_stored=self.stored_revision == records.revision,
+            records={name: records.by_name[name] for name in question.wanted if name in records.by_name},
+            versions=None if question.digest == records.digest else records.versions(),
+        )
+
+
+def _is_down(node: Node) -> bool:
+    return node.is_suspected or node.is_absent

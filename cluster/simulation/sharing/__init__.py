@@ -1,0 +1,1 @@
+"""The scenarios of shared users and functions."""

@@ -1,0 +1,403 @@
+"""Tests of shared users and functions, with real nodes in virtual time."""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import Callable
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from cluster.acl.passwords import hash_password
+from cluster.gossip.messages import MessageType
+from cluster.simulation.base import AnySimulation
+from cluster.simulation.clients.connection import Connection, Reply, Word
+from cluster.simulation.durable.world import DurableWorld
+from cluster.simulation.judges.sharing import USERS_FILE
+from cluster.simulation.machines.node import NODES_CONF, SimulatedNode
+from cluster.simulation.machines.server import DIR, PLAIN_PORT, PORT
+from cluster.simulation.sharing.steps import library
+from cluster.simulation.world import World
+
+FORMER = ["AUTH", "former", "one"]
+
+
+def start(masters: int = 1, replicas: int = 2, kind: type[World] = World, **settings: int | bool | str) -> World:
+    shared = {"cluster_share_users": True, "cluster_share_functions": True, "user": "former on >one ~* +@all"}
+    world = kind(1, 0, **shared | settings)
+    world.start_cluster(masters, replicas)
+    return world
+
+
+def step_until(world: AnySimulation, condition: Callable[[], bool]) -> None:
+    """Advance the time to the millisecond in which the condition is true."""
+    end_ms = world.now_ms + 6000
+    while not condition():
+        assert world.now_ms < end_ms
+        world.run(1)
+
+
+def send(node: SimulatedNode, *requests: list[Any], port: int = PORT, link: Connection | None = None) -> list[Reply]:
+    """Send requests on a new connection. The list gets the replies when all have come."""
+    replies: list[Reply] = []
+    (link or Connection(node, port)).send(list(requests), replies.extend)
+    return replies
+
+
+def ask(node: SimulatedNode, *requests: list[Any], port: int = PORT, link: Connection | None = None) -> Any:
+    """Return the last reply at the moment at which it comes. An error is its first word."""
+    replies = send(node, *requests, port=port, link=link)
+    step_until(node.world, lambda: bool(replies))
+    return str(replies[-1]).split()[0] if isinstance(replies[-1], Exception) else replies[-1]
+
+
+def do(node: SimulatedNode, *words: Word) -> Any:
+    return ask(node, list(words))
+
+
+def has_user(node: SimulatedNode, name: bytes) -> bool:
+    return node.server.acl.find(name) is not None
+
+
+def until_started(node: SimulatedNode) -> None:
+    node.start()
+    step_until(node.world, lambda: not node.is_starting)
+
+
+def join(node: SimulatedNode, master: SimulatedNode) -> None:
+    node.world.run_until(lambda: not node.is_starting, 1000)
+    do(node, "CLUSTER", "MEET", master.ip, PORT)
+    node.world.run_until(lambda: master.node_id in node.state.nodes and node.node_id in master.state.nodes, 5000)
+    node.world.run(300)
+
+
+def test_all_nodes_have_a_change_at_its_reply_and_close_the_sessions_of_a_deleted_user() -> None:
+    world = start()
+    links = [Connection(node, PORT) for node in world.nodes]
+    assert [ask(node, FORMER, link=link) for node, link in zip(world.nodes, links, strict=True)] == [b"OK"] * 3
+
+    assert do(world.nodes[2], "ACL", "SETUSER", "app", "on", ">two", "(~a* +get)", "&news", "+config|get") == b"OK"
+    assert all(node.server.acl.authenticate(b"app", b"two") for node in world.nodes)
+    assert ask(world.nodes[1], ["ACL", "DELUSER", "former", "former"], link=links[1]) == 1
+    assert not any(has_user(node, b"former") for node in world.nodes)
+    world.run(10)
+
+    assert not any(link.is_open for link in links)
+    assert len({tuple(do(node, "ACL", "LIST")) for node in world.nodes}) == 1
+    assert stat.S_IMODE(world.nodes[0].disk.find(USERS_FILE).status().st_mode) == 0o600
+    world.run(1000)
+    sent = world.nodes[0].state.messages_sent[MessageType.MODULE]
+    world.run(2000)
+    assert world.nodes[0].state.messages_sent[MessageType.MODULE] == sent  # Nodes with equal records send nothing.
+
+
+def _restart(node: SimulatedNode) -> Callable[[], None]:
+    node.kill()
+    return lambda: until_started(node)
+
+
+def _old_files(node: SimulatedNode) -> Callable[[], None]:
+    node.back_up()
+
+    def back() -> None:
+        node.kill()
+        node.restore()
+        until_started(node)
+
+    return back
+
+
+def _no_file(node: SimulatedNode) -> Callable[[], None]:
+    node.kill()
+    node.disk.write(USERS_FILE, None)
+    return lambda: until_started(node)
+
+
+def _pause(node: SimulatedNode) -> Callable[[], None]:
+    node.world.partition([node])  # No note waits in its sockets.
+    node.stop()
+    node.world.run(1500)
+
+    def back() -> None:
+        node.world.mend_network()
+        node.resume()
+
+    return back
+
+
+def _partition(node: SimulatedNode) -> Callable[[], None]:
+    node.world.partition([node])
+    node.world.run(2500)
+
+    def back() -> None:
+        node.world.mend_network()
+        since_ms = node.monotonic_ns() // 1_000_000
+        step_until(node.world, lambda: any(peer.data_received_ms >= since_ms for peer in node.state.nodes.values()))
+
+    return back
+
+
+@pytest.mark.parametrize("go_away", [_restart, _old_files, _no_file, _pause, _partition])
+def test_a_node_that_was_away_refuses_a_deleted_user_from_its_first_request(
+    go_away: Callable[[SimulatedNode], Callable[[], None]],
+) -> None:
+    world = start()
+    world.network.delay_ms = (5, 5)
+    master, _, away = world.nodes
+    come_back = go_away(away)
+    assert do(master, "ACL", "DELUSER", "former") == 1
+
+    come_back()
+
+    assert has_user(away, b"former")
+    replies = send(away, FORMER, ["AUTH", "default", "any"], ["ECHO", "x" * 20_000])
+    world.run_until(lambda: bool(replies), 2000)
+    assert "WRONGPASS" in str(replies[0]) and len(replies[2]) == 20_000
+    world.shared.check_end()
+    assert not has_user(master, b"former")
+
+
+def test_a_change_on_a_node_that_is_cut_off_loses_against_a_deletion() -> None:
+    world = start()
+    master, _, stale = world.nodes
+    world.partition([stale])
+    assert do(master, "ACL", "DELUSER", "former") == 1
+    assert ask(stale, *[["ACL", "SETUSER", "former", f"~{n}"] for n in range(3)], ["ACL", "SETUSER", "new"]) == b"OK"
+
+    world.mend_network()
+
+    world.shared.check_end()
+    assert (has_user(master, b"former"), has_user(master, b"new")) == (False, True)
+
+
+def test_an_emptied_disk_and_a_node_of_another_cluster_bring_no_user_back() -> None:
+    world = start()
+    master, emptied, moved = world.nodes
+    for words in (["DELUSER", "former"], ["SETUSER", "former"], ["DELUSER", "former"]):
+        do(master, "ACL", *words)
+    emptied.kill()
+    emptied.disk.replace_files(DIR, {})
+    until_started(emptied)
+    assert has_user(emptied, b"former")
+    world.reject([moved], to_side_only=False, resets=True)
+    for words in (["SETUSER", "former"], ["DELUSER", "former"], ["SETUSER", "former"]):
+        do(moved, "ACL", *words)
+    assert do(moved, "CLUSTER", "RESET", "HARD") == b"OK"
+    world.mend_network()
+
+    join(emptied, master)
+    join(moved, master)
+
+    assert not any(has_user(node, b"former") for node in world.nodes)
+
+
+def test_a_lone_node_serves_soon_and_says_what_it_waits_for() -> None:
+    world = start()
+    node = world.nodes[1]
+    world.partition([node])
+    node.kill()
+    until_started(node)
+    assert node.server.sharing is not None
+
+    assert node.server.sharing.reason_to_wait() == "catching up on shared users and functions"
+    assert node.command("PING") == b"PONG"
+    began_ms = world.now_ms
+    assert ask(node, FORMER, ["ACL", "WHOAMI"]) == b"former"
+    assert world.now_ms - began_ms < 1200
+    assert node.server.sharing.reason_to_wait() is None
+
+
+def test_a_disk_that_fails_refuses_changes_and_still_takes_those_of_others() -> None:
+    world = start(appendonly=False)
+    master, replica, _ = world.nodes
+    master.disk.free_bytes = 0
+
+    assert do(master, "ACL", "DELUSER", "former") == "MISCONF"
+    assert do(master, "CONFIG", "SET", "requirepass", "new") == "MISCONF"
+    assert do(master, "FUNCTION", "LOAD", library("a", "f")) == "MISCONF"
+    assert has_user(master, b"former") and not master.settings.requirepass and not do(master, "FUNCTION", "LIST")
+    assert do(replica, "ACL", "DELUSER", "former") == 1
+    assert not has_user(master, b"former")
+
+    master.repair_disk()
+    world.shared.check_end()
+
+
+def test_a_damaged_file_ends_the_start_with_the_remedy() -> None:
+    world = start(replicas=0)
+    (node,) = world.nodes
+    node.kill()
+    node.disk.write(USERS_FILE, b"[[")
+
+    world.checker.on_exit = Mock()  # type: ignore[method-assign]
+
+    until_started(node)
+
+    assert node.process.exit_code == 1
+    assert node.log[-1].endswith("Without this file, the node gets them from the other nodes.")
+
+
+def test_in_a_durable_shard_ok_needs_the_disks_of_a_majority() -> None:
+    world = start(kind=DurableWorld)
+    master, one, two = world.nodes
+    world.run_until(lambda: len(master.state.durable_members) == 3, 5000)
+    two.kill()
+    assert do(master, "ACL", "SETUSER", "app") == b"OK"
+    assert b'"app"' in (one.disk.read(USERS_FILE, is_synced=True) or b"")
+    (refusal,) = ask(master, ["MULTI"], ["ACL", "DELUSER", "app"], ["EXEC"])
+    assert "a transaction cannot change" in str(refusal)
+
+    one.disk.free_bytes = 0
+
+    assert do(master, "ACL", "SETUSER", "other") == "NOREPLICAS"
+
+
+def test_replication_and_the_plain_port_outlast_a_new_password_and_a_restart_with_the_old_one() -> None:
+    world = start(requirepass="old", masterauth="old", cluster_plain_port=PLAIN_PORT)
+    master, replica, _ = world.nodes
+
+    assert ask(replica, ["AUTH", "old"], ["ACL", "SETUSER", "default", ">new"], port=PLAIN_PORT) == b"OK"
+    assert ask(replica, ["AUTH", "old"], ["SET", "k", "1"], port=PLAIN_PORT) == b"OK"
+    assert ask(replica, ["AUTH", "new"], ["CONFIG", "SET", "requirepass", "new"]) == b"OK"
+    assert ask(replica, ["AUTH", "new"], ["INCR", "k"], port=PLAIN_PORT) == 2
+    for node in world.nodes:
+        node.kill()
+    for node in world.nodes:
+        node.start()
+    world.run_until(lambda: world.is_healed() and replica.replication.state.link_up, 5000)
+
+    assert ask(replica, ["AUTH", "new"], ["INCR", "k"], port=PLAIN_PORT) == 3
+    assert [ask(node, ["AUTH", "old"]) for node in world.nodes] == ["WRONGPASS"] * 3
+    assert not any("AUTH" in line for node in world.nodes for line in node.log)
+    assert ask(master, ["AUTH", "(node)", "guess"]) == "WRONGPASS"
+
+
+def test_a_whole_move_needs_no_masterauth() -> None:
+    world = start(masters=2, replicas=0, requirepass="secret")
+    source, target = world.nodes
+
+    words = ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", target.node_id]
+    assert ask(source, ["AUTH", "secret"], words) == b"OK"
+
+    world.run_until(lambda: target.serves(0), 5000)
+
+
+@pytest.mark.parametrize("token", ["", "0123456789abcdef"])
+def test_the_hash_of_a_password_crosses_only_a_protected_bus(token: str) -> None:
+    settings = {"cluster_token": token} if token else {}
+    world = World(1, 0, cluster_share_users=True, requirepass="configured", **settings)
+    crossed, tamper = bytearray(), world.network.tamper
+    assert tamper is not None
+    world.network.tamper = lambda end, data: crossed.extend(data if end.port != PORT else b"") or tamper(end, data)
+    world.start_cluster(1, 1)
+    login = ["AUTH", "configured"]
+
+    for rule in (">weak", ">other", ">weak", "<other"):
+        assert ask(world.nodes[0], login, ["ACL", "SETUSER", "app", "on", rule]) == b"OK"
+
+    assert b"weak" not in crossed and b"configured" not in crossed
+    assert [hash_password(word) in crossed for word in (b"weak", b"configured")] == [bool(token)] * 2
+    assert any("Any host that reaches the bus port can change them" in line for line in world.nodes[0].log) != bool(
+        token
+    )
+    assert [ask(world.nodes[1], ["AUTH", "app", word]) for word in ("weak", "other")] == [b"OK", "WRONGPASS"]
+    (listed,) = ask(world.nodes[1], login, ["ACL", "GETUSER", "app"])[3]
+    assert ask(world.nodes[1], ["AUTH", "app", listed]) == "WRONGPASS"
+
+
+def test_a_local_user_lets_an_operator_in_who_has_lost_all_passwords() -> None:
+    world = start()
+    master, replica, _ = world.nodes
+    do(master, "ACL", "SETUSER", "default", "off")
+    replica.kill()
+    world.own_settings[replica.index] = {"user": "local:admin on >rescue +@all"}
+    until_started(replica)
+
+    assert ask(replica, ["AUTH", "local:admin", "rescue"], ["ACL", "SETUSER", "default", "on"]) == b"OK"
+    assert do(master, "ACL", "USERS") == [b"default", b"former"]
+
+
+def test_acl_load_changes_the_cluster_and_an_old_file_at_a_start_does_not() -> None:
+    world = World(1, 0, cluster_share_users=True)
+    world.start_cluster(1, 1)
+    master, replica = world.nodes
+    replica.kill()
+    replica.disk.write("/etc/users.acl", b"user kept on nopass\nuser former on nopass\n")
+    world.own_settings[replica.index] = {"aclfile": "/etc/users.acl"}
+    until_started(replica)
+    assert do(replica, "ACL", "DELUSER", "former") == 1
+    replica.kill()
+    until_started(replica)
+    assert do(replica, "ACL", "USERS") == [b"default", b"kept"]
+
+    replica.disk.write("/etc/users.acl", b"user new on nopass\n")
+    assert do(replica, "ACL", "LOAD") == b"OK"
+
+    assert do(master, "ACL", "USERS") == [b"default", b"new"]
+
+
+def test_nodes_without_the_directive_are_left_alone() -> None:
+    world = World(1, 0, cluster_share_users=True, requirepass="old", masterauth="old")
+    world.own_settings = {0: {"cluster_share_users": False}, 2: {"cluster_share_users": False}}
+    world.own_settings[2] |= {"cluster_share_functions": True}
+    world.start_cluster(1, 2)
+    without, sharing, other_kind = world.nodes
+    began_ms = world.now_ms
+
+    assert ask(sharing, ["AUTH", "old"], ["ACL", "SETUSER", "app"]) == b"OK"
+
+    assert world.now_ms - began_ms < 100
+    assert not has_user(without, b"app") and not has_user(other_kind, b"app")
+    assert without.state.messages_received[MessageType.MODULE] == 0
+    assert without.disk.read(USERS_FILE) is None and without.disk.read(NODES_CONF)
+
+
+def test_every_change_of_libraries_holds_on_all_masters_their_replicas_and_later_ones() -> None:
+    world = start(masters=2, replicas=1)
+    one, two = world.nodes[:2]
+    first, second, other = library("a", "f", 1), library("a", "f", 2), library("b", "g")
+
+    def holds(*sources: str) -> bool:
+        is_at_once = sorted(one.server.scripting.functions.sources()) == sorted(map(str.encode, sources))
+        world.shared.check_end()
+        return is_at_once
+
+    assert do(two, "FUNCTION", "LOAD", first) == b"a" and holds(first)
+    assert do(two, "FUNCTION", "LOAD", "REPLACE", second) == b"a" and holds(second)
+    payload = do(one, "FUNCTION", "DUMP")
+    assert do(two, "FUNCTION", "FLUSH") == b"OK" and holds()
+    assert ask(two, ["MULTI"], ["FUNCTION", "LOAD", other], ["EXEC"]) == [b"b"]
+    assert do(two, "FUNCTION", "RESTORE", payload) == b"OK" and holds(second, other)
+    one.kill()
+    assert do(two, "FUNCTION", "DELETE", "b") == b"OK"
+    until_started(one)  # Its append-only file has the deleted library.
+    join(world.add_node(), two)
+
+    world.run_until(world.is_healed, 5000)
+    assert holds(second)
+
+
+def test_a_client_can_send_a_change_of_libraries_to_each_master_as_it_does_for_redis() -> None:
+    world = start(masters=2, replicas=0)
+
+    assert [do(node, "FUNCTION", "LOAD", library("a", "f")) for node in world.nodes] == [b"a"] * 2
+    assert do(world.nodes[1], "FUNCTION", "LOAD", library("a", "f", 2)) == "ERR"
+    payload = do(world.nodes[0], "FUNCTION", "DUMP")
+    assert [do(node, "FUNCTION", "DELETE", "a") for node in world.nodes] == [b"OK"] * 2
+    assert [do(node, "FUNCTION", "RESTORE", payload) for node in world.nodes] == [b"OK"] * 2
+    assert do(world.nodes[0], "FUNCTION", "DELETE", "unknown") == "ERR"
+
+
+def test_concurrent_libraries_with_the_same_function_end_the_same() -> None:
+    world = start(masters=2, replicas=0)
+    one, two = world.nodes
+
+    send(one, ["FUNCTION", "LOAD", library("b", "f")])
+    assert do(two, "FUNCTION", "LOAD", library("a", "f")) == b"a"
+
+    world.shared.check_end()
+    assert one.server.scripting.functions.sources() == [library("a", "f").encode()]
+    assert do(one, "FUNCTION", "FLUSH") == b"OK"
+    world.run(600)
+    assert do(one, "FUNCTION", "LIST") == do(two, "FUNCTION", "LIST") == []
