@@ -136,6 +136,7 @@ chaos: $(VENV)/.development redis  ## real clusters while masters are killed, st
 	$(BIN)/python -m checks.routines --minutes $(MINUTES) --seed $(SEED)
 	$(BIN)/python -m checks.backups
 	$(BIN)/python -m checks.tool_faults --seed $(SEED)
+	$(BIN)/python -m checks.forming --seed $(SEED)
 	$(BIN)/python -m checks.busy_moments
 
 fuzz: $(VENV)/.development  ## damaged input for all parsers for MINUTES=5, or INPUTS=1000000 for each; ONLY="rdb acl": for some

@@ -1,4 +1,4 @@
-"""The health check of docs/how-to/run-as-a-service.md, run as it stands there."""
+"""The health check of examples/containers/Dockerfile, run as it stands there."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from tests.support.servers import REPOSITORY, OurNode
 
 
 def is_healthy(port: int) -> bool:
-    """Run the page's health check against a port of this machine."""
-    page = (REPOSITORY / "docs" / "how-to" / "run-as-a-service.md").read_text()
-    found = re.search(r"HEALTHCHECK CMD (\[.*\])$", page, re.M)
+    """Run the image's health check against a port of this machine."""
+    text = (REPOSITORY / "examples" / "containers" / "Dockerfile").read_text()
+    found = re.search(r"HEALTHCHECK CMD (\[.*\])$", text, re.M)
     assert found is not None
     _python, option, program = json.loads(found.group(1))
     assert "('127.0.0.1', 6379)" in program

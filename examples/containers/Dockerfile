@@ -1,0 +1,19 @@
+# In the root of the checkout: docker build -t hashslot:local -f examples/containers/Dockerfile .
+# The first stage has a C compiler, so the image gets the compiled build.
+FROM python:3.11 AS build
+COPY pyproject.toml setup.py MANIFEST.in README.md LICENSE /src/
+COPY cluster /src/cluster
+COPY hashslot /src/hashslot
+COPY tools /src/tools
+RUN HASHSLOT_COMPILE=1 pip wheel --no-cache-dir --wheel-dir /wheels '/src[fast]'
+
+FROM python:3.11-slim
+COPY --from=build /wheels /wheels
+RUN pip install --no-cache-dir --no-index /wheels/*.whl && rm -rf /wheels && install -d -o 999 -g 999 /data
+USER 999:999
+WORKDIR /data
+VOLUME /data
+EXPOSE 6379 16379
+# An error counts as an answer, because a node that loads its data must not be restarted.
+HEALTHCHECK CMD ["python", "-c", "import socket; s = socket.create_connection(('127.0.0.1', 6379), 2); s.sendall(b'PING\\r\\n'); exit(s.recv(1) not in (b'+', b'-'))"]
+ENTRYPOINT ["redis-cluster-node", "--dir", "/data", "--cluster-enabled", "yes"]

@@ -1,0 +1,35 @@
+# One durable shard of three nodes. docs/how-to/run-in-containers.md has the steps.
+name: hashslot
+
+x-node: &node
+  build: {context: ../.., dockerfile: examples/containers/Dockerfile}
+  command: >-
+    --include /run/secrets/hashslot.conf --appendonly yes --appendfsync always
+    --cluster-members node-0:6379 node-1:6379 node-2:6379 --cluster-replicas 2
+    --cluster-plain-port 6380 --metrics-port 9121
+  secrets: [hashslot.conf]
+  restart: unless-stopped
+  stop_grace_period: 10m # A master passes its role on, and saves.
+  healthcheck: # `up --wait` returns when the cluster serves.
+    test: [CMD, python, -c, "import urllib.request as r; r.build_opener(r.ProxyHandler({})).open('http://127.0.0.1:9121/ready')"]
+    interval: 5s
+    start_period: 10m
+
+services: # Only the plain ports are published: they never redirect a client.
+  node-0:
+    <<: *node
+    volumes: ["data-0:/data"]
+    ports: ["127.0.0.1:6380:6380"]
+  node-1:
+    <<: *node
+    volumes: ["data-1:/data"]
+    ports: ["127.0.0.1:6381:6380"]
+  node-2:
+    <<: *node
+    volumes: ["data-2:/data"]
+    ports: ["127.0.0.1:6382:6380"]
+
+volumes: {data-0: {}, data-1: {}, data-2: {}}
+
+secrets:
+  hashslot.conf: {file: secrets/hashslot.conf} # cluster-token, requirepass and masterauth
