@@ -87,13 +87,14 @@ def _save(
         manifest = Manifest(FORMAT_VERSION, moment.unix_ms, shards, functions, users)
         folder.write(MANIFEST_NAME, [manifest_text(manifest).encode()])
         folder.publish()
-    announce(context, moment)
     if users is not None:
         _name_users_of_other_nodes(context, moment, saved_users)
     return moment, manifest
 
 
 def _report(context: Context, contact: Address, path: str, moment: Moment, manifest: Manifest) -> None:
+    """Tell the nodes and the user of a backup that has its name."""
+    announce(context, moment)
     console, shards = context.console, manifest.shards
     for shard in shards:
         keys, slots = sum(shard.keys.values()), len(shard.owned_slots)
