@@ -31,7 +31,7 @@ from cluster.forming.survey import Survey
 from cluster.forming.upkeep import Upkeep
 from cluster.gossip import links
 from cluster.gossip.effects import LogLevel, RefuseReplicas
-from cluster.gossip.engine_context import SAVE, SAVE_UPDATE_FSYNC, Context
+from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.messages import Header, Message, MessageType, Module
 from cluster.gossip.nodes import Link, Node
 from cluster.gossip.nodes_conf_parser import CORRUPTED
@@ -143,8 +143,6 @@ class Forming:
             self._answer(link, card, is_mine=is_mine)
         elif body.type != ANSWER or not self.calls.note_answer(link, header, card):
             return
-        elif not is_mine:
-            self._learn_my_address(link)
         if self._upkeep is not None and not is_mine and self.stage in IN_CLUSTER:
             self._upkeep.on_card(link, header, card)
 
@@ -159,19 +157,6 @@ class Forming:
         if contact is not None and (contact.answer is None or contact.answer.card[:2] != asker[:2]):
             self.calls.call_soon(asker.entry)
         self.calls.send(link, ANSWER, card)
-
-    def _learn_my_address(self, link: Link) -> None:
-        """Take the address from which this node calls, unless its links use the known one. No MEET tells it."""
-        ctx, myself = self._ctx, self._ctx.state.myself
-        if ctx.settings.cluster_announce_ip or link.local_ip in ("", myself.ip):
-            return
-        for node in ctx.state.nodes.values():
-            if node.link is not None and node.link.local_ip == myself.ip and table.is_heard(ctx, node):
-                return
-        myself.ip = link.local_ip
-        ctx.state.routing_version += 1
-        ctx.log(LogLevel.NOTICE, f"IP address for this node updated to {myself.ip}")
-        ctx.todo(SAVE)
 
     # -- time ---------------------------------------------------------------------------------------
 

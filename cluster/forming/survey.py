@@ -15,6 +15,8 @@ from cluster.forming.cards import IN_CLUSTER, Card, Row, Stage
 
 PATIENCE_MS: Final = 30_000
 """The time for which Kubernetes lets resolvers keep an address."""
+CHECK_MS: Final = 1500
+"""The call of an empty node makes each member ping the others. After this time, it hears only those that run."""
 NAMED_MAX: Final = 3
 """The most entries that a reason names."""
 
@@ -40,7 +42,9 @@ class Survey:
 
     def gaps(self, rows: Sequence[Row] = ()) -> str:
         """Return why not every entry has a node of its own, or nothing. A node that the cluster hears counts too."""
-        heard = {row.entry for row in rows if row.is_heard}
+        empty = [answer for answer in self.answers.values() if answer.card.stage is Stage.EMPTY]
+        is_checked = all(self._now_ms - answer.since_ms >= CHECK_MS for answer in empty)
+        heard = {row.entry for row in rows if row.is_heard and is_checked}
         silent = [entry for entry in self.contacts if entry not in self.answers and entry not in heard]
         if silent:
             named = ", ".join(f"{entry} ({self.contacts[entry].problem})" for entry in silent[:NAMED_MAX])
@@ -52,9 +56,8 @@ class Survey:
 
     def missing(self, rows: Sequence[Row]) -> list[Row]:
         """Return the nodes of the list that answer nowhere."""
-        return [
-            row for row in rows if row.entry in self.contacts and not row.is_heard and row.node_id not in self.cards
-        ]
+        silent = [row for row in rows if not row.is_heard and row.node_id not in self.cards]
+        return [row for row in silent if row.entry in self.contacts]
 
     def empty_nodes(self, rows: Sequence[Row]) -> dict[str, str]:
         """Return the ids of the empty nodes that the cluster does not know, by their sorted entries."""

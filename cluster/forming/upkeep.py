@@ -78,9 +78,7 @@ class Upkeep:
             self.save()
             return
         if card.stage is Stage.EMPTY:
-            for holder in [state.find(node_id) for node_id, entry in record.entries.items() if entry == card.entry]:
-                if holder is not None:
-                    outgoing.ping_unless_pending(ctx, holder)  # A machine that has lost its power closes no link.
+            self._on_empty_node(card.node_id, (membership.sender_address(link, header), header.bus_port))
         node = state.find(card.node_id)
         if card.stage not in IN_CLUSTER or card.node_id in record.gone or not card.knows(state.myself.node_id):
             return
@@ -97,11 +95,23 @@ class Upkeep:
             links.open_link(ctx, node)
             ctx.todo(SAVE)
 
+    def _on_empty_node(self, node_id: str, address: tuple[str, int]) -> None:
+        """Find out which nodes are silent: a machine that has lost its power closes no link."""
+        ctx = self._ctx
+        for node in filter(None, map(ctx.state.find, self.record.entries)):
+            if (node.ip, node.bus_port) == address and node.node_id != node_id and not table.is_heard(ctx, node):
+                membership.lose_address(ctx, node)
+                links.close_link(ctx, node.link)
+                ctx.todo(SAVE)
+            elif ctx.age_ms(node.data_received_ms) >= HEARING_MS:
+                outgoing.ping_unless_pending(ctx, node)
+
     # -- time ---------------------------------------------------------------------------------------
 
     def advance(self, survey: Survey) -> str:
         """Do the work of a tick. Return the cause for which this node or the cluster waits, or nothing."""
         self._note_entries(survey)
+        self._learn_my_address()
         self._turn_on_durable_writes()
         reasons = (self._take_over(survey), self._forget_replaced(), self._settle(survey), self._misfit(survey))
         return next(filter(None, reasons), "")
@@ -114,6 +124,17 @@ class Upkeep:
                 record.entries[node_id] = max(found, key=found.__getitem__)
         record.entries = {node_id: entry for node_id, entry in record.entries.items() if node_id in ctx.state.nodes}
         record.shards = {node_id: table.shard_of(ctx, record, ctx.state.nodes[node_id]) for node_id in record.entries}
+
+    def _learn_my_address(self) -> None:
+        """Take the address from which this node reaches the others. After a move, no MEET tells it."""
+        ctx, myself = self._ctx, self._ctx.state.myself
+        nodes = ctx.state.nodes.values()
+        used = [node.link.local_ip for node in nodes if node.link is not None and table.is_heard(ctx, node)]
+        if used and myself.ip not in used and not ctx.settings.cluster_announce_ip:
+            myself.ip = used[0]
+            ctx.state.routing_version += 1
+            ctx.log(LogLevel.WARNING, f"IP address for this node updated to {myself.ip}")
+            ctx.todo(SAVE)
 
     def _turn_on_durable_writes(self) -> None:
         shard, record = self._durability.shard, self.record
