@@ -368,6 +368,11 @@ def _record() -> None:
     Seal(b"a", b"b").unwrap(struct.pack(">I", 64 * 1024 + 1))
 
 
+@raises("`cluster-members`", ConfigError)
+def _members() -> None:
+    loaded("cluster-enabled yes\ncluster-members " + " ".join(f"node-{number}:6379" for number in range(257)))
+
+
 @raises("`cluster-token-file`", ConfigError)
 def _token_file() -> None:
     with TemporaryDirectory() as folder:

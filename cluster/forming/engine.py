@@ -19,7 +19,7 @@ from __future__ import annotations
 import zlib
 from typing import Final
 
-from cluster.durability.engine import Durability
+from cluster.durability.founding import OwnShard
 from cluster.errors import ConfigError
 from cluster.failover.election import has_data_of_shard
 from cluster.failover.operations import ClusterOperations
@@ -55,11 +55,11 @@ _OUTSIDE: Final = {
 class Forming:
     """The forming engine of one node."""
 
-    def __init__(self, ctx: Context, operations: ClusterOperations, durability: Durability) -> None:
+    def __init__(self, ctx: Context, operations: ClusterOperations, own: OwnShard) -> None:
         """Join the cluster engine of ``ctx``. Raises ConfigError if the record in nodes.conf is damaged."""
         self._ctx = ctx
         self._operations = operations
-        self._durability = durability
+        self.own = own
         self.calls = Calls(ctx)
         self.reason = "this node has not yet called the members"
         """The cause for which this node waits, or the cluster does; empty if there is none."""
@@ -78,7 +78,7 @@ class Forming:
         ctx.handlers[MessageType.PING] = self._on_ping
 
     def _remember(self, record: Record) -> Upkeep:
-        self._upkeep = Upkeep(self._ctx, self._durability, record)
+        self._upkeep = Upkeep(self._ctx, self.own, record)
         return self._upkeep
 
     @property
@@ -102,7 +102,7 @@ class Forming:
         return next(found, "")
 
     def _card(self) -> Card:
-        ctx, state, settings, shard = self._ctx, self._ctx.state, self._ctx.settings, self._durability.shard
+        ctx, state, settings, shard = self._ctx, self._ctx.state, self._ctx.settings, self.own.shard
         record = Record() if self._upkeep is None else self._upkeep.record
         is_one_shard = master_count(len(settings.cluster_members), settings.cluster_replicas) == 1
         databases = settings.database_count() if is_one_shard else 0
@@ -117,7 +117,7 @@ class Forming:
             has_keys=not ctx.facts.is_database_empty(),
             has_data=state.myself.is_master or has_data_of_shard(ctx) or shard.is_loading,
             mode=shard.charter.mode if shard.is_active else record.mode,
-            voters=state.durable_members,
+            voters=self.own.voters,
             epoch=state.current_epoch,
             known=tuple(node_id[:SHORT_ID_LENGTH] for node_id in state.nodes),
             gone=tuple(record.gone[-GONE_MAX:]),
@@ -216,7 +216,7 @@ class Forming:
             self._round = last_round if last_round and last_round[0] == ids else (ids, self._ctx.now_ms)
             if any(answer.asked_ms < self._round[1] for answer in survey.answers.values()):
                 return "waiting for all members to confirm the founding"
-            place = places.found(survey, settings.cluster_replicas, self._durability.shard.wanted_mode)
+            place = places.found(survey, settings.cluster_replicas, self.own.shard.wanted_mode)
         if isinstance(place, str):
             return place
         self._enter(place, survey)

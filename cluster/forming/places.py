@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from cluster import placement
+from cluster.durability.founding import least_mode
 from cluster.forming.cards import Card, Row, Stage
 from cluster.forming.survey import Survey
 from cluster.placement import NewNode
@@ -23,6 +24,7 @@ TAKEOVER: Final = (
 )
 LOST_MASTERS: Final = f"most masters are away or have lost their disks. {TAKEOVER}"
 LOST_MEMBERS: Final = f"most members of the durable shard are away or have lost their disks. {TAKEOVER}"
+_IF_STUCK: Final = "If it cannot, send it CLUSTER FAILOVER TAKEOVER, or remove it with redis-cluster-cli del-node"
 _UNFIT: Final = {
     Stage.OCCUPIED: "has keys or slots, and is in no cluster. Empty its directory",
     Stage.REMOVED: "was reset. Empty its directory",
@@ -52,7 +54,7 @@ def objection_to_founding(survey: Survey, me: Card, replicas: int) -> str:
     """Return why the members cannot found a cluster now, or nothing."""
     count = len(survey.contacts)
     masters = placement.master_count(count, replicas)
-    if masters < placement.MINIMUM_MASTERS and not placement.needs_durable_shards(count, replicas):
+    if masters < placement.MINIMUM_MASTERS and least_mode(count, replicas) == "no":
         return (
             f"{count} members with cluster-replicas {replicas} make no cluster. It needs {placement.MINIMUM_MASTERS} "
             "masters, or one master with 2 replicas"
@@ -76,8 +78,7 @@ def found(survey: Survey, replicas: int, mode: str) -> Place:
             rows.append(Row(node.node_id, entry, is_master=True, epoch=epoch, slots=slots))
         elif master := plan.master_of(node):
             rows.append(Row(node.node_id, entry, master_id=master.node_id))
-    if mode == "no" and placement.needs_durable_shards(len(nodes), replicas):
-        mode = "yes"
+    mode = least_mode(len(rows), replicas) if mode == "no" else mode
     return Place(Stage.FOUNDING, tuple(rows), len(rows), mode)
 
 
@@ -146,22 +147,19 @@ def _row_of_heir(survey: Survey, source: Card, me: Card, former: Row, heirs: dic
             return Row(me.node_id, me.entry, head.shard_id, master_id=head.node_id)
         return f"waiting for the master of my shard, {head.entry or head.node_id}"
     masters = [row for row in source.rows if row.slots]
-    is_durable = _elects(source, head)
-    if head.slots and not is_durable and 2 * sum(row.is_heard for row in masters) <= len(masters):
+    elects = _elects(source, head)
+    if head.slots and not elects and 2 * sum(row.is_heard for row in masters) <= len(masters):
         return LOST_MASTERS
     for row in others:
         own = survey.cards.get(row.node_id)
-        if own is None or own.has_keys or own.voters or (head.slots and own.has_data and not is_durable):
-            return f"waiting for {row.entry or row.node_id} to take over from my former self. If it cannot: {_LAST}"
-    if head.slots and is_durable and not (cards and all(card.is_void or card.stage is Stage.EMPTY for card in cards)):
+        if own is None or own.has_keys or own.voters or (head.slots and own.has_data and not elects):
+            return f"waiting for {row.entry or row.node_id} to take over from my former self. {_IF_STUCK}"
+    if head.slots and elects and not (cards and all(card.is_void or card.stage is Stage.EMPTY for card in cards)):
         return LOST_MEMBERS
     first_id = heirs.get(head.node_id) or min(heirs[row.node_id] for row in shard if row.node_id in heirs)
     if first_id != me.node_id:
         return f"waiting for the heir of the master of my shard, {head.entry}"
     return Row(me.node_id, me.entry, head.shard_id, is_master=True, epoch=source.epoch + 1, slots=head.slots)
-
-
-_LAST: Final = "send it CLUSTER FAILOVER TAKEOVER, or remove it with redis-cluster-cli del-node"
 
 
 def _row_of_newcomer(survey: Survey, source: Card, me: Card, replicas: int, heirs: dict[str, str]) -> Row | str:
@@ -170,6 +168,8 @@ def _row_of_newcomer(survey: Survey, source: Card, me: Card, replicas: int, heir
         return gaps
     if holder := next((row for row in rows if row.entry == me.entry and row.node_id not in survey.cards), None):
         return f"node {holder.node_id} has my entry {me.entry}, and still answers the cluster"
+    if missing := [row.node_id for row in survey.missing(rows) if row.node_id not in heirs]:
+        return f"node {missing[0]} answers at no entry. Start it, or remove it with redis-cluster-cli del-node"
     placed = {row.node_id for row in rows if row.is_master or row.master_id}
     waiting = survey.empty_nodes(rows)
     before = [entry for entry, node_id in waiting.items() if node_id in heirs.values() or entry < me.entry]

@@ -75,7 +75,7 @@ class Survey:
             if row.entry in empty and (is_sure or self._now_ms - self.answers[row.entry].since_ms >= PATIENCE_MS)
         }
         if is_sure:  # In a list of addresses, the entries change hands when the addresses do.
-            taken = {row.entry for row in rows if row.node_id in self.cards}
+            taken = {entry for row in rows for entry in self.entries_of(row.node_id)}
             ousted = sorted(row.node_id for row in missing if row.entry in taken and row.node_id not in heirs)
             heirs |= zip(ousted, [node_id for node_id in empty.values() if node_id not in heirs.values()], strict=False)
         return heirs

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from cluster.causes import Cause
-from cluster.durability.engine import Durability
+from cluster.durability.founding import OwnShard
 from cluster.failover import election
 from cluster.forming import table
 from cluster.forming.cards import IN_CLUSTER, Card, Record, Stage
@@ -33,9 +33,9 @@ TURN_MS: Final = 1000
 class Upkeep:
     """The part of one node in keeping its cluster together."""
 
-    def __init__(self, ctx: Context, durability: Durability, record: Record) -> None:
+    def __init__(self, ctx: Context, own: OwnShard, record: Record) -> None:
         self._ctx = ctx
-        self._durability = durability
+        self._own = own
         self.record = record
         self.has_vacancy = False
         """True while a node of the list is silent, and an empty one answers."""
@@ -52,10 +52,9 @@ class Upkeep:
 
     def _hold(self) -> None:
         """Keep the cluster down for clients. A durable shard can only begin on a master that serves."""
-        must_begin = self._durability.is_wanted and not self._durability.shard.is_active
         stage, state = self.record.stage, self._ctx.state
-        is_held = stage is Stage.REPLACED or (stage is not Stage.MEMBER and not must_begin)
-        self._durability.shard.replication.state.is_founding = stage is Stage.FOUNDING
+        is_held = stage is Stage.REPLACED or (stage is not Stage.MEMBER and not self._own.must_begin)
+        self._own.shard.replication.state.is_founding = stage is Stage.FOUNDING
         if is_held != state.is_held:
             state.is_held = is_held
             self._ctx.todo(SAVE_UPDATE)
@@ -112,7 +111,7 @@ class Upkeep:
         """Do the work of a tick. Return the cause for which this node or the cluster waits, or nothing."""
         self._note_entries(survey)
         self._learn_my_address()
-        self._turn_on_durable_writes()
+        self._set_mode()
         reasons = (self._take_over(survey), self._forget_replaced(), self._settle(survey), self._misfit(survey))
         return next(filter(None, reasons), "")
 
@@ -136,16 +135,18 @@ class Upkeep:
             ctx.log(LogLevel.WARNING, f"IP address for this node updated to {myself.ip}")
             ctx.todo(SAVE)
 
-    def _turn_on_durable_writes(self) -> None:
-        shard, record = self._durability.shard, self.record
+    def _set_mode(self) -> None:
+        shard, record = self._own.shard, self.record
         if shard.is_active and record.stage is Stage.MEMBER:
             record.mode = "no"
         elif record.mode != "no" and shard.wanted_mode == "no" and self._ctx.state.myself.is_master:
             shard.want_mode(record.mode)
 
     def _misfit(self, survey: Survey) -> str:
-        """Name an entry that leads to another cluster."""
-        state = self._ctx.state
+        """Return the way in which the list does not fit this cluster, or nothing."""
+        state, entries = self._ctx.state, set(survey.contacts)
+        if self.record.entries.get(state.myself.node_id) not in entries and entries <= self.heard_entries():
+            return "no entry of cluster-members leads to this node"
         for entry, answer in survey.answers.items():
             card = answer.card
             if card.stage is Stage.MEMBER and not any(map(card.knows, state.nodes)):
@@ -173,10 +174,10 @@ class Upkeep:
         return copies
 
     def _lacking_copies(self) -> str:
-        ctx, shard, myself = self._ctx, self._durability.shard, self._ctx.state.myself
+        ctx, shard, myself = self._ctx, self._own.shard, self._ctx.state.myself
         replicas = [node for node in (myself.master or myself).replicas if node.node_id not in self.record.gone]
         if self.record.mode != "no" or shard.is_active:
-            is_done = len(ctx.state.durable_members) > len(replicas) or not replicas
+            is_done = len(self._own.voters) > len(replicas) or not replicas
         elif myself.is_replica:
             is_done = ctx.facts.is_in_sync()
         else:
@@ -207,7 +208,7 @@ class Upkeep:
         elif not ctx.state.rules.is_elected_by_masters:
             cards = [survey.cards.get(node.node_id) for node in master.replicas]
             if all(card is not None and card.is_void for card in cards) and ctx.facts.is_database_empty():
-                ctx.state.durable_members = ()  # The shard has never served. The heir begins it anew.
+                self._own.give_up()  # The shard has never served. The heir begins it anew.
         elif not master.rules.is_elected_by_masters or not election.has_data_of_shard(ctx):
             pass
         elif not health.has_heard_majority(ctx):

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from cluster.durability.founding import OwnShard
 from cluster.forming.calls import MODULE_ID
 from cluster.forming.cards import Stage
 from cluster.forming.engine import Forming
@@ -33,7 +34,7 @@ class FormingAdapter:
         """Raises ConfigError if the record in nodes.conf is damaged."""
         assert server.engine is not None and server.bus is not None
         self._server, self._bus, self._ctx = server, server.bus, server.engine.context
-        self.engine = Forming(self._ctx, server.engine.operations, durability)
+        self.engine = Forming(self._ctx, server.engine.operations, OwnShard(durability))
         self._asked: set[str] = set()
         self._threads = trio.Semaphore(LOOKUPS_MAX)
         self._on_other_module = self._ctx.handlers[MessageType.MODULE]

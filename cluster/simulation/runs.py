@@ -171,8 +171,9 @@ def plan_run(
         return _plan_moves(scenario, rng, seed, duration_ms)
     if scenario in members.MEMBERS_SCENARIOS:
         cluster = members.SHAPES[seed % len(members.SHAPES)] if nodes is None else cluster_of(nodes)
-        settings = {"cluster_replicas": cluster.replicas_each, "cluster_node_timeout": rng.choice((1000, 1000, 3000))}
-        return Run(seed, cluster, tuple(row.plan(rng, cluster, 0)), duration_ms, 0, settings | row.settings)
+        timeout_ms = rng.choice((1000, 1000, 3000))
+        own: Settings = {"cluster_replicas": cluster.replicas_each, "cluster_node_timeout": timeout_ms}
+        return Run(seed, cluster, tuple(row.plan(rng, cluster, 0)), duration_ms, 0, own | row.settings)
     if row.has_operator:
         return _plan_routine(row, rng, seed, nodes, sentinels if row.has_sentinels else 0)
     if row.has_sentinels:

@@ -197,6 +197,22 @@ def test_a_cluster_made_by_hand_gets_the_list_node_by_node_and_then_heals() -> N
     world.check_healed(LIMIT_MS)
 
 
+def test_in_a_list_of_addresses_an_empty_node_finds_its_former_self_after_a_swap() -> None:
+    world = machines(1, 2)
+    world.settings["cluster_members"] = " ".join(f"{node.ip}:{PORT}" for node in world.nodes)
+    world.heal()
+    world.run_until(world.is_whole, LIMIT_MS)
+    one, other = world.nodes[:2]
+    one.cut_power()
+    other.cut_power()
+
+    world.empty_disk(one)
+    world.move({one: other.ip, other: one.ip}, 0)
+    world.heal()
+
+    world.check_healed(LIMIT_MS)
+
+
 def test_a_node_with_keys_is_not_taken_into_a_cluster() -> None:
     world = formed(3, 0)
     node = world.nodes[1]

@@ -76,6 +76,10 @@ def _addresses(rng: Random, cluster: Cluster, at_ms: int, stale_ms: int = 3000) 
     return [Fault(at_ms, kind, nodes, rng.choice((0, stale_ms))), *_starts(rng, nodes, at_ms)]
 
 
+def _prompt_addresses(rng: Random, cluster: Cluster, at_ms: int) -> list[Fault]:
+    return _addresses(rng, cluster, at_ms, stale_ms=0)
+
+
 def _longer_list(rng: Random, cluster: Cluster, at_ms: int) -> list[Fault]:
     new = tuple(range(cluster.nodes, cluster.nodes + cluster.replicas_each + 1))
     return [Fault(at_ms, "lengthen-list"), *_starts(rng, new, at_ms)]
@@ -103,7 +107,7 @@ def _healing(rng: Random, cluster: Cluster, _duration_ms: int) -> list[Fault]:
 
 def _in_time(rng: Random, cluster: Cluster, _duration_ms: int) -> list[Fault]:
     faults = _starts(rng, tuple(range(cluster.nodes)), 0, 2000)
-    for mishap in (lambda *words: _addresses(*words, stale_ms=0), _lost_disk):
+    for mishap in (_prompt_addresses, _lost_disk):
         faults.append(Fault(max(fault.at_ms for fault in faults), "await-whole", (), SERVING_MS))
         faults += mishap(rng, cluster, faults[-1].at_ms + SERVING_MS)
     return [*faults, Fault(max(fault.at_ms for fault in faults), "await-whole", (), SERVING_MS)]

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, cast
 
 from cluster.forming.cards import Stage
-from cluster.placement import needs_durable_shards
+from cluster.placement import MINIMUM_MASTERS
 from cluster.simulation.machines.node import SimulatedNode
 from cluster.simulation.machines.server import DIR, PORT, SimulatedServer, address_of
 from cluster.simulation.members.judges import MembersChecker, MembersHistory
@@ -109,13 +109,18 @@ class MembersWorld(World):
         addresses = {node.node_id: node.ip for node in self.nodes}
         sizes = Counter((node.state.myself.master or node.state.myself).node_id for node in self.nodes)
         owners = sum(bool(node.state.myself.slot_count) for node in self.nodes)
-        voters = self.replicas + 1 if needs_durable_shards(owners * (self.replicas + 1), self.replicas) else 0
+        voters = self.replicas + 1 if owners < MINIMUM_MASTERS else 0
         return set(sizes.values()) == {self.replicas + 1} and all(
             {peer.node_id: peer.ip for peer in node.state.nodes.values()} == addresses
-            and len(addresses.keys() & node.state.durable_members) == len(node.state.durable_members) == voters
+            and len(addresses.keys() & _voters(node)) == len(_voters(node)) == voters
             and (node.state.myself.is_master or node.replication.state.link_up)
             for node in self.nodes
         )
+
+
+def _voters(node: SimulatedNode) -> tuple[str, ...]:
+    assert node.server.forming is not None
+    return node.server.forming.engine.own.voters
 
 
 def _empty_disk(world: MembersWorld, machines: list[SimulatedServer], value: int) -> None:
