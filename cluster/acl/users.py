@@ -74,11 +74,11 @@ class User:
 
     def accepts_password(self, password: bytes) -> bool:
         """Check a password; the comparison takes equally long for nearly right and wrong ones."""
-        if not self.enabled:
-            return False
-        if self.nopass:
-            return True
-        return len(self._stored_forms(hash_password(password))) > 0
+        return self.accepts_hash(hash_password(password))
+
+    def accepts_hash(self, hashed: bytes) -> bool:
+        """Check the hash of a password."""
+        return self.enabled and (self.nopass or len(self._stored_forms(hashed)) > 0)
 
     def _stored_forms(self, hashed: bytes) -> list[bytes]:
         return [known for known in self.passwords if matches(known, hashed)]  # No early exit: all are compared.

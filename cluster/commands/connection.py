@@ -11,6 +11,7 @@ from typing import Final
 from cluster import clock, errors
 from cluster.acl.access import DEFAULT_NAME
 from cluster.acl.checks import Reason
+from cluster.acl.passwords import hash_password
 from cluster.commands.management.cluster_shared import check_plain_database, forbids_other_databases
 from cluster.dialects.wording import name_and_version
 from cluster.errors import CommandError
@@ -105,6 +106,8 @@ def _authenticate(client: Session, argv: list[bytes], name: bytes, password: byt
         server.access.note_denial(client, Reason.AUTH, argv[0], user_name=name)
         raise CommandError(errors.WRONGPASS)
     client.user = user
+    if server.access.are_shared:
+        client.password_hash = hash_password(password)
     server.sessions.set_authenticated(client, authenticated=True)
 
 

@@ -178,6 +178,7 @@ class Session:
         "no_touch",
         "out",
         "partial_value",
+        "password_hash",
         "prevent_propagation",
         "propagated_commands",
         "queued",
@@ -220,6 +221,8 @@ class Session:
         self.lib_version = b""
         self.user: User = server.acl.default
         self.authenticated = False
+        self.password_hash = b""
+        """The hash of the password of its login, if users are shared."""
         self.asking = False
         self.readonly = False
         self.in_exec = False

@@ -60,6 +60,8 @@ class SharingEngine:
         self.peers: dict[str, Peer] = {}
         self.away_ms = 0
         """The time since which this node catches up; 0: it has done so."""
+        self.has_caught_up = False
+        """True after this process has caught up with at least one peer."""
         self._answers: list[tuple[Link, Note]] = []
         self._offers: dict[str, tuple[Mapping[bytes, Record], tuple[bytes, ...]]] = {}
         """The records and the wanted names for the next question to a peer, which leaves at once."""
@@ -192,6 +194,8 @@ class SharingEngine:
         """Return the notes to send. Records from a peer are passed on only at ticks, because their origin is faster."""
         if self.away_ms and not self.awaited(now_ms):
             self.away_ms = 0
+        if not self.away_ms and not self.has_caught_up:
+            self.has_caught_up = any(peer.copied_ms for peer in self.peers.values())
         notes = [(link, self._answer(question)) for link, question in self._answers]
         for node, peer in self._sharing_peers():
             if node.link is not None and peer.heard_ms and self._is_due(node, peer, now_ms, is_tick=is_tick):

@@ -285,7 +285,7 @@ class Sharing:
         inbox, self._inbox = self._inbox, []
         for sender, link, number, note in inbox:
             if (kind := self.kinds.get(number)) is not None:
-                kind.apply(kind.engine.receive(sender, link, note))
+                kind.receive(sender, link, note)
             elif not note.is_answer:
                 self._send(link, number, Note(True, note.asked_ms, note.revision))
         for kind in self.kinds.values():

@@ -11,10 +11,11 @@ from cluster.durable_files import Replacement
 from cluster.errors import CommandError, ConfigError, reason_of
 from cluster.machine import MACHINE
 from cluster.sharing.engine import SharingEngine
-from cluster.sharing.notes import decode_file, encode_file
+from cluster.sharing.notes import Note, decode_file, encode_file
 from cluster.sharing.records import Changes, LimitError, Record
 
 if TYPE_CHECKING:
+    from cluster.gossip.nodes import Link, Node
     from cluster.node.server import Server
 
 
@@ -55,6 +56,12 @@ class SharedKind(ABC):
     @abstractmethod
     def tend(self) -> None:
         """Do the work that a change of the server's role or settings has caused. Called often."""
+
+    def receive(self, node: Node, link: Link, note: Note) -> list[bytes]:
+        """Process the note of a peer. Return the names whose records have changed."""
+        names = self.engine.receive(node, link, note)
+        self.apply(names)
+        return names
 
     def commit(self, changes: Changes) -> None:
         """Save a client's changes, and offer them to the peers. On CommandError nothing has changed."""

@@ -24,7 +24,9 @@ from cluster.settings import decode_text, is_bus_protected
 from cluster.sharing.records import new_record
 
 if TYPE_CHECKING:
+    from cluster.gossip.nodes import Link, Node
     from cluster.node.server import Server
+    from cluster.sharing.notes import Note
 
 LOCAL_PREFIX: Final = b"local:"
 """Users whose names begin so are not shared. They let an operator in who has lost all other passwords."""
@@ -81,6 +83,16 @@ class SharedUsers(SharedKind):
                 self._acl.remove(name)
             elif value is not None and (present is None or describe_user(present) != value):
                 self._acl.add(self._parse(name, value))
+
+    def receive(self, node: Node, link: Link, note: Note) -> list[bytes]:
+        """Also disconnect the clients that have logged in with an outdated password before the first comparison."""
+        is_first = not self.engine.has_caught_up
+        names = super().receive(node, link, note)
+        for client in list(self._server.sessions.by_id.values()) if is_first and names else ():
+            user = client.user
+            if client.authenticated and user.name in names and not user.accepts_hash(client.password_hash):
+                self._server.sessions.close(client)
+        return names
 
     def _parse(self, name: bytes, value: bytes) -> User:
         """Return the user of a record. A node of another dialect may name commands that do not exist here."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import Final
 
+from cluster.simulation.durable.scenarios import DURABLE_SCENARIOS
 from cluster.simulation.faults import Fault
 from cluster.simulation.scenarios import Cluster, Scenario, Settings
 from cluster.simulation.sharing.steps import USER_LINES, USERS
@@ -56,7 +57,7 @@ SHARING_SCENARIOS: Final = {
     "shared-users-durable": Scenario(
         "the same in a durable shard",
         changes_among_faults,
-        _SHARED | {"durable_writes": "yes", "appendfsync": "always"},
+        _SHARED | DURABLE_SCENARIOS["durable"].settings,
         load_ms=(0,),
         cluster=Cluster(1, 2),
         duration_ms=4000,

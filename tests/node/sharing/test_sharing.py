@@ -192,6 +192,20 @@ def test_an_emptied_disk_and_a_node_of_another_cluster_bring_no_user_back() -> N
     assert not any(has_user(node, b"former") for node in world.nodes)
 
 
+def test_a_login_with_an_outdated_password_at_an_empty_node_ends_when_it_joins() -> None:
+    world = start(replicas=0)
+    (master,) = world.nodes
+    do(master, "ACL", "SETUSER", "former", "<one", ">two")
+    new = world.add_node()
+    step_until(world, lambda: not new.is_starting)
+    outdated, other = Connection(new, PORT), Connection(new, PORT)
+    assert ask(new, FORMER, link=outdated) == b"OK"
+
+    join(new, master)
+
+    assert (outdated.is_open, other.is_open) == (False, True)
+
+
 def test_a_lone_node_serves_soon_and_says_what_it_waits_for() -> None:
     world = start()
     node = world.nodes[1]
