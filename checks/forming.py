@@ -2,7 +2,8 @@
 
 Each node has a network namespace, and all have the same command line. The check starts them in a random order, changes
 and swaps all addresses, and empties disks. It prints the seconds from the last start until all nodes serve, and until
-all replicas have their data. It fails if a key is lost, or if the service takes longer than 5 s.
+all replicas have their data. It fails if a key is lost, if the service takes longer than 5 s, or the rest
+longer than 15 s.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from tests.support.machines import Network, machines_missing
 from tests.support.waiting import eventually
 
 _LIMIT_S: Final = 5.0
+_WHOLE_LIMIT_S: Final = 15.0
 _KEYS: Final = 100
 _PASSWORD: Final = "a-password"
 _TOKEN: Final = "the-token-of-this-cluster"
@@ -150,7 +152,7 @@ def run(size: int, seed: int) -> bool:
         trial = Trial(containers, size, random.Random(seed))
         for name, event in _EVENTS.items():
             serving_s, whole_s, lost = trial.recover(event(trial))
-            results.append(serving_s <= _LIMIT_S and not lost)
+            results.append(serving_s <= _LIMIT_S and whole_s <= _WHOLE_LIMIT_S and not lost)
             text = f"serve after {serving_s:.1f} s, whole after {whole_s:.1f} s, {lost} keys lost"
             print(f"{size} nodes, {name}: {text}{'' if results[-1] else ' FAILED'}", flush=True)
         results.append(trial.keeps_out_another_token())
