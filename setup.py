@@ -51,6 +51,7 @@ COMPILED = {
         "cluster/slots/hashing.py",
         # Monitors and client libraries ask for INFO all the time.
         "cluster/node/monitoring/info.py",
+        "cluster/replication/info.py",
     ],
     "commands": ["cluster/commands/*.py"],
     "values": ["cluster/keyspace/*.py", "cluster/keyspace/access/*.py"],

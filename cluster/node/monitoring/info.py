@@ -54,9 +54,12 @@ def is_shown(name: str, server: Server) -> bool:
 
 
 def _decimals(value: float, places: int = 2) -> str:
-    """Return a number that is not negative, with up to six decimals."""
+    """Return a number with up to six decimals, as printf does. That is slower, so it gets only the rare cases."""
     scale = _SCALES[places]
-    units = int(value * scale + 0.5)
+    raised = value * scale + 0.5
+    units = int(raised)
+    if value < 0 or raised == float(units):  # In the middle of two numbers, printf does not always round up.
+        return format(value, f".{places}f")
     return f"{units // scale}.{str(units % scale + scale)[1:]}"
 
 
@@ -517,7 +520,8 @@ def _keyspace(server: Server, text: list[str]) -> None:
         count = database.count_visible()
         if count:
             expiring = server.keyspace.hidden.count_visible_expiring(database.table)
-            hashes = server.settings.dialect.expiring_hashes_field.format(expiring_hashes(database))
+            field = server.settings.dialect.expiring_hashes_field
+            hashes = field and field.format(expiring_hashes(database))
             text.append(f"db{index}:keys={count},expires={expiring},avg_ttl={database.avg_ttl_ms}{hashes}\r\n")
 
 

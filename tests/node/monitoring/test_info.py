@@ -24,6 +24,8 @@ from tests.support.waiting import eventually
         (1023, "1023B"),
         (1024, "1.00K"),
         (1536, "1.50K"),
+        (1152 * 1024**2, "1.12G"),  # In the middle, printf rounds to the even digit.
+        (1408 * 1024**2, "1.38G"),
         (1024**2 - 1, "1024.00K"),
         (1024**2, "1.00M"),
         (5 * 1024**3 // 2, "2.50G"),
