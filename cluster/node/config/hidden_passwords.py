@@ -17,9 +17,9 @@ def shown_line(text: bytes, arguments: Sequence[bytes]) -> bytes:
     """Return a line of redis.conf without passwords. ``arguments`` is empty if the line cannot be parsed."""
     if not arguments:
         name, *rest = text.split(None, 1)
-        return name + b" " + HIDDEN if rest and (_is_secret(name) or b">" in text) else text
+        return name + b" " + HIDDEN if rest and (is_secret(name) or b">" in text) else text
     names = 2 if arguments[0] == b"sentinel" else 1
-    if any(map(_is_secret, arguments[:names])):
+    if any(map(is_secret, arguments[:names])):
         return b" ".join([*arguments[:names], HIDDEN])
     shown = [shown_rule(argument) for argument in arguments]
     return text if shown == list(arguments) else b" ".join(shown)
@@ -30,5 +30,6 @@ def shown_rule(word: bytes) -> bytes:
     return word[:1] + HIDDEN if word.startswith(_PASSWORD_RULES) else word
 
 
-def _is_secret(name: bytes) -> bool:
+def is_secret(name: bytes) -> bool:
+    """Return whether a name looks like that of a directive with a password."""
     return _SECRET_NAME.search(name.lower()) is not None

@@ -32,6 +32,7 @@ from cluster.node.config.directives import (
     Flag,
 )
 from cluster.node.config.file import ConfigLine
+from cluster.node.config.hidden_passwords import is_secret
 from cluster.node.config.rewrite import ConfText, replace_file
 from cluster.node.config.user_lines import UserLines
 from cluster.node.config.value_types import RewriteLine, c_text
@@ -328,7 +329,7 @@ class Config:
     def is_sensitive(self, name: bytes) -> bool:
         """Return whether the directive's value must not appear in MONITOR, SLOWLOG and the log."""
         row = BY_NAME.get(name.lower())
-        return row is not None and bool(row.flags & Flag.SENSITIVE)
+        return is_secret(name) if row is None else bool(row.flags & Flag.SENSITIVE)
 
     def set(self, pairs: Sequence[tuple[bytes, bytes]], *, is_local_client: bool = True, loading: bool = False) -> None:
         """Change directives, all or none. Raises CommandError with the reply."""
@@ -374,10 +375,12 @@ class Config:
         permission = self.settings.enable_protected_configs
         may_set_protected = permission == "yes" or (permission == "local" and is_local_client)
         rows = []
-        seen = set()
+        seen: set[bytes] = set()
         for name, _ in pairs:
             row = self._known(name.lower()) or self._offered(name.lower())
             if row is None:
+                if b"cluster-token" in seen:  # The name may be a token, which no reply shows.
+                    raise _refused(b"cluster-token", 'an unknown option follows. Two tokens need quotes: "NEW OLD"')
                 text = b"ERR Unknown option or number of arguments for CONFIG SET - '%b'" % name.partition(b"\0")[0]
                 raise CommandError(_one_line(text))
             if row.flags & Flag.IMMUTABLE:

@@ -87,7 +87,8 @@ def test_no_reply_shows_the_token() -> None:
     with ServerHarness(slowlog_log_slower_than=0) as bench:
         client, monitor = bench.connect(), bench.connect()
         monitor.ask("MONITOR")
-        client.ask("CONFIG", "SET", "cluster-token", NEW, OLD, NEW)
+        assert b"secret-" not in client.ask("CONFIG", "SET", "cluster-token", NEW, OLD, NEW)
+        client.ask("CONFIG", "SET", "cluster_token", NEW)
         replies = [client.ask("CONFIG", "SET", "Cluster-Token", *words) for words in ([NEW, OLD], [f"{NEW} {OLD}"])]
         assert replies[1] == b"+OK\r\n"
         for request in ("CONFIG GET cluster-token", "CONFIG GET *", "INFO everything", "SLOWLOG GET 100", "ACL LOG"):
