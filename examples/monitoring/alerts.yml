@@ -89,4 +89,4 @@ groups:
         expr: increase(redis_cluster_token_refusals[10m]) > 0
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "A peer has another cluster-token. CLUSTER INFO names its address."}
+        annotations: {summary: "A peer has another cluster-token, or none. The log names its address."}
