@@ -236,7 +236,8 @@ class Faults:
             return
         row = self._server.commands.resolve(argv)
         commands = commands_of(client, row, argv) if row is not None and row.accepts(len(argv)) else []
-        keys = None if is_upkeep(argv) else [key for command in commands for key in keys_of(*command)]
+        has_token = argv[0].lower() == b"config" and any(word.lower().endswith(b"token") for word in argv[:-1])
+        keys = None if has_token or is_upkeep(argv) else [key for command in commands for key in keys_of(*command)]
         try:
             self._record.add(client, argv, keys)
         except OSError as failure:

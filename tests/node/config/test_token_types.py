@@ -83,16 +83,21 @@ def test_config_rewrite_keeps_the_tokens(value: str, tmp_path: Path) -> None:
     assert bus_tokens(again.settings) == tuple(value.encode().split())
 
 
-def test_no_reply_shows_the_token() -> None:
-    with ServerHarness(slowlog_log_slower_than=0) as bench:
+def test_no_reply_and_no_record_shows_the_token(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    with ServerHarness(slowlog_log_slower_than=0, enable_debug_command="yes") as bench:
         client, monitor = bench.connect(), bench.connect()
         monitor.ask("MONITOR")
-        assert b"secret-" not in client.ask("CONFIG", "SET", "cluster-token", NEW, OLD, NEW)
+        assert client.ask("DEBUG", "FAULT", "RECORD", "1") == b"+OK\r\n"
+        refusal = client.ask("CONFIG", "SET", "cluster-token", NEW, OLD, NEW)
         client.ask("CONFIG", "SET", "cluster_token", NEW)
         replies = [client.ask("CONFIG", "SET", "Cluster-Token", *words) for words in ([NEW, OLD], [f"{NEW} {OLD}"])]
         assert replies[1] == b"+OK\r\n"
         for request in ("CONFIG GET cluster-token", "CONFIG GET *", "INFO everything", "SLOWLOG GET 100", "ACL LOG"):
             replies.append(client.ask(*request.split()))
 
-        assert b"secret-" not in b"".join([*replies, monitor.ask("PING")])
+        client.ask("DEBUG", "FAULT", "RECORD", "0")
+        record = Path("commands.record").read_bytes()
+        assert b"secret-" not in b"".join([refusal, *replies, monitor.ask("PING"), record])
+        assert b"quotes" in refusal and b"SLOWLOG" in record
         assert b"(redacted) (redacted)" in replies[2]
