@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import io
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 from redis import Redis
@@ -28,6 +29,19 @@ def test_a_node_of_redis_keeps_its_users_and_doctor_names_it() -> None:
         with contextlib.redirect_stdout(io.StringIO()) as output:
             main(["doctor", master.address])
         assert any("app" in line and real.address in line for line in output.getvalue().splitlines()), output.getvalue()
+
+
+def test_restore_does_not_ask_for_a_file_for_shared_users(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    with ClusterFixture(1, 0, cluster_share_users="yes") as cluster:
+        (node,) = cluster.calm().nodes
+        node.call("ACL", "SETUSER", "app")
+        main(["backup", node.address, str(tmp_path / "backup")])
+        node.call("ACL", "DELUSER", "app")
+
+        main(["restore", node.address, str(tmp_path / "backup"), "--yes", "--users"])
+
+        output = "".join(capsys.readouterr())
+        assert "Created users: app." in output and "A restart drops" not in output
 
 
 def test_a_password_changes_under_load_without_a_failed_request() -> None:

@@ -54,6 +54,8 @@ def read_libraries(link: Link) -> dict[str, str]:
 
 def save_changes(link: Link, *, has_settings: bool, has_users: bool) -> bool:
     """Write changed settings and users to the node's files. Return False if it has none."""
+    if has_users and info_field(call_text(link, "INFO", "unsaved"), "unsaved_users") == "0":
+        has_users = False  # The node saves shared users by itself.
     if has_users and read_setting(link, "aclfile"):
         call(link, "ACL", "SAVE")
         has_users = False
