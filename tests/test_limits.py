@@ -48,6 +48,7 @@ from cluster.persistence.rdb_reader import RdbParser, RdbSink
 from cluster.resp.replies import NESTING_MAX, InvalidReply, ReplyReader
 from cluster.scripting import engine
 from cluster.sentinel.hello_message import parse as parse_hello
+from cluster.sessions.session import BlockedState
 from cluster.settings import OutputBufferLimit, Settings
 from cluster.sharing.records import LimitError, Records
 from cluster.slots.moves import Moves
@@ -577,6 +578,18 @@ def _shared_records() -> None:
     with pytest.raises(LimitError, match="10000"):
         records.changed({b"more": b""}, "a")
     assert records.changed({b"0": None, b"more": b""}, "a")
+
+
+@row("input behind a [login that waits](shared-users.md#what-crosses-the-bus)")
+def _behind_a_login() -> None:
+    with ServerHarness(requirepass="secret") as bench:
+        bench.connect()
+        (session,) = bench.server.sessions.by_id.values()
+        bench.server.sessions.block(session, BlockedState("sharing", None, lambda: None))
+        bench.server.dispatcher.receive(session, bytes(MIB))
+        assert not session.closed
+        bench.server.dispatcher.receive(session, b"x")
+        assert session.closed
 
 
 @row("one shared user or library; all of a kind")

@@ -39,7 +39,7 @@ def matches(stored: bytes, hashed: bytes) -> bool:
     """Return whether a stored password is ``hashed``, or its salted form. A nearly right one takes no longer."""
     if compare_digest(stored, hashed):
         return True
-    return is_salted(stored) and compare_digest(stored, _derive(stored[:_SALT_END], hashed))
+    return is_salted(stored) and not is_salted(hashed) and compare_digest(stored, _derive(stored[:_SALT_END], hashed))
 
 
 @lru_cache(maxsize=4096)

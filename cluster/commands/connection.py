@@ -98,17 +98,20 @@ def reset(client: Session, argv: list[bytes]) -> bytes:
 # Authentication and names ---------------------------------------------------------------------------------------
 
 
-def _authenticate(client: Session, argv: list[bytes], name: bytes, password: bytes) -> None:
-    """Log the client in. On CommandError nothing has changed."""
+def _authenticate(client: Session, argv: list[bytes], name: bytes, password: bytes) -> bool:
+    """Log the client in. Return False if it waits for its refusal. Then, and on CommandError, nothing has changed."""
     server = client.server
     user = server.acl.authenticate(name, password)
     if user is None:
         server.access.note_denial(client, Reason.AUTH, argv[0], user_name=name)
+        if server.sharing is not None and server.sharing.refuses_later(client, name):
+            return False
         raise CommandError(errors.WRONGPASS)
     client.user = user
     if server.access.are_shared:
         client.password_hash = hash_password(password)
     server.sessions.set_authenticated(client, authenticated=True)
+    return True
 
 
 @command("auth")
@@ -121,19 +124,16 @@ def auth(client: Session, argv: list[bytes]) -> bytes | None:
         if sharing is not None and sharing.is_login_of_node(client, argv[1]):
             sharing.log_node_in(client, argv[2])
             return None
-        _authenticate(client, argv, argv[1], argv[2])
-    elif not client.server.acl.default.nopass:
-        _authenticate(client, argv, DEFAULT_NAME, argv[1])
-    else:
+    elif client.server.acl.default.nopass:
         raise CommandError(
             b"ERR AUTH <password> called without any password configured for the default user. Are you sure your "
             b"configuration is correct?"
         )
-    return OK
+    return OK if _authenticate(client, argv, argv[1] if len(argv) == 3 else DEFAULT_NAME, argv[-1]) else None
 
 
 @command("hello")
-def hello(client: Session, argv: list[bytes]) -> bytes:
+def hello(client: Session, argv: list[bytes]) -> bytes | None:
     try:
         return _hello(client, argv)
     except CommandError:
@@ -143,7 +143,7 @@ def hello(client: Session, argv: list[bytes]) -> bytes:
         raise
 
 
-def _hello(client: Session, argv: list[bytes]) -> bytes:
+def _hello(client: Session, argv: list[bytes]) -> bytes | None:
     """Switch the protocol and apply AUTH and SETNAME. A request with an invalid option changes nothing."""
     proto = client.encoder
     if len(argv) > 1:
@@ -165,8 +165,8 @@ def _hello(client: Session, argv: list[bytes]) -> bytes:
             position += 2
         else:
             raise CommandError(b"ERR Syntax error in HELLO option '%b'" % errors.quoted(argv[position]))
-    if login:
-        _authenticate(client, argv, login[0], login[1])
+    if login and not _authenticate(client, argv, login[0], login[1]):
+        return None
     if not client.authenticated and not (client.is_plain and client.server.settings.cluster_plain_open_sentinel):
         raise CommandError(
             b"NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> "

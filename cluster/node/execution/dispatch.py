@@ -27,6 +27,9 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
     from cluster.sessions.session import Session
 
+_BEHIND_LOGIN_BYTES_MAX: Final = 1 << 20
+"""The input that a stranger can pile up while its login waits."""
+
 
 def _next_unless_blocked(client: Client) -> list[bytes] | None:
     """Return a client's next request. The input behind a login that waits is parsed after that login."""
@@ -102,6 +105,8 @@ class Dispatcher:
         size = arriving_bytes + client.parser.buffered_bytes
         if self._limits_whole_input and client.transaction is not None:
             size += client.transaction.queued_bytes()
+        if not client.authenticated and client.blocked is not None and client.blocked.kind == "sharing":
+            return size > _BEHIND_LOGIN_BYTES_MAX
         return size > self._server.settings.client_query_buffer_limit
 
     def run_requests(self, client: Client, requests: list[list[bytes]], encoded: bytes | None = None) -> None:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
 from cluster.acl.checks import Reason
+from cluster.acl.passwords import is_salted
 from cluster.errors import CommandError
 from cluster.gossip import outgoing
 from cluster.gossip.messages import Header, Message, MessageType, Module
@@ -181,6 +182,18 @@ class Sharing:
 
         self._block(client, answer)
         self._step_soon()
+
+    def refuses_later(self, client: Session, name: bytes) -> bool:
+        """Return True if a wrong password was costly to check, and block the client until its refusal.
+
+        Otherwise one pipeline of wrong passwords would stall the node for seconds.
+        """
+        user, end_ms = self._server.acl.find(name), clock.monotonic_ms() + BUSY_TICK_MS
+        if user is None or not any(map(is_salted, user.passwords)) or not may_block(client):
+            return False
+        self._block(client, lambda now_ms: error(errors.WRONGPASS) if now_ms >= end_ms else None)
+        self._plan_tick(end_ms)
+        return True
 
     def _block(self, client: Session, answer: Callable[[int], bytes | None]) -> None:
         def cancel() -> None:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from cluster.acl.access import DEFAULT_NAME
 from cluster.acl.describe import describe_user
 from cluster.acl.errors import DefinitionError, RuleError, UnknownCommandError
-from cluster.acl.passwords import SALT_BYTES, hash_password, salted
+from cluster.acl.passwords import SALT_BYTES, hash_password, matches, salted
 from cluster.acl.users import User, merge_selectors
 from cluster.errors import CommandError
 from cluster.machine import MACHINE
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 LOCAL_PREFIX: Final = b"local:"
 """Users whose names begin so are not shared. They let an operator in who has lost all other passwords."""
 NODE_USER: Final = b"(node)"
+_NAMES_SHOWN: Final = 10
 _PASSWORD: Final = re.compile(rb"(?<= #)[0-9a-f]{64}")
 
 
@@ -49,12 +50,18 @@ class SharedUsers(SharedKind):
         self._salted_revision = 0
         """The last revision that had no bare hash."""
         self._has_warned = False
+        self._configured = {user.name: describe_user(user) for user in self._acl.users() if is_shared(user.name)}
+        """The configured users that no record has replaced in this process."""
+        if self._is_open():  # Nobody has configured this user, so it must not win against a password.
+            del self._configured[DEFAULT_NAME]
         records = self.engine.records
         if records.by_name:
-            server.log.notice(f"Shared users loaded from {self.path}. They replace configured users of the same names.")
-        new = [user for user in self._acl.users() if is_shared(user.name) and user.name not in records.by_name]
-        self.engine.propose({user.name: describe_user(user) for user in new})
+            server.log.notice(f"Shared users loaded from {self.path}")
+        self.engine.propose(self._configured)
         self.apply(records.by_name)
+
+    def _is_open(self) -> bool:
+        return self._acl.default.needs_no_password and self._acl.default.is_unrestricted
 
     # Changes ------------------------------------------------------------------------------------------------
 
@@ -77,12 +84,23 @@ class SharedUsers(SharedKind):
         return value if is_bus_protected(self._server.settings) else _salted(value)
 
     def apply(self, names: Iterable[bytes]) -> None:
+        outdated = []
         for name in filter(is_shared, names):
             value, present = self.engine.records.by_name[name].value, self._acl.find(name)
+            if name in self._configured and not _is_same(value or b"", self._configured[name]):
+                del self._configured[name]
+                outdated.append(name)
             if value is None and name != DEFAULT_NAME:
                 self._acl.remove(name)
             elif value is not None and (present is None or describe_user(present) != value):
                 self._acl.add(self._parse(name, value))
+        if outdated:
+            shown = ", ".join(map(_shown, outdated[:_NAMES_SHOWN])) + ", ..." * (len(outdated) > _NAMES_SHOWN)
+            self._server.log.warning(
+                f"WARNING: The cluster has changed or deleted these shared users: {shown}. This node ignores what "
+                "requirepass, user lines or aclfile said about them at its start. To change a shared user, use "
+                "CONFIG SET requirepass, ACL SETUSER or ACL LOAD on one node."
+            )
 
     def receive(self, node: Node, link: Link, note: Note) -> list[bytes]:
         """Also disconnect the clients that have logged in with an outdated password before the first comparison."""
@@ -117,7 +135,7 @@ class SharedUsers(SharedKind):
             self._has_warned = True
             self._server.log.warning(
                 "WARNING: Users are shared on a cluster bus without cluster-token and TLS. Any host that reaches the "
-                "bus port can change them."
+                "bus port can change them, and so read and write all data without a password. Set cluster-token."
             )
         news = {
             name: new_record(version.generation, version.counter, version.origin + "+", hidden)
@@ -132,9 +150,9 @@ class SharedUsers(SharedKind):
 
     def login_at(self, host: str, port: int) -> tuple[bytes, bytes] | None:
         """Return this node's own login for the server at an address, or None if ``masterauth`` applies."""
-        server, default = self._server, self._acl.default
+        server = self._server
         assert server.cluster is not None
-        if default.needs_no_password and default.is_unrestricted and not server.settings.masterauth:
+        if self._is_open() and not server.settings.masterauth:
             return None
         for node in server.cluster.nodes.values():
             if node.ip == host and port in (node.port, node.plain_port) and self.engine.shares(node):
@@ -150,6 +168,13 @@ class SharedUsers(SharedKind):
 def is_shared(name: bytes) -> bool:
     """Return whether a user with this name is shared."""
     return not name.startswith(LOCAL_PREFIX)
+
+
+def _is_same(value: bytes, configured: bytes) -> bool:
+    """Return whether a record's value is a configured one, perhaps with salted passwords."""
+    if _PASSWORD.sub(b"", value) != _PASSWORD.sub(b"", configured):
+        return False
+    return all(map(matches, _PASSWORD.findall(value), _PASSWORD.findall(configured)))
 
 
 def _salted(value: bytes) -> bytes:

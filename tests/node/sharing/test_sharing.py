@@ -287,6 +287,62 @@ def test_replication_and_the_plain_port_outlast_a_new_password_and_a_restart_wit
     assert ask(master, ["AUTH", "(node)", "guess"]) == "WRONGPASS"
 
 
+@pytest.mark.parametrize("token", ["none", "0123456789abcdef"])
+def test_the_log_names_a_configured_user_that_is_ignored(token: str) -> None:
+    world = start(replicas=1, requirepass="old", cluster_token=token)
+    replica = world.nodes[1]
+
+    def warnings_after_restart(**settings: str) -> list[str]:
+        replica.kill()
+        world.own_settings[replica.index] = dict(settings)
+        until_started(replica)
+        assert ask(replica, ["AUTH", "old"]) == b"OK"
+        return [line for line in replica.log if "This node ignores what requirepass" in line]
+
+    assert not warnings_after_restart()
+    (warning,) = warnings_after_restart(requirepass="edited")
+    assert "shared users: 'default'." in warning
+
+
+def test_a_first_password_in_the_files_protects_the_cluster_and_a_missing_one_does_not_open_it() -> None:
+    world = start()
+    master, edited, _ = world.nodes
+    edited.kill()
+    world.own_settings[edited.index] = {"requirepass": "first"}
+    until_started(edited)
+    world.shared.check_end()
+    master.kill()
+    until_started(master)
+
+    assert [do(node, "ACL", "WHOAMI") for node in world.nodes] == ["NOAUTH"] * 3
+    assert [ask(node, ["AUTH", "first"]) for node in world.nodes] == [b"OK"] * 3
+
+
+@pytest.mark.parametrize("login", [["AUTH"], ["HELLO", "2", "AUTH"]])
+def test_a_pipeline_of_wrong_passwords_does_not_stall_a_node_that_salts_them(login: list[str]) -> None:
+    world = start(replicas=0, requirepass="secret")
+    (node,) = world.nodes
+    began_ms = world.now_ms
+
+    replies = send(node, *[[*login, "former", f"wrong-{number}"] for number in range(5)], FORMER)
+    step_until(world, lambda: bool(replies))
+
+    assert all("WRONGPASS" in str(reply) for reply in replies[:5]) and replies[5] == b"OK"
+    assert 250 <= world.now_ms - began_ms < 600
+
+
+def test_a_promoted_replica_does_not_wait_for_its_lost_master() -> None:
+    world = start(kind=DurableWorld)
+    master = world.nodes[0]
+    world.run(1000)
+    world.partition([master])
+    step_until(world, lambda: any(node.serves(0) for node in world.nodes[1:]))
+    began_ms = world.now_ms
+
+    assert do(next(node for node in world.nodes[1:] if node.serves(0)), "ECHO", "x") == b"x"
+    assert world.now_ms - began_ms < 100
+
+
 def test_a_whole_move_needs_no_masterauth() -> None:
     world = start(masters=2, replicas=0, requirepass="secret")
     source, target = world.nodes
