@@ -17,6 +17,7 @@ class OwnShard:
     def __init__(self, durability: Durability) -> None:
         self._durability = durability
         self.shard = durability.shard
+        self._configured_mode = self.shard.ctx.settings.durable_writes
 
     @property
     def voters(self) -> tuple[str, ...]:
@@ -29,5 +30,6 @@ class OwnShard:
         return self._durability.is_wanted and not self.shard.is_active
 
     def give_up(self) -> None:
-        """Leave a durable shard that has promised nothing."""
+        """Leave a durable shard that has promised nothing, and return to the mode of the configuration."""
         self.shard.ctx.state.durable_members = ()
+        self.shard.want_mode(self._configured_mode)

@@ -70,6 +70,8 @@ class Card(NamedTuple):
     zone: str = ""
     is_confirming: bool = False
     """True in the last round of calls before the founding."""
+    is_void: bool = False
+    """True if nothing is lost when its founding begins anew."""
     has_keys: bool = False
     has_data: bool = False
     """True if it has a complete copy of its shard's data, or is receiving one."""
@@ -86,11 +88,6 @@ class Card(NamedTuple):
 
     def knows(self, node_id: str) -> bool:
         return node_id[:SHORT_ID_LENGTH] in self.known
-
-    @property
-    def is_void(self) -> bool:
-        """True if nothing is lost when this node's founding begins anew."""
-        return self.stage is Stage.FOUNDING and not self.has_keys
 
 
 def encode_card(card: Card) -> bytes:

@@ -101,6 +101,11 @@ class Forming:
         found = (entry for entry, one in self.calls.contacts.items() if one.answer and one.answer.card.node_id == my_id)
         return next(found, "")
 
+    @property
+    def is_void(self) -> bool:
+        """True if this node is in a founding that can begin anew."""
+        return self._upkeep is not None and self._upkeep.is_void
+
     def _card(self) -> Card:
         ctx, state, settings, shard = self._ctx, self._ctx.state, self._ctx.settings, self.own.shard
         record = Record() if self._upkeep is None else self._upkeep.record
@@ -114,6 +119,7 @@ class Forming:
             f"{zlib.crc32(repr(terms).encode()):x}",
             settings.availability_zone,
             is_confirming=self._round is not None,
+            is_void=self.is_void,
             has_keys=not ctx.facts.is_database_empty(),
             has_data=state.myself.is_master or has_data_of_shard(ctx) or shard.is_loading,
             mode=shard.charter.mode if shard.is_active else record.mode,
@@ -170,7 +176,7 @@ class Forming:
         elif stage in IN_CLUSTER:
             upkeep = self._upkeep or self._remember(Record())
             self.reason = upkeep.advance(survey)
-            if upkeep.must_begin_anew(survey, self._card):
+            if upkeep.must_begin_anew(survey):
                 self._begin_anew()
         elif self._upkeep is not None and stage is Stage.REMOVED:
             self._upkeep.record.stage, self._upkeep.record.mode = Stage.MEMBER, "no"  # For its return by add-node.
@@ -240,6 +246,7 @@ class Forming:
         ctx = self._ctx
         ctx.log(LogLevel.WARNING, "Cluster members: a member has lost its disk during the founding. It begins anew.")
         self._operations.leave_cluster()
+        self.own.give_up()
         self._upkeep, ctx.state.members_record, ctx.state.is_held = None, "", False
         self.calls.drop_all()
         ctx.todo(SAVE_UPDATE_FSYNC)

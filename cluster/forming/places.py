@@ -117,7 +117,8 @@ def find_place(survey: Survey, me: Card, replicas: int) -> Place | str:
     rows = [row for row in source.rows if row.node_id not in gone or row.slots & ~mine.slots]
     if mine.is_master:
         rows = [row._replace(master_id=me.node_id) if row.shard_id == mine.shard_id else row for row in rows]
-    mode = source.mode if mine.is_master and (not formers or _elects(source, formers[-1])) else "no"
+    may_elect = mine.is_master and (not formers or _elects(source, formers[-1]))
+    mode = max(card.mode for card in members) if may_elect else "no"  # "no" comes first, and "yes" last.
     return Place(Stage.JOINING, (*rows, mine), max(source.epoch, mine.epoch), mode, gone, former_ids, lost_id)
 
 

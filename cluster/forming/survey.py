@@ -54,6 +54,13 @@ class Survey:
             return f"{entries[0]} and {entries[1]} lead to the same node"
         return ""
 
+    def are_void(self, node_ids: Sequence[str]) -> bool:
+        """Return whether these nodes have all answered as void, in calls that began after the last loss of a disk."""
+        answers = self.answers.values()
+        lost_ms = max((answer.since_ms for answer in answers if answer.card.stage is Stage.EMPTY), default=0)
+        void = {answer.card.node_id for answer in answers if answer.card.is_void and answer.asked_ms >= lost_ms}
+        return void.issuperset(node_ids)
+
     def missing(self, rows: Sequence[Row]) -> list[Row]:
         """Return the nodes of the list that answer nowhere."""
         silent = [row for row in rows if not row.is_heard and row.node_id not in self.cards]

@@ -7,7 +7,6 @@ Units       Monotonic milliseconds.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from cluster.causes import Cause
@@ -185,12 +184,19 @@ class Upkeep:
             is_done = sum(link.state is ReplicaState.ONLINE for link in shard.replication.feed.replicas) >= needed
         return "" if is_done else "waiting for the first copy to each replica of my shard. Passwords need masterauth"
 
-    def must_begin_anew(self, survey: Survey, my_card: Callable[[], Card]) -> bool:
-        """Return whether a node of the founding is lost, and none has served or has a key."""
-        if self.record.stage is not Stage.FOUNDING or survey.gaps():
+    @property
+    def is_void(self) -> bool:
+        """True in a founding, while this node has no key and its shard cannot elect a master by itself."""
+        myself = self._ctx.state.myself
+        is_complete = len(self._own.voters) > len((myself.master or myself).replicas)
+        return self.record.stage is Stage.FOUNDING and not is_complete and self._ctx.facts.is_database_empty()
+
+    def must_begin_anew(self, survey: Survey) -> bool:
+        """Return whether a node of the founding is lost, and all others are void."""
+        if not self.is_void or survey.gaps():
             return False
         is_broken = any(node_id not in survey.cards for node_id in self.record.entries)
-        return is_broken and all(card.is_void for card in (my_card(), *survey.members()))
+        return is_broken and survey.are_void([card.node_id for card in survey.members()])
 
     # -- lost disks ---------------------------------------------------------------------------------
 
@@ -206,8 +212,7 @@ class Upkeep:
         if not master.has_lost_disk or not master.slot_count:
             self._orphaned_ms = 0
         elif not ctx.state.rules.is_elected_by_masters:
-            cards = [survey.cards.get(node.node_id) for node in master.replicas]
-            if all(card is not None and card.is_void for card in cards) and ctx.facts.is_database_empty():
+            if self.is_void and survey.are_void([node.node_id for node in master.replicas]):
                 self._own.give_up()  # The shard has never served. The heir begins it anew.
         elif not master.rules.is_elected_by_masters or not election.has_data_of_shard(ctx):
             pass

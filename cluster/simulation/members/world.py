@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, cast
 
 from cluster.forming.cards import Stage
+from cluster.forming.engine import Forming
 from cluster.placement import MINIMUM_MASTERS
 from cluster.simulation.machines.node import SimulatedNode
 from cluster.simulation.machines.server import DIR, PORT, SimulatedServer, address_of
@@ -54,10 +55,10 @@ class MembersWorld(World):
         """Return the nodes that run, and have loaded their data."""
         return [node for node in self.nodes if node.is_running and node.has_started]
 
-    def stages(self) -> list[Stage]:
-        """Return the stage of each node that has run, also of those that are down now."""
+    def engines(self) -> list[Forming]:
+        """Return the forming engine of each node that has run, also of those that are down now."""
         formings = [node.server.forming for node in self.nodes if node.has_started]
-        return [forming.engine.stage for forming in formings if forming is not None]
+        return [forming.engine for forming in formings if forming is not None]
 
     def with_names(self, text: str) -> str:
         for node in self.nodes:
@@ -104,7 +105,8 @@ class MembersWorld(World):
 
     def is_whole(self) -> bool:
         """Return whether all machines of the list serve in one cluster with complete shards."""
-        if len(self.started()) < len(self.nodes) or set(self.stages()) != {Stage.MEMBER} or not super().is_healed():
+        stages = {engine.stage for engine in self.engines()}
+        if len(self.started()) < len(self.nodes) or stages != {Stage.MEMBER} or not super().is_healed():
             return False
         addresses = {node.node_id: node.ip for node in self.nodes}
         sizes = Counter((node.state.myself.master or node.state.myself).node_id for node in self.nodes)
@@ -127,7 +129,7 @@ def _empty_disk(world: MembersWorld, machines: list[SimulatedServer], value: int
     """Kill a process or, with the value 1, cut its power, and empty its disk. Only a founding loses several disks."""
     for machine in machines:
         world.has_empty_disk &= not world.is_whole()
-        if not world.has_empty_disk or Stage.MEMBER not in world.stages():
+        if not world.has_empty_disk or all(engine.is_void or engine.stage is Stage.EMPTY for engine in world.engines()):
             machine.cut_power() if value else machine.kill()
             world.empty_disk(machine)
 
