@@ -157,8 +157,10 @@ class Election:
 
         The master has the node timeout to start. It also has a head start from the moment at which enough members run.
         """
-        shard, ctx = self._shard, self._ctx
+        shard, ctx, master = self._shard, self._ctx, self._ctx.state.myself.master
         if not shard.returned_ms or ctx.state.myself.is_master or ctx.state.manual.can_start:
+            return False
+        if master is not None and master.has_lost_disk:
             return False
         self._electable_ms = self._electable_ms or ctx.now_ms
         return ctx.age_ms(shard.returned_ms) < ctx.node_timeout_ms or ctx.age_ms(self._electable_ms) < PRECEDENCE_MS

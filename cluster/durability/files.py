@@ -4,6 +4,8 @@ Bookmarks   A bookmark is one word: ``shard:term:index:memory``, and then the pl
             before a bookmark has every write up to its position, and perhaps later ones. The places name that data
             exactly. So they count only if no command follows the bookmark.
 Invariants  Only the bookmarks that a member appends to its own file can be intact. A snapshot may return as a backup.
+            With ``cluster-members``, files that reach the position of a regular shutdown are intact too. So the shard
+            needs no operator if another member has lost its disk meanwhile.
             A position never moves back. A member keeps its old append-only file until its new data has a position.
 """
 
@@ -78,7 +80,8 @@ class Files:
         ``with_cluster``: all other nodes stop too.
         """
         if self._shard.has_data:
-            self._shard.farewell = f"{_WITH_CLUSTER if with_cluster else ''}{name}={self._format(Memory.WRITTEN)}"
+            trust = Memory.INTACT if self._shard.ctx.settings.cluster_members else Memory.WRITTEN
+            self._shard.farewell = f"{_WITH_CLUSTER if with_cluster else ''}{name}={self._format(trust)}"
             self._shard.save()
 
     @property
@@ -113,6 +116,8 @@ class Files:
         if (last := self._parse(last_bookmark)) is not None and position < last[0]:
             shard.log("my files are older than my last shutdown, so I may lack writes that I have acknowledged.")
             storage = Memory.LOST
+        elif last is not None and last[1] is Memory.INTACT:
+            memory = storage = Memory.INTACT
         if has_gap:
             self.spare_bookmark = f"{shard.charter.shard_id}:{position[0]}:{position[1]}:{int(min(memory, storage))}"
             return
