@@ -28,7 +28,7 @@ from cluster.forming.calls import ANSWER, QUESTION, Calls
 from cluster.forming.cards import GONE_MAX, IN_CLUSTER, SHORT_ID_LENGTH, Card, Record, Stage, decode_card, parse_record
 from cluster.forming.places import Place
 from cluster.forming.survey import Survey
-from cluster.forming.upkeep import Upkeep
+from cluster.forming.upkeep import FORGOTTEN, Upkeep
 from cluster.gossip import links
 from cluster.gossip.effects import LogLevel, RefuseReplicas
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
@@ -45,7 +45,8 @@ LOG_MS: Final = 2000
 """The least time between two reasons in the log."""
 
 _OUTSIDE: Final = {
-    Stage.OCCUPIED: "this node has keys or slots, and is in no cluster. Empty its directory to let it join",
+    Stage.OCCUPIED: "this node has keys or slots, and is in no cluster. Copy its files if you need them, and empty "
+    "its directory",
     Stage.REMOVED: "this node was reset. Add it with redis-cluster-cli add-node, or empty its directory",
     Stage.REPLACED: "an empty node has replaced this one, which keeps its data and does not serve. Copy its files if "
     "you need them, and empty its directory",
@@ -86,7 +87,7 @@ class Forming:
         state = self._ctx.state
         has_peers = any(not node.is_myself and not node.in_handshake for node in state.nodes.values())
         if self._upkeep is not None:
-            return self._upkeep.record.stage if has_peers else Stage.REMOVED
+            return self._upkeep.record.stage if has_peers or state.myself.slot_count else Stage.REMOVED
         if has_peers:
             return Stage.MEMBER  # An operator has made its cluster.
         is_empty = len(state.nodes) == 1 and not state.myself.slot_count and self._ctx.facts.is_database_empty()
@@ -196,7 +197,7 @@ class Forming:
 
     def _call(self, stage: Stage) -> None:
         upkeep, hurried_ms = self._upkeep, self.calls.hurried_ms
-        if upkeep is None or stage is not Stage.MEMBER or upkeep.has_vacancy:
+        if upkeep is None or stage is not Stage.MEMBER or upkeep.has_vacancy or self.reason == FORGOTTEN:
             self.calls.advance(lambda _entry: hurried_ms, self._card)
         else:
             heard = upkeep.heard_entries()

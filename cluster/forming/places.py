@@ -26,7 +26,7 @@ LOST_MASTERS: Final = f"most masters are away or have lost their disks. {TAKEOVE
 LOST_MEMBERS: Final = f"most members of the durable shard are away or have lost their disks. {TAKEOVER}"
 _IF_STUCK: Final = "If it cannot, send it CLUSTER FAILOVER TAKEOVER, or remove it with redis-cluster-cli del-node"
 _UNFIT: Final = {
-    Stage.OCCUPIED: "has keys or slots, and is in no cluster. Empty its directory",
+    Stage.OCCUPIED: "has keys or slots, and is in no cluster. Empty its directory, if you do not need them",
     Stage.REMOVED: "was reset. Empty its directory",
     Stage.REPLACED: "was replaced in a cluster. Empty its directory",
 }

@@ -27,6 +27,7 @@ HEARING_MS: Final = 200
 """The time in which the replicas of a lost master report their offsets."""
 TURN_MS: Final = 1000
 """The time that each of them has for its election, before the next one tries."""
+FORGOTTEN: Final = "the other members have removed this node. Empty its directory to let it join again"
 
 
 class Upkeep:
@@ -150,7 +151,9 @@ class Upkeep:
             card = answer.card
             if card.stage is Stage.MEMBER and not any(map(card.knows, state.nodes)):
                 return f"{entry} is in another cluster"
-        return ""
+        my_id = state.myself.node_id
+        peers = [card for card in survey.members() if card.node_id != my_id and card.node_id in state.nodes]
+        return FORGOTTEN if peers and not any(card.knows(my_id) for card in peers) else ""
 
     # -- the beginning ------------------------------------------------------------------------------
 

@@ -7,6 +7,7 @@ from unittest import mock
 
 import pytest
 
+from cluster.causes import CLUSTER_STOPPER
 from cluster.errors import CommandError
 from cluster.node.forming import LOOKUPS_MAX
 from cluster.simulation.machines.node import SimulatedNode
@@ -176,6 +177,62 @@ def test_the_loss_of_most_disks_waits_for_a_takeover(masters: int, replicas: int
     world.check_healed(LIMIT_MS)
 
 
+def test_a_survivor_that_has_forgotten_all_others_takes_new_members() -> None:
+    world = formed(1, 2)
+    survivor, *lost = world.nodes
+    for node in lost:
+        node.kill()
+    world.run(1000)
+    survivor.command("CLUSTER", "FAILOVER", "TAKEOVER")
+    world.run(3000)
+    for node in lost:
+        survivor.command("CLUSTER", "FORGET", node.node_id)
+    world.run(200)
+    assert field(survivor, "state") == "member"
+
+    lose_disks(world, *lost)
+
+    world.check_healed(LIMIT_MS)
+    world.history.check_end()
+
+
+@pytest.mark.slow
+def test_a_node_that_was_removed_in_its_absence_says_so() -> None:
+    world = formed(1, 2)
+    *others, node = world.nodes
+    node.kill()
+    for other in others:
+        other.command("CLUSTER", "FORGET", node.node_id)
+
+    node.start()
+    world.run(7000)
+
+    assert "have removed this node" in field(node, "waits")
+    assert [field(other, "waits") for other in others] == ["", ""]
+
+
+@pytest.mark.parametrize(
+    ("files", "with_cluster"), [({"appendfsync": "everysec"}, False), ({"appendonly": "no", "save": "3600 1"}, True)]
+)
+def test_a_durable_shard_returns_from_a_regular_stop_without_one_disk(
+    files: dict[str, str], with_cluster: bool
+) -> None:
+    world = formed(1, 2, cluster_node_timeout=15_000, **files)
+    world.run(200)
+    for node in world.nodes:
+        if with_cluster:
+            node.request([["CLIENT", "SETNAME", CLUSTER_STOPPER], ["SHUTDOWN", "SAVE", "NOW"]], lambda _replies: None)
+        else:
+            node.shut_down()
+    world.run_until(lambda: not any(node.is_running for node in world.nodes), 30_000)
+    world.empty_disk(next(node for node in world.nodes if node.state.myself.is_master))
+
+    world.heal()
+
+    world.run_until(world.is_whole, 5000)
+    world.history.check_end()
+
+
 @pytest.mark.slow
 def test_a_cluster_made_by_hand_gets_the_list_node_by_node_and_then_heals() -> None:
     world = machines(3, 1)
@@ -211,6 +268,47 @@ def test_in_a_list_of_addresses_an_empty_node_finds_its_former_self_after_a_swap
     world.heal()
 
     world.check_healed(LIMIT_MS)
+
+
+@pytest.mark.slow
+def test_an_empty_node_at_the_outdated_address_of_a_silent_member_does_not_replace_it() -> None:
+    world = formed(3, 1)
+    moved, emptied = [node for node in world.nodes if node.state.myself.is_replica][:2]
+    moved.kill()
+    emptied.kill()
+    world.empty_disk(emptied)
+    with mock.patch.object(world, "publish"):
+        world.move({emptied: moved.ip, moved: world.new_address()}, 0)
+
+    emptied.start()
+    world.run(5000)
+
+    assert (field(emptied, "state"), field(emptied, "entry")) == ("empty", f"{moved.name}:{PORT}")
+    world.publish(moved, 0)
+    world.publish(emptied, 0)
+    world.heal()
+    world.check_healed(LIMIT_MS)
+
+
+@pytest.mark.slow
+def test_an_empty_node_joins_neither_of_two_clusters_in_its_list() -> None:
+    world = machines(1, 2)
+    world.list_machines(6)
+    for index in range(6):
+        first = index // 3 * 3
+        world.own_settings[index] = {"cluster_members": " ".join(f"node{first + step}:{PORT}" for step in range(3))}
+    with mock.patch.object(world.checker, "note_working_masters"):  # Two clusters are meant here.
+        world.heal()
+        world.run_until(lambda: all(field(node, "state") == "member" for node in world.nodes), LIMIT_MS)
+        world.own_settings.clear()
+        for node in world.nodes:
+            node.command("CONFIG", "SET", "cluster-members", str(world.settings["cluster_members"]))
+
+        lose_disks(world, world.nodes[1])
+
+        await_reason(world.nodes[1], "are in different clusters")
+        await_reason(world.nodes[0], "is in another cluster")
+        assert [len(node.state.nodes) for node in world.nodes] == [3, 1, 3, 3, 3, 3]
 
 
 def test_a_node_with_keys_is_not_taken_into_a_cluster() -> None:
