@@ -206,7 +206,7 @@ def test_passwords_are_compared_in_constant_time(monkeypatch: pytest.MonkeyPatch
         seen.append((len(left), len(right)))
         return False
 
-    monkeypatch.setattr("cluster.acl.users.compare_digest", compare)
+    monkeypatch.setattr("cluster.acl.passwords.compare_digest", compare)
 
     assert locked.server.acl.authenticate(b"default", PASSWORD.encode()) is None
     assert locked.server.acl.authenticate(b"default", b"") is None
