@@ -135,7 +135,9 @@ class Sharing:
             return run(client, argv)  # The command comes from the master, from a file or from a whole move.
         self._refuse_uncommitted(client)
         libraries.begin_change()
-        reply = libraries.repeated_reply(argv) or run(client, argv)
+        repeated = libraries.repeated_reply(argv)
+        client.prevent_propagation = repeated is not None  # The changes of begin_change are in the stream already.
+        reply = repeated or run(client, argv)
         libraries.end_change()
         return self._confirm(client, libraries, reply)
 

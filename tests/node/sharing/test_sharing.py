@@ -459,6 +459,18 @@ def test_a_client_can_send_a_change_of_libraries_to_each_master_as_it_does_for_r
     assert do(world.nodes[0], "FUNCTION", "DELETE", "unknown") == "ERR"
 
 
+def test_a_repeated_change_that_brings_a_master_up_to_date_reaches_its_replica_once() -> None:
+    world = start(masters=2, replicas=1)
+    one, two = world.nodes[:2]
+    do(two, "CLIENT", "PAUSE", 5000, "WRITE")
+    assert do(one, "FUNCTION", "LOAD", library("a", "f")) == b"a"
+
+    assert ask(two, ["CLIENT", "UNPAUSE"], ["FUNCTION", "LOAD", library("a", "f")]) == b"a"
+
+    world.shared.check_end()
+    assert not any("CRITICAL" in line for node in world.nodes for line in node.log)
+
+
 def test_concurrent_libraries_with_the_same_function_end_the_same() -> None:
     world = start(masters=2, replicas=0)
     one, two = world.nodes
