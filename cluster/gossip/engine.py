@@ -617,8 +617,9 @@ class GossipEngine:
         """Start replication on a replica where it is off: it has just started, or has just got to know its master."""
         ctx, myself = self.ctx, self.ctx.state.myself
         master = myself.master if ctx.state.backup is Backup.NONE else None
-        if myself.is_replica and master is not None and master.has_address and not ctx.facts.is_replicating():
-            ctx.emit(StartReplication(master.ip, master.port))
+        if myself.is_replica and master is not None and not ctx.facts.is_replicating():
+            if master.has_address or ctx.settings.cluster_members:  # Only then can it replace an emptied master.
+                ctx.emit(StartReplication(master.ip, master.port))
 
     def before_sleep(self) -> list[Effect]:
         """Do the work that inputs left in ``todo``, then return all effects: local ones, the save, bus effects."""

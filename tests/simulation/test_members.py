@@ -311,6 +311,24 @@ def test_an_empty_node_joins_neither_of_two_clusters_in_its_list() -> None:
         assert [len(node.state.nodes) for node in world.nodes] == [3, 1, 3, 3, 3, 3]
 
 
+@pytest.mark.slow
+def test_a_replica_that_restarts_without_the_address_of_its_emptied_master_is_elected() -> None:
+    world = formed(3, 1, cluster_node_timeout=15_000)
+    replica, other = [node for node in world.nodes if node.state.myself.is_replica][:2]
+    other.kill()  # This delays the election.
+    former = replica.state.myself.master
+    assert former is not None
+    lose_disks(world, *(node for node in world.nodes if node.node_id == former.node_id))
+    world.run_until(lambda: "noaddr" in replica.synced_nodes_conf(), LIMIT_MS)
+    assert replica.state.myself.is_replica
+
+    replica.kill()
+    world.heal()
+
+    world.check_healed(LIMIT_MS)
+    world.history.check_end()
+
+
 def test_a_node_with_keys_is_not_taken_into_a_cluster() -> None:
     world = formed(3, 0)
     node = world.nodes[1]
