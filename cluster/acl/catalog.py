@@ -20,6 +20,7 @@ CATEGORIES: Final = (
     *("stream", "pubsub", "admin", "fast", "slow", "blocking", "dangerous", "connection", "transaction", "scripting"),
 )
 """All categories, in the order in which Redis lists and tries them."""
+MODULE_CATEGORIES: Final = ("json", "search")
 
 FUTURE: Final = 1 << 1023
 """The bit that stands for commands of future Redis versions: only +@all sets it."""

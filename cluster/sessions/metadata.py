@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
-from cluster.acl.catalog import CATEGORIES
+from cluster.acl.catalog import CATEGORIES, MODULE_CATEGORIES
 
 KeySpec = dict[str, Any]
 
@@ -95,7 +95,7 @@ class Metadata:
             found.add("read")
         if "admin" in flags:
             found.add("dangerous")
-        return [f"@{category}" for category in CATEGORIES if category in found]
+        return [f"@{category}" for category in (*CATEGORIES, *MODULE_CATEGORIES) if category in found]
 
 
 def _key_range(specs: Sequence[KeySpec]) -> tuple[int, int, int, bool]:

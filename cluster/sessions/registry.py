@@ -91,6 +91,7 @@ _HANDLER_MODULES: Final = (
     "cluster.commands.sort",
     "cluster.commands.hyperloglog",
     "cluster.commands.vector_sets",
+    "cluster.commands.modules",
     "cluster.commands.existence",
     "cluster.commands.keys",
     "cluster.commands.hashes",
@@ -228,7 +229,7 @@ class Command:
         self.declaration = declaration
         self.name = name.lower().encode()
         # Redis records no arity for the commands of modules. Routing and ACL rely on the key being there.
-        self.arity: int = -2 if arity == -1 and "module" in flags else arity
+        self.arity: int = -2 if arity == -1 and "module" in flags and specs else arity
         self.first_key: int = first
         self.last_key: int = last
         self.key_step: int = step
@@ -466,13 +467,18 @@ def recorded_names() -> Iterator[bytes]:
 
 def read_records(dialect: str) -> list[list[Any]]:
     """Return the commands, each with its subcommands, that ACL rules may name."""
-    later = {*recorded.LENT_BY_REDIS_8_8, *recorded.ONLY_REPLICATED}
+    later = {*recorded.LENT_BY_REDIS_8_8, *recorded.ONLY_REPLICATED, *_of_modules()}
     declared = [
         each.metadata.record(name)
         for name, each in _declarations.items()
         if each.metadata is not None and not each.metadata.permissions and name not in later
     ]
     return recorded.with_additions(recorded.own_records(dialect), declared)
+
+
+def _of_modules() -> list[str]:
+    """Return the names of the commands for JSON and search."""
+    return [name for name, each in _declarations.items() if each.metadata and "module" in each.metadata.flags]
 
 
 def _records_of_redis_8_8(names: Iterable[str]) -> list[list[Any]]:
@@ -494,6 +500,8 @@ def load_command_table(dialect: str, *, is_strict: bool = False) -> CommandTable
     later = _records_of_redis_8_8(recorded.LENT_BY_REDIS_8_8)
     borrows_later = DIALECTS[dialect].borrows_from_redis_8_8 and not is_strict
     records = recorded.with_additions(records, later if borrows_later else [])
+    of_modules = _records_of_redis_8_8(_of_modules())
+    records = recorded.with_additions(records, [] if is_strict else of_modules)
     table = CommandTable([row for record in records if (row := _build_row(record, declared)) is not None])
     permissions, arities = (recorded.LENT_BY_REDIS_8, recorded.BORROWED_ARITIES) if borrows else ({}, {})
     if borrows_later:
@@ -502,7 +510,10 @@ def load_command_table(dialect: str, *, is_strict: bool = False) -> CommandTable
         each.arity = arities.get(each.name, each.arity)
         if needed := permissions.get(each.name.decode()):
             each.acl_names = tuple(name.encode() for name in needed)
-    for others in (*map(recorded.changed_records, DIALECTS), later, _records_of_redis_8_8(recorded.ONLY_REPLICATED)):
+        elif "@json" in each.acl_categories or "@search" in each.acl_categories:
+            each.acl_names = (b"set" if each.is_write else b"get",)
+    only_replicated = _records_of_redis_8_8(recorded.ONLY_REPLICATED)
+    for others in (*map(recorded.changed_records, DIALECTS), later, of_modules, only_replicated):
         for record in recorded.flatten(others):
             if (declaration := declared.pop(record[0].lower(), None)) is not None:
                 foreign = Command(record, declaration.handler, declaration)

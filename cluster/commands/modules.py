@@ -1,0 +1,96 @@
+"""The rows of the commands that Redis 8 has from its modules for JSON and search.
+
+The handlers live in cluster/documents/ and cluster/search/, which a node imports at the first call. The handler of
+JSON.SET is the function ``json_set`` of the Python module that its row names.
+"""
+
+from __future__ import annotations
+
+import importlib
+from typing import Final
+
+from cluster.errors import CommandError
+from cluster.sessions.metadata import KeySpec, Metadata, key_range
+from cluster.sessions.registry import Handler, command
+from cluster.sessions.session import Session
+
+_READS: Final = [key_range("RO", "access")]
+_CHANGES: Final = [key_range("RW", "access", "update")]
+_GROWS: Final = "write denyoom"
+
+_JSON: Final[dict[str, tuple[int, str, list[KeySpec], str, str]]] = {
+    "json.arrappend": (-4, _GROWS, _CHANGES, "commands", "Append values to arrays"),
+    "json.arrindex": (-4, "readonly", _READS, "commands", "Find a value in arrays"),
+    "json.arrinsert": (-5, _GROWS, _CHANGES, "commands", "Insert values into arrays"),
+    "json.arrlen": (-2, "readonly", _READS, "commands", "Get the lengths of arrays"),
+    "json.arrpop": (-2, "write", _CHANGES, "commands", "Remove and return an element of arrays"),
+    "json.arrtrim": (5, "write", _CHANGES, "commands", "Keep only a range of arrays"),
+    "json.clear": (-2, "write", _CHANGES, "commands", "Empty arrays and objects, and set numbers to 0"),
+    "json.debug": (-2, "readonly", [key_range("RO", "access", first=2)], "commands", "Get the memory of values"),
+    "json.del": (-2, "write", _CHANGES, "commands", "Delete values"),
+    "json.forget": (-2, "write", _CHANGES, "commands", "Delete values"),
+    "json.get": (-2, "readonly", _READS, "commands", "Get values as JSON"),
+    "json.merge": (-4, _GROWS, _CHANGES, "commands", "Merge a patch into values"),
+    "json.mget": (-3, "readonly", [key_range("RO", "access", last=-2)], "commands", "Get values of several keys"),
+    "json.mset": (-4, _GROWS, [key_range("RW", "update", last=-1, step=3)], "commands", "Set values of several keys"),
+    "json.numincrby": (4, "write", _CHANGES, "commands", "Add to numbers"),
+    "json.nummultby": (4, "write", _CHANGES, "commands", "Multiply numbers"),
+    "json.numpowby": (4, "write", _CHANGES, "commands", "Raise numbers to a power"),
+    "json.objkeys": (-2, "readonly", _READS, "commands", "Get the names in objects"),
+    "json.objlen": (-2, "readonly", _READS, "commands", "Count the names in objects"),
+    "json.resp": (-2, "readonly", _READS, "commands", "Get values as nested replies"),
+    "json.set": (-4, _GROWS, _CHANGES, "commands", "Set values"),
+    "json.strappend": (-3, _GROWS, _CHANGES, "commands", "Append to strings"),
+    "json.strlen": (-2, "readonly", _READS, "commands", "Get the lengths of strings"),
+    "json.toggle": (-2, "write", _CHANGES, "commands", "Negate booleans"),
+    "json.type": (-2, "readonly", _READS, "commands", "Get the types of values"),
+}
+"""Arity, flags, keys, the Python module in cluster/documents/, and the summary."""
+
+_SEARCH: Final[dict[str, tuple[int, str, list[KeySpec], str, str]]] = {
+    "ft._list": (-1, "readonly", [], "commands", "List the indexes"),
+    "ft.aliasadd": (3, _GROWS, [], "commands", "Give an index another name"),
+    "ft.aliasdel": (2, "write", [], "commands", "Remove an alias"),
+    "ft.aliasupdate": (3, _GROWS, [], "commands", "Add an alias, or move it to another index"),
+    "ft.alter": (-2, _GROWS, [], "commands", "Add fields to an index"),
+    "ft.create": (-2, _GROWS, [], "commands", "Create an index"),
+    "ft.drop": (-2, "write", [], "commands", "Delete an index and its documents"),
+    "ft.dropindex": (-2, "write", [], "commands", "Delete an index"),
+    "ft.info": (-2, "readonly", [], "commands", "Describe an index"),
+    # Queries.
+    "ft.aggregate": (-3, "readonly", [], "result_commands", "Group, compute and sort the results of a query"),
+    "ft.cursor": (-4, "readonly", [], "result_commands", "Read or delete a cursor of FT.AGGREGATE"),
+    "ft.search": (-3, "readonly", [], "result_commands", "Find documents"),
+}
+"""The same for cluster/search/. An index is no key, so a cluster client may ask any node."""
+
+
+class _LateHandler:
+    """Imports a handler at its first call."""
+
+    def __init__(self, module: str, name: str) -> None:
+        self._module = module
+        self._name = name
+        self._handler: Handler | None = None
+
+    def run(self, client: Session, argv: list[bytes]) -> bytes | None:
+        if self._handler is None:
+            try:
+                self._handler = getattr(importlib.import_module(self._module), self._name.replace(".", "_"))
+            except (ImportError, OSError) as error:  # A library is missing, or the node has no file descriptor left.
+                raise CommandError(f"ERR cannot load the code of {self._name.upper()}: {error}".encode()) from None
+        return self._handler(client, argv)
+
+
+def _declare() -> None:
+    for rows, folder, category, owner in (
+        (_JSON, "documents", "json", "ReJSON"),
+        (_SEARCH, "search", "search", "search"),
+    ):
+        for name, (arity, flags, keys, module, summary) in rows.items():
+            docs = {"summary": summary, "group": "module", "module": owner}
+            metadata = Metadata(arity, f"{flags} module", category, keys=keys, docs=docs)
+            command(name, metadata=metadata)(_LateHandler(f"cluster.{folder}.{module}", name).run)
+
+
+_declare()
