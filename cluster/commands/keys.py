@@ -317,6 +317,8 @@ def _empty(client: Session, databases: list[Database], *, lazily: bool) -> None:
         client.server.watches.database_emptied(db)
         db.keyspace.count_changes(db.clear(lazily=counts_as_lazy))
         client.server.blocking.contents_replaced(db)
+        if db.index == 0:
+            client.server.loader.drop_indexes()
     if not lazily:
         RECLAIMER.write_off()
         RECLAIMER.drain(_FLUSH_NOW_US)
@@ -341,6 +343,8 @@ def swapdb(client: Session, argv: list[bytes]) -> bytes:
         databases[first].swap_contents(databases[second])
         client.server.blocking.contents_replaced(databases[first])
         client.server.blocking.contents_replaced(databases[second])
+        if client.server.search is not None and 0 in (first, second):
+            client.server.search.rebuild()
     client.db.keyspace.count_changes(1)
     return OK
 

@@ -158,6 +158,7 @@ class ClusterAdapter(ReplicationFacts):
         """Delete all keys, also from the append-only file. With old keys, the next start would claim their slots."""
         self._server.tracking.all_keys_gone()
         self._server.keyspace.flush_all()
+        self._server.loader.drop_indexes()
         self._server.ledger_records.shard_left()
         self._server.keyspace.propagate(0, Housekeeping((b"FLUSHALL",)))
 

@@ -78,6 +78,7 @@ if TYPE_CHECKING:
     from cluster.node.monitoring.log import Log
     from cluster.node.moves.adapter import MoveAdapter
     from cluster.node.sharing.adapter import Sharing
+    from cluster.search.catalog import Catalog
 
 
 class Server:
@@ -118,6 +119,8 @@ class Server:
         self.keyspace.now_ms = clock.unix_ms()
         self.keyspace.report_exception = RECLAIMER.report_exception = self.report_exception
         self.collector = Collector()
+        self.search: Catalog | None = None
+        """The search indexes; None until a client or a file names one."""
 
         # Clients
         known = partial(with_sentinel, records) if self.settings.cluster_plain_port else records

@@ -147,6 +147,8 @@ def write_commands(
         write(b"#TS:%d\r\n" % timestamp_unix_s)
     for entry in options.ledger:
         write(_encode(tuple(entry_command(entry))))
+    for words in options.indexes:  # Before the keys, so that SKIPINITIALSCAN skips none.
+        write(_encode(tuple(words)))
     for source in options.functions:
         write(_encode((b"FUNCTION", b"LOAD", source)))
     count = 0

@@ -54,6 +54,8 @@ class SnapshotScheduler:
     """Returns the position of the data set in a durable shard, or nothing."""
     ledger: Callable[[], Sequence[Entry]] = tuple
     """Returns the entries about whole moves of slots, which are part of every snapshot."""
+    indexes: Callable[[], Sequence[Sequence[bytes]]] = tuple
+    """Returns the commands that create the search indexes, which are part of every snapshot."""
 
     child: ChildProcess | None = None
     last_save_unix_s: int = 0
@@ -118,6 +120,7 @@ class SnapshotScheduler:
                 place=place,
                 bookmark=self.bookmark(),
                 ledger=self.ledger(),
+                indexes=self.indexes(),
                 functions=self.functions(),
                 usage=saved_use(settings.maxmemory_policy),
             ),

@@ -15,6 +15,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import quote_from_bytes, unquote_to_bytes
 
 import attrs
 
@@ -53,6 +54,8 @@ PROGRESS_KEYS: Final = 1024
 LOAD_SLICE_KEYS: Final = 1000
 BOOKMARK_FIELD: Final = b"durable-bookmark"
 LEDGER_FIELD: Final = b"hashslot-moves"
+INDEXES_FIELD: Final = b"hashslot-indexes"
+"""The commands that create search indexes and aliases: a line for each, with percent-encoded words."""
 
 
 @attrs.frozen
@@ -74,6 +77,8 @@ class SnapshotOptions:
     """The position in a durable shard."""
     ledger: Sequence[Entry] = ()
     """The whole moves of slots that the shard knows."""
+    indexes: Sequence[Sequence[bytes]] = ()
+    """The commands that create the search indexes and their aliases."""
     is_aof_base: bool = False
     functions: Sequence[bytes] = ()
     include_keys: bool = True
@@ -128,7 +133,14 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
         yield BOOKMARK_FIELD, options.bookmark.encode()
     if options.ledger and options.include_keys:
         yield LEDGER_FIELD, "\n".join(map(format_entry, options.ledger)).encode()
+    if options.indexes and options.include_keys:
+        yield INDEXES_FIELD, "\n".join(" ".join(map(quote_from_bytes, words)) for words in options.indexes).encode()
     yield b"aof-base", b"%d" % options.is_aof_base
+
+
+def index_commands(aux: Mapping[bytes, bytes]) -> list[list[bytes]]:
+    """Return the commands that create the search indexes and aliases of a snapshot."""
+    return [list(map(unquote_to_bytes, line.split(b" "))) for line in aux.get(INDEXES_FIELD, b"").splitlines()]
 
 
 def _write_database(

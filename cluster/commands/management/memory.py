@@ -77,6 +77,8 @@ def memory_stats(client: Session, argv: list[bytes]) -> bytes:
         b"functions.caches": client.server.scripting.library_bytes(),
         b"script.VMs": client.server.scripting.eval_bytes() + client.server.scripting.functions.used_bytes(),
     }
+    if memory.indexes:
+        fields[b"search.indexes"] = memory.indexes
     for database in memory.databases:
         tables = {
             b"overhead.hashtable.main": database.main_bytes,

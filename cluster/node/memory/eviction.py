@@ -138,7 +138,9 @@ class MemoryLimit:
 
     def _counted_bytes(self) -> int:
         """Return the memory that evictions can free."""
-        return self._keyspace.table_bytes() + (self._server.tracking.memory_bytes if self._keyspace.observed else 0)
+        if not self._keyspace.observed:
+            return self._keyspace.table_bytes()
+        return self._keyspace.table_bytes() + self._server.tracking.memory_bytes + self._server.memory.indexes_bytes()
 
     def _measure(self) -> int:
         """Measure and return the memory that counts towards the limit."""

@@ -1,8 +1,8 @@
 """The used memory of a server: what ``used_memory`` shows and ``maxmemory`` limits.
 
 Counted     Keys and values, by their tables (native/table.py); clients and their buffers; the buffers of replication,
-            the append-only file and the cluster bus; the sources of scripts; tracked keys; the ACL log; deleted
-            values that wait to be freed (keyspace/reclaim.py). No allocator is asked.
+            the append-only file and the cluster bus; the sources of scripts; tracked keys; the ACL log; search
+            indexes; deleted values that wait to be freed (keyspace/reclaim.py). No allocator is asked.
 Not counted The program itself, Lua and OpenSSL, as in Redis. Replies that leave at the end of the pass: messages about
             evicted keys would evict more keys.
 """
@@ -55,9 +55,14 @@ class MemoryMeter:
         used += server.scripting.cached_bytes() + server.scripting.library_bytes()
         used += server.acl.log.text_bytes + RECLAIMER.counted_bytes()
         used += server.slow_log.text_bytes + server.large_requests.text_bytes + server.large_replies.text_bytes
-        used += 0 if server.moves is None else server.moves.exports.buffer_bytes
+        used += self.indexes_bytes() + (0 if server.moves is None else server.moves.exports.buffer_bytes)
         self.peak_bytes = max(self.peak_bytes, used)
         return used
+
+    def indexes_bytes(self) -> int:
+        """Return the memory of the search indexes."""
+        search = self._server.search
+        return 0 if search is None else search.memory_bytes
 
     def clients_bytes(self) -> int:
         """Return the memory that clients other than replicas keep from one pass to the next."""

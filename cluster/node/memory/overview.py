@@ -91,11 +91,12 @@ class MemoryOverview:
         self.backlog = shared - self.replicas
         self.clients = meter.clients_bytes()
         self.cluster_links = meter.links_bytes()
+        self.indexes = meter.indexes_bytes()
         shows_all = server.settings.dialect.shows_emptied_databases
         databases = [DatabaseOverhead(in_use[index]) for index in sorted(in_use)]
         self.databases = [database for database in databases if database.keys or shows_all]
         tables = sum(database.main_bytes + database.expires_bytes for database in self.databases)
-        self.overhead = min(self.startup + shared + self.clients + self.cluster_links + tables, used)
+        self.overhead = min(self.startup + shared + self.clients + self.cluster_links + self.indexes + tables, used)
         """The memory that is not data, at most all used memory."""
 
     @property

@@ -266,6 +266,8 @@ def _memory(server: Server, text: list[str]) -> None:
         f"mem_clients_normal:{memory.clients}\r\n"
         f"mem_cluster_links:{memory.cluster_links}\r\n"
     )
+    if memory.indexes:
+        text.append(f"search_used_memory_indexes:{memory.indexes}\r\n")
     if dialect in IN_VALKEY:
         text.append("mem_cluster_slot_import:0\r\nmem_cluster_slot_export:0\r\n")
     text.append(f"mem_aof_buffer:{server.aof.buffer_bytes}\r\nmem_allocator:python\r\n")

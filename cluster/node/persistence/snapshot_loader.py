@@ -14,7 +14,7 @@ from cluster.errors import RdbError, UnknownRdbFormat
 from cluster.keyspace.effects import Housekeeping
 from cluster.machine import MACHINE
 from cluster.persistence.rdb_reader import LoadCounts, LoadPolicy, RdbParser
-from cluster.persistence.snapshot import BOOKMARK_FIELD, LOAD_SLICE_KEYS, KeyspaceSink, load_file
+from cluster.persistence.snapshot import BOOKMARK_FIELD, LOAD_SLICE_KEYS, KeyspaceSink, index_commands, load_file
 from cluster.scripting.functions import Collection, LibraryError
 
 if TYPE_CHECKING:
@@ -126,14 +126,28 @@ class SnapshotLoader:
         )
 
     def drop_data(self) -> None:
-        """Drop the keys, the ledger and the function libraries, for a load or after one that was given up."""
+        """Drop the keys, indexes, ledger and function libraries, for a load or after one that was given up."""
         server = self._server
         for database in server.keyspace.databases:
             server.watches.database_emptied(database)
         server.tracking.all_keys_gone()
         server.keyspace.flush_all()
+        self.drop_indexes()
         server.ledger_records.data_dropped()
         server.scripting.functions.replace_all(Collection())
+
+    def drop_indexes(self) -> None:
+        """Drop the search indexes, because database 0 was emptied."""
+        if self._server.search is not None:
+            self._server.search.replace([])
+
+    def take_indexes(self, parser: RdbParser) -> None:
+        """Replace the search indexes with those of a snapshot whose keys are loaded, and begin to build them."""
+        self.drop_indexes()
+        if commands := index_commands(parser.aux):
+            from cluster.search.catalog import catalog_of  # noqa: PLC0415 - a node without indexes never loads it.
+
+            catalog_of(self._server).replace(commands)
 
     def reload(self, client: Client, *, flush: bool, merge: bool) -> bool:
         """Load the snapshot file within this call, into the present keyspace or the emptied one (DEBUG RELOAD).
@@ -144,6 +158,7 @@ class SnapshotLoader:
         if flush:
             server.tracking.all_keys_gone()
             server.keyspace.flush_all()
+            self.drop_indexes()
             server.scripting.functions.replace_all(Collection())
         sink = self.sink(server.keyspace, allow_duplicates=merge)
         policy = self.policy(keeps_expired=self._is_replica(), skips_checksum=server.debug.skip_checksum_validation)
@@ -156,11 +171,15 @@ class SnapshotLoader:
                 loaded_keys = parser.counts.keys_loaded
                 self.last_load = parser.counts
             server.ledger_records.snapshot_reloaded(parser)
+            if flush:
+                self.take_indexes(parser)
         except (OSError, RdbError) as failure:
             server.log.warning(str(failure))
             return False
         finally:
             self.end_loading()
+            if not flush and server.search is not None:
+                server.search.rebuild()
         return True
 
     def rest_in_load(self, count: int, client: Client) -> None:
@@ -215,6 +234,7 @@ class SnapshotLoader:
         server.log.notice(f"DB loaded from disk: {elapsed:.3f} seconds")
         if parser is not None:
             server.ledger_records.snapshot_loaded(parser)
+            self.take_indexes(parser)
             self._restore_history(parser)
             # Replicas that continue from this offset still have these keys, and need the deletions.
             for database, key in expired:

@@ -35,6 +35,7 @@ class Snapshots:
             functions=server.scripting.functions.sources,
             bookmark=lambda: server.shard.snapshot_bookmark(),  # noqa: PLW0108 - ``server.shard`` can be replaced.
             ledger=server.ledger_records.to_save,
+            indexes=lambda: () if server.search is None else server.search.commands(),
             last_save_unix_s=clock.unix_ms() // 1000,
         )
         self.is_relaying = False

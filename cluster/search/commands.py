@@ -1,0 +1,185 @@
+"""The commands that define and describe indexes.
+
+A master of Redis sends its replicas variants that tolerate a repetition, such as FT._CREATEIFNX. Its append-only files
+have them too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from cluster import clock, errors
+from cluster.acl.selectors import READ, WRITE
+from cluster.errors import CommandError
+from cluster.resp.encode import OK, bulk
+from cluster.search.catalog import FIRST_SLICE_US, catalog_of, postpone
+from cluster.search.description import counters_of, describe
+from cluster.search.schema import Definition, parse_definition, with_fields
+from cluster.sessions.blocking import may_block
+from cluster.sessions.registry import Handler
+from cluster.sessions.session import Session
+
+DELETED_AT_ONCE: Final = 128
+"""The number of documents by which each step of FT.DROPINDEX DD shrinks the index."""
+MAX_ALIAS_BYTES: Final = 64 * 1024
+_INDEX_EXISTS: Final = b"Index already exists"
+_ALIAS_EXISTS: Final = b"Alias already exists"
+_NO_ALIAS: Final = b"Alias does not exist"
+_NO_INDEX_TO_DROP: Final = b"Unknown Index name"
+
+
+def _changed(client: Session) -> bytes:
+    client.db.count_changes()
+    return OK
+
+
+def _define(client: Session, definition: Definition, *, scans: bool) -> bytes:
+    catalog = catalog_of(client.server)
+    catalog.build(catalog.define(definition, scans=scans), FIRST_SLICE_US)
+    return _changed(client)
+
+
+def ft_create(client: Session, argv: list[bytes]) -> bytes:
+    if client.db.index:
+        raise CommandError(b"Cannot create index on db != 0")
+    catalog = catalog_of(client.server)
+    if argv[1] in catalog.followers or argv[1] in catalog.aliases:
+        raise CommandError(_INDEX_EXISTS)
+    definition = parse_definition(argv[1:])
+    return _define(client, definition, scans=not definition.skips_initial_scan)
+
+
+def ft_alter(client: Session, argv: list[bytes]) -> bytes:
+    definition = catalog_of(client.server).follower(argv[1], client.db).definition
+    words = [word.upper() for word in argv[2:4]]
+    if words[:1] == [b"SKIPINITIALSCAN"]:
+        raise CommandError(b"SKIPINITIALSCAN is not supported in FT.ALTER")
+    if words[:1] != [b"SCHEMA"]:
+        raise CommandError(b"ALTER must be followed by SCHEMA")
+    if words[1:] != [b"ADD"]:
+        raise CommandError(b"Unknown action passed to ALTER SCHEMA")
+    return _define(client, with_fields(definition, argv[4:]), scans=True)
+
+
+# Dropping ---------------------------------------------------------------------------------------------------
+
+
+def _has_option(argv: list[bytes], option: bytes) -> bool:
+    """Return whether the option follows the name. redis-py sends an empty word in its place."""
+    if len(argv) > 3 or (len(argv) == 3 and argv[2].upper() not in (option, b"")):
+        raise CommandError(b"Unknown argument" if len(argv) == 3 else errors.SYNTAX)
+    return len(argv) == 3 and argv[2] != b""
+
+
+def ft_dropindex(client: Session, argv: list[bytes]) -> bytes | None:
+    return _drop(client, argv[1], deletes=_has_option(argv, b"DD"))
+
+
+def ft_drop(client: Session, argv: list[bytes]) -> bytes | None:
+    return _drop(client, argv[1], deletes=not _has_option(argv, b"KEEPDOCS"))
+
+
+def may_use(client: Session, needed: int) -> Callable[[bytes], bool]:
+    """Return the test whether the key patterns of the client's user give these permissions on a key."""
+    selectors = client.user.selectors
+    if any(selector.all_keys for selector in selectors):
+        return lambda _key: True
+    return lambda key: any(selector.allows_key(key, needed) for selector in selectors)
+
+
+def _drop(client: Session, name: bytes, *, deletes: bool) -> bytes | None:
+    """Drop an index. Many documents go in steps before it, each a run of this request.
+
+    The index stays until the last step. So a document that a client writes after the index is gone is never deleted.
+    """
+    catalog = catalog_of(client.server)
+    follower = catalog.follower(name, client.db, _NO_INDEX_TO_DROP)
+    if deletes:
+        if catalog.wait_until_built(client, name):
+            return None
+        catalog.build(follower, None)
+        size = len(follower.index)
+        # Each step also deletes as many documents as other clients have added since the last one.
+        goal = min(size, follower.goal or size) - DELETED_AT_ONCE if may_block(client) else 0
+        deleted = catalog.delete_documents(follower, size - goal, may_use(client, WRITE))
+        if goal > 0 and deleted == size - goal:
+            follower.goal = goal
+            client.propagated_commands = []
+            postpone(client, clock.monotonic_ms() + 1)
+            return None
+    catalog.drop(follower.definition.name)
+    client.propagated_commands = [[b"FT.DROPINDEX", follower.definition.name]]
+    return _changed(client)
+
+
+# Aliases ----------------------------------------------------------------------------------------------------
+
+
+def ft_aliasadd(client: Session, argv: list[bytes]) -> bytes:
+    if argv[1] in catalog_of(client.server).aliases:
+        raise CommandError(_ALIAS_EXISTS)
+    return ft_aliasupdate(client, argv)
+
+
+def ft_aliasupdate(client: Session, argv: list[bytes]) -> bytes:
+    catalog, alias, name = catalog_of(client.server), argv[1], argv[2]
+    if name not in catalog.followers or client.db.index:
+        raise CommandError(b"Unknown index name (or name is an alias itself)")
+    if alias in catalog.followers:
+        raise CommandError(b"Alias conflicts with an existing index name")
+    if len(alias) > MAX_ALIAS_BYTES:
+        raise CommandError(b"An alias is limited to %d bytes" % MAX_ALIAS_BYTES)
+    catalog.set_alias(alias, name)
+    return _changed(client)
+
+
+def ft_aliasdel(client: Session, argv: list[bytes]) -> bytes:
+    catalog = catalog_of(client.server)
+    if argv[1] not in catalog.aliases or client.db.index:
+        raise CommandError(_NO_ALIAS)
+    catalog.remove_alias(argv[1])
+    return _changed(client)
+
+
+# Describing -------------------------------------------------------------------------------------------------
+
+
+def ft__list(client: Session, argv: list[bytes]) -> bytes:
+    if len(argv) > 1:
+        raise CommandError(errors.SYNTAX)
+    catalog = client.server.search
+    return client.encoder.set([] if catalog is None or client.db.index else list(map(bulk, catalog.followers)))
+
+
+def ft_info(client: Session, argv: list[bytes]) -> bytes:
+    if len(argv) > 2:
+        raise CommandError(errors.SYNTAX)
+    follower = catalog_of(client.server).follower(argv[1], client.db)
+    failure = follower.last_failure
+    if failure is not None and not may_use(client, READ)(failure[1]):
+        failure = None
+    return describe(client.encoder, follower.definition, counters_of(follower), failure)
+
+
+# The variants of a master of Redis --------------------------------------------------------------------------
+
+
+def _tolerating(handler: Handler, refusal: bytes) -> Handler:
+    def run(client: Session, argv: list[bytes]) -> bytes | None:
+        try:
+            return handler(client, argv)
+        except CommandError as error:
+            if not error.message.startswith(refusal):
+                raise
+            return OK
+
+    return run
+
+
+ft__createifnx = _tolerating(ft_create, _INDEX_EXISTS)
+ft__alterifnx = _tolerating(ft_alter, b"Duplicate field in schema")
+ft__dropifx = _tolerating(ft_drop, _NO_INDEX_TO_DROP)
+ft__dropindexifx = _tolerating(ft_dropindex, _NO_INDEX_TO_DROP)
+ft__aliasaddifnx = _tolerating(ft_aliasadd, _ALIAS_EXISTS)
+ft__aliasdelifx = _tolerating(ft_aliasdel, _NO_ALIAS)

@@ -1,0 +1,115 @@
+"""The reply of FT.INFO. Its first entries have Redis's order, because libraries read them by position."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from cluster.resp.encode import Encoder, array, bulk, integer
+from cluster.search.follower import Follower
+from cluster.search.schema import DEFAULT_STOPWORDS, HINTS, Definition, Field, Kind, Vector
+
+_MEGABYTE: Final = 1024 * 1024
+_DEFAULT_TUNING: Final[dict[str, dict[bytes, bytes]]] = {
+    "FLAT": {},
+    "HNSW": {b"M": b"16", b"EF_CONSTRUCTION": b"200"},
+    "SVS-VAMANA": {b"GRAPH_MAX_DEGREE": b"32", b"CONSTRUCTION_WINDOW_SIZE": b"200"},
+}
+
+
+def counters_of(follower: Follower) -> dict[bytes, float]:
+    """Return the figures of an index on this node."""
+    index = follower.index
+    return {
+        b"num_docs": len(index),
+        b"max_doc_id": index.last_id,
+        b"num_terms": index.term_count,
+        b"num_records": index.record_count,
+        b"total_index_memory_sz_mb": follower.memory_bytes / _MEGABYTE,
+        b"hash_indexing_failures": follower.failures,
+        b"indexing": int(follower.is_building),
+        b"percent_indexed": follower.progress,
+        b"number_of_uses": follower.uses,
+    }
+
+
+def describe(
+    encoder: Encoder, definition: Definition, counters: Mapping[bytes, float], failure: tuple[bytes, bytes] | None
+) -> bytes:
+    """Return the reply. ``failure`` has the reason and the key of the last document that could not be indexed."""
+    reply: dict[bytes, Any] = {
+        b"index_name": definition.name,
+        b"index_options": [hint for hint in HINTS if hint in definition.hints],
+        b"index_definition": _rules(definition),
+        b"attributes": [_attribute(field, is_resp3=encoder.version == 3) for field in definition.fields],
+        **counters,
+    }
+    if definition.stopwords is not DEFAULT_STOPWORDS:
+        reply[b"stopwords_list"] = sorted(definition.stopwords)
+    reason, key = failure or (b"N/A", b"N/A")
+    reply[b"Index Errors"] = {
+        b"indexing failures": counters[b"hash_indexing_failures"],
+        b"last indexing error": reason,
+        b"last indexing error key": key,
+    }
+    return _encode(encoder, reply)
+
+
+def _rules(definition: Definition) -> dict[bytes, Any]:
+    rules = {
+        b"key_type": b"JSON" if definition.is_json else b"HASH",
+        b"prefixes": list(definition.prefixes),
+        b"filter": definition.filter,
+        b"default_language": None if definition.language == "english" else definition.language.encode(),
+        b"language_field": definition.language_field,
+        b"default_score": definition.score,
+        b"score_field": definition.score_field,
+    }
+    return {name: value for name, value in rules.items() if value is not None}
+
+
+def _attribute(field: Field, *, is_resp3: bool) -> object:
+    pairs: dict[bytes, Any] = {b"identifier": field.path, b"attribute": field.name, b"type": field.kind.value}
+    if field.kind is Kind.TEXT:
+        pairs[b"WEIGHT"] = field.weight
+    elif field.kind is Kind.TAG:
+        pairs[b"SEPARATOR"] = field.separator
+    elif field.vector is not None:
+        pairs |= _vector(field.vector)
+    options = {
+        b"CASESENSITIVE": field.is_case_sensitive,
+        b"SORTABLE": field.is_sortable,
+        b"UNF": field.is_unnormalized or (field.is_sortable and field.kind is Kind.NUMERIC),
+        b"NOSTEM": not field.is_stemmed,
+        b"NOINDEX": not field.is_indexed,
+        b"WITHSUFFIXTRIE": field.has_suffix_trie,
+        b"INDEXEMPTY": field.indexes_empty,
+        b"INDEXMISSING": field.indexes_missing,
+    }
+    flags = [name for name, is_set in options.items() if is_set]
+    return {**pairs, b"flags": flags} if is_resp3 else [*(part for pair in pairs.items() for part in pair), *flags]
+
+
+def _vector(vector: Vector) -> dict[bytes, Any]:
+    pairs: dict[bytes, Any] = {
+        b"algorithm": vector.algorithm.encode(),
+        b"data_type": vector.element_type.encode(),
+        b"dim": vector.dimensions,
+        b"distance_metric": vector.metric.encode(),
+    }
+    for name, word in (_DEFAULT_TUNING[vector.algorithm] | dict(vector.tuning)).items():
+        pairs[name if name == b"M" else name.lower()] = int(word) if word.isdigit() and len(word) < 19 else word
+    return pairs
+
+
+def _encode(encoder: Encoder, value: object) -> bytes:
+    if isinstance(value, dict):
+        return encoder.map([_encode(encoder, part) for pair in value.items() for part in pair])
+    if isinstance(value, list):
+        return array([_encode(encoder, part) for part in value])
+    if isinstance(value, float):
+        return encoder.double(value)
+    if isinstance(value, int):
+        return integer(value)
+    assert isinstance(value, bytes)
+    return bulk(value)

@@ -1,0 +1,97 @@
+"""Keeps one index equal to the keys of a database.
+
+The catalog reports each changed key. A scan adds the keys that were there before, in steps. It finds every key that
+exists all the time, and the others are reported, so the index is complete when the scan ends.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from cluster import clock
+from cluster.errors import CommandError
+from cluster.keyspace.database import Database
+from cluster.search.extraction import Extractor
+from cluster.search.index import Index
+from cluster.search.schema import Definition
+
+_KEYS_AT_ONCE: Final = 64
+_FIELD_BYTES: Final = 1024
+"""The memory of a field's description and of its empty structures."""
+
+
+class Follower:
+    """An index with its definition, the state of its scan, and its counters."""
+
+    def __init__(self, definition: Definition, database: Database, *, scans: bool = True) -> None:
+        """Raises CommandError if a path or the filter is malformed."""
+        self.definition = definition
+        self._extractor = Extractor(definition)
+        self._database = database
+        self.index = Index(definition)
+        self.is_building = scans and len(database) > 0
+        self._cursor: int | None = 0
+        """The cursor of the scan; None after its last step."""
+        self._scanned: list[bytes] = []
+        """The keys of the last step that are still to index, the next one last."""
+        self._scanned_count = 0
+        self._own_bytes = _FIELD_BYTES * len(definition.fields) + sum(64 + len(word) for word in definition.words)
+        self.counted_bytes = 0
+        """The part of the catalog's memory that belongs to this index."""
+        self.waiters: dict[object, Callable[[], None]] = {}
+        """The functions to call when the scan ends, or the index is dropped or replaced."""
+        self.goal: int | None = None
+        """While FT.DROPINDEX deletes documents: how many its last step has left."""
+        self.uses = 0
+        self.failures = 0
+        self.last_failure: tuple[bytes, bytes] | None = None
+        """The reason and the key."""
+
+    @property
+    def memory_bytes(self) -> int:
+        return self._own_bytes + self.index.memory_bytes
+
+    @property
+    def progress(self) -> float:
+        """The scanned share of the keys. It is 1 only for a complete index."""
+        return min(self._scanned_count / max(len(self._database), 1), 0.99) if self.is_building else 1.0
+
+    def update(self, key: bytes) -> None:
+        """Index the present value of a key that has one of the prefixes. Never raises an exception."""
+        try:
+            document = self._extractor.read(self._database, key)
+            if document is None:
+                self.index.remove(key)
+            else:
+                self.index.put(key, *document)
+        except CommandError as refusal:
+            self._fail(key, refusal.message)
+        except Exception:
+            self._database.keyspace.report_exception()
+            self._fail(key, b"Internal error")
+
+    def _fail(self, key: bytes, reason: bytes) -> None:
+        self.failures += 1
+        self.last_failure = reason, key
+        try:
+            self.index.remove(key)
+        except Exception:
+            self._database.keyspace.report_exception()
+
+    def build(self, deadline_us: int | None) -> None:
+        """Scan until the index is complete or the monotonic clock reaches the deadline."""
+        while self.is_building:
+            if self._scanned:
+                key = self._scanned.pop()
+                if key not in self.index:
+                    self.update(key)
+            elif self._cursor is None:
+                self.is_building = False
+            else:
+                cursor, keys = self._database.table.scan(self._cursor, _KEYS_AT_ONCE)  # With the hidden slots.
+                self._cursor = cursor or None
+                self._scanned_count += len(keys)
+                self._scanned = [key for key in reversed(keys) if key.startswith(self.definition.prefixes)]
+            if deadline_us is not None and clock.monotonic_us() >= deadline_us:
+                return
