@@ -1,22 +1,71 @@
-"""A JSON document as the value of a key."""
+"""A JSON document as the value of a key: its text, and for a while its tree.
+
+A tree takes several times the memory of its text, so a document is stored as text. But a parse for each change of a
+large document is slow. So the large documents that were used last stay open: they keep their tree, a change edits that
+tree, and the text is written when a reply or a file needs it.
+
+Invariant   ``size`` is the length of the canonical text in both forms. No reply depends on the form.
+"""
 
 from __future__ import annotations
 
 import sys
-from typing import ClassVar
+from collections import OrderedDict
+from typing import Any, ClassVar, Final
 
+from cluster.documents.text import dump, load, parse
 from cluster.keyspace.digest import mix
+
+OPEN_BYTES_MIN: Final = 4096
+OPEN_BYTES_MAX: Final = 8 * 1024 * 1024
+"""The most text of all open documents together."""
+_SHARED_INTEGER_MAX: Final = 256
 
 
 class JsonValue:
-    """A document. See ``CollectionValue`` for the methods that all types have."""
+    """A document, made of canonical text. See ``CollectionValue`` for the methods that all types have."""
 
-    __slots__ = ("text",)
+    __slots__ = ("_text", "size")
     type_name: ClassVar[bytes] = b"ReJSON-RL"
 
     def __init__(self, text: bytes) -> None:
-        self.text = text
-        """Valid JSON without white space, as JSON.GET and files have it."""
+        self._text: bytes | None = text
+        """None after a change of the open tree."""
+        self.size = len(text)
+
+    @property
+    def text(self) -> bytes:
+        """The canonical text."""
+        if self._text is None:
+            self._text = dump(_OPEN.trees[self][0])
+        return self._text
+
+    @property
+    def stays_open(self) -> bool:
+        """True if ``tree`` keeps its result."""
+        return OPEN_BYTES_MIN <= self.size <= OPEN_BYTES_MAX
+
+    def tree(self) -> Any:
+        """Return the tree. The caller neither keeps it nor changes it, except for a call of ``tree_changed``."""
+        entry = _OPEN.trees.get(self)
+        tree = load(self.text) if entry is None else entry[0]
+        if self.stays_open:
+            _OPEN.keep(self, tree)
+        return tree
+
+    def tree_changed(self, tree: Any, growth: int) -> None:
+        """Accept the changed tree of an open document, whose text is ``growth`` bytes longer."""
+        self._text = None
+        self.size += growth
+        if self.stays_open:
+            _OPEN.keep(self, tree)
+        else:
+            self.replace(dump(tree))
+
+    def replace(self, text: bytes) -> None:
+        """Store another canonical text, and drop the tree."""
+        self._text, self.size = text, len(text)
+        _OPEN.drop(self)
 
     def __len__(self) -> int:
         return 1
@@ -31,7 +80,36 @@ class JsonValue:
         return 1
 
     def memory_bytes(self, samples: int) -> int:
-        return sys.getsizeof(self) + sys.getsizeof(self.text)
+        return _EMPTY_BYTES + self.size + (sys.getsizeof(self.size) if self.size > _SHARED_INTEGER_MAX else 0)
 
     def mix_into_digest(self, digest: bytes) -> bytes:
         return mix(mix(digest, self.type_name), self.text)
+
+
+def document_from(text: bytes) -> JsonValue:
+    """Make a document of any text. Raises CommandError."""
+    return JsonValue(parse(text)[1])
+
+
+class _OpenDocuments:
+    """The trees of the open documents, each with its size. The document that was used last is at the end."""
+
+    def __init__(self) -> None:
+        self.trees: OrderedDict[JsonValue, tuple[Any, int]] = OrderedDict()
+        self._bytes = 0
+
+    def keep(self, document: JsonValue, tree: Any) -> None:
+        self.drop(document)
+        self.trees[document] = tree, document.size
+        self._bytes += document.size
+        while self._bytes > OPEN_BYTES_MAX:
+            oldest = next(iter(self.trees))
+            oldest.replace(oldest.text)
+
+    def drop(self, document: JsonValue) -> None:
+        if (entry := self.trees.pop(document, None)) is not None:
+            self._bytes -= entry[1]
+
+
+_OPEN: Final = _OpenDocuments()
+_EMPTY_BYTES: Final = sys.getsizeof(JsonValue(b"")) + sys.getsizeof(b"")

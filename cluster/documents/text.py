@@ -1,0 +1,117 @@
+"""JSON text, read and written as Redis does.
+
+A tree consists of dict, list, str, int, float, bool and None. Its integers fit into 64 bits, with or without a sign.
+Canonical text is the result of ``dump``: no blanks, the shortest digits of each float, and only the necessary escapes.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from cluster.documents.work import Work
+from cluster.errors import CommandError
+
+DEPTH_MAX: Final = 128
+DOCUMENT_BYTES_MAX: Final = 64 * 1024 * 1024
+TOO_DEEP: Final = b"ERR recursion limit exceeded"
+TOO_LARGE: Final = b"ERR a JSON document cannot have more than %d bytes" % DOCUMENT_BYTES_MAX
+
+dump: Final = msgspec.json.Encoder().encode
+"""Return the canonical text of a tree."""
+load: Final = msgspec.json.Decoder().decode
+"""Return the tree of a canonical text."""
+
+_SHAPES: Final = bytes.maketrans(b"123456789{:-", b"000000000[,,")
+"""A translation after which one search finds all containers, and another all long integers."""
+_LONG_DIGITS: Final = b"0" * 19
+_PLACE: Final = re.compile(r"\(byte (\d+)\)")
+_COMPLAINTS: Final = {
+    "truncated": b"EOF while parsing a value",
+    "trailing characters": b"trailing characters",
+    "trailing comma": b"trailing comma",
+    "keys must be strings": b"key must be a string",
+    "expected ':'": b"expected `:`",
+    "expected ',' or ']'": b"expected `,` or `]`",
+    "expected ',' or '}'": b"expected `,` or `}`",
+    "invalid number": b"invalid number",
+    "out of range": b"number out of range",
+    "too large": b"number out of range",
+    "utf-8": b"invalid unicode code point",
+    "escape": b"invalid escape",
+}
+"""Redis's words, by a part of those of the parser."""
+
+
+def parse(text: bytes) -> tuple[Any, bytes]:
+    """Return the tree and the canonical form of any text. Raises CommandError."""
+    try:
+        tree = load(text)
+        canonical = dump(tree)
+        shape = canonical.translate(_SHAPES)
+        if shape.count(b"[") > DEPTH_MAX and depth_of(tree) > DEPTH_MAX:
+            raise CommandError(TOO_DEEP)
+        if _LONG_DIGITS in shape and b"," + _LONG_DIGITS in b"," + shape.replace(b"[", b","):
+            tree = _within_64_bits(tree)
+            canonical = dump(tree)
+    except RecursionError:
+        raise CommandError(TOO_DEEP) from None
+    except (msgspec.DecodeError, ValueError, OverflowError) as failure:
+        raise _refusal(text, "utf-8" if isinstance(failure, UnicodeError) else str(failure)) from None
+    return tree, canonical
+
+
+def _refusal(text: bytes, reason: str) -> CommandError:
+    complaint = next((words for part, words in _COMPLAINTS.items() if part in reason), b"expected value")
+    if place := _PLACE.search(reason):
+        text = text[: int(place[1]) + (complaint != b"trailing characters")]
+    column = len(text) - text.rfind(b"\n") - 1
+    return CommandError(b"%b at line %d column %d" % (complaint, text.count(b"\n") + 1, column))
+
+
+def _within_64_bits(tree: Any) -> Any:
+    if type(tree) is dict:
+        return {name: _within_64_bits(child) for name, child in tree.items()}
+    if type(tree) is list:
+        return [_within_64_bits(child) for child in tree]
+    return float(tree) if type(tree) is int and not -(2**63) <= tree < 2**64 else tree
+
+
+def depth_of(tree: Any) -> int:
+    """Return the number of containers around the innermost place of a tree."""
+    depth, level = 0, [tree]
+    while level := [value for value in level if type(value) is dict or type(value) is list]:
+        level = [child for value in level for child in (value.values() if type(value) is dict else value)]
+        depth += 1
+    return depth
+
+
+def counted_dump(tree: Any, work: Work) -> bytes:
+    """Return the canonical text of a tree, and count its bytes."""
+    text = dump(tree)
+    work.spend_bytes(len(text))
+    return text
+
+
+class Layout(NamedTuple):
+    """The options INDENT, NEWLINE and SPACE of JSON.GET."""
+
+    indent: bytes = b""
+    newline: bytes = b""
+    space: bytes = b""
+
+    def write(self, tree: Any, work: Work, depth: int = 0) -> bytes:
+        """Return the text of a tree in this layout."""
+        if not tree or type(tree) not in (dict, list):
+            return counted_dump(tree, work)
+        work.spend_bytes((len(self.newline) + len(self.space) + len(self.indent) * (depth + 1)) * (len(tree) + 1))
+        if type(tree) is dict:
+            frame, colon = b"{%b%b%b}", b":" + self.space
+            parts = [counted_dump(name, work) + colon + self.write(tree[name], work, depth + 1) for name in tree]
+        else:
+            frame, parts = b"[%b%b%b]", [self.write(child, work, depth + 1) for child in tree]
+        outer = self.newline + self.indent * depth
+        inner = outer + self.indent
+        return frame % (inner, (b"," + inner).join(parts), outer)
