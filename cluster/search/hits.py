@@ -1,0 +1,71 @@
+"""The result of a query. Scores are computed on demand, so it is valid only until its index changes."""
+
+from __future__ import annotations
+
+import heapq
+import math
+from collections.abc import Callable, Iterable
+from itertools import islice
+from operator import attrgetter
+from typing import TYPE_CHECKING
+
+from cluster.search.matching import Ball, Clause, Search
+from cluster.search.query import Knn, Query
+from cluster.search.structures import Document, Documents
+
+if TYPE_CHECKING:
+    from cluster.search.index import Index
+
+
+class Hits:
+    """The documents that match a query. The methods that need scores may raise CommandError."""
+
+    def __init__(self, index: Index, query: Query, admits: Callable[[bytes], bool] | None) -> None:
+        self._index = index
+        self._search = Search(index, query.scorer)
+        self._root = query.plan(self._search)
+        self._scores: dict[bytes, float] = {}
+        self._documents: Documents
+        if query.knn is not None:
+            self._documents = self._nearest(query.knn, lambda document: admits is None or admits(document.key))
+        elif admits is None:
+            self._documents = self._root.documents()
+        else:
+            self._documents = [document for document in self._root.documents() if admits(document.key)]
+
+    def _nearest(self, knn: Knn, admits: Callable[[Document], bool]) -> Documents:
+        among = None if type(self._root) is Clause else self._root.documents()
+        ball = Ball(knn.field, knn.blob, math.inf, knn.name, self._search)
+        if among is None or 2 * len(among) < len(self._index):
+            return ball.nearest(among, knn.count, admits)
+        wanted = set(among)  # To gather most of the vectors takes longer than to compare all.
+        return ball.nearest(None, knn.count, lambda document: document in wanted and admits(document))
+
+    def __len__(self) -> int:
+        return len(self._documents)
+
+    def keys(self) -> Iterable[bytes]:
+        """Return the keys in the order of indexing. After KNN, the nearest comes first."""
+        return map(attrgetter("key"), self._documents)
+
+    def best(self, count: int) -> list[bytes]:
+        """Return the keys with the highest scores. Equal scores keep the order of ``keys``."""
+        count = min(count, len(self))
+        if not self._search.has_text and len(self._index.scores) < 2:
+            return list(islice(self.keys(), count))
+        return heapq.nlargest(count, self.keys(), key=self.score)
+
+    def score(self, key: bytes) -> float:
+        """Return the relevance of a hit. Without words in the query, that is the score of the document."""
+        document, scorer = self._index.documents[key], self._search.scorer
+        if not self._search.has_text:
+            return document.score
+        if key not in self._scores:
+            score = scorer.of_document(self._index, document, self._root.score(document))
+            self._scores[key] = score / self._root.spread(document) if scorer.divides_by_spread else score
+        return self._scores[key]
+
+    def distances(self, key: bytes) -> dict[bytes, float]:
+        """Return the distances of a hit, by the names that the query gives them."""
+        document = self._index.documents[key]
+        return {name: found[document] for name, found in self._search.distances.items() if document in found}

@@ -1,0 +1,73 @@
+"""The functions that turn the frequencies of words into the relevance of a document."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from cluster.search.structures import Document
+from cluster.search.words import GAP
+
+if TYPE_CHECKING:
+    from cluster.search.index import Index
+
+_K1: Final = 1.2000000476837158
+"""The 1.2 of BM25 in 32 bits, which gives the digits of Redis's scores."""
+
+
+class Scorer(NamedTuple):
+    """A value of the option SCORER."""
+
+    of_term: Callable[[Index, Document, str, float], float]
+    """Gets a term of the document, and its weighted frequency."""
+    of_document: Callable[[Index, Document, float], float]
+    """Gets the sum over the terms."""
+    of_union: Callable[[list[float]], float] = sum
+    divides_by_spread: bool = False
+
+
+def _rarity(index: Index, term: str) -> int:
+    return int(math.log2(1 + (len(index) + 1) / index.term_documents[term]))
+
+
+def _tfidf(index: Index, document: Document, term: str, frequency: float) -> float:
+    return frequency * _rarity(index, term)
+
+
+def _bm25(index: Index, document: Document, term: str, frequency: float) -> float:
+    return _rarity(index, term) * frequency / (frequency + _K1 * (0.5 + 0.5 * index.total_length / len(index)))
+
+
+def _bm25_standard(index: Index, document: Document, term: str, frequency: float) -> float:
+    count, total = index.term_documents[term], len(index.documents)
+    rarity = math.log(1 + (total - count + 0.5) / (count + 0.5))
+    relative_length = document.length * total / index.total_length if index.total_length > 0 else 1.0
+    return rarity * frequency * (_K1 + 1) / (frequency + _K1 * (0.25 + 0.75 * relative_length))
+
+
+def _by_top_frequency(index: Index, document: Document, total: float) -> float:
+    frequencies: dict[str, float] = {}
+    for place in index.text_places:
+        for term, count in Counter(document.values[place]).items():
+            frequencies[term] = frequencies.get(term, 0.0) + count * index.definition.fields[place].weight
+    frequencies.pop(GAP, None)
+    return document.score * total / (max(frequencies.values(), default=0.0) or 1.0)
+
+
+def _weighted(index: Index, document: Document, total: float) -> float:
+    return document.score * total
+
+
+SCORERS: Final = {
+    b"BM25STD": Scorer(_bm25_standard, _weighted),
+    b"BM25STD.TANH": Scorer(_bm25_standard, lambda _, document, total: math.tanh(document.score * total / 4)),
+    b"BM25": Scorer(_bm25, _weighted, divides_by_spread=True),
+    b"TFIDF": Scorer(_tfidf, _by_top_frequency, divides_by_spread=True),
+    b"TFIDF.DOCNORM": Scorer(
+        _tfidf, lambda _, document, total: document.score * total / (document.length or 1.0), divides_by_spread=True
+    ),
+    b"DISMAX": Scorer(lambda _, __, ___, frequency: frequency, lambda _, __, total: total, of_union=max),
+    b"DOCSCORE": Scorer(lambda *_: 0.0, lambda _, document, __: document.score),
+}

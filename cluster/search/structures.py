@@ -1,0 +1,148 @@
+"""The structures that lead from the values of one field to documents.
+
+Each document also keeps its own values. So it leaves a structure without a search, and a query can test it directly.
+The sizes in bytes are estimates of Python's objects, and each structure keeps their sum.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from operator import attrgetter
+from typing import Any, Final
+
+from sortedcontainers import SortedList
+
+from cluster.errors import CommandError
+from cluster.keyspace import geohash
+from cluster.search.words import is_word
+
+_TUPLE_BYTES: Final = 48
+_POSTING_BYTES: Final = 160
+_MEMBER_BYTES: Final = 40
+_NUMBER_BYTES: Final = 112
+
+
+class Document:
+    """An indexed key."""
+
+    __slots__ = ("key", "length", "number", "score", "values")
+
+    def __init__(self, key: bytes, number: int, score: float) -> None:
+        self.key = key
+        self.number = number
+        """Grows with the time of indexing."""
+        self.score = score
+        self.length = 0.0
+        """The words of all text fields, each counted with the weight of its field."""
+        self.values: tuple[Sequence[Any], ...] = ()
+        """For each field of the schema, the result of its structure's ``add``."""
+
+
+Documents = Collection[Document]
+"""Different documents. Unless a function says otherwise, they are in the order of their numbers."""
+
+
+def in_order(documents: Iterable[Document]) -> list[Document]:
+    return sorted(set(documents), key=attrgetter("number"))
+
+
+class _Posting:
+    """A term with its documents. Most terms have only one, and a tuple is much smaller than a dict."""
+
+    __slots__ = ("documents", "term")
+
+    def __init__(self, term: str, document: Document) -> None:
+        self.term = term
+        self.documents: tuple[Document] | dict[Document, None] = (document,)
+
+
+class Terms:
+    """The inverted index of a tag field or a text field."""
+
+    def __init__(self, *, is_text: bool) -> None:
+        self._is_text = is_text
+        self._postings: dict[str, _Posting] = {}
+        self._sorted = SortedList()
+        """The terms that a pattern can find."""
+        self.memory_bytes = 0
+
+    def documents_with(self, term: str) -> Documents:
+        posting = self._postings.get(term)
+        return () if posting is None else posting.documents
+
+    def starting_with(self, prefix: str) -> tuple[int, Iterator[str]]:
+        """Return the number of the terms with a prefix, and these terms."""
+        start = self._sorted.bisect_left(prefix)
+        stem = prefix.rstrip("\U0010ffff")
+        stop = self._sorted.bisect_left(stem[:-1] + chr(ord(stem[-1]) + 1)) if stem else len(self._sorted)
+        return stop - start, self._sorted.islice(start, stop)
+
+    def add(self, document: Document, terms: Sequence[str]) -> Sequence[str]:
+        postings = self._postings
+        different = set(terms)
+        for term in different:
+            posting = postings.get(term)
+            if posting is None:
+                postings[term] = _Posting(term, document)
+                self.memory_bytes += _POSTING_BYTES + len(term)
+                if not self._is_text or is_word(term):
+                    self._sorted.add(term)
+            elif isinstance(posting.documents, tuple):
+                posting.documents = {posting.documents[0]: None, document: None}
+            else:
+                posting.documents[document] = None
+        self.memory_bytes += _TUPLE_BYTES + 8 * len(terms) + _MEMBER_BYTES * len(different)
+        return tuple([postings[term].term for term in terms])  # All documents share one string for a term.
+
+    def remove(self, document: Document, terms: Sequence[str]) -> None:
+        different = set(terms)
+        for term in different:
+            posting = self._postings[term]
+            if isinstance(posting.documents, tuple):
+                del self._postings[term]
+                self._sorted.discard(term)
+                self.memory_bytes -= _POSTING_BYTES + len(term)
+            else:
+                del posting.documents[document]
+                if len(posting.documents) == 1:
+                    posting.documents = (next(iter(posting.documents)),)
+        self.memory_bytes -= _TUPLE_BYTES + 8 * len(terms) + _MEMBER_BYTES * len(different)
+
+
+class Numbers:
+    """The sorted values of a numeric field, or the geohashes of a field with places."""
+
+    def __init__(self) -> None:
+        self._sorted = SortedList()
+        self.memory_bytes = 0
+
+    def _span(self, low: float, high: float) -> tuple[int, int]:
+        start = self._sorted.bisect_left((low,))
+        return start, max(start, self._sorted.bisect_left((high, float("inf"))))
+
+    def count(self, low: float, high: float) -> int:
+        start, stop = self._span(low, high)
+        return stop - start
+
+    def between(self, low: float, high: float) -> list[Document]:
+        """Return the document of each value from ``low`` to ``high``, in the order of the values."""
+        return [entry[2] for entry in self._sorted.islice(*self._span(low, high))]
+
+    def add(self, document: Document, numbers: Sequence[float]) -> Sequence[float]:
+        different = tuple(set(numbers))
+        for number in different:
+            self._sorted.add((number, document.number, document))
+        self.memory_bytes += _TUPLE_BYTES + _NUMBER_BYTES * len(different)
+        return different
+
+    def remove(self, document: Document, numbers: Sequence[float]) -> None:
+        for number in numbers:
+            self._sorted.remove((number, document.number, document))
+        self.memory_bytes -= _TUPLE_BYTES + _NUMBER_BYTES * len(numbers)
+
+
+def geohash_of(longitude: float, latitude: float) -> float:
+    """Return the number for a place. Raises CommandError."""
+    if not (abs(longitude) <= geohash.LONGITUDE_MAX and abs(latitude) <= geohash.LATITUDE_MAX):
+        raise CommandError(b"Invalid geo coordinates: %f, %f" % (longitude, latitude))
+    return float(geohash.score_of(longitude, latitude))

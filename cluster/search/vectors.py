@@ -1,0 +1,130 @@
+"""The vectors of one field, and the exact search in them.
+
+All vectors lie in one buffer without holes: the last one takes the place of a removed one. numpy sees the buffer only
+during a call, because a buffer with a view cannot grow. Only an index with a vector field imports this module.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+from cluster.errors import CommandError
+from cluster.search.schema import Vector
+from cluster.search.structures import Document, Documents
+
+os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # The import would start threads, and a node forks.
+import numpy as np
+
+Array = np.ndarray[Any, Any]
+
+_ELEMENTS: Final = {
+    "FLOAT64": "<f8", "FLOAT32": "<f4", "FLOAT16": "<f2", "BFLOAT16": "<u2", "INT8": "i1", "UINT8": "u1",
+}  # fmt: skip
+_CHUNK_BYTES: Final = 1 << 18
+"""The vectors that are compared at once. Their differences fit into the processor's cache."""
+_ROW_BYTES: Final = 112
+
+
+class Vectors:
+    """The structure of a vector field. A document's values are the numbers of its rows."""
+
+    def __init__(self, shape: Vector) -> None:
+        self.shape = shape
+        self._type = np.dtype(np.float64 if shape.element_type == "FLOAT64" else np.float32)
+        self._size_bytes = shape.dimensions * self._type.itemsize
+        self._buffer = bytearray()
+        self._owners: list[Document] = []
+        self._row_lists: list[list[int]] = []
+        """For each row, the values of its document."""
+
+    def __len__(self) -> int:
+        return len(self._owners)
+
+    @property
+    def memory_bytes(self) -> int:
+        return len(self._buffer) + _ROW_BYTES * len(self._owners)
+
+    @np.errstate(all="ignore")
+    def converted(self, value: bytes | Sequence[float]) -> Array:
+        """Return a blob or a list of numbers as it is stored and compared. Raises CommandError."""
+        shape = self.shape
+        expected = shape.size_bytes if isinstance(value, bytes) else shape.dimensions
+        if len(value) != expected:
+            raise CommandError(b"Could not add vector with blob size %d (expected size %d)" % (len(value), expected))
+        vector: Array
+        if isinstance(value, bytes):
+            vector = np.frombuffer(value, _ELEMENTS[shape.element_type])
+        else:
+            try:
+                vector = np.array(value, np.float64)
+            except OverflowError:
+                raise CommandError(b"Invalid vector element") from None
+            if shape.element_type == "BFLOAT16":
+                bits = vector.astype(np.float32).view(np.uint32)
+                vector = (bits + 0x7FFF + (bits >> 16 & 1)) >> 16  # Rounds to even.
+            vector = vector.astype(_ELEMENTS[shape.element_type])
+        if shape.element_type == "BFLOAT16":
+            vector = (vector.astype(np.uint32) << 16).view(np.float32)
+        vector = vector.astype(self._type)
+        if shape.metric == "COSINE":
+            vector /= self._type.type(np.sqrt(np.square(vector, dtype=np.float64).sum()) or 1)
+        return vector
+
+    def add(self, document: Document, vectors: Sequence[Array]) -> Sequence[int]:
+        rows = list(range(len(self), len(self) + len(vectors)))
+        for vector in vectors:
+            self._buffer += vector.tobytes()
+            self._owners.append(document)
+            self._row_lists.append(rows)
+        return rows
+
+    def remove(self, document: Document, rows: Sequence[int]) -> None:
+        size = self._size_bytes
+        for row in sorted(rows, reverse=True):
+            owner, owner_rows = self._owners.pop(), self._row_lists.pop()
+            if owner is not document:
+                self._buffer[row * size : (row + 1) * size] = self._buffer[-size:]
+                self._owners[row], self._row_lists[row] = owner, owner_rows
+                owner_rows[owner_rows.index(len(self))] = row
+            del self._buffer[-size:]
+
+    @np.errstate(all="ignore")
+    def _distances(self, query: Array, rows: Sequence[int] | None) -> Array:
+        """Return the distance of each of ``rows``, or of all rows."""
+        matrix = np.frombuffer(self._buffer, self._type).reshape(-1, self.shape.dimensions)
+        distances = np.empty(len(self) if rows is None else len(rows), self._type)
+        step = max(1, _CHUNK_BYTES // self._size_bytes)
+        for start in range(0, len(distances), step):
+            part = slice(start, start + step)
+            chunk = matrix[part] if rows is None else matrix[rows[part]]
+            # Unlike a product of matrices, einsum rounds each row alike, so equal vectors have equal distances.
+            if self.shape.metric == "L2":
+                chunk = chunk - query
+                distances[part] = np.einsum("ij,ij->i", chunk, chunk)
+            else:
+                distances[part] = 1 - np.einsum("ij,j->i", chunk, query)
+        distances[np.isnan(distances)] = np.inf
+        return distances
+
+    def nearest(self, query: Array, place: int, among: Documents | None) -> Iterator[tuple[Document, float]]:
+        """Yield documents with their distances, the nearest first. ``place`` is that of the field in the schema.
+
+        The rows are sorted in growing batches, because most callers stop early.
+        """
+        rows = None if among is None else [row for document in among for row in document.values[place]]
+        distances = self._distances(query, rows)
+        numbers = np.arange(len(self)) if rows is None else np.array(rows, np.intp)
+        seen: set[Document] = set()
+        count = 16
+        while len(distances):
+            last = min(count, len(distances)) - 1
+            is_taken = distances <= np.partition(distances, last)[last]
+            owners = [self._owners[row] for row in numbers[is_taken].tolist()]
+            batch = zip(owners, distances[is_taken].tolist(), strict=True)
+            for document, distance in sorted(batch, key=lambda pair: (pair[1], pair[0].number)):
+                if document not in seen:
+                    seen.add(document)
+                    yield document, distance
+            distances, numbers, count = distances[~is_taken], numbers[~is_taken], count * 8

@@ -1,0 +1,151 @@
+"""Texts as words: tokens, stems, tags, and the patterns that stand for many words.
+
+Words are in lower case. So a capital letter can mark the entries of a text that are no words: stems and gaps.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from functools import cache, lru_cache
+from typing import Any, Final, NamedTuple
+
+import snowballstemmer
+
+from cluster.search.schema import Field
+
+STEM: Final = "S"
+"""The start of an entry that is the stem of the word before it."""
+GAP: Final = "G"
+"""The entry between two values of one field. It keeps a phrase within one value."""
+GAP_WORDS: Final = 100
+LETTER: Final = rb"[0-9A-Za-z_\x80-\xff]"
+WORD: Final = rb"(?:%b++|\\.)++" % LETTER
+"""The expression for a word. A backslash makes any character a part of it."""
+
+_STEMMED_LENGTHS: Final = range(4, 65)
+_WORDS: Final = re.compile(WORD, re.DOTALL)
+_ESCAPE: Final = re.compile(rb"\\(.)", re.DOTALL)
+_TAG_ESCAPE: Final = re.compile(rb"\\(?!%b(?<!_))(.)" % LETTER, re.DOTALL)
+
+
+def decoded(text: bytes) -> str:
+    return text.decode("utf-8", "surrogateescape")
+
+
+def encoded(text: str) -> bytes:
+    return text.encode("utf-8", "surrogateescape")
+
+
+def unescaped(text: bytes, *, is_tag: bool = False) -> bytes:
+    """Remove the backslashes that escape. In a tag, a backslash before a letter or digit is an ordinary character."""
+    return (_TAG_ESCAPE if is_tag else _ESCAPE).sub(rb"\1", text) if b"\\" in text else text
+
+
+def words_of(text: bytes, stop_words: frozenset[bytes]) -> list[str]:
+    """Return the words of a text, without the stop words."""
+    found = _WORDS.findall(encoded(decoded(text).lower()))
+    if b"\\" in text:
+        found = list(map(unescaped, found))
+    return [decoded(word) for word in found if word not in stop_words]
+
+
+@cache
+def _stemmer(language: str) -> Any:
+    return snowballstemmer.stemmer(language)
+
+
+@lru_cache(maxsize=1 << 14)
+def _stem(word: str, language: str) -> str:
+    return str(_stemmer(language).stemWord(word))
+
+
+def stem_of(word: str, language: str) -> str:
+    """Return the stem of a word. A very short or very long word is its own stem."""
+    return _stem(word, language) if len(word) in _STEMMED_LENGTHS and not word.isdigit() else word
+
+
+def entries_of(texts: Sequence[bytes], field: Field, stop_words: frozenset[bytes], language: str) -> list[str]:
+    """Return the words of a text field in their order, with stems and gaps."""
+    entries: list[str] = []
+    for text in texts:
+        if entries:
+            entries.append(GAP)
+        if not text and field.indexes_empty:
+            entries.append("")
+        for word in words_of(text, stop_words):
+            entries.append(word)
+            if field.is_stemmed and (stem := stem_of(word, language)) != word:
+                entries.append(STEM + stem)
+    return entries
+
+
+def is_word(entry: str) -> bool:
+    return not entry.startswith((STEM, GAP))
+
+
+def folded(text: bytes, field: Field | None = None) -> str:
+    """Return a word as an index has it, or a tag of ``field``."""
+    return decoded(text) if field is not None and field.is_case_sensitive else decoded(text).lower()
+
+
+def tags_of(texts: Sequence[bytes], field: Field) -> list[str]:
+    """Return the different tags in the values of a field."""
+    if field.separator:
+        texts = [part.strip() for text in texts for part in text.split(field.separator)]
+    return list(dict.fromkeys(folded(text, field) for text in texts if text or field.indexes_empty))
+
+
+class Pattern(NamedTuple):
+    """A rule that accepts words."""
+
+    prefix: str
+    """All accepted words begin with it."""
+    accepts: Callable[[str], object]
+    steps: int = 1
+    """The work of one test."""
+
+
+def affix(text: str, *, is_open_before: bool, is_open_after: bool) -> Pattern:
+    """Return the pattern for ``text*``, ``*text`` or ``*text*``."""
+    if not is_open_before:
+        return Pattern(text, lambda word: word.startswith(text))
+    return Pattern("", (lambda word: text in word) if is_open_after else (lambda word: word.endswith(text)))
+
+
+def wildcard(text: str) -> Pattern:
+    """Return the pattern for a text with ``*`` and ``?``."""
+    pieces, prefix, is_literal = [""], "", True
+    for part in re.findall(r"\\?.", text, re.DOTALL):
+        is_literal = is_literal and part not in ("*", "?")
+        prefix += part[-1] * is_literal
+        if part == "*":
+            pieces.append("")
+        else:
+            pieces[-1] += "." if part == "?" else re.escape(part[-1])
+    # A piece between two stars takes its first occurrence for good, so the match never goes back.
+    middle = "".join(f"(?>.*?{piece})" for piece in pieces[1:-1])
+    expression = pieces[0] + middle + (".*" + pieces[-1] if len(pieces) > 1 else "")
+    return Pattern(prefix, re.compile(expression, re.DOTALL).fullmatch, 1 + len(text) // 16)
+
+
+def fuzzy(text: str, distance: int) -> Pattern:
+    """Return the pattern for the words within a Levenshtein distance."""
+    letters = frozenset(text)
+
+    def accepts(word: str) -> bool:
+        if abs(len(word) - len(text)) > distance or len(letters.difference(word)) > distance:
+            return False
+        return _is_near(text, word, distance)
+
+    return Pattern("", accepts, 3 ** (distance - 1) * (2 + len(text) // 8))
+
+
+def _is_near(one: str, other: str, distance: int) -> bool:
+    if not distance or abs(len(one) - len(other)) > distance:
+        return one == other
+    for place, (letter, other_letter) in enumerate(zip(one, other, strict=False)):
+        if letter != other_letter:
+            edits = ((place + 1, place + 1), (place + 1, place), (place, place + 1))
+            return any(_is_near(one[start:], other[other_start:], distance - 1) for start, other_start in edits)
+    return True
