@@ -20,6 +20,7 @@ from cluster.errors import CommandError
 from cluster.housekeeping import attempt
 from cluster.keyspace.database import Database
 from cluster.keyspace.field_schedule import key_of
+from cluster.search.cursors import Cursors
 from cluster.search.follower import Follower
 from cluster.search.index import Index
 from cluster.search.schema import Definition, parse_definition
@@ -70,6 +71,7 @@ class Catalog:
         """Grows with each change of a definition or an alias."""
         self.memory_bytes = 0
         """The memory of all indexes and aliases, without dropped ones."""
+        self.cursors = Cursors()
         self._by_prefix: dict[bytes, dict[bytes, Follower]] = {}
         self._prefix_lengths: dict[int, int] = {}
         """The number of prefixes of each length."""
@@ -154,6 +156,7 @@ class Catalog:
     def drop(self, name: bytes) -> None:
         """Remove an index and its aliases."""
         self._retire(self.followers.pop(name))
+        self.cursors.close_all(name)
         for alias in [alias for alias, target in self.aliases.items() if target == name]:
             self.remove_alias(alias)
         if not self.followers:

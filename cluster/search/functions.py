@@ -39,7 +39,7 @@ def _arithmetic(calculate: Callable[[float, float], float]) -> Operator:
 
 
 def _divide(left: float, right: float) -> float:
-    return left / right if right else left * math.copysign(math.inf, right)
+    return left / right if right else math.nan
 
 
 def _remainder(left: float, right: float) -> float:

@@ -126,7 +126,7 @@ def _error(text: bytes, *words: bytes) -> CommandError:
     return CommandError(text % tuple(word[:128].replace(b"\r", b" ").replace(b"\n", b" ") for word in words))
 
 
-class _Words:
+class Words:
     """The words that are still to parse."""
 
     def __init__(self, words: list[bytes]) -> None:
@@ -143,9 +143,15 @@ class _Words:
             raise _error(b"Bad arguments for %b: Expected an argument, but none provided", option)
         return self._rest.pop()
 
+    def accept(self, word: bytes) -> bool:
+        """Take the next word if it is this one, in any case."""
+        return self.peek() == word and bool(self._rest.pop())
+
+    def whole(self, option: bytes) -> int:
+        return int(_number(self.take(option), option, is_whole=True))
+
     def counted(self, option: bytes) -> list[bytes]:
-        count = _number(self.take(option), option, is_whole=True)
-        return [self.take(option) for _ in range(int(count))]
+        return [self.take(option) for _ in range(self.whole(option))]
 
 
 def _number(word: bytes, option: bytes, *, is_whole: bool = False) -> float:
@@ -158,14 +164,14 @@ def _number(word: bytes, option: bytes, *, is_whole: bool = False) -> float:
     return number
 
 
-def _is_json(words: _Words) -> bool:
+def _is_json(words: Words) -> bool:
     kind = words.take(b"ON").upper()
     if kind not in (b"HASH", b"JSON"):
         raise CommandError(b"Invalid rule type")
     return kind == b"JSON"
 
 
-def _language(words: _Words) -> str:
+def _language(words: Words) -> str:
     word = words.take(b"LANGUAGE").lower()
     if word == b"chinese":
         raise CommandError(b"LANGUAGE chinese is not supported")
@@ -174,21 +180,21 @@ def _language(words: _Words) -> str:
     return word.decode()
 
 
-def _score(words: _Words) -> float:
+def _score(words: Words) -> float:
     score = _number(words.take(b"SCORE"), b"SCORE")
     if score > 1:
         raise CommandError(b"Invalid score")
     return score
 
 
-def _separator(words: _Words) -> bytes:
+def _separator(words: Words) -> bytes:
     word = words.take(b"SEPARATOR")
     if len(word) != 1:
         raise _error(b"Tag separator must be a single character. Got `%b`", word)
     return word
 
 
-_Option = tuple[str, Callable[[_Words], object]]
+_Option = tuple[str, Callable[[Words], object]]
 """The attribute that an option sets, and the function that reads its value."""
 _INDEX_OPTIONS: Final[dict[bytes, _Option]] = {
     b"ON": ("is_json", _is_json),
@@ -242,7 +248,7 @@ _CHOICES: Final = {
 _MANDATORY: Final = (b"TYPE", b"DIM", b"DISTANCE_METRIC")
 
 
-def _vector(words: _Words) -> Vector:
+def _vector(words: Words) -> Vector:
     algorithm = words.take(b"vector similarity algorithm").upper()
     if algorithm not in _TUNING:
         raise CommandError(b"Bad arguments for vector similarity algorithm: Unknown argument")
@@ -272,7 +278,7 @@ def _vector(words: _Words) -> Vector:
     return Vector(algorithm.decode(), element_type, int(dimensions), metric, tuple(given.items()))
 
 
-def _field(words: _Words, is_json: bool) -> Field:
+def _field(words: Words, is_json: bool) -> Field:
     name = path = words.take()
     if words.peek() == b"AS":
         words.take()
@@ -299,7 +305,7 @@ def _field(words: _Words, is_json: bool) -> Field:
     return field
 
 
-def _fields(words: _Words, is_json: bool) -> tuple[Field, ...]:
+def _fields(words: Words, is_json: bool) -> tuple[Field, ...]:
     fields: dict[bytes, Field] = {}
     if not words:
         raise CommandError(b"Fields arguments are missing")
@@ -316,7 +322,7 @@ def parse_definition(arguments: list[bytes]) -> Definition:
     """Return the definition for the arguments of FT.CREATE, from the name on. Raises CommandError."""
     if sum(len(word) + 1 for word in arguments) > MAX_DEFINITION_BYTES:
         raise CommandError(b"The definition of an index is limited to %d bytes" % MAX_DEFINITION_BYTES)
-    words = _Words(arguments[1:])
+    words = Words(arguments[1:])
     given: dict[str, Any] = {}
     hints = set()
     while (option := words.peek()) != b"SCHEMA":

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Hashable
-from typing import Any, Final, TypeAlias
+from collections.abc import Callable, Hashable
+from typing import Any, Final, TypeAlias, TypeVar
 
 from cluster.errors import CommandError
 from cluster.sessions.arguments import strtod
@@ -12,6 +12,8 @@ from cluster.sessions.arguments import strtod
 Value: TypeAlias = bytes | float | list[Any] | None
 Row: TypeAlias = dict[bytes, Value]
 """The properties of a document or a group. A missing property differs from one that is null."""
+
+Item = TypeVar("Item")
 
 _INTEGER_MAX: Final = 2.0**63
 
@@ -54,6 +56,13 @@ def order_of(value: Value) -> tuple[Any, ...]:
     if isinstance(value, bytes):
         return (3, value)
     return (0,) if value is None else (4, *map(order_of, value))
+
+
+def sort_by(items: list[Item], value_of: Callable[[Item], Value], descends: bool) -> list[Item]:
+    """Return the items in the order of their values. Ties keep their order, and null comes last in both directions."""
+    present = [item for item in items if value_of(item) is not None]
+    present.sort(key=lambda item: order_of(value_of(item)), reverse=descends)
+    return present + [item for item in items if value_of(item) is None]
 
 
 def identity_of(value: Value) -> Hashable:

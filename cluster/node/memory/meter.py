@@ -62,7 +62,7 @@ class MemoryMeter:
     def indexes_bytes(self) -> int:
         """Return the memory of the search indexes."""
         search = self._server.search
-        return 0 if search is None else search.memory_bytes
+        return 0 if search is None else search.memory_bytes + search.cursors.memory_bytes
 
     def clients_bytes(self) -> int:
         """Return the memory that clients other than replicas keep from one pass to the next."""

@@ -1,0 +1,210 @@
+"""FT.AGGREGATE: parses the steps, finds the properties to load, and divides the steps between shards and asked node.
+
+A shard runs APPLY and FILTER up to the first SORTBY, LIMIT or GROUPBY, and the first half of that step. With KNN, a
+shard only loads, because the asked node chooses the nearest documents first.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
+
+from cluster.errors import CommandError
+from cluster.search.cursors import IDLE_MS_MAX, READ_COUNT, encode_rows, open_cursor
+from cluster.search.expressions import compile_expression
+from cluster.search.loading import KEY, Loader, Source, source_of
+from cluster.search.parts import ROW_BYTES, Budget, Entry, Part, merge
+from cluster.search.reducers import parse_reducer
+from cluster.search.requests import PROPERTIES_MAX, Request, parse_limit, parse_names
+from cluster.search.schema import Definition, Words
+from cluster.search.steps import Apply, Arrange, Filter, Group, Step
+from cluster.search.values import Row
+
+if TYPE_CHECKING:
+    from cluster.search.hits import Hits
+    from cluster.sessions.session import Session
+
+STEPS_MAX: Final = 64
+SORT_PROPERTIES_MAX: Final = 8
+_SORTED_ROWS: Final = 10
+"""The number of rows that SORTBY keeps without MAX and LIMIT."""
+_SCORE: Final = b"__score"
+
+
+class Aggregate(Request):
+    """A request of FT.AGGREGATE."""
+
+    def __init__(self, argv: list[bytes], definition: Definition) -> None:
+        self._argv = argv
+        self._sources: dict[bytes, Source] = {}
+        self._loads_all = self._adds_scores = False
+        self._cursor: dict[bytes, int] | None = None
+        self._parsed: list[Step | tuple[bytes, bytes | None]] = []
+        """An expression waits here as text and name, because PARAMS may follow it."""
+        super().__init__(argv, definition)
+        self._steps = [self._compiled(*step) if isinstance(step, tuple) else step for step in self._parsed]
+        self._find_sources()
+        if len(self._sources) > PROPERTIES_MAX:
+            raise CommandError(b"The request loads more than %d properties" % PROPERTIES_MAX)
+        for step in reversed(self._steps):
+            if isinstance(step, Arrange) and step.end is None:
+                step.end = _SORTED_ROWS
+            if isinstance(step, Arrange | Group):
+                break
+        local = itertools.takewhile(lambda step: isinstance(step, Apply | Filter), self._steps)
+        self._local_count = len(list(local)) if self._nearest is None else 0
+        is_divided = self._nearest is None and self._local_count < len(self._steps)
+        self._divided = self._steps[self._local_count] if is_divided else None
+        """The step that shards and the asked node share."""
+
+    def _parse_option(self, option: bytes, words: Words) -> bool:
+        if option == b"LOAD":
+            self._parse_load(words)
+        elif option == b"ADDSCORES":
+            self._adds_scores = True
+        elif option == b"APPLY":
+            text = words.take(option)
+            self._parsed.append((text, words.take(b"AS") if words.accept(b"AS") else text))
+        elif option == b"FILTER":
+            self._parsed.append((words.take(option), None))
+        elif option == b"GROUPBY":
+            self._parsed.append(_parse_group(words))
+        elif option in (b"SORTBY", b"LIMIT"):
+            self._parse_arrange(option, words)
+        elif option == b"WITHCURSOR":
+            self._cursor = {}
+            while words.peek() in (b"COUNT", b"MAXIDLE"):
+                name = words.take().upper()
+                self._cursor[name] = words.whole(name)
+        else:
+            return False
+        if len(self._parsed) > STEPS_MAX:
+            raise CommandError(b"The request has more than %d steps" % STEPS_MAX)
+        return True
+
+    def _parse_load(self, words: Words) -> None:
+        if any(isinstance(step, Group) for step in self._parsed):
+            raise CommandError(b"LOAD cannot be applied after projectors or reducers")
+        if words.accept(b"*"):
+            self._loads_all = True
+            return
+        for word, name in parse_names(words, b"LOAD"):
+            source = source_of(self.definition, word.removeprefix(b"@"), name)
+            self._sources[source.name] = source
+
+    def _parse_arrange(self, option: bytes, words: Words) -> None:
+        """Parse SORTBY or LIMIT. Side by side, in either order, they are one step."""
+        step = self._parsed[-1] if self._parsed else None
+        if not isinstance(step, Arrange) or (step.has_limit if option == b"LIMIT" else step.order):
+            step = Arrange()
+            self._parsed.append(step)
+        if option == b"LIMIT":
+            (step.start, step.end), step.has_limit = parse_limit(words), True
+            return
+        for word in words.counted(option):
+            if word.startswith(b"@"):
+                step.order.append((word[1:], False))
+            elif step.order and word.upper() in (b"ASC", b"DESC"):
+                step.order[-1] = step.order[-1][0], word.upper() == b"DESC"
+            else:
+                raise CommandError(b"MISSING ASC or DESC after sort field (%b)" % word[:128])
+        if not 0 < len(step.order) <= SORT_PROPERTIES_MAX:
+            raise CommandError(b"SORTBY takes 1 to %d properties" % SORT_PROPERTIES_MAX)
+        if words.accept(b"MAX") and (most := words.whole(b"MAX")) and not step.has_limit:
+            step.end = most
+
+    def _compiled(self, text: bytes, name: bytes | None) -> Step:
+        expression = compile_expression(text, self._params)
+        return Filter(expression) if name is None else Apply(expression, name)
+
+    def _find_sources(self) -> None:
+        """Check the properties that the steps read, and load those of the schema that LOAD does not name."""
+        known = {*self._sources, *self._query.distance_names, *([_SCORE] if self._adds_scores else [])}
+        is_grouped = False
+        for step in self._steps:
+            for name in _reads(step):
+                if name not in known:
+                    if is_grouped:
+                        raise CommandError(b"Property `%b` not loaded nor in pipeline" % name[:128])
+                    self._add_source(name, step)
+                    known.add(name)
+            if isinstance(step, Apply):
+                known.add(step.name)
+            elif isinstance(step, Group):
+                known, is_grouped = {*step.names, *(reducer.name for reducer in step.reducers)}, True
+
+    def _add_source(self, name: bytes, step: Step) -> None:
+        field, is_json = self.definition.by_name.get(name), self.definition.is_json
+        if field is None and name != KEY and not (self._loads_all and (name == b"$" or not is_json)):
+            raise CommandError(b"Property `%b` not loaded nor in schema" % name[:128])
+        if field and is_json and self._loads_all and not field.is_sortable and isinstance(step, Apply | Filter):
+            raise CommandError(b"Property `%b` not loaded nor in pipeline" % name[:128])  # LOAD * gives only `$`.
+        self._sources[name] = source_of(self.definition, name, as_sorted=not self._loads_all)
+
+    def _part_of(self, hits: Hits, loader: Loader, is_alone: bool) -> Part:
+        local, divided, budget = self._steps[: self._local_count], self._divided, loader.budget
+        filters = any(isinstance(step, Filter) for step in local)
+        end = divided.end if isinstance(divided, Arrange) and not divided.order and not filters else None
+        keys = list(itertools.islice(hits.keys(), end))
+        rows = [self._load(key, hits, loader) for key in keys]
+        if self._nearest is not None:
+            pairs = zip(rows, keys, strict=True)
+            return Part(len(hits), [Entry(row, key, distance=self._distance(hits, key)) for row, key in pairs])
+        for step in local:
+            assert not isinstance(step, Group)
+            rows = step.run(rows, budget)
+        total = len(rows) if filters else len(hits)
+        if isinstance(divided, Group):
+            rows = divided.collect(rows, budget)
+        elif isinstance(divided, Arrange):
+            rows = divided.leading(rows, budget)
+        return Part(total, [Entry(row, keys[0]) for row in rows])  # Any fixed key of the shard orders the parts.
+
+    def _load(self, key: bytes, hits: Hits, loader: Loader) -> Row:
+        row: Row = {_SCORE: hits.score(key)} if self._adds_scores else {}
+        row |= hits.distances(key)
+        loaded = (loader.everything(key) if self._loads_all else {}) | loader.load(key, self._sources.values())
+        row |= {name: value for name, value in loaded.items() if name not in row}
+        loader.budget.spend(ROW_BYTES)
+        return row
+
+    def finish(self, parts: list[Part], client: Session) -> bytes:
+        budget = Budget(self.timeout_ms)
+        total, entries = merge(parts, self._nearest)
+        rows: list[Row] = [entry.row for entry in entries]
+        for step in self._steps[self._local_count :]:
+            if isinstance(step, Group):
+                states = rows if step is self._divided else step.collect(rows, budget)
+                rows = step.combine(states, budget, client.server.rng)
+            else:
+                rows = step.run(rows, budget)
+            if isinstance(step, Group | Filter):
+                total = len(rows)
+        if self._cursor is None:
+            return encode_rows(total, rows, client.encoder)
+        count, idle_ms = self._cursor.get(b"COUNT") or READ_COUNT, self._cursor.get(b"MAXIDLE") or IDLE_MS_MAX
+        return open_cursor(client, self._argv, self.definition.name, total, rows, count, min(idle_ms, IDLE_MS_MAX))
+
+
+def _parse_group(words: Words) -> Group:
+    names = words.counted(b"GROUPBY")
+    for name in names:
+        if not name.startswith(b"@"):
+            raise CommandError(b"Bad arguments for GROUPBY: Unknown property `%b`. Did you mean `@%b`?" % (name, name))
+    group = Group([name[1:] for name in names], [])
+    while words.accept(b"REDUCE"):
+        group.reducers.append(parse_reducer(words))
+    properties = [*group.names, *(reducer.name for reducer in group.reducers)]
+    if len(properties) > PROPERTIES_MAX:
+        raise CommandError(b"GROUPBY has more than %d properties" % PROPERTIES_MAX)
+    for name in properties:
+        if properties.count(name) > 1:
+            raise CommandError(b"Property `%b` specified more than once" % name[:128])
+    return group
+
+
+def _reads(step: Step) -> Iterable[bytes]:
+    if isinstance(step, Group):
+        return [*step.names, *(name for reducer in step.reducers for name in reducer.reads)]
+    return [name for name, _ in step.order] if isinstance(step, Arrange) else step.expression.names

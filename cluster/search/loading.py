@@ -1,0 +1,100 @@
+"""Takes the properties that RETURN, LOAD and SORTBY name out of a hash or a JSON document."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, Final
+
+import attrs
+
+from cluster.documents.text import dump
+from cluster.documents.value import JsonValue
+from cluster.search.parts import Budget, row_bytes
+from cluster.search.reading import MISSING, hash_fields, json_root, matches
+from cluster.search.schema import Definition, Kind
+from cluster.search.values import Row, Value, number_or_none, size_of
+
+if TYPE_CHECKING:
+    from cluster.keyspace.database import Database
+
+KEY: Final = b"__key"
+SHOWN: Final = b"\0"
+"""From dialect 3 on, steps compute with the first match of a path, and the reply shows all matches.
+A row has that text under the property's name with this prefix."""
+
+
+@attrs.frozen
+class Source:
+    """The origin of a property."""
+
+    name: bytes
+    path: bytes
+    """The field of a hash, a JSONPath, or KEY."""
+    is_number: bool = False
+    is_folded: bool = False
+    """The text is in lower case, as Redis keeps it for a SORTABLE field."""
+
+
+def source_of(definition: Definition, word: bytes, name: bytes | None = None, *, as_sorted: bool = False) -> Source:
+    """Return the source for a field of the schema, or else for a path."""
+    field = definition.by_name.get(word)
+    if field is None:
+        return Source(name or word, word)
+    keeps_case = definition.is_json or field.is_unnormalized or field.is_case_sensitive
+    is_folded = as_sorted and field.is_sortable and field.kind in (Kind.TEXT, Kind.TAG) and not keeps_case
+    return Source(name or word, field.path, field.kind is Kind.NUMERIC, is_folded)
+
+
+@attrs.frozen
+class Loader:
+    """The reader of documents for one request."""
+
+    database: Database
+    is_json: bool
+    shows_all_matches: bool
+    budget: Budget
+
+    def everything(self, key: bytes) -> Row:
+        """Return all fields of a hash, or a JSON document as the property ``$``."""
+        row: Row = {}
+        if not self.is_json:
+            row.update(hash_fields(self.database, key) or {})
+        elif isinstance(value := self.database.peek(key), JsonValue):
+            row[b"$"] = b"[%b]" % value.text if self.shows_all_matches else value.text
+        self.budget.spend(row_bytes(row))
+        return row
+
+    def load(self, key: bytes, sources: Iterable[Source], *, as_text: bool = False) -> Row:
+        """Return the properties that the document has. ``as_text`` gives numbers as they are stored."""
+        row: Row = {}
+        document: Any = None
+        for source in sources:
+            if source.path == KEY:
+                row[source.name] = key
+            elif not self.is_json:
+                document = hash_fields(self.database, key) or {} if document is None else document
+                if (text := document.get(source.path)) is not None:
+                    row[source.name] = text if as_text else _of_hash(text, source)
+            elif source.path.startswith(b"$"):
+                document = json_root(self.database, key) if document is None else document
+                if document is not MISSING and (found := matches(document, source.path)):
+                    row[source.name] = _of_json(found[0], as_text)
+                    if self.shows_all_matches:
+                        row[source.name if as_text else SHOWN + source.name] = dump(found)
+            self.budget.spend(size_of(row.get(SHOWN + source.name) or row.get(source.name)) + len(source.name))
+        return row
+
+
+def _of_hash(text: bytes, source: Source) -> Value:
+    if source.is_number and (number := number_or_none(text)) is not None:
+        return number
+    return text.decode(errors="surrogateescape").lower().encode(errors="surrogateescape") if source.is_folded else text
+
+
+def _of_json(value: object, as_text: bool) -> Value:
+    if isinstance(value, str):
+        return value.encode()
+    if isinstance(value, int | float):  # Booleans become 1 and 0.
+        text = b"%d" % value if isinstance(value, int) else dump(value).removesuffix(b".0")
+        return text if as_text else float(text)
+    return None if value is None else dump(value)

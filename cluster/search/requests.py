@@ -1,0 +1,162 @@
+"""The base of FT.SEARCH and FT.AGGREGATE: their common options, and their two halves.
+
+``run`` works on the keys of one shard, and ``finish`` makes the reply from the parts of all shards.
+"""
+
+from __future__ import annotations
+
+import abc
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+from cluster.errors import CommandError
+from cluster.resp.encode import EMPTY_ARRAY, Encoder, array, bulk, integer
+from cluster.search.loading import SHOWN, Loader
+from cluster.search.parts import TIMEOUT_MS_MAX, Budget, Part
+from cluster.search.query import Options, parse_query
+from cluster.search.schema import Definition, Words
+from cluster.search.values import Row, Value, number_text
+
+if TYPE_CHECKING:
+    from cluster.keyspace.database import Database
+    from cluster.search.hits import Hits
+    from cluster.search.index import Index
+    from cluster.sessions.session import Session
+
+Admits: TypeAlias = Callable[[bytes], bool] | None
+
+ARGUMENTS_MAX: Final = 100_000
+RESULTS_MAX: Final = 1_000_000
+PROPERTIES_MAX: Final = 1024
+_LACKING: Final = frozenset(b"EXPANDER EXPLAINSCORE HIGHLIGHT PAYLOAD SUMMARIZE WITHSCHEMA".split())
+_QUERY_OPTIONS: Final[dict[bytes, tuple[str, Callable[[Words], object]]]] = {
+    b"VERBATIM": ("verbatim", lambda _: True),
+    b"NOSTOPWORDS": ("keeps_stop_words", lambda _: True),
+    b"INORDER": ("in_order", lambda _: True),
+    b"SLOP": ("slop", lambda words: words.whole(b"SLOP")),
+    b"LANGUAGE": ("language", lambda words: words.take(b"LANGUAGE")),
+    b"SCORER": ("scorer", lambda words: words.take(b"SCORER")),
+    b"INKEYS": ("in_keys", lambda words: tuple(words.counted(b"INKEYS"))),
+    b"INFIELDS": ("in_fields", lambda words: tuple(words.counted(b"INFIELDS")) or None),
+}
+"""The attribute of ``Options`` that each word sets, and the function that reads its value."""
+
+
+class Request(abc.ABC):
+    """A parsed request. The constructor and both halves raise CommandError."""
+
+    def __init__(self, argv: list[bytes], definition: Definition) -> None:
+        if len(argv) > ARGUMENTS_MAX:
+            raise CommandError(b"The request has more than %d arguments" % ARGUMENTS_MAX)
+        self.definition = definition
+        self.timeout_ms = TIMEOUT_MS_MAX
+        self._dialect = 1
+        self._params: dict[bytes, bytes] = {}
+        self._options: dict[str, Any] = {}
+        words = Words(argv[3:])
+        while words:
+            word = words.take()
+            if not (self._parse_option(word.upper(), words) or self._parse_common_option(word.upper(), words)):
+                raise CommandError(b"Unknown argument `%b`" % word[:128])
+        self._query = parse_query(argv[2], definition, self._params, self._dialect, Options(**self._options))
+        self._nearest = None if self._query.knn is None else self._query.knn.count
+
+    @abc.abstractmethod
+    def _parse_option(self, option: bytes, words: Words) -> bool:
+        """Parse an option that only this command has. Return False for any other."""
+
+    def _parse_common_option(self, option: bytes, words: Words) -> bool:
+        if option in _QUERY_OPTIONS:
+            attribute, read = _QUERY_OPTIONS[option]
+            self._options[attribute] = read(words)
+        elif option == b"PARAMS":
+            self._parse_params(words.counted(option))
+        elif option == b"TIMEOUT":
+            self.timeout_ms = min(words.whole(option) or TIMEOUT_MS_MAX, TIMEOUT_MS_MAX)
+        elif option == b"DIALECT":
+            self._dialect = words.whole(option)
+            if not 1 <= self._dialect <= 4:
+                raise CommandError(b"DIALECT requires a non negative integer >=1 and <= 4")
+        elif option in _LACKING:
+            raise CommandError(b"%b is not supported" % option)
+        elif option == b"FORMAT":
+            if (layout := words.take(option).upper()) != b"STRING":
+                raise CommandError(b"FORMAT %b is not supported" % layout[:128])
+        else:
+            return option in (b"WITHCOUNT", b"WITHOUTCOUNT")  # The count is always exact.
+        return True
+
+    def _parse_params(self, words: list[bytes]) -> None:
+        if not words or len(words) % 2:
+            raise CommandError(b"Parameters must be specified in PARAM VALUE pairs")
+        for name, value in zip(words[::2], words[1::2], strict=True):
+            if name in self._params:
+                raise CommandError(b"Duplicate parameter `%b`" % name[:128])
+            self._params[name] = value
+
+    def run(self, index: Index, database: Database, admits: Admits, *, is_alone: bool = False) -> Part:
+        """Return the part of one shard. ``is_alone`` promises that there is no other part, which saves work."""
+        budget = Budget(self.timeout_ms)
+        hits = index.find(self._query, admits)
+        budget.spend()
+        return self._part_of(hits, Loader(database, self.definition.is_json, self._dialect >= 3, budget), is_alone)
+
+    @abc.abstractmethod
+    def _part_of(self, hits: Hits, loader: Loader, is_alone: bool) -> Part: ...
+
+    @abc.abstractmethod
+    def finish(self, parts: list[Part], client: Session) -> bytes:
+        """Return the reply."""
+
+    def _distance(self, hits: Hits, key: bytes) -> float:
+        return 0.0 if self._query.knn is None else hits.distances(key)[self._query.knn.name]
+
+
+def parse_limit(words: Words) -> tuple[int, int]:
+    """Parse the offset and the count of LIMIT. Return where the page starts and ends."""
+    offset, count = words.whole(b"LIMIT"), words.whole(b"LIMIT")
+    if max(offset, count) > RESULTS_MAX:
+        raise CommandError(b"%b exceeds maximum of %d" % (b"LIMIT" if count > RESULTS_MAX else b"OFFSET", RESULTS_MAX))
+    if offset and not count:
+        raise CommandError(b"The `offset` of the LIMIT must be 0 when `num` is 0")
+    return offset, offset + count
+
+
+def parse_names(words: Words, option: bytes) -> Iterator[tuple[bytes, bytes | None]]:
+    """Parse ``count identifier [AS name] …``."""
+    listed = words.counted(option)
+    if len(listed) > 3 * PROPERTIES_MAX:
+        raise CommandError(b"%b has more than %d arguments" % (option, 3 * PROPERTIES_MAX))
+    rest = Words(listed)
+    while rest:
+        yield rest.take(), rest.take(b"AS") if rest.accept(b"AS") else None
+
+
+def encode_value(value: Value, encoder: Encoder) -> bytes:
+    """Encode a value. Numbers are strings in both protocols."""
+    if isinstance(value, list):
+        return array([encode_value(element, encoder) for element in value])
+    return encoder.bulk_or_null(number_text(value) if isinstance(value, float) else value)
+
+
+def encode_row(row: Row, encoder: Encoder) -> bytes:
+    """Encode the properties of a result."""
+    pairs = [
+        bulk(name) + encode_value(row.get(SHOWN + name, value), encoder)
+        for name, value in row.items()
+        if not (name.startswith(SHOWN) and name[1:] in row)
+    ]
+    return encoder.map_header(len(pairs)) + b"".join(pairs)
+
+
+def encode_results(total: int, results: list[dict[bytes, bytes]], encoder: Encoder) -> bytes:
+    """Encode a reply. A result maps its names in RESP3 to encoded values; RESP2 lists only the values."""
+    if encoder.version == 2:
+        return array([integer(total), *(value for result in results for value in result.values())])
+
+    def named(values: dict[bytes, bytes]) -> bytes:
+        return encoder.map_header(len(values)) + b"".join(b"+%b\r\n%b" % pair for pair in values.items())
+
+    listed = array([named(result | {b"values": EMPTY_ARRAY}) for result in results])
+    start = {b"attributes": EMPTY_ARRAY, b"format": b"+STRING\r\n", b"results": listed}
+    return named(start | {b"total_results": integer(total), b"warning": EMPTY_ARRAY})

@@ -1,0 +1,56 @@
+"""The handlers of FT.SEARCH, FT.AGGREGATE and FT.CURSOR."""
+
+from __future__ import annotations
+
+from cluster.errors import CommandError
+from cluster.resp.encode import OK
+from cluster.search.aggregating import Aggregate
+from cluster.search.catalog import catalog_of
+from cluster.search.requests import Request
+from cluster.search.schema import Definition, Words
+from cluster.search.searching import Search
+from cluster.search.visibility import admits_of, readable_patterns
+from cluster.sessions.arguments import parse_integer
+from cluster.sessions.session import Session
+
+
+def parse_request(argv: list[bytes], definition: Definition) -> Request:
+    """Parse FT.SEARCH or FT.AGGREGATE. Raises CommandError."""
+    return Search(argv, definition) if argv[0].upper() == b"FT.SEARCH" else Aggregate(argv, definition)
+
+
+def ft_search(client: Session, argv: list[bytes]) -> bytes | None:
+    catalog = catalog_of(client.server)
+    if catalog.wait_until_built(client, argv[1]):
+        return None
+    definition, index = catalog.find(argv[1], client.db)
+    request = parse_request(argv, definition)
+    admits = admits_of(client.db, readable_patterns(client, argv))
+    return request.finish([request.run(index, client.db, admits, is_alone=True)], client)
+
+
+ft_aggregate = ft_search
+
+
+def ft_cursor(client: Session, argv: list[bytes]) -> bytes:
+    action, words = argv[1].upper(), Words(argv[4:])
+    if action not in (b"READ", b"DEL"):
+        raise CommandError(b"Unknown subcommand `%b`" % argv[1][:128])
+    number = parse_integer(argv[3], b"Bad cursor ID")
+    count = words.whole(b"COUNT") if action == b"READ" and words.accept(b"COUNT") else 0
+    if words:
+        raise CommandError(b"Unknown argument `%b`" % words.take()[:128])
+    catalog = catalog_of(client.server)
+    cursors = catalog.cursors
+    cursor = cursors.find(client, catalog.follower(argv[2], client.db).definition.name, number)
+    if cursor is None:
+        raise CommandError(b"Cursor does not exist" if action == b"DEL" else b"Cursor not found, id: %d" % number)
+    if action == b"DEL":
+        cursors.close(number)
+        return OK
+    patterns = readable_patterns(client, argv)
+    if patterns is not None and (cursor.patterns is None or not set(cursor.patterns) <= set(patterns)):
+        cursors.close(number)
+        raise CommandError(b"NOPERM The user has lost the permission for keys that the cursor may contain")
+    cursor.count = count or cursor.count
+    return cursors.read(client, number)
