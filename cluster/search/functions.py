@@ -107,8 +107,8 @@ def _substring(value: Value, offset: Value, count: Value) -> Value:
     text = _string(value)
     if not (isinstance(offset, float) and isinstance(count, float) and math.isfinite(offset + count)):
         raise CommandError(b"Invalid type for an argument of substr: expected a number")
-    start = max(int(offset) + (len(text) if offset < 0 else 0), 0)
-    return text[start : int(count) if count <= -1 else start + int(count)]
+    start = int(offset) + (len(text) if offset <= -1 else 0)
+    return text[start : int(count) if count <= -1 else start + int(count)] if start >= 0 else b""
 
 
 def _format(template: Value, *values: Value) -> Value:

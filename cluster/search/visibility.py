@@ -17,10 +17,12 @@ def readable_patterns(client: Session, argv: list[bytes]) -> list[bytes] | None:
     """Return the patterns of the keys that the user may read with this request, or None for all keys."""
     if client.user.is_unrestricted:
         return None
+    row = client.server.commands.find(argv[0])
+    assert row is not None
     patterns = []
     for selector in client.user.selectors:
         has_database = selector.databases is None or client.db.index in selector.databases
-        if has_database and selector.allows_command(argv[0].lower(), argv):
+        if has_database and all(selector.allows_command(name, argv) for name in row.acl_names):
             if selector.all_keys:
                 return None
             patterns += [pattern for pattern, permission in selector.key_patterns.items() if permission & READ]
