@@ -31,6 +31,8 @@ SHOWN: Final = {
         ("`SET` with TLS", "tls", "SET, -P 1"),
         ("wait for a `GET`, the slowest of 100 requests", "latency", "GET, -c 50, p99"),
         ("a script with 200,000 calls", "scripts", "read and write strings"),
+        ("`JSON.SET` of 1 kB, processor time beside {peer}", "json", "JSON.SET, -P 1"),
+        ("`JSON.GET` of 1 kB, processor time beside {peer}", "json", "JSON.GET, -P 1"),
     ),
     "Replicas, durable shards and the plain port": (
         ("`SET` with a replica", "replicated", "SET, -P 1, one replica"),

@@ -270,6 +270,28 @@ refused("time of `EXPIRE`", "EXPIRE", "k", 1 << 62, before=("SET", "k", "v"))
 refused("timeout of `BLPOP`", "BLPOP", "k", 1 << 62)
 
 
+def refused_json(name: str, document: str, *request: str) -> None:
+    """Register a row that a command exceeds in a document. The first JSON command imports its code."""
+    refused(name, *request, before=("JSON.SET", "k", "$", document))
+
+
+refused_json("nesting of a [JSON document](json.md#limits)", "1", "JSON.SET", "k", "$", "[" * 129 + "]" * 129)
+refused_json("path in a document", "1", "JSON.GET", "k", "a" * 16385)
+refused_json("filters and operators of a path", "1", "JSON.GET", "k", "$" + "[?@]" * 17)
+refused_json("regular expression in a path", '["a"]', "JSON.GET", "k", f"$[?@=~'{'a' * 513}']")
+refused_json("work of a JSON command", str([0] * 10_000), "JSON.GET", "k", "INDENT", " " * 30_000)
+
+
+@row("JSON document, with the new values of a command")
+def _large_document() -> None:
+    """The limit is a hundredth here, to save time."""
+    with ServerHarness() as bench, patch("cluster.documents.editing.DOCUMENT_BYTES_MAX", 64 * MIB // 100):
+        client = bench.connect()
+        client.ask("JSON.SET", "k", "$", str([0] * 100))
+        reply = capped(lambda: client.ask("JSON.SET", "k", "$[*]", f'"{"x" * 10_000}"'))
+    assert reply == b"-ERR a JSON document cannot have more than %d bytes\r\n" % (64 * MIB)
+
+
 @row("entry of a stream")
 def _entry_of_a_stream() -> None:
     """Only the check of the length matters here, so the argument reports a false one."""

@@ -90,6 +90,7 @@ def _repetition(fewest: int, most: int, part: _Part) -> _Part:
         for _ in range(fewest):
             if not (positions := part(text, positions, work)):
                 return positions
+        work.spend(len(positions) // 4)
         reached = set(positions)
         for _ in range(most - fewest):
             if not (positions := part(text, positions, work) - reached):

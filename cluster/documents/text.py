@@ -102,16 +102,23 @@ class Layout(NamedTuple):
     newline: bytes = b""
     space: bytes = b""
 
-    def write(self, tree: Any, work: Work, depth: int = 0) -> bytes:
+    def write(self, tree: Any, work: Work) -> bytes:
         """Return the text of a tree in this layout."""
+        text = bytearray()
+        self._append(text, tree, 0, work)
+        return bytes(text)
+
+    def _append(self, text: bytearray, tree: Any, depth: int, work: Work) -> None:
         if not tree or type(tree) not in (dict, list):
-            return counted_dump(tree, work)
+            text += counted_dump(tree, work)
+            return
         work.spend_bytes((len(self.newline) + len(self.space) + len(self.indent) * (depth + 1)) * (len(tree) + 1))
-        if type(tree) is dict:
-            frame, colon = b"{%b%b%b}", b":" + self.space
-            parts = [counted_dump(name, work) + colon + self.write(tree[name], work, depth + 1) for name in tree]
-        else:
-            frame, parts = b"[%b%b%b]", [self.write(child, work, depth + 1) for child in tree]
-        outer = self.newline + self.indent * depth
-        inner = outer + self.indent
-        return frame % (inner, (b"," + inner).join(parts), outer)
+        is_object, margin = type(tree) is dict, self.newline + self.indent * depth
+        before = b"{" if is_object else b"["
+        for item in tree:
+            text += before + margin + self.indent
+            if is_object:
+                text += counted_dump(item, work) + b":" + self.space
+            self._append(text, tree[item] if is_object else item, depth + 1, work)
+            before = b","
+        text += margin + (b"}" if is_object else b"]")

@@ -99,7 +99,7 @@ def json_set(client: Session, argv: list[bytes]) -> bytes:
             condition = word
         elif word == b"FPHA" and not float_type:
             if (float_type := next(words, b"")) not in numbers.FLOAT_TYPES:
-                raise CommandError(b"ERR invalid FPHA type")
+                raise CommandError(b"ERR invalid FPHA type") if float_type else errors.wrong_arity(b"json.set")
         else:
             raise CommandError(b"ERR the option FORMAT is not supported" if word == b"FORMAT" else errors.SYNTAX)
     path, parsed = compile_path(argv[2]), parse(argv[3])

@@ -1,0 +1,57 @@
+"""Processor time of JSON.SET and JSON.GET with a document of 1 kB.
+
+HASHSLOT_VALKEY_JSON names the library of the module valkey-json, which no package has. Without it, the comparison is
+with Hashslot's own SET and GET.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections import defaultdict
+
+from benchmarks.figures import Progress, Row, Section
+from benchmarks.throughput import cpu_seconds, redis_benchmark
+from tests.support.servers import OurNode, RealValkey9, Server
+
+MODULE_VARIABLE = "HASHSLOT_VALKEY_JSON"
+REQUESTS = 100_000
+DOCUMENT = json.dumps(
+    {
+        "id": 1234567,
+        "name": "Ada Example",
+        "active": True,
+        "address": {"street": "1 Example Street", "city": "Springfield", "place": [12.3456, 54.321]},
+        "note": "Some words about this customer. " * 6,
+        "orders": [
+            {"number": 1000 + number, "item": f"article-{number}", "price": 19.95 + number, "tags": ["new", "paid"]}
+            for number in range(9)
+        ],
+    }
+)
+KEY = "key:__rand_int__"
+CASES = {"JSON.SET": ["JSON.SET", KEY, "$", DOCUMENT], "JSON.GET": ["JSON.GET", KEY, "$"]}
+STRING_CASES = {"JSON.SET": ["SET", KEY, DOCUMENT], "JSON.GET": ["GET", KEY]}
+
+
+def measure(repetitions: int, scale: float, progress: Progress) -> Section:
+    """Write documents, then read them, on both servers in turn."""
+    module, requests = os.environ.get(MODULE_VARIABLE), int(REQUESTS * scale)
+    times: dict[tuple[str, Server], list[float]] = defaultdict(list)
+    with OurNode() as ours, RealValkey9(loadmodule=module) if module else OurNode() as peer:
+        ours.call("JSON.SET", "warm", "$", "1")  # The first call imports the code.
+        for _ in range(repetitions):
+            for pipeline in (1, 16):
+                for server, cases in ((ours, CASES), (peer, CASES if module else STRING_CASES)):
+                    for name, request in cases.items():
+                        before = cpu_seconds(server)
+                        redis_benchmark(server, request, pipeline, requests)
+                        times[f"{name}, -P {pipeline}", server].append((cpu_seconds(server) - before) / requests * 1e6)
+            progress(f"{len(times)} cases")
+    notes = {"peer": "Valkey 9.1 with valkey-json" if module else "our `SET` or `GET`", "goal": "3" if module else "6"}
+    return Section(
+        command="`redis-benchmark -c 50`, 100,000 keys",
+        unit="µs",
+        rows=[Row(name, times[name, ours], times[name, peer], notes) for name, server in list(times) if server is ours],
+        remark="The goal is the highest acceptable ratio.",
+    )

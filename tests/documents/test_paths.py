@@ -1,0 +1,91 @@
+"""Paths: Redis's spellings, the results beside those of the library, and regular expressions beside Python's."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import jsonpath_rfc9535
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from cluster.documents import path_syntax
+from cluster.documents.paths import compile_path
+from cluster.documents.patterns import is_found
+from cluster.documents.work import Work
+from cluster.errors import CommandError
+from tests.documents.strategies import PATHS, TREES
+from tests.support.examples import examples
+
+TREE = {"a-b": [{"n": 0, "s": "Alloy", "p": "^A"}, {"n": 2**63 + 1, "s": "x\n"}], "$c:1": 3, "d e": False}
+
+
+@pytest.mark.parametrize(
+    ("path", "found"),
+    [
+        ("$.a-b.[0].n", [0]),
+        ("a-b[-1]['s']", ["x\n"]),
+        ('["d e"]', [False]),
+        ("$c:1", [3]),
+        ("..n", [0, 2**63 + 1]),
+        ("$.a-b[?(@.n==9223372036854775809)].s", ["x\n"]),
+        ("$.a-b[?(@.n==9223372036854775808)].s", []),
+        ("$.a-b[?(@.n<$.$c:1&&(@.none||@.p))].n", [0]),
+        ("$[?(@==0)]", []),
+        ("$[?@==false,'$c:1']", [False, 3]),
+        ('$..[?(@.s =~ "(?i)al")].n', [0]),
+        ('$..[?(@.s =~ "x$")].n', []),
+        ("$..[?(@.s=~@.p)].n", [0]),
+        ('$..[?(@.n =~ "0")]', []),
+    ],
+)
+def test_spellings_of_redis(path: str, found: list[Any]) -> None:
+    assert compile_path(path.encode()).find(TREE) == found
+
+
+@pytest.mark.parametrize("path", ["", "$.", "$..", "$[", "$[a]", "$.a b", "$[?(@.a==)]", "$[?length(@)>1]", "$['\\x']"])
+def test_a_wrong_path_is_refused_with_its_position(path: str) -> None:
+    with pytest.raises(CommandError, match="Error occurred on position"):
+        compile_path(path.encode())
+
+
+@pytest.mark.parametrize(("opening", "closing"), [("(", ")"), ("!", ""), ("@||", ""), ("1==", "")])
+def test_the_deepest_path_fits_on_the_stack(opening: str, closing: str) -> None:
+    filters, operators = path_syntax.FILTERS_MAX, path_syntax.OPERATORS_MAX
+    tree: Any = 1
+    for _ in range(filters):
+        tree = [tree]
+    path = "$" + "[?@" * (filters - 1) + "[?" + opening * operators + "@" + closing * operators + "]" * filters
+    assert len(compile_path(path.encode()).find(tree)) <= 1
+
+
+@given(TREES, PATHS)
+@settings(max_examples=examples(200))
+def test_a_path_of_the_rfc_finds_what_the_library_finds(tree: Any, path: str) -> None:
+    assert compile_path(path.encode()).find(tree) == jsonpath_rfc9535.find(path, tree).values()
+
+
+PATTERNS = st.recursive(
+    st.sampled_from(["a", "b", ".", "[^a]", "^", "$", r"\b", "(?i:A)", ""]),
+    lambda inner: st.builds(
+        str.format, st.sampled_from(["{}{}", "({}|{})", "({})*{}", "({})+?{}", "({}){{2,3}}{}"]), inner, inner
+    ),
+    max_leaves=5,
+)
+
+
+@given(PATTERNS, st.text("ab ", max_size=6))
+@settings(max_examples=examples(200))
+def test_a_regular_expression_matches_as_in_python(pattern: str, text: str) -> None:
+    assert is_found(pattern, text, Work()) == bool(re.search(pattern, text))
+
+
+def test_a_regular_expression_does_not_backtrack() -> None:
+    assert not is_found("^(a+)+$", "a" * 200 + "b", Work())
+
+
+@pytest.mark.parametrize("pattern", [r"(a)\1", "(?=a)", r"\p{L}", "[[:alpha:]]", "("])
+def test_an_unsupported_regular_expression_is_refused(pattern: str) -> None:
+    with pytest.raises(CommandError, match="unsupported regular expression"):
+        is_found(pattern, "a", Work())
