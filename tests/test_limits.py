@@ -53,6 +53,7 @@ from cluster.settings import OutputBufferLimit, Settings
 from cluster.sharing.records import LimitError, Records
 from cluster.slots.moves import Moves
 from tests.node.config.config_support import loaded
+from tests.search import test_cluster as search_cluster
 from tests.support.cluster_bus import PEER, message
 from tests.support.costs import counted_calls
 from tests.support.engines import EngineHarness, logged, of_kind
@@ -600,6 +601,18 @@ def _shared_records() -> None:
     with pytest.raises(LimitError, match="10000"):
         records.changed({b"more": b""}, "a")
     assert records.changed({b"0": None, b"more": b""}, "a")
+
+
+@row("wait of a [query for other shards](search-in-a-cluster.md)")
+def _other_shards() -> None:
+    """tests/search/test_cluster.py also tries the 10 s and the connections."""
+    world = search_cluster.start(2)
+    first, second = world.nodes
+    search_cluster.ask(first, search_cluster.CREATE)
+    second.kill()
+    began_ms = world.now_ms
+    assert search_cluster.ask(first, search_cluster.SEARCH).startswith("CLUSTERDOWN The result would lack")
+    assert 1000 <= world.now_ms - began_ms < 2000
 
 
 @row("input behind a [login that waits](shared-users.md#what-crosses-the-bus)")

@@ -35,7 +35,7 @@ _CLEAR_LINE = "\r\033[K"
 _REDRAW_EVERY_MS = 80
 _NARROW_BAR = 10
 
-Omitted = Literal["node", "database", "key", "user", "library", "slot", "file", "setting"]
+Omitted = Literal["node", "database", "key", "user", "library", "index", "slot", "file", "setting"]
 
 
 @attrs.define

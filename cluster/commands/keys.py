@@ -292,20 +292,20 @@ def _flushes_lazily(client: Session, argv: list[bytes]) -> bool:
 
 
 @command("flushdb")
-def flushdb(client: Session, argv: list[bytes]) -> bytes:
+def flushdb(client: Session, argv: list[bytes]) -> bytes | None:
     _empty(client, [client.db], lazily=_flushes_lazily(client, argv))
     client.server.tracking.all_keys_gone()
     client.propagated_commands = [argv]
-    return OK
+    return OK if client.server.sharing is None or client.db.index else client.server.sharing.data_flushed(client)
 
 
 @command("flushall")
-def flushall(client: Session, argv: list[bytes]) -> bytes:
+def flushall(client: Session, argv: list[bytes]) -> bytes | None:
     _empty(client, client.db.keyspace.databases, lazily=_flushes_lazily(client, argv))
     client.server.tracking.all_keys_gone()
     client.propagated_commands = [argv]
     client.server.saving.all_data_flushed()
-    return OK
+    return OK if client.server.sharing is None else client.server.sharing.data_flushed(client)
 
 
 def _empty(client: Session, databases: list[Database], *, lazily: bool) -> None:

@@ -19,6 +19,8 @@ from cluster.gossip.profiles import NO_PROFILE, Profile
 from cluster.gossip.state import MESSAGE_TYPE_COUNT
 
 PROTOCOL_VERSION: Final = 1
+SHARING_MODULE_ID: Final = int.from_bytes(b"HsShared")
+"""The id in the MODULE messages that carry the notes of cluster/sharing. Their type is the kind of records."""
 
 
 class MessageType(enum.IntEnum):

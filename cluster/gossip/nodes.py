@@ -49,7 +49,7 @@ class Condition(enum.IntFlag):
     FEEDS_ALL = 16  # A master whose replicas are in step, although some cannot report that (crashes.py).
     IS_DURABLE = 32  # A node whose shard elects its master by itself (cluster/durability).
     HAS_BAD_DISK = 64  # A member of such a shard that cannot write one of its files.
-    SHARES_RECORDS = 128  # A node that shares users or functions (cluster/sharing).
+    SHARES_RECORDS = 128  # A node that shares users, functions or indexes (cluster/sharing).
 
 
 NO_FLAGS: Final = NodeFlags(0)

@@ -35,6 +35,7 @@ from cluster.node.persistence.file_digests import left_files, loaded_files
 from cluster.node.process.system_checks import warn_of_open_bus
 from cluster.node.replication.replaced_data import save_replaced_data
 from cluster.node.replication.replica_orders import order_if_it_has_keys
+from cluster.node.sharing.start import prepare_sharing
 from cluster.node.tls.context import encrypt_link
 from cluster.replication.facts import ReplicationFacts
 from cluster.slots.hashing import SLOT_COUNT
@@ -206,10 +207,7 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
     else:
         with contextlib.suppress(OSError):  # The next save reports a disk that fails.
             nodes_conf.sync()  # A process that was killed may have left its last save unsynced.
-    if settings.shares_users or settings.shares_functions:
-        from cluster.node.sharing.adapter import Sharing  # noqa: PLC0415 - Other nodes start without it.
-
-        server.sharing = Sharing(server, engine.context)
+    prepare_sharing(server)
     server.events = EventLog(server, host.durable.engine.shard, MACHINE.files.abspath(path), is_new_node=loaded is None)
     server.bus.on_save = server.events.look_soon
     server.events.start(nursery)

@@ -39,6 +39,7 @@ from cluster.node.monitoring.latency_monitor import LatencyMonitor
 from cluster.node.monitoring.slow_log import SlowLog
 from cluster.node.moves.ledger_records import LedgerRecords
 from cluster.node.passes import Passes
+from cluster.node.peer_requests import PeerRequests
 from cluster.node.persistence.aof import ServerAofAdapter
 from cluster.node.persistence.aof_waits import AofWaits
 from cluster.node.persistence.backups import Backups
@@ -53,6 +54,7 @@ from cluster.node.process.shutdown import Stopping
 from cluster.node.process.supervision import Supervisor
 from cluster.node.process.watchdog import Watchdog
 from cluster.node.replication.adapter import ReplicationAdapter
+from cluster.node.sharing.start import share_indexes
 from cluster.node.tls.context import TlsContexts
 from cluster.persistence.aof import AppendOnlyFile
 from cluster.sessions.blocking import BlockingTable
@@ -155,7 +157,10 @@ class Server:
         self.forming: FormingAdapter | None = None
         """The adapter for ``cluster-members``; None without that list."""
         self.sharing: Sharing | None = None
-        """The adapter for shared users and functions; None while neither is shared."""
+        """The adapter for shared users, functions and indexes; None while nothing is shared."""
+        self.share_indexes = partial(share_indexes, self)
+        """Returns ``sharing``, which shares indexes from then on. Only for cluster mode."""
+        self.peer_requests = PeerRequests(self)
         self.events: EventLog | None = None
         """The last failovers, moves and changes of nodes; None when cluster mode is off."""
         self.replication: ReplicationAdapter = ReplicationAdapter(self)

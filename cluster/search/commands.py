@@ -7,6 +7,7 @@ have them too.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from cluster import clock, errors
@@ -14,6 +15,7 @@ from cluster.acl.selectors import READ, WRITE
 from cluster.errors import CommandError
 from cluster.resp.encode import OK, bulk
 from cluster.search.catalog import FIRST_SLICE_US, catalog_of, postpone
+from cluster.search.cluster.routes import count_shards, needs_other_shards, on_all_nodes, purge_shards
 from cluster.search.description import counters_of, describe
 from cluster.search.schema import Definition, parse_definition, with_fields
 from cluster.sessions.blocking import may_block
@@ -40,6 +42,7 @@ def _define(client: Session, definition: Definition, *, scans: bool) -> bytes:
     return _changed(client)
 
 
+@on_all_nodes
 def ft_create(client: Session, argv: list[bytes]) -> bytes:
     if client.db.index:
         raise CommandError(b"Cannot create index on db != 0")
@@ -47,9 +50,12 @@ def ft_create(client: Session, argv: list[bytes]) -> bytes:
     if argv[1] in catalog.followers or argv[1] in catalog.aliases:
         raise CommandError(_INDEX_EXISTS)
     definition = parse_definition(argv[1:])
+    if definition.skips_initial_scan and needs_other_shards(client):
+        raise CommandError(b"SKIPINITIALSCAN is not supported in a cluster with several shards")
     return _define(client, definition, scans=not definition.skips_initial_scan)
 
 
+@on_all_nodes
 def ft_alter(client: Session, argv: list[bytes]) -> bytes:
     definition = catalog_of(client.server).follower(argv[1], client.db).definition
     words = [word.upper() for word in argv[2:4]]
@@ -72,10 +78,12 @@ def _has_option(argv: list[bytes], option: bytes) -> bool:
     return len(argv) == 3 and argv[2] != b""
 
 
+@on_all_nodes
 def ft_dropindex(client: Session, argv: list[bytes]) -> bytes | None:
     return _drop(client, argv[1], deletes=_has_option(argv, b"DD"))
 
 
+@on_all_nodes
 def ft_drop(client: Session, argv: list[bytes]) -> bytes | None:
     return _drop(client, argv[1], deletes=not _has_option(argv, b"KEEPDOCS"))
 
@@ -95,6 +103,9 @@ def _drop(client: Session, name: bytes, *, deletes: bool) -> bytes | None:
     """
     catalog = catalog_of(client.server)
     follower = catalog.follower(name, client.db, _NO_INDEX_TO_DROP)
+    if deletes and needs_other_shards(client):
+        purge_shards(client, follower.definition, ft_dropindex)
+        return None
     if deletes:
         if catalog.wait_until_built(client, name):
             return None
@@ -116,13 +127,14 @@ def _drop(client: Session, name: bytes, *, deletes: bool) -> bytes | None:
 # Aliases ----------------------------------------------------------------------------------------------------
 
 
+@on_all_nodes
 def ft_aliasadd(client: Session, argv: list[bytes]) -> bytes:
     if argv[1] in catalog_of(client.server).aliases:
         raise CommandError(_ALIAS_EXISTS)
-    return ft_aliasupdate(client, argv)
+    return _set_alias(client, argv)
 
 
-def ft_aliasupdate(client: Session, argv: list[bytes]) -> bytes:
+def _set_alias(client: Session, argv: list[bytes]) -> bytes:
     catalog, alias, name = catalog_of(client.server), argv[1], argv[2]
     if name not in catalog.followers or client.db.index:
         raise CommandError(b"Unknown index name (or name is an alias itself)")
@@ -134,6 +146,10 @@ def ft_aliasupdate(client: Session, argv: list[bytes]) -> bytes:
     return _changed(client)
 
 
+ft_aliasupdate = on_all_nodes(_set_alias)
+
+
+@on_all_nodes
 def ft_aliasdel(client: Session, argv: list[bytes]) -> bytes:
     catalog = catalog_of(client.server)
     if argv[1] not in catalog.aliases or client.db.index:
@@ -152,14 +168,18 @@ def ft__list(client: Session, argv: list[bytes]) -> bytes:
     return client.encoder.set([] if catalog is None or client.db.index else list(map(bulk, catalog.followers)))
 
 
-def ft_info(client: Session, argv: list[bytes]) -> bytes:
+def ft_info(client: Session, argv: list[bytes]) -> bytes | None:
     if len(argv) > 2:
         raise CommandError(errors.SYNTAX)
     follower = catalog_of(client.server).follower(argv[1], client.db)
     failure = follower.last_failure
     if failure is not None and not may_use(client, READ)(failure[1]):
         failure = None
-    return describe(client.encoder, follower.definition, counters_of(follower), failure)
+    reply = partial(describe, client.encoder, follower.definition, failure=failure)
+    if needs_other_shards(client):
+        count_shards(client, follower.definition, reply)
+        return None
+    return reply(counters_of(follower))
 
 
 # The variants of a master of Redis --------------------------------------------------------------------------

@@ -6,6 +6,7 @@ from cluster.errors import CommandError
 from cluster.resp.encode import OK
 from cluster.search.aggregating import Aggregate
 from cluster.search.catalog import catalog_of
+from cluster.search.cluster.routes import needs_other_shards, query_shards
 from cluster.search.requests import Request
 from cluster.search.schema import Definition, Words
 from cluster.search.searching import Search
@@ -25,6 +26,9 @@ def ft_search(client: Session, argv: list[bytes]) -> bytes | None:
         return None
     definition, index = catalog.find(argv[1], client.db)
     request = parse_request(argv, definition)
+    if needs_other_shards(client):
+        query_shards(client, argv, request)
+        return None
     admits = admits_of(client.db, readable_patterns(client, argv))
     return request.finish([request.run(index, client.db, admits, is_alone=True)], client)
 
@@ -44,7 +48,8 @@ def ft_cursor(client: Session, argv: list[bytes]) -> bytes:
     cursors = catalog.cursors
     cursor = cursors.find(client, catalog.follower(argv[2], client.db).definition.name, number)
     if cursor is None:
-        raise CommandError(b"Cursor does not exist" if action == b"DEL" else b"Cursor not found, id: %d" % number)
+        text = b"Cursor does not exist" if action == b"DEL" else b"Cursor not found, id: %d" % number
+        raise CommandError(text + b". Only the node that ran FT.AGGREGATE has its cursor" * needs_other_shards(client))
     if action == b"DEL":
         cursors.close(number)
         return OK

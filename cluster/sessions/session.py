@@ -119,7 +119,8 @@ class BlockedState:
         loaded large values); ``postponed`` (until CLIENT PAUSE or a MIGRATE ends); ``resuming`` (unblocked, but its
         queued requests still have to run before the loop sleeps); ``late reply`` (DEBUG FAULT); ``import`` (the
         connection is the link of a whole move); ``backup`` (until a child has written more of its snapshot);
-        ``sharing`` (until other nodes have a change of users or functions).
+        ``sharing`` (until other nodes have a change of users, functions or indexes); ``shards`` (until the other
+        masters have answered a query).
         """
         self.deadline_ms = deadline_ms
         self.on_timeout = on_timeout

@@ -6,6 +6,8 @@ Protocol    A node asks each peer on every new link, after every change of its r
             send nothing. A question without an answer is repeated.
 Away        A node was away if it has started, has stood still, or hears a peer again while it reaches no majority. It
             then catches up with the peers that it can reach, and its clients wait.
+Guests      A kind can begin without a directive. Its engine then also asks the peers that do not share it, which makes
+            them begin. Nodes of Redis and of older releases never answer.
 Adapter     After its inputs, the adapter saves the records, sets ``stored_revision``, and sends ``take_notes``.
 Units       Monotonic ms.
 """
@@ -27,6 +29,8 @@ SILENT_PEER_MS: Final = 1000
 """The time for which a node that catches up waits for a peer from which it hears nothing."""
 CATCH_UP_MS_MAX: Final = 5000
 """The time for which it waits for any peer."""
+INVITE_MS: Final = 2000
+"""The time between the questions to a guest."""
 
 
 @attrs.define
@@ -47,6 +51,8 @@ class Peer:
     """The latest one that it has on its disk."""
     copied_ms: int = 0
     """The latest time from which this node has all records of the peer."""
+    invited_ms: int = 0
+    """The time of the first question to it as a guest."""
 
 
 class SharingEngine:
@@ -62,6 +68,7 @@ class SharingEngine:
         """The time since which this node catches up; 0: it has done so."""
         self.has_caught_up = False
         """True after this process has caught up with at least one peer."""
+        self._invites = False
         self._answers: list[tuple[Link, Note]] = []
         self._offers: dict[str, tuple[Mapping[bytes, Record], tuple[bytes, ...]]] = {}
         """The records and the wanted names for the next question to a peer, which leaves at once."""
@@ -118,6 +125,22 @@ class SharingEngine:
         for node in self._state.nodes.values():
             if not node.is_myself and not node.in_handshake and self.shares(node):
                 yield node, self._peer(node)
+
+    def invite(self) -> None:
+        """Treat the peers that do not share this kind as guests. The node may have heard them before this call."""
+        self._invites = True
+        for node in self._state.nodes.values():
+            if not node.is_myself:
+                self._peer(node).heard_ms = node.data_received_ms
+
+    def _guests(self) -> Iterator[tuple[Link, Node, Peer]]:
+        for node in self._state.nodes.values() if self._invites else ():
+            if node.link is not None and not (node.in_handshake or _is_down(node) or self.shares(node)):
+                yield node.link, node, self._peer(node)
+
+    def awaits_guests(self, now_ms: int) -> bool:
+        """Return whether the answer to a first invitation may still come."""
+        return any(now_ms - (peer.invited_ms or now_ms) < SILENT_PEER_MS for _link, _node, peer in self._guests())
 
     def _peer(self, node: Node) -> Peer:
         return self.peers.get(node.node_id) or self.peers.setdefault(node.node_id, Peer())
@@ -200,6 +223,10 @@ class SharingEngine:
         for node, peer in self._sharing_peers():
             if node.link is not None and peer.heard_ms and self._is_due(node, peer, now_ms, is_tick=is_tick):
                 notes.append((node.link, self._question(node, peer, now_ms)))
+        for link, node, peer in self._guests():
+            if peer.link is not link or now_ms - peer.asked_ms >= INVITE_MS:
+                peer.invited_ms = peer.invited_ms or now_ms
+                notes.append((link, self._question(node, peer, now_ms)))
         self._answers, self._offers = [], {}
         return notes
 

@@ -10,8 +10,6 @@ import attrs
 
 from cluster.sharing.records import Record, Version, new_record
 
-MODULE_ID: Final = int.from_bytes(b"HsShared")
-"""The id in the MODULE messages that carry notes. Their type is the number of the kind of records."""
 _NUMBER_LIMIT: Final = 1 << 63
 _MISTAKES: Final = (TypeError, KeyError, AttributeError, RecursionError)
 _T = TypeVar("_T")

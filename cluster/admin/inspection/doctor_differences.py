@@ -205,6 +205,7 @@ def differences(facts: Sequence[Facts]) -> Iterator[Finding]:
     yield from _plain_ports(facts)
     yield from _users([fact for fact in facts if fact.users is not None])
     yield from _libraries([fact for fact in facts if fact.libraries is not None and fact.node.is_master])
+    yield from _indexes([fact for fact in facts if fact.node.slots])
     yield from _versions(facts)
     for fact in facts:
         for subject, reason in fact.refusals.items():
@@ -279,6 +280,14 @@ def _libraries(masters: Sequence[Facts]) -> Iterator[Finding]:
         codes = {fact.node: (fact.libraries or {}).get(name) for fact in masters}
         variants: Variants = {node: frozenset({("code", code)}) for node, code in codes.items() if code is not None}
         yield from _named_thing(masters, "function library", "--library", name, variants)
+
+
+def _indexes(masters: Sequence[Facts]) -> Iterator[Finding]:
+    for name in sorted({name for fact in masters for name in fact.indexes}):
+        usual = next(fact.indexes[name] for fact in masters if name in fact.indexes)
+        if others := [fact for fact in masters if fact.indexes.get(name) != usual]:
+            text = f"search index {name.decode(errors='replace')} is missing or differs on {_names(others)}"
+            yield _finding(text, others, advice="its queries fail; upgrade these masters, or mend their cluster bus")
 
 
 def _named_thing(facts: Sequence[Facts], kind: str, option: str, name: str, variants: Variants) -> Iterator[Finding]:

@@ -13,6 +13,7 @@ from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import Connection, Link, call_text, info_field, info_fields
 from cluster.admin.errors import NodeError, ReplyError
+from cluster.admin.nodes.indexes import Indexes, read_indexes
 from cluster.admin.nodes.node_config import read_categories, read_libraries, read_setting, read_settings, read_users
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.tokens import demands_token
@@ -56,6 +57,7 @@ class Facts:
     settings: Mapping[str, str] = attrs.field(factory=dict, repr=False)  # With passwords.
     users: Mapping[str, str] | None = attrs.field(default=None, repr=False)  # None: the node does not tell.
     libraries: Mapping[str, str] | None = None
+    indexes: Indexes = attrs.field(factory=dict)  # Only masters with slots are asked for them.
     categories: Mapping[str, frozenset[str]] = attrs.field(factory=dict)  # Only the oldest server is asked for them.
     refusals: Mapping[str, str] = attrs.field(factory=dict)  # Such as "users" → the node's error.
     wanted_replicas: int = 0  # Its cluster-replicas, if it has cluster-members.
@@ -113,6 +115,7 @@ def _facts_of(view: ClusterView, node: ClusterNode) -> Facts:
         settings=settings,
         users=ask("users", read_users, (6, 0)),
         libraries=ask("functions", read_libraries, (7, 0)) if node.is_master else None,
+        indexes=(read_indexes(node.link) or {}) if node.slots else {},
         refusals=refusals,
         wanted_replicas=_wanted_replicas(node.link),
         certificate_left_s=_certificate_left_s(node.link, info),

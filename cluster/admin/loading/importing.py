@@ -33,6 +33,7 @@ from cluster.admin.loading.replicas import open_target
 from cluster.admin.loading.restore_room import costs_of, free_bytes, memory_of, no_room
 from cluster.admin.loading.selection import scan
 from cluster.admin.nodes.databases import key_counts
+from cluster.admin.nodes.indexes import create_indexes, read_indexes
 from cluster.admin.nodes.node_table import ownership
 from cluster.admin.nodes.plain_shards import has_plain_port
 from cluster.admin.nodes.versions import release
@@ -164,6 +165,8 @@ class _Import:
                 self._console.warn(f"*** WARNING: The replica {replica.address} is not checked. {replica.silence}")
         if self._options.with_functions and self._has_exact_times:  # Functions came with Redis 7.0 too.
             self._copy_libraries()
+        if 0 in databases:
+            self._copy_indexes()
         try:
             with StopAtNextStep(self._console, "batch") as stop:
                 for database in databases:
@@ -247,6 +250,13 @@ class _Import:
                     problems[name] = f"{address} refuses it: {error.text}"
         for name, reason in problems.items():
             console.left_out("library", printable_name(name), reason)
+
+    def _copy_indexes(self) -> None:
+        """Give the target the search indexes of the source, which all its masters have."""
+        source, target = self._source, self._loader.router
+        indexes = read_indexes(source.link(source.masters[0])) or {}
+        for name, reason in create_indexes(target.link(target.masters[0]), indexes):
+            self._console.left_out("index", name, reason)
 
     def _conclude(self, databases: Sequence[int], layout: object) -> bool:
         console, counts = self._console, self._counts

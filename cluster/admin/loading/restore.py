@@ -26,6 +26,7 @@ from cluster.admin.loading.restore_plan import UNCHANGED, Plan, RestoreOptions, 
 from cluster.admin.loading.restore_room import free_bytes, is_cache
 from cluster.admin.loading.restore_users import create_users, names_of
 from cluster.admin.loading.selection import Selection, selected_keys
+from cluster.admin.nodes.indexes import create_indexes, read_indexes
 from cluster.admin.printable import printable_name
 
 _ROUNDS: Final = 3
@@ -90,6 +91,7 @@ def _show_plan(console: Console, plan: Plan, options: RestoreOptions) -> None:
     lists = {
         "Function libraries to add": plan.new_libraries,
         f"Function libraries {verb}": plan.differing_libraries,
+        "Search indexes and aliases of the backup": set(plan.indexes),
         "Users to create": plan.users.created,
         "Kept users that have other rules or passwords in the backup": plan.users.differing,
     }
@@ -118,11 +120,15 @@ def _load(console: Console, files: Files, plan: Plan, loader: KeyLoader, options
             advice = " FUNCTION DELETE removes the target's library with that function." if "exists" in error else ""
             raise Refused(f"[ERR] {address} refuses the function libraries: {error}", f"No key was changed.{advice}")
     create_users(loader, plan.users)  # A target with keys may count as one that has deleted them.
+    indexes = plan.indexes
+    if options.replace and plan.selection.is_everything:  # The deletion of all keys drops the target's indexes.
+        indexes = (read_indexes(router.link(router.masters[0])) or {}) | indexes
     for _ in range(_ROUNDS):
         if options.replace:
             console.info(f">>> Deleting {plan.selection}")
             _delete(loader, plan.selection)
         refusals = _load_libraries(plan, loader)
+        lacking = list(create_indexes(router.link(router.masters[0]), indexes))
         console.info(f">>> Restoring to {len(router.masters)} masters")
         for batch in batches(console, "Restoring (KB)", files, plan.selection):
             if options.is_partial and not options.replace:
@@ -137,6 +143,8 @@ def _load(console: Console, files: Files, plan: Plan, loader: KeyLoader, options
     for address, names, error in refusals:
         for name in names:
             console.left_out("library", printable_name(name), f"{address} refuses it: {error}")
+    for index, reason in lacking:
+        console.left_out("index", index, reason)
     _report_evictions(console, files, plan, loader)
     return plan.keys - plan.present
 

@@ -19,11 +19,13 @@ import attrs
 from cluster.admin.backups.manifest import MANIFEST_NAME, File, Manifest, ShardFile, read_manifest
 from cluster.admin.backups.manifest import verify as verify_files
 from cluster.admin.errors import Refused, UsageError
+from cluster.admin.nodes.indexes import Indexes, by_name
 from cluster.errors import RdbError
 from cluster.machine import MACHINE
 from cluster.persistence.dump_payload import verify
 from cluster.persistence.function_payload import dump_libraries, restore_libraries
 from cluster.persistence.rdb_entries import Entry, EntryParser
+from cluster.persistence.snapshot import index_commands
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 
 __all__ = ["Files", "Unreadable", "dump_libraries", "find_files", "library_name"]
@@ -66,6 +68,8 @@ class Files:
     """The sources of the function libraries by their names. ``survey`` finds them."""
     disputed_libraries: set[bytes] = attrs.field(factory=set)
     """The names under which the files have different code."""
+    indexes: Indexes = attrs.field(factory=dict)
+    """The search indexes and aliases. ``survey`` finds them."""
     warnings: list[str] = attrs.field(factory=list)
     skipped: dict[str, str] = attrs.field(factory=dict)
     """The unreadable files that are left out, with the reasons."""
@@ -140,7 +144,7 @@ class Files:
 
     def survey(self, on_progress: Callable[[int], None]) -> Iterator[tuple[int, Entry]]:
         """Check all files, and yield each key with its slot. This comes before ``entries``. Raises Refused."""
-        strays, self.libraries, self.disputed_libraries = 0, {}, set()
+        strays, self.libraries, self.disputed_libraries, self.indexes = 0, {}, set(), {}
         for index, slot, entry in self._read(on_progress, is_first=True):
             file = self.files[index]
             file.slots.add(slot)
@@ -212,6 +216,7 @@ class Files:
             done += size
             if is_first:
                 self._add_libraries(parser.libraries)
+                self.indexes = by_name(index_commands(parser.aux)) | self.indexes
 
     def _add_libraries(self, sources: Iterable[bytes]) -> None:
         for source in sources:

@@ -24,6 +24,7 @@ from cluster.admin.loading.restore_room import Needs, SampledShapes, require_roo
 from cluster.admin.loading.restore_users import UserPlan, plan_users
 from cluster.admin.loading.selection import Selection, selected_keys, short_slots_text
 from cluster.admin.nodes.databases import total_keys
+from cluster.admin.nodes.indexes import Indexes
 from cluster.admin.nodes.node_table import ALL_SLOTS, slots_text
 from cluster.admin.printable import printable_name
 from cluster.clock import unix_ms
@@ -72,6 +73,7 @@ class Plan:
     doomed: Counter[Address] = attrs.field(factory=Counter)
     """The number of keys that each master deletes."""
     libraries: dict[bytes, bytes] = attrs.field(factory=dict)
+    indexes: Indexes = attrs.field(factory=dict)
     replaces_libraries: bool = False
     new_libraries: set[bytes] = attrs.field(factory=set)
     differing_libraries: set[bytes] = attrs.field(factory=set)
@@ -105,6 +107,7 @@ def check_files(console: Console, files: Files, loader: KeyLoader | None, option
     for warning in dict.fromkeys(files.warnings):
         console.warn(f"*** WARNING: {warning}")
     plan.libraries = {} if options.patterns else files.libraries
+    plan.indexes = {} if options.patterns else files.indexes
     console.line(f"Keys: {plan.keys}, expired keys: {plan.expired}, function libraries: {len(plan.libraries)}")
     console.result(
         {

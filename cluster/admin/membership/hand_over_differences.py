@@ -11,6 +11,7 @@ from cluster.admin.connection import read_info
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.inspection.copy_config import copy_command
 from cluster.admin.inspection.doctor_differences import SETTINGS, comparable
+from cluster.admin.nodes.indexes import read_indexes
 from cluster.admin.nodes.node_config import read_libraries, read_settings, read_users
 from cluster.admin.nodes.user_differences import differing_users
 from cluster.admin.nodes.versions import release
@@ -43,6 +44,7 @@ def require_same_setup(context: Context, pairs: Sequence[tuple[ClusterNode, Clus
     for old, new in pairs:
         settings, users = _weaker_settings(context, old, new), _lost_users(context, old, new)
         losses += [f"{new.address} {text}" for text in (*settings.values(), *users.values(), *_lost_code(old, new))]
+        losses += [f"{new.address} {text}" for text in _lost_indexes(old, new)]
         for option, names in (("--setting", settings), ("--acl-user", users)):
             commands += [copy_command(old.address, [new.address], option, names)] if any(names) else []
         _warn_of_unsaved(context, new)
@@ -97,6 +99,15 @@ def _lost_code(old: ClusterNode, new: ClusterNode) -> Iterator[str]:
         if new.is_master and not new.slots and (own := read_libraries(new.link)):
             kept = read_libraries(old.link)
             yield from (f"would lose its library {name}" for name, code in own.items() if kept.get(name) != code)
+
+
+def _lost_indexes(old: ClusterNode, new: ClusterNode) -> Iterator[str]:
+    """Describe the search indexes that ``new`` does not get. Only nodes of Hashslot that can search pass them on."""
+    before = read_indexes(old.link) or {}
+    after = read_indexes(new.link) if before else None
+    for name, words in before.items():
+        if after is None or not (words or name in after):
+            yield f"would lack the search index {name.decode(errors='replace')}"
 
 
 def _settings_of(context: Context, node: ClusterNode) -> Settings:

@@ -148,6 +148,8 @@ class SnapshotLoader:
             from cluster.search.catalog import catalog_of  # noqa: PLC0415 - a node without indexes never loads it.
 
             catalog_of(self._server).replace(commands)
+            if self._server.cluster is not None:
+                self._server.share_indexes()
 
     def reload(self, client: Client, *, flush: bool, merge: bool) -> bool:
         """Load the snapshot file within this call, into the present keyspace or the emptied one (DEBUG RELOAD).

@@ -40,7 +40,11 @@ class PeerConnection:
         if uses_tls:
             sock = await encrypt_link(server, sock, is_server=False)
         connection = cls(server, sock)
-        await connection.ask(*server.access.login_commands(host, port))
+        try:
+            await connection.ask(*server.access.login_commands(host, port))
+        except BaseException:
+            connection.close()
+            raise
         return connection
 
     async def ask(self, *commands: Sequence[bytes]) -> list[Reply]:
@@ -99,6 +103,10 @@ class PeerConnection:
             if not data:
                 raise ConnectionResetError("connection closed")
             return data
+
+    def close(self) -> None:
+        """Close a connection that is not used as a block."""
+        self._socket.close()
 
     def __enter__(self) -> Self:
         self._server.reactor.tasks_at_work += 1

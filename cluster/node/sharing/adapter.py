@@ -7,6 +7,7 @@ Units       Monotonic ms.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
@@ -15,14 +16,14 @@ from cluster.acl.checks import Reason
 from cluster.acl.passwords import is_salted
 from cluster.errors import CommandError
 from cluster.gossip import outgoing
-from cluster.gossip.messages import Header, Message, MessageType, Module
+from cluster.gossip.messages import SHARING_MODULE_ID, Header, MessageType, Module
 from cluster.node.sharing.libraries import SharedLibraries
 from cluster.node.sharing.users import NODE_USER, SharedUsers, is_shared
 from cluster.resp.encode import OK, error
 from cluster.sessions.blocking import may_block
 from cluster.sessions.session import BlockedState
 from cluster.sharing.engine import SILENT_PEER_MS
-from cluster.sharing.notes import MODULE_ID, Note, decode_note, encode_note
+from cluster.sharing.notes import Note, decode_note, encode_note
 
 if TYPE_CHECKING:
     from cluster.acl.users import User
@@ -30,8 +31,9 @@ if TYPE_CHECKING:
     from cluster.gossip.nodes import Link, Node
     from cluster.node.clients.timers import Timer
     from cluster.node.server import Server
+    from cluster.node.sharing.indexes import SharedIndexes
     from cluster.node.sharing.kind import SharedKind
-    from cluster.sessions.registry import Command
+    from cluster.sessions.registry import Command, Handler
     from cluster.sessions.session import Session
 
 SPREAD_MS: Final = 2000
@@ -44,7 +46,7 @@ _NEVER_HELD: Final = frozenset({b"ping", b"info"})
 _NOT_COMMITTED: Final = (
     b"NOREPLICAS The change is not committed: no majority of this shard has stored it. It may still take effect."
 )
-_IN_TRANSACTION: Final = b"ERR In a durable shard, a transaction cannot change shared users or functions"
+_IN_TRANSACTION: Final = b"ERR In a durable shard, a transaction cannot change shared users, functions or indexes"
 
 
 class Sharing:
@@ -57,6 +59,7 @@ class Sharing:
         self.users = SharedUsers(server) if server.settings.shares_users else None
         server.access.are_shared = self.users is not None
         self.libraries = SharedLibraries(server) if server.settings.shares_functions else None
+        self.indexes: SharedIndexes | None = None
         self.kinds: dict[int, SharedKind] = {kind.number: kind for kind in (self.users, self.libraries) if kind}
         self.is_behind = False
         """True while this node catches up, and requests wait."""
@@ -72,8 +75,6 @@ class Sharing:
         self._tick_timer: Timer | None = None
         self._tick_ms = 0
         ctx.state.shares_records = True
-        self._other_handler = ctx.handlers[MessageType.MODULE]
-        ctx.handlers[MessageType.MODULE] = self._on_message
         ctx.hooks.on_header.append(self._on_header)
         ctx.hooks.on_promotion.append(lambda: self._catch_up(ctx.now_ms))
 
@@ -82,6 +83,13 @@ class Sharing:
         self._alive_ms = clock.monotonic_ms()
         self._catch_up(self._alive_ms)
         self._tick()
+
+    def add_indexes(self, indexes: SharedIndexes) -> None:
+        """Share indexes too. A node that runs has nothing to catch up on, because it has had none."""
+        self.indexes = self.kinds[indexes.number] = indexes
+        if self._server.bus is not None and self._server.bus.has_started:
+            self._alive_ms = self._alive_ms or clock.monotonic_ms()
+            self._step_soon()
 
     def reason_to_wait(self) -> str | None:
         """Return why this node is not ready for clients, or None."""
@@ -93,6 +101,8 @@ class Sharing:
         """Take note of CLUSTER RESET."""
         for kind in self.kinds.values():
             kind.engine.leave_cluster()
+        if self.indexes is not None:
+            self.indexes.forget()
         self._step_soon()
 
     # Clients ------------------------------------------------------------------------------------------------
@@ -101,6 +111,8 @@ class Sharing:
         """Return whether a request must wait until this node has caught up."""
         if not self.is_behind or client.is_master_link or client.replica is not None or self._server.scripting.is_busy:
             return False
+        if self.users is None and self.libraries is None:
+            return row.name.startswith(b"ft.")
         is_node = self.users is not None and client.user is self.users.node_user
         return not (is_node or row.name in _NEVER_HELD or (row.name == b"auth" and argv[1] == NODE_USER))
 
@@ -141,6 +153,30 @@ class Sharing:
         libraries.end_change()
         return self._confirm(client, libraries, reply)
 
+    def change_indexes(self, client: Session, argv: list[bytes], run: Handler) -> bytes | None:
+        """Run a command that changes indexes or aliases. Return its reply, or block the client. Raises CommandError."""
+        indexes = self.indexes
+        assert indexes is not None
+        self._refuse_uncommitted(client)
+        client.prevent_propagation = True
+        indexes.tend()
+        before = indexes.present()
+        if (reply := run(client, argv)) is None:  # The command has blocked the client, and goes on later.
+            return None
+        indexes.share_change(before)
+        return self._confirm(client, indexes, reply)
+
+    def data_flushed(self, client: Session) -> bytes | None:
+        """Drop the indexes on all nodes after a client's flush of database 0. Return OK, or block the client."""
+        indexes = self.indexes
+        if indexes is None or client.is_master_link or self._server.loader.is_loading:
+            return OK
+        with contextlib.suppress(CommandError):  # The keys are gone in any case, and the replicas must get that.
+            if names := indexes.engine.records.values():
+                indexes.commit(dict.fromkeys(names))
+                return self._confirm(client, indexes, OK)
+        return OK
+
     def _refuse_uncommitted(self, client: Session) -> None:
         if self._server.shard.voters() and not may_block(client):
             raise CommandError(_IN_TRANSACTION)
@@ -158,7 +194,8 @@ class Sharing:
         def answer(now_ms: int) -> bytes | None:
             if members and not engine.is_stored_by_majority(revision, members):
                 return error(_NOT_COMMITTED) if now_ms >= end_ms else None
-            return reply if now_ms >= end_ms or engine.has_spread(revision) else None
+            is_known = engine.has_spread(revision) and not engine.awaits_guests(now_ms)
+            return reply if now_ms >= end_ms or is_known else None
 
         self._block(client, answer)
         return None
@@ -230,12 +267,9 @@ class Sharing:
             if kind.engine.away_ms:
                 self._hold_requests()
 
-    def _on_message(self, link: Link, sender: Node | None, message: Message) -> None:
-        body = message.body
-        assert isinstance(body, Module)
-        if body.module_id != MODULE_ID:
-            self._other_handler(link, sender, message)
-        elif sender is not None and not sender.is_myself and not self._ctx.state.is_in_command:
+    def on_note(self, link: Link, sender: Node, body: Module) -> None:
+        """Take the message of a peer."""
+        if not self._ctx.state.is_in_command:
             try:
                 self._inbox.append((sender, link, body.type, decode_note(body.payload)))
             except ValueError:
@@ -244,7 +278,7 @@ class Sharing:
 
     def _send(self, link: Link, number: int, note: Note) -> None:
         header = outgoing.build_header(self._ctx, MessageType.MODULE)
-        outgoing.send(self._ctx, [link], header, Module(MODULE_ID, number, encode_note(note)))
+        outgoing.send(self._ctx, [link], header, Module(SHARING_MODULE_ID, number, encode_note(note)))
 
     # Time ---------------------------------------------------------------------------------------------------
 

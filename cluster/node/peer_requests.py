@@ -1,0 +1,92 @@
+"""``server.peer_requests``: requests to the client ports of other nodes, on connections that are used again.
+
+Invariants  A connection carries one request at a time. After an error or a cancellation it is closed.
+Login       As for replication. Without that, ``requirepass`` serves if no stranger can join the cluster and receive it.
+Units       Monotonic ms.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from cluster import clock
+from cluster.errors import reason_of
+from cluster.node.replication.peer_commands import PeerConnection, Reply
+from cluster.settings import encode_text, is_bus_protected
+
+if TYPE_CHECKING:
+    from cluster.gossip.nodes import Node
+    from cluster.node.server import Server
+
+CONNECTIONS_MAX: Final = 8
+"""The most connections to one node. Further requests wait."""
+IDLE_MS: Final = 30_000
+"""The time between two closings of all idle connections."""
+
+
+class PeerRequests:
+    """The requests of one server, and its idle connections."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._idle: defaultdict[tuple[str, int], list[PeerConnection]] = defaultdict(list)
+        self._turns: defaultdict[tuple[str, int], trio.Semaphore] = defaultdict(lambda: trio.Semaphore(CONNECTIONS_MAX))
+
+    def send(self, node: Node, command: Sequence[bytes], on_reply: Callable[[Reply], None]) -> Callable[[], None]:
+        """Send a command, and return the function that cancels it. A failure is an exception in place of the reply."""
+        scope = trio.CancelScope()
+        self._server.nursery.start_soon(self._run, scope, (node.ip, node.port), command, on_reply)
+        self._server.reactor.let_tasks_run()
+        return scope.cancel
+
+    async def _run(
+        self, scope: trio.CancelScope, address: tuple[str, int], words: Sequence[bytes], done: Callable[[Reply], None]
+    ) -> None:
+        self._server.reactor.tasks_at_work += 1
+        try:
+            with scope:
+                async with self._turns[address]:
+                    try:
+                        reply = await self._exchange(address, words)
+                    except OSError as failure:
+                        self._close_idle(address)  # They are probably broken too.
+                        reply = ConnectionError(reason_of(failure))
+                if not scope.cancel_called:
+                    done(reply)
+        except Exception:
+            self._server.report_exception()
+        finally:
+            self._server.reactor.tasks_at_work -= 1
+
+    async def _exchange(self, address: tuple[str, int], words: Sequence[bytes]) -> Reply:
+        server, commands = self._server, [words]
+        if idle := self._idle.get(address):
+            connection = idle.pop()
+        else:
+            connection = await PeerConnection.open(server, *address, uses_tls=server.settings.tls_cluster)
+            if not server.access.login_commands(*address) and self._may_send_password():
+                commands.insert(0, (b"AUTH", encode_text(server.settings.requirepass)))
+        reply: Reply = ConnectionError()
+        try:
+            reply = (await connection.ask(*commands))[-1]
+        finally:
+            if isinstance(reply, Exception):
+                connection.close()
+            else:
+                if address not in self._idle:
+                    server.timers.call_at(clock.monotonic_ms() + IDLE_MS, lambda: self._close_idle(address))
+                self._idle[address].append(connection)
+        return reply
+
+    def _may_send_password(self) -> bool:
+        settings = self._server.settings
+        is_local = all(host.removeprefix("-").startswith("127.") or host in ("::1", "-::1") for host in settings.bind)
+        return bool(settings.requirepass) and (is_local or is_bus_protected(settings))
+
+    def _close_idle(self, address: tuple[str, int]) -> None:
+        for connection in self._idle.pop(address, ()):
+            connection.close()

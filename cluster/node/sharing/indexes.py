@@ -1,0 +1,79 @@
+"""The definitions and aliases of search indexes as shared records. A value has the words of the command that makes it.
+
+Role        Every node puts the records into effect itself, also a replica. So the stream has no command for them, and a
+            replica without search can follow.
+Invariants  The records decide. An index without a record, as from a data file, becomes a proposal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from cluster.errors import CommandError
+from cluster.node.sharing import INDEXES_NAME, INDEXES_NUMBER
+from cluster.node.sharing.kind import SharedKind
+from cluster.search.catalog import catalog_of
+from cluster.sharing.engine import SharingEngine
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+
+class SharedIndexes(SharedKind):
+    """The shared definitions of one server."""
+
+    number = INDEXES_NUMBER
+    name = INDEXES_NAME
+
+    def __init__(self, server: Server) -> None:
+        super().__init__(server)
+        self.engine.invite()
+        self._in_effect: object = None
+        """The revision of the records and the version of the catalog, when they last agreed."""
+
+    def present(self) -> dict[bytes, bytes]:
+        """Return the values for the indexes and aliases that the server has."""
+        commands = [] if self._server.search is None else self._server.search.commands()
+        return {b"%b %b" % (words[0], words[1]): msgspec.msgpack.encode(words) for words in commands}
+
+    def share_change(self, before: dict[bytes, bytes]) -> None:
+        """Share what a command has changed since :meth:`present` gave ``before``. On CommandError it is undone."""
+        after = self.present()
+        changes: dict[bytes, bytes | None] = dict.fromkeys(before.keys() - after.keys())
+        changes |= {name: value for name, value in after.items() if before.get(name) != value}
+        try:
+            if changes:
+                self.commit(dict(sorted(changes.items())))
+        except CommandError:
+            self._apply_records()
+            raise
+
+    def forget(self) -> None:
+        """Drop all indexes on this node alone, which has left its cluster."""
+        assert self._server.cluster is not None
+        self.engine = SharingEngine(self._server.cluster)
+        self.engine.invite()
+        self._apply_records()
+
+    def apply(self, names: Iterable[bytes]) -> None:
+        self.tend()
+
+    def tend(self) -> None:
+        """Make the catalog equal to the records. A snapshot or a master's FLUSHALL may have changed it."""
+        if not self._server.loader.is_loading and self._in_effect != self._versions():
+            self.engine.propose(self.present())
+            self._apply_records()
+
+    def _versions(self) -> object:
+        return self.engine.records.revision, catalog_of(self._server).version
+
+    def _apply_records(self) -> None:
+        try:
+            values = sorted(self.engine.records.values().items())
+            catalog_of(self._server).replace(msgspec.msgpack.decode(value, type=list[bytes]) for _name, value in values)
+        except msgspec.DecodeError as failure:
+            self._server.log.warning(f"The shared indexes are not in effect here, because one is damaged: {failure}")
+        self._in_effect = self._versions()

@@ -1,0 +1,202 @@
+"""The node that a client asks: it collects a part for every slot, in rounds, while the client is blocked.
+
+Coverage    A round gives each missing slot to one master, so no two parts have the same document. A master answers only
+            for the slots that it serves, and the others stay missing.
+Key by key  The owner of such a slot answers first, and lists its keys. The next round asks the target for the other
+            keys of the slot. Keys move only from the owner to the target, so each is in exactly one of the two parts.
+Units       Monotonic ms. Sets of slots are numbers with one bit for each slot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from cluster import clock
+from cluster.errors import CommandError
+from cluster.resp.encode import error
+from cluster.search.cluster.messages import Answer, Question, to_bitmap, to_bits
+from cluster.search.cluster.shard import ALL_SLOTS, answer, command_for
+from cluster.sessions.blocking import may_block
+from cluster.sessions.session import BlockedState, Session
+from cluster.slots.ranges import bits_to_ranges
+
+if TYPE_CHECKING:
+    from cluster.gossip.nodes import Node
+
+COLLECT_MS: Final = 10_000
+"""The longest time for which a query waits for its parts."""
+RETRY_MS: Final = 20
+RETRIES_MAX: Final = 50
+"""The most rounds after a master has left out a slot."""
+_RANGES_SHOWN: Final = 8
+_IN_TRANSACTION: Final = b"ERR A transaction or script cannot use an index that spans several shards"
+_NO_LOGIN: Final = (
+    b"refuses this node's login. Set masterauth and masteruser on all nodes, for a user with +ft._part +ft._purge ~*,"
+    b" or set cluster-share-users yes"
+)
+_LASTING: Final = {
+    "NOAUTH": _NO_LOGIN,
+    "NOPERM": _NO_LOGIN,
+    "ERR unknown command": b"cannot search with this node: it runs Redis, Valkey or an older Hashslot",
+}
+"""The beginnings of the replies after which a further round is of no use, with their explanations."""
+
+Finish = Callable[[list[bytes]], bytes | None]
+"""Makes the reply from the parts, or blocks the client again. May raise CommandError."""
+
+
+def collect(client: Session, question: Question, finish: Finish) -> None:
+    """Block a client until the parts cover all slots. Raises CommandError."""
+    if not may_block(client):
+        raise CommandError(_IN_TRANSACTION)
+    _Collection(client, question, finish).begin()
+
+
+class _Collection:
+    """The parts of one request."""
+
+    def __init__(self, client: Session, question: Question, finish: Finish) -> None:
+        assert client.server.cluster is not None
+        self._client, self._server, self._state = client, client.server, client.server.cluster
+        self._question, self._finish = question, finish
+        self._missing = ALL_SLOTS
+        self._targets: dict[int, str] = {}
+        """The masters that the next round asks in place of the owners of these slots."""
+        self._skipped: set[bytes] = set()
+        self._parts: list[tuple[int, bytes]] = []
+        self._awaited: dict[Node, Callable[[], None]] = {}
+        """The masters of this round that have not answered. Each function cancels the question."""
+        self._obstacle = b""
+        """The first reason why this round has left out a slot."""
+        self._retries = 0
+        self._blocked = BlockedState("shards", clock.monotonic_ms() + COLLECT_MS, self._time_out, self._cancel)
+
+    def begin(self) -> None:
+        self._server.sessions.block(self._client, self._blocked)
+        self._ask_all()
+
+    def _ask_all(self) -> None:
+        if self._client.blocked is not self._blocked:
+            return
+        followed: dict[str, int] = {}
+        for slot, node_id in self._targets.items():
+            followed[node_id] = followed.get(node_id, 0) | 1 << slot
+        owned = self._missing & ~sum(followed.values())
+        self._targets, self._obstacle = {}, b""
+        for node in self._state.nodes.values():
+            extra = followed.get(node.node_id, 0)
+            if slots := (owned & to_bits(node.slots) if node.slot_count else 0) | extra:
+                self._ask(node, slots, extra)
+        if not self._awaited:
+            self._obstacle = self._obstacle or b"no master serves them"
+            self._end_round()
+
+    def _ask(self, node: Node, slots: int, followed: int) -> None:
+        server, take = self._server, partial(self._take, node, slots)
+        question = msgspec.structs.replace(
+            self._question, slots=to_bitmap(slots), followed=to_bitmap(followed), skipped=frozenset(self._skipped)
+        )
+        if node.is_myself:  # The other questions leave first.
+            timer = server.timers.call_at(clock.monotonic_ms(), lambda: take(self._answer_here(question)))
+            self._awaited[node] = timer.cancel
+            server.reactor.let_tasks_run()
+        elif node.is_suspected or not node.has_address:
+            self._obstacle = self._obstacle or _name(node) + b" is not reachable"
+        else:
+            command = (command_for(question), msgspec.msgpack.encode(question))
+            self._awaited[node] = server.peer_requests.send(node, command, take)
+
+    def _answer_here(self, question: Question) -> Answer:
+        server = self._server
+        if server.scripting.is_busy or server.loader.is_loading or server.conditions.refuses_data:
+            return Answer(obstacle=b"is busy, or serves no data")
+        server.keyspace.now_ms = clock.unix_ms()
+        try:
+            return answer(server, question)
+        finally:
+            if server.keyspace.effects:
+                server.dispatcher.end_unit()
+
+    def _take(self, node: Node, asked: int, reply: object) -> None:
+        """Process a master's answer, or the error in its place."""
+        del self._awaited[node]
+        found = _decoded(node, reply)
+        if found.error:
+            self._end(error(found.error))
+            return
+        leaving = {slot: target for slot, target in found.leaving.items() if slot >= 0 and asked >> slot & 1}
+        complete = asked & to_bits(found.complete)
+        self._missing &= ~complete
+        self._targets |= leaving
+        self._skipped.update(found.kept)
+        if found.part is not None:
+            self._parts.append((asked & -asked, found.part))
+        if (asked & ~complete).bit_count() > len(leaving) and not found.goes_on:
+            self._obstacle = self._obstacle or b"%b %b" % (_name(node), found.obstacle)
+        if not self._awaited:
+            self._end_round()
+
+    def _end_round(self) -> None:
+        if not self._missing:
+            self._conclude()
+        elif self._obstacle and self._retries == RETRIES_MAX:
+            self._end(self._lack(self._obstacle))
+        else:
+            self._retries += bool(self._obstacle)
+            self._server.timers.call_at(clock.monotonic_ms() + (RETRY_MS if self._obstacle else 0), self._ask_all)
+
+    def _conclude(self) -> None:
+        self._blocked.cancel()
+        try:
+            reply = self._finish([part for _lowest_slot, part in sorted(self._parts)])
+        except CommandError as failure:
+            reply = error(failure.message)
+        except Exception:
+            self._server.report_exception()
+            reply = error(b"ERR The query has failed because of an internal error. See the node's log")
+        if reply is not None:
+            self._end(reply)
+
+    def _end(self, reply: bytes) -> None:
+        self._cancel()
+        if reply.startswith(b"-"):
+            self._server.statistics.count_error(reply[1:-2])
+        self._client.shows_data = True  # In a durable shard, the reply waits until this node's part is committed.
+        self._server.sessions.unblock(self._client, reply)
+
+    def _cancel(self) -> None:
+        for cancel in self._awaited.values():
+            cancel()
+
+    def _time_out(self) -> bytes:
+        silent = [_name(node) + b" has not answered in time" for node in self._awaited]
+        reply = self._lack(silent[0] if silent else self._obstacle or b"the time is over")
+        self._server.statistics.count_error(reply[1:-2])
+        return reply
+
+    def _lack(self, reason: bytes) -> bytes:
+        ranges = bits_to_ranges(self._missing)
+        shown = ",".join(map(str, ranges[:_RANGES_SHOWN])) + ",..." * (len(ranges) > _RANGES_SHOWN)
+        return error(b"CLUSTERDOWN The result would lack the slots %b: %b" % (shown.encode(), reason))
+
+
+def _decoded(node: Node, reply: object) -> Answer:
+    if isinstance(reply, Answer):
+        return reply
+    if isinstance(reply, bytes):
+        try:
+            return msgspec.msgpack.decode(reply, type=Answer)
+        except msgspec.DecodeError as damage:
+            reply = damage
+    for beginning, explanation in _LASTING.items():
+        if str(reply).startswith(beginning):
+            return Answer(error=b"ERR The result would be partial: %b %b" % (_name(node), explanation))
+    return Answer(obstacle=b"fails: " + str(reply)[:200].encode(errors="replace"))
+
+
+def _name(node: Node) -> bytes:
+    return f"master {node.ip}:{node.port}".encode(errors="replace")

@@ -1,0 +1,54 @@
+"""The question of the node that collects a result, and the answer of a master. Both travel as MessagePack.
+
+Sets of slots are bitmaps, as on the bus. Later releases may add fields.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from cluster.slots.ranges import BITMAP_BYTES
+
+
+class Question(msgspec.Struct, frozen=True):
+    """The request for a master's part."""
+
+    argv: list[bytes]
+    """The command, the name of the index, the query, and its options."""
+    checksum: bytes
+    """The checksum of the definition."""
+    patterns: list[bytes] | None
+    """The key patterns of the client's user. None: all keys."""
+    slots: bytes = b""
+    followed: bytes = b""
+    """The slots among ``slots`` whose owner has answered, and has named this master as the target of their move."""
+    skipped: frozenset[bytes] = frozenset()
+    """The keys for which such owners have answered."""
+
+
+class Answer(msgspec.Struct, frozen=True):
+    """A master's part, and the keys that it covers."""
+
+    part: bytes | None = None
+    complete: bytes = b""
+    """The slots for which no other master needs to answer."""
+    leaving: dict[int, str] = {}
+    """The slots that move key by key, with the ids of their targets."""
+    kept: list[bytes] = []
+    """The keys that the master still has in the slots of ``leaving``. The part covers them."""
+    goes_on: bool = False
+    """True if the master has deleted some documents, and wants the same question again."""
+    obstacle: bytes = b""
+    """The reason why the master does not answer for the other slots."""
+    error: bytes = b""
+    """An error of the query itself, which the client gets."""
+
+
+def to_bitmap(slots: int) -> bytes:
+    """Return the bitmap of a number with one bit for each slot."""
+    return slots.to_bytes(BITMAP_BYTES, "little")
+
+
+def to_bits(bitmap: bytes | bytearray) -> int:
+    """Return the number with one bit for each slot of a bitmap."""
+    return int.from_bytes(bitmap[:BITMAP_BYTES], "little")

@@ -1,0 +1,85 @@
+"""The entries for the handlers of search: whether a request needs other nodes, and its way if so."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+
+from cluster.errors import CommandError
+from cluster.search.cluster.collecting import collect
+from cluster.search.cluster.messages import Question, to_bits
+from cluster.search.cluster.shard import ALL_SLOTS, INFO, PURGE, checksum_of, usable_slots, writable_patterns
+from cluster.search.parts import Part
+from cluster.search.requests import Request
+from cluster.search.schema import Definition
+from cluster.search.visibility import readable_patterns
+from cluster.sessions.redirections import has_foreign_data
+from cluster.sessions.registry import Handler
+from cluster.sessions.session import Session
+
+Counters = dict[bytes, float]
+_MERGES: Final[dict[bytes, Callable[[list[float]], float]]] = {b"indexing": max, b"percent_indexed": min}
+"""The figures of FT.INFO that are no sums."""
+
+
+def _is_replayed(client: Session) -> bool:
+    return client.is_master_link or client.server.loader.is_loading
+
+
+def needs_other_shards(client: Session) -> bool:
+    """Return False if this node has all documents, or a copy of them that the client has asked for with READONLY."""
+    server, state = client.server, client.server.cluster
+    if state is None or client.is_plain or _is_replayed(client):
+        return False
+    if (master := state.myself.master) is not None and client.readonly:
+        return to_bits(master.slots) != ALL_SLOTS or has_foreign_data(server)
+    return bool(state.migrating) or to_bits(state.myself.slots) & usable_slots(server) != ALL_SLOTS
+
+
+def on_all_nodes(handler: Handler) -> Handler:
+    """Return a handler whose changes of indexes and aliases reach all nodes of a cluster."""
+
+    def run(client: Session, argv: list[bytes]) -> bytes | None:
+        if client.server.cluster is None:
+            return handler(client, argv)
+        sharing = client.server.share_indexes()
+        return handler(client, argv) if _is_replayed(client) else sharing.change_indexes(client, argv, handler)
+
+    return run
+
+
+def query_shards(client: Session, argv: list[bytes], request: Request) -> None:
+    """Block a client until the parts of all shards make its reply. Raises CommandError."""
+    definition = request.definition
+    words = [argv[0].upper(), definition.name, *argv[2:]]
+
+    def finish(parts: list[bytes]) -> bytes:
+        return request.finish([msgspec.msgpack.decode(part, type=Part) for part in parts], client)
+
+    collect(client, Question(words, checksum_of(definition), readable_patterns(client, argv)), finish)
+
+
+def count_shards(client: Session, definition: Definition, describe: Callable[[Counters], bytes]) -> None:
+    """Block a client until it gets the description of an index, with the figures of all shards."""
+
+    def finish(parts: list[bytes]) -> bytes:
+        by_node = dict(msgspec.msgpack.decode(part, type=tuple[str, dict[bytes, int | float]]) for part in parts)
+        shards = list(by_node.values())
+        return describe({name: _MERGES.get(name, sum)([one.get(name, 0) for one in shards]) for name in shards[0]})
+
+    collect(client, Question([INFO, definition.name, b"*"], checksum_of(definition), None), finish)
+
+
+def purge_shards(client: Session, definition: Definition, drop: Handler) -> None:
+    """Block a client until all shards have deleted the documents of an index. Then run FT.DROPINDEX with ``drop``."""
+
+    def finish(_parts: list[bytes]) -> bytes | None:
+        if client.server.scripting.is_busy:
+            raise CommandError(client.server.scripting.busy_text())
+        return drop(client, [b"FT.DROPINDEX", definition.name])
+
+    collect(
+        client, Question([PURGE, definition.name, b"*"], checksum_of(definition), writable_patterns(client)), finish
+    )

@@ -1,0 +1,163 @@
+"""A master's side of a query: the slots for which it can answer, and its part for them.
+
+Permissions The asking node names the key patterns of its client. Its own login must be allowed all keys, so the command
+            gives nobody a further key, and a narrow login makes no result partial.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from hashlib import sha256
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from cluster import errors
+from cluster.acl.selectors import WRITE
+from cluster.errors import CommandError
+from cluster.resp.encode import array, bulk, bulk_array
+from cluster.search.aggregating import Aggregate
+from cluster.search.catalog import catalog_of
+from cluster.search.cluster.messages import Answer, Question, to_bitmap, to_bits
+from cluster.search.description import counters_of
+from cluster.search.follower import Follower
+from cluster.search.requests import Request
+from cluster.search.schema import Definition
+from cluster.search.searching import Search
+from cluster.search.visibility import admits_of, readable_patterns
+from cluster.sessions.session import Session
+from cluster.slots.hashing import SLOT_COUNT, key_slot
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+ALL_SLOTS: Final = (1 << SLOT_COUNT) - 1
+PURGE: Final = b"FT._PURGE"
+"""The command in a question that deletes documents."""
+INFO: Final = b"FT.INFO"
+PURGED_AT_ONCE: Final = 1000
+
+
+def command_for(question: Question) -> bytes:
+    """Return the command that carries a question."""
+    return PURGE if question.argv[0] == PURGE else b"FT._PART"
+
+
+def checksum_of(definition: Definition) -> bytes:
+    """Return a value that is equal for equal definitions."""
+    return sha256(msgspec.msgpack.encode(definition.words)).digest()
+
+
+def writable_patterns(client: Session) -> list[bytes] | None:
+    """Return the patterns of the keys that the user may delete with its present command, or None for all keys."""
+    selectors = [one for one in client.user.selectors if one.allows_command(client.last_command, [])]
+    patterns = [key for one in selectors for key, permission in one.key_patterns.items() if permission & WRITE]
+    return None if b"*" in patterns or any(selector.all_keys for selector in selectors) else patterns
+
+
+def usable_slots(server: Server) -> int:
+    """Return the slots whose keys this master could show if it owned them."""
+    state = server.cluster
+    assert state is not None
+    is_down = state.health and not server.settings.cluster_allow_reads_when_down
+    if is_down or state.lacks_data or server.replication.state.is_replica:
+        return 0
+    return ALL_SLOTS & ~server.keyspace.hidden.bits & ~server.pauses.closed_slots
+
+
+def answer(server: Server, question: Question) -> Answer:
+    """Return this node's answer."""
+    state, database = server.cluster, server.keyspace.databases[0]
+    assert state is not None
+    follower = catalog_of(server).followers.get(question.argv[1])
+    if follower is None or checksum_of(follower.definition) != question.checksum:
+        return Answer(obstacle=b"lacks the index, or has another definition of it")
+    importing = sum(1 << slot for slot in state.importing) & to_bits(question.followed)
+    slots = to_bits(question.slots) & (to_bits(state.myself.slots) | importing) & usable_slots(server)
+    if question.argv[0] == PURGE:
+        pauses = server.pauses
+        slots &= 0 if pauses.holds_writes() else ~(pauses.paused_slots | pauses.slots_under_way())
+    obstacle = b"does not serve them now"
+    if not slots:
+        return Answer(obstacle=obstacle)
+    try:
+        part = _PARTS[question.argv[0]](server, follower, question.argv, _admits(server, question, slots))
+    except CommandError as failure:
+        return Answer(error=failure.message)
+    if part is None:
+        return Answer(goes_on=True)
+    leaving = {slot: target.node_id for slot, target in state.migrating.items() if slots >> slot & 1}
+    kept = [key for slot in leaving for key in database.table.slot_keys(slot, -1) if key in follower.index]
+    return Answer(part, to_bitmap(slots & ~sum(1 << slot for slot in leaving)), leaving, kept, obstacle=obstacle)
+
+
+Admits = Callable[[bytes], bool]
+
+
+def _admits(server: Server, question: Question, slots: int) -> Admits:
+    bitmap, skipped = to_bitmap(slots), question.skipped
+    is_visible = admits_of(server.keyspace.databases[0], question.patterns)
+
+    def admits(key: bytes) -> bool:
+        slot = key_slot(key)
+        if not bitmap[slot >> 3] >> (slot & 7) & 1 or key in skipped:
+            return False
+        return is_visible is None or is_visible(key)
+
+    return admits
+
+
+def _query(kind: type[Request], server: Server, follower: Follower, argv: list[bytes], admits: Admits) -> bytes:
+    database = server.keyspace.databases[0]
+    definition, index = catalog_of(server).find(follower.definition.name, database)
+    return msgspec.msgpack.encode(kind(argv, definition).run(index, database, admits))
+
+
+def _info(server: Server, follower: Follower, _argv: list[bytes], _admits: Admits) -> bytes:
+    assert server.cluster is not None
+    return msgspec.msgpack.encode((server.cluster.myself.node_id, counters_of(follower)))
+
+
+def _purge(server: Server, follower: Follower, _argv: list[bytes], admits: Admits) -> bytes | None:
+    """Delete some documents. Return None if there may be more."""
+    catalog = catalog_of(server)
+    catalog.build(follower, None)
+    return None if catalog.delete_documents(follower, PURGED_AT_ONCE, admits) == PURGED_AT_ONCE else b""
+
+
+_PARTS: Final[dict[bytes, Callable[[Server, Follower, list[bytes], Admits], bytes | None]]] = {
+    b"FT.SEARCH": partial(_query, Search),
+    b"FT.AGGREGATE": partial(_query, Aggregate),
+    INFO: _info,
+    PURGE: _purge,
+}
+
+
+def ft__part(client: Session, argv: list[bytes]) -> bytes | None:
+    """Handle FT._PART and FT._PURGE, whose argument is a question."""
+    server = client.server
+    if server.cluster is None:
+        raise CommandError(b"ERR This instance has cluster support disabled")
+    try:
+        question = msgspec.msgpack.decode(argv[1], type=Question)
+    except msgspec.DecodeError:
+        raise CommandError(errors.SYNTAX) from None
+    if len(question.argv) < 3 or question.argv[0] not in _PARTS or command_for(question) != client.last_command.upper():
+        raise CommandError(errors.SYNTAX)
+    is_purge = question.argv[0] == PURGE
+    if (writable_patterns(client) if is_purge else readable_patterns(client, [client.last_command])) is not None:
+        raise CommandError(b"NOPERM this command needs the permission for all keys")
+    if question.argv[0] != INFO and catalog_of(server).wait_until_built(client, question.argv[1]):
+        return None
+    client.prevent_propagation = True
+    return bulk(msgspec.msgpack.encode(answer(server, question)))
+
+
+ft__purge = ft__part
+
+
+def ft__definitions(client: Session, _argv: list[bytes]) -> bytes:
+    """Return the commands that create all indexes and aliases, for the CLI."""
+    catalog = client.server.search
+    return array([] if catalog is None else list(map(bulk_array, catalog.commands())))

@@ -1,0 +1,253 @@
+"""Tests of search in a cluster, with real nodes in virtual time."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+import pytest
+
+from cluster.gossip.messages import MessageType
+from cluster.search.cluster import shard
+from cluster.search.cluster.messages import Question
+from cluster.simulation.clients.connection import Connection, Reply, Word
+from cluster.simulation.durable.world import DurableWorld
+from cluster.simulation.machines.node import SimulatedNode
+from cluster.simulation.machines.server import PORT
+from cluster.simulation.operators.key_by_key import KeyByKeyMove
+from cluster.simulation.operators.tool import Tool
+from cluster.simulation.world import World
+from cluster.slots.hashing import key_slot
+
+CREATE: list[Word] = ["FT.CREATE", "i", "PREFIX", 1, "d", "SCHEMA", "n", "NUMERIC", "SORTABLE"]
+SEARCH: list[Word] = ["FT.SEARCH", "i", "*", "NOCONTENT", "SORTBY", "n", "LIMIT", 0, 1000]
+SUM: list[Word] = ["FT.AGGREGATE", "i", "*", "GROUPBY", 0, "REDUCE", "SUM", 1, "@n", "AS", "sum"]
+KEYS = [b"d%d" % number for number in range(20)] + [b"d{b}%d" % number for number in range(20)]
+FULL_SLOT = key_slot(b"b")
+FOUND = [len(KEYS), *KEYS]
+SUMMED = [1, [b"sum", b"%d" % sum(range(len(KEYS)))]]
+
+
+def ask(node: SimulatedNode, *requests: list[Word]) -> Any:
+    """Return the last reply at the moment at which it comes. An error is its text."""
+    replies: list[Reply] = []
+    link = Connection(node, PORT)
+    link.send(list(requests), replies.extend)
+    end_ms = node.world.now_ms + 15_000
+    while not replies:
+        assert node.world.now_ms < end_ms
+        node.world.run(1)
+    link.close()
+    return str(replies[-1]) if isinstance(replies[-1], Exception) else replies[-1]
+
+
+def start(masters: int = 3, replicas: int = 0, kind: type[World] = World, **settings: int | bool | str) -> World:
+    """Return a cluster with the documents, and without an index."""
+    world = kind(1, 0, **settings)
+    world.start_cluster(masters, replicas)
+    world.run_until(world.is_serving, 5000)
+    login: list[list[Word]] = [["AUTH", str(settings["requirepass"])]] if "requirepass" in settings else []
+    for node in world.nodes[:masters]:
+        ask(node, *login, *(["HSET", key, "n", number] for number, key in enumerate(KEYS)))  # Others get MOVED.
+    return world
+
+
+def names(node: SimulatedNode) -> list[bytes]:
+    return sorted(ask(node, ["FT._LIST"]))
+
+
+def restart(node: SimulatedNode) -> None:
+    node.kill()
+    node.start()
+    node.world.run_until(lambda: not node.is_starting and node.world.is_serving(), 10_000)
+
+
+def query_until(world: World, is_done: Callable[[], bool], nodes: list[SimulatedNode], pause_ms: int) -> list[str]:
+    """Send queries all the time. Each result must be complete. Return the errors."""
+    answers: list[list[Reply]] = []
+    sent, end_ms = 0, world.now_ms + 20_000
+    while not is_done():
+        assert world.now_ms < end_ms
+        Connection(nodes[sent % len(nodes)], PORT).send([SEARCH, SUM], answers.append)
+        sent += 1
+        world.run(pause_ms)
+    world.run_until(lambda: len(answers) == sent, 25_000)
+    pairs = [pair for replies in answers for pair in zip(replies, (FOUND, SUMMED), strict=True)]
+    assert sent > 3
+    assert [reply for reply, wanted in pairs if reply != wanted and not isinstance(reply, Exception)] == []
+    return [str(reply) for reply, _ in pairs if isinstance(reply, Exception)]
+
+
+def test_sharing_begins_with_the_first_index_and_any_node_answers_for_all_shards() -> None:
+    world = start(2, 1)
+    assert not any(node.server.sharing or node.state.messages_sent[MessageType.MODULE] for node in world.nodes)
+
+    assert ask(world.nodes[0], CREATE) == b"OK"
+    assert all(node.server.search and b"i" in node.server.search.followers for node in world.nodes)
+    assert ask(world.nodes[1], CREATE) == "Index already exists"
+    assert ask(world.nodes[1], ["FT.ALTER", "i", "SCHEMA", "ADD", "t", "TAG"], ["FT.ALIASADD", "a", "i"]) == b"OK"
+    for node in world.nodes:
+        assert (ask(node, SEARCH), ask(node, SUM)) == (FOUND, SUMMED)
+        assert ask(node, ["FT.SEARCH", "a", "-@t:{x}", "LIMIT", 0, 0]) == [len(KEYS)]
+        info = ask(node, ["FT.INFO", "a"])
+        assert info[info.index(b"num_docs") + 1] == len(KEYS)
+    assert "cannot use an index that spans" in str(ask(world.nodes[0], ["MULTI"], SEARCH, ["EXEC"])[0])
+    cursor = ask(world.nodes[0], ["FT.AGGREGATE", "i", "*", "WITHCURSOR", "COUNT", 30])[1]
+    assert "Only the node that ran" in ask(world.nodes[1], ["FT.CURSOR", "READ", "i", cursor])
+    assert len(ask(world.nodes[0], ["FT.CURSOR", "READ", "i", cursor])[0]) == 1 + len(KEYS) - 30
+    ask(world.nodes[0], ["ACL", "SETUSER", "own"])
+    assert b"own" not in ask(world.nodes[1], ["ACL", "USERS"])
+
+
+def test_dd_deletes_on_all_shards_and_their_replicas(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shard, "PURGED_AT_ONCE", 7)
+    world = start(2, 1)
+
+    assert ask(world.nodes[0], CREATE, ["FT.DROPINDEX", "i", "DD"], ["SET", "{b}after", 1]) == b"OK"
+
+    world.run(100)
+    assert [(names(node), ask(node, ["DBSIZE"])) for node in world.nodes] == [([], 1), ([], 0)] * 2
+
+
+def test_definitions_reach_later_nodes_and_a_dropped_index_stays_away() -> None:
+    world = start(cluster_require_full_coverage=False)
+    first, second, away = world.nodes
+    ask(first, CREATE, ["FT.CREATE", "old", "SCHEMA", "t", "TAG"])
+    ask(away, ["SAVE"], ["BGREWRITEAOF"])
+    world.run(200)
+    away.kill()
+    assert ask(second, ["FT.DROPINDEX", "old"]) == b"OK"
+    assert f"lack the slots 10922-16383: master {away.ip}:{PORT}" in ask(first, SEARCH)
+    restart(away)
+    new = world.add_node()
+    world.run_until(lambda: not new.is_starting, 1000)
+    world.meet(new, first)
+    world.run_until(lambda: new.server.search is not None and len(new.state.nodes) == 4 and not new.state.health, 9000)
+    world.run(1000)
+    assert [(names(node), ask(node, SEARCH)) for node in world.nodes] == [([b"i"], FOUND)] * 4
+
+    assert ask(new, ["CLUSTER", "RESET"]) == b"OK"
+    assert [names(new), names(first)] == [[], [b"i"]]
+    assert ask(second, ["FLUSHALL"]) == b"OK"
+    assert [names(node) for node in world.nodes] == [[]] * 4
+
+
+@pytest.mark.parametrize("way", ["whole", "key by key"])
+def test_results_have_each_document_once_while_slots_move(way: str) -> None:
+    world = start()
+    source, target, _ = world.nodes
+    ask(source, CREATE)
+    world.slow_down(6)
+    if way == "whole":
+        assert ask(source, ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 5000, "NODE", target.node_id]) == b"OK"
+    else:
+        KeyByKeyMove(world, FULL_SLOT, source, target).run()
+
+    def has_moved() -> bool:
+        return all(node.state.owners[FULL_SLOT] is node.state.find(target.node_id) for node in world.nodes)
+
+    assert query_until(world, has_moved, world.nodes, 5 if way == "whole" else 2) == []
+
+
+def test_a_key_that_is_on_both_ends_of_a_move_to_a_master_without_slots_counts_once() -> None:
+    world = start(1)
+    source, target = world.nodes[0], world.add_node()
+    world.run_until(lambda: not target.is_starting, 1000)
+    ask(source, CREATE)
+    world.meet(target, source)
+    world.run_until(lambda: target.server.search is not None and not target.state.health, 9000)
+    KeyByKeyMove(world, FULL_SLOT, source, target).open()
+    world.run(50)
+    for options in (["KEYS", *KEYS[20:25]], ["COPY", "KEYS", *KEYS[25:30]]):
+        assert ask(source, ["MIGRATE", target.ip, PORT, "", 0, 1000, *options]) == b"OK"
+
+    assert [(ask(node, SEARCH), ask(node, SUM)) for node in world.nodes] == [(FOUND, SUMMED)] * 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["kill", "partition", "durable"])
+def test_results_are_complete_or_errors_during_a_failover(fault: str) -> None:
+    world = start(3, 1) if fault != "durable" else start(2, 2, DurableWorld, durable_writes="yes")
+    lost, *others = world.nodes
+    assert ask(lost, CREATE) == b"OK"
+    world.run(200)
+    if fault == "partition":
+        world.partition([lost])
+    else:
+        lost.kill()
+    end_ms = world.now_ms + 2 * world.node_timeout_ms + 1500
+
+    errors = query_until(world, lambda: world.now_ms > end_ms, world.nodes if lost.is_running else others, 130)
+
+    assert all(text.startswith(("CLUSTERDOWN", "the connection is closed", "UNBLOCKED")) for text in errors), errors
+    assert ask(others[0], SEARCH) == FOUND
+
+
+def test_a_silent_master_ends_the_query_at_its_time_limit_and_a_client_may_leave() -> None:
+    world = start(2)
+    first, second = world.nodes
+    ask(first, CREATE, SEARCH)
+    connections = second.server.statistics.connections_received
+    assert ask(first, SEARCH) == FOUND
+    assert second.server.statistics.connections_received == connections
+    ask(second, ["CLIENT", "PAUSE", 60_000])
+    links = [Connection(first, PORT) for _ in range(12)]
+    for link in links:
+        link.send([SEARCH], lambda _replies: None)
+    world.run(50)
+    assert len(second.server.sessions.by_id) == 8
+    for link in links:
+        link.close()
+    world.run(50)
+    assert first.server.reactor.tasks_at_work == 0
+
+    began_ms = world.now_ms
+    assert ask(first, SEARCH).endswith(f"8192-16383: master {second.ip}:{PORT} has not answered in time")
+    assert 9900 < world.now_ms - began_ms < 10_100
+
+
+@pytest.mark.parametrize(
+    ("settings", "works"),
+    [
+        ({}, False),
+        ({"masterauth": "secret"}, True),
+        ({"cluster_share_users": True}, True),
+        ({"cluster_token": "a-token-that-is-long-enough-for-the-bus"}, True),
+    ],
+)
+def test_nodes_log_in_or_name_the_remedy(settings: dict[str, str | bool], works: bool) -> None:
+    world = start(2, requirepass="secret", **settings)
+
+    reply = ask(world.nodes[0], ["AUTH", "secret"], CREATE, SEARCH)
+
+    assert reply == FOUND if works else "Set masterauth" in reply
+
+
+def test_key_patterns_hold_on_all_shards_and_for_the_internal_commands() -> None:
+    world = start(2)
+    first, second = world.nodes
+    login: list[Word] = ["AUTH", "app", "word"]
+    ask(first, CREATE, ["ACL", "SETUSER", "app", "on", ">word", "+@all", "~d1*", "%R~d2"])
+
+    assert ask(first, login, SEARCH) == [12, b"d1", b"d2", *KEYS[10:20]]
+    for name, words in ((b"FT._PART", b"FT.SEARCH"), (b"FT._PURGE", b"FT._PURGE")):
+        question = msgspec.msgpack.encode(Question([words, b"i", b"*"], b"", None))
+        assert ask(first, login, [name, question]).startswith("NOPERM")
+    assert ask(first, ["FT._PART", question]) == ask(first, ["FT._PART", "x"]) == "ERR syntax error"
+    assert ask(first, login, ["FT.DROPINDEX", "i", "DD"]) == b"OK"
+    assert ask(first, ["DBSIZE"]) + ask(second, ["DBSIZE"]) == len(KEYS) - 11
+
+
+def test_a_restore_brings_the_indexes_of_a_backup_back() -> None:
+    world = start(2)
+    first, second = world.nodes
+    tool, address = Tool(world), f"{first.ip}:{PORT}"
+    ask(first, CREATE, ["FT.ALIASADD", "a", "i"])
+    assert tool.call("backup", address, "/backup") == 0, tool.lines
+    ask(first, ["FT.DROPINDEX", "i", "DD"], ["FT.CREATE", "younger", "SCHEMA", "t", "TAG"])
+
+    assert tool.call("restore", address, "/backup", "--replace") == 0, tool.lines
+
+    assert names(second) == [b"i", b"younger"]
+    assert ask(second, ["FT.SEARCH", "a", *SEARCH[2:]]) == FOUND
