@@ -256,6 +256,34 @@ def asks_about_durable_mode(path: Path) -> bool:
     return False
 
 
+ADDED_TYPE = re.compile(r"VectorSetValue|JsonValue|vectorset|hashslotV|ReJSON-RL")
+
+
+def names_an_added_type(path: Path) -> bool:
+    """Return whether the code of a module has the class of such a type, or its name in TYPE or in files."""
+    nodes = list(ast.walk(ast.parse(path.read_text())))
+    docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    code = (node for node in nodes if isinstance(node, ast.Name | ast.alias | ast.Constant) and node not in docstrings)
+    return any(ADDED_TYPE.search(ast.unparse(node)) for node in code)
+
+
+def test_few_files_name_an_added_type() -> None:
+    """Other code asks the description in persistence/added_types.py."""
+    naming = [
+        name
+        for path in sorted(PACKAGE.rglob("*.py"))
+        if not (name := path.relative_to(PACKAGE).as_posix()).startswith(("documents/", "search/"))
+        if ADDED_TYPE.search(path.read_text()) and names_an_added_type(path)
+    ]
+    assert naming == [
+        "commands/vector_sets.py",
+        "keyspace/database.py",
+        "keyspace/vector_sets.py",
+        "persistence/added_types.py",
+        "persistence/vector_set_layout.py",
+    ]
+
+
 def test_few_files_ask_about_durable_mode() -> None:
     """Other code reads a rule of cluster/shard_rules.py, or calls a hook of ``server.shard``."""
     asking = [

@@ -12,7 +12,7 @@ from benchmarks.everyday_cases import CASES
 from benchmarks.figures import FOLDER, ratio, saved, saved_row
 from cluster.dialects.table import REDIS_7_0
 from cluster.sessions.records import LENT_BY_REDIS_8_8
-from cluster.sessions.registry import load_command_table
+from cluster.sessions.registry import load_command_table, module_commands
 
 ADVICE = "python -m benchmarks --pages writes the saved figures"
 
@@ -44,7 +44,7 @@ def test_the_claims_beside_the_table_hold() -> None:
 
 
 def test_every_command_with_keys_has_a_case() -> None:
-    """The exceptions need a payload, another node or a debugging mode, or are vector sets or of Redis 8.8."""
+    """The exceptions need a payload, another node or a debugging mode, or are of Redis 8.8 or of added types."""
     table = load_command_table(REDIS_7_0)
     requests = [shlex.split(part) for case in COMMAND_CASES.values() for part in case.requests.split(";")]
     measured = {table.resolve([word.encode() for word in words]) for words in requests}
@@ -53,5 +53,7 @@ def test_every_command_with_keys_has_a_case() -> None:
 
     exceptions = {b"migrate", b"move", b"object|freq", b"pfdebug", b"restore", b"restore-asking"}
     assert {
-        name for name in missing if not name.startswith(b"v") and name.decode() not in LENT_BY_REDIS_8_8
+        name
+        for name in missing
+        if not name.startswith(b"v") and name.decode() not in (*LENT_BY_REDIS_8_8, *module_commands())
     } == exceptions

@@ -110,7 +110,7 @@ class Catalog:
             )
             next_bit <<= 1
             for category in record[6]:
-                found[category.removeprefix("@")].append(row)
+                found.setdefault(category.removeprefix("@"), []).append(row)
             return row
 
         for record in self._read_records(self.dialect.name):

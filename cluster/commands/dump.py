@@ -13,10 +13,11 @@ from typing import Final
 
 from cluster import errors
 from cluster.commands.large_values import COMPLETE, OUT_OF_ORDER, PIECE, PartialValue
+from cluster.dialects.families import Family
 from cluster.errors import CommandError, RdbError
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.strings import INT64_MAX
-from cluster.keyspace.vector_sets import VectorSetValue
+from cluster.persistence.added_types import AddedType, added_type_of
 from cluster.persistence.aof_base_writer import commands_of, field_time_commands
 from cluster.persistence.dump_payload import dump as dump_value
 from cluster.persistence.dump_payload import only_reader, restore_short_text
@@ -117,9 +118,13 @@ def _restore(client: Session, argv: list[bytes], assembled: object = None) -> by
     if ttl_ms < 0:
         raise CommandError(b"ERR Invalid TTL value, must be >= 0")
     value: object = restore_short_text(argv[3]) if assembled is None else assembled
-    family = None
+    family: Family | None = None
+    kind: AddedType | None = None
     if value is None:
         value, family = _restored(client, key, argv[3]), only_reader(argv[3])
+        kind = added_type_of(value)
+    if kind is not None:
+        client.server.replication.types.admit_write(kind, client)
     if family is not None:
         client.server.replication.note_command_for(family, client)
 
@@ -143,7 +148,8 @@ def _restore(client: Session, argv: list[bytes], assembled: object = None) -> by
         db.set_expiry(key, expire_at_ms)
         if not options.absolute_ttl:
             client.propagated_commands = [[argv[0], key, b"%d" % expire_at_ms, *argv[3:], b"ABSTTL"]]
-    if family is not None and keyspace.collects_effects:
+    # Redis reads a type that is not portable only in its own layout.
+    if keyspace.collects_effects and (family is not None if kind is None else kind.is_portable):
         client.propagated_commands = _for_any_server(client, (client.propagated_commands or [argv])[0], value)
     if assembled is not None and keyspace.collects_effects:
         creation = [list(words) for words in commands_of(key, value, expire_at_ms or None)]
@@ -154,8 +160,6 @@ def _restore(client: Session, argv: list[bytes], assembled: object = None) -> by
 
 def _for_any_server(client: Session, request: list[bytes], value: object) -> list[list[bytes]]:
     """Return commands with the effect of a RESTORE that servers of both families accept."""
-    if isinstance(value, VectorSetValue):
-        return [request]  # Only Redis has this type, and it reads only its own layout.
     times: list[list[bytes]] = []
     if isinstance(value, ExpiringHash):
         times, value = list(field_time_commands(request[1], value)), value.without_times()

@@ -270,7 +270,7 @@ def scan(client: Session, argv: list[bytes]) -> bytes:
     if options.matches is not None:
         found = list(filter(options.matches, found))
     if wanted_type is not None and client.server.settings.dialect.scan_peeks_at_type:
-        found = [key for key in found if values.type_name(db.peek(key)) == wanted_type]
+        found = [key for key in found if values.type_name(db.peek(key)).lower() == wanted_type]
         wanted_type = None
     return scan_reply(cursor, visible_keys(db, found, wanted_type))
 

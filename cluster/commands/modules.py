@@ -10,6 +10,7 @@ import importlib
 from typing import Final
 
 from cluster.errors import CommandError
+from cluster.persistence.added_types import DOCUMENT
 from cluster.sessions.metadata import KeySpec, Metadata, key_range
 from cluster.sessions.registry import Handler, command
 from cluster.sessions.session import Session
@@ -79,8 +80,9 @@ _SEARCH: Final[dict[str, tuple[int, str, list[KeySpec], str, str]]] = {
 class _LateHandler:
     """Imports a handler at its first call."""
 
-    def __init__(self, module: str, name: str) -> None:
+    def __init__(self, module: str, name: str, is_write: bool) -> None:
         self._module = module
+        self._is_write = is_write
         self._name = name
         self._handler: Handler | None = None
 
@@ -90,6 +92,8 @@ class _LateHandler:
                 self._handler = getattr(importlib.import_module(self._module), self._name.replace(".", "_"))
             except (ImportError, OSError) as error:  # A library is missing, or the node has no file descriptor left.
                 raise CommandError(f"ERR cannot load the code of {self._name.upper()}: {error}".encode()) from None
+        if self._is_write:  # A replica without documents has no indexes either.
+            client.server.replication.types.admit_write(DOCUMENT, client)
         return self._handler(client, argv)
 
 
@@ -101,7 +105,7 @@ def _declare() -> None:
         for name, (arity, flags, keys, module, summary) in rows.items():
             docs = {"summary": summary, "group": "module", "module": owner}
             metadata = Metadata(arity, f"{flags} module", category, keys=keys, docs=docs)
-            command(name, metadata=metadata)(_LateHandler(f"cluster.{folder}.{module}", name).run)
+            command(name, metadata=metadata)(_LateHandler(f"cluster.{folder}.{module}", name, "write" in flags).run)
 
 
 _declare()

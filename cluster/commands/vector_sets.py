@@ -23,6 +23,7 @@ from cluster.keyspace.vector_sets import (
     VectorSetValue,
     project,
 )
+from cluster.persistence.added_types import VECTOR_SET
 from cluster.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, integer, simple
 from cluster.sessions.arguments import parse_bounded, parse_double, parse_integer
 from cluster.sessions.registry import command
@@ -123,6 +124,7 @@ def vadd(client: Session, argv: list[bytes]) -> bytes:
     links = options.get(b"m", _DEFAULT_LINKS)
     asked = Shape(reduced or len(vector), quantization, links, len(vector) if reduced else 0)
     found = client.db.vector_set_to_change(key)
+    client.server.replication.types.admit_write(VECTOR_SET, client)
     value = VectorSetValue(asked) if found is None else found
     shape = value.shape
     if quantization != shape.quantization:

@@ -27,11 +27,11 @@ from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.streams import StreamValue
 from cluster.keyspace.strings import to_bytes
-from cluster.keyspace.vector_sets import VectorSetValue
 from cluster.machine import MACHINE
 from cluster.native import snapshots
 from cluster.native.kernel import id_text
 from cluster.native.table import PackedValue
+from cluster.persistence.added_types import added_type_of
 from cluster.persistence.dump_payload import dump
 from cluster.persistence.snapshot import Log, SnapshotOptions, SyncingFile, delay_save, write_snapshot
 from cluster.slots.ledger import entry_command
@@ -116,10 +116,8 @@ REWRITERS: Final[dict[type, Rewriter]] = {
     ExpiringHash: _rewrite_expiring_hash,
     SortedSetValue: _rewrite_sorted_set,
     StreamValue: _rewrite_stream,
-    # No VADD could repeat a vector that was reduced or quantized.
-    VectorSetValue: lambda key, vectors: [(b"RESTORE", key, b"0", dump(vectors))],
 }
-"""The functions for all types except strings, which need a single SET."""
+"""The functions for the collections of Redis 7.0. Other values need a single command."""
 
 
 def commands_of(key: bytes, value: Any, expire_ms: int | None) -> Iterator[Sequence[bytes]]:
@@ -127,10 +125,12 @@ def commands_of(key: bytes, value: Any, expire_ms: int | None) -> Iterator[Seque
     if type(value) is PackedValue:
         value = unpack(value)
     rewriter = REWRITERS.get(type(value))
-    if rewriter is None:
+    if rewriter is not None:
+        yield from rewriter(key, value)
+    elif (kind := added_type_of(value)) is None:
         yield b"SET", key, to_bytes(value)
     else:
-        yield from rewriter(key, value)
+        yield (b"RESTORE", key, b"0", dump(value)) if kind.command is None else kind.command(key, value)
     if expire_ms is not None:
         yield b"PEXPIREAT", key, b"%d" % expire_ms
 

@@ -16,9 +16,9 @@ from cluster.keyspace.packed import unpack
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.streams import StreamValue
-from cluster.keyspace.vector_sets import VectorSetValue
 from cluster.native.members import in_order
 from cluster.native.table import PackedValue
+from cluster.persistence.added_types import added_layout
 from cluster.persistence.expiring_hash_layout import expiring_hash_layout
 from cluster.persistence.rdb_layouts import (
     LIST_NODE_BYTES,
@@ -32,7 +32,6 @@ from cluster.persistence.rdb_layouts import (
 from cluster.persistence.rdb_values import DEFAULTS
 from cluster.persistence.rdb_writer import NO_LIMIT, STRING_ENCODERS, Encoder
 from cluster.persistence.stream_layout import stream_layout
-from cluster.persistence.vector_set_layout import vector_set_layout
 from cluster.settings import Settings
 
 _LIST_NODE_BYTES: Final = (4096, 8192, 16384, 32768, 65536)
@@ -71,7 +70,7 @@ ENCODERS: Final[dict[type, Encoder]] = {
     SortedSetValue: _encode_sorted_set,
     ListValue: _encode_list,
     StreamValue: lambda stream, compress_up_to, settings: stream_layout(stream, compress_up_to),
-    VectorSetValue: lambda vectors, compress_up_to, settings: vector_set_layout(vectors),
+    object: lambda value, compress_up_to, settings: added_layout(value, compress_up_to),  # All other classes.
     PackedValue: lambda packed, compress_up_to, settings: encode_value(
         unpack(packed), settings, compress_up_to=compress_up_to
     ),
@@ -90,5 +89,5 @@ def encode_value(
     value: Any, settings: Settings = DEFAULTS, *, compress_up_to: int = NO_LIMIT, family: Family = Family.REDIS
 ) -> tuple[int, Iterable[bytes]]:
     """Return the type code of ``value`` and the pieces of its layout."""
-    encoder = ENCODERS.get(type(value)) or FAMILY_ENCODERS[family][type(value)]
+    encoder = ENCODERS.get(type(value)) or FAMILY_ENCODERS[family].get(type(value)) or ENCODERS[object]
     return encoder(value, compress_up_to, settings)

@@ -16,6 +16,7 @@ from cluster.keyspace.expiring_hashes import has_times
 from cluster.keyspace.packed import MOST_BYTES, packing_limits
 from cluster.native.rdb_strings import COMPRESS_MIN_BYTES, encode_string
 from cluster.native.snapshots import read_keys
+from cluster.persistence.added_types import added_type_in, module_id_in, shown_id
 from cluster.persistence.collection_types import encode_value
 from cluster.persistence.crc64 import crc64, short_crc64
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
@@ -25,9 +26,7 @@ from cluster.persistence.rdb_format import (
     REDIS_8_VERSIONS,
     VALKEY_9_VERSION,
     VERSION_WITH_EXPIRING_FIELDS,
-    RdbType,
     lacking_feature,
-    module_type_name,
 )
 from cluster.persistence.rdb_values import DEFAULTS, EmptyValue
 from cluster.persistence.value_reader import is_value_type, read_value
@@ -135,8 +134,11 @@ def restore(
 
 
 def _about_module(payload: bytes) -> str:
-    """Return the end of an error that names the module type of a refused payload of Redis 8, or nothing."""
-    if payload[:2] != b"%c\x81" % RdbType.MODULE_2 or version_of(payload) not in REDIS_8_VERSIONS:
+    """Return the end of an error that names the unknown module type of a refused payload, or nothing.
+
+    A payload of Redis 7.0 gets the error of that server.
+    """
+    found = module_id_in(payload)
+    if found is None or added_type_in(payload) is not None or version_of(payload) == RDB_VERSION:
         return ""
-    name = module_type_name(int.from_bytes(payload[2:10], "big"))  # The id is a length of 64 bits.
-    return "" if name in ("vectorset", "hashslotV") else f": Hashslot does not support the module type '{name}'"
+    return f": Hashslot does not support the module type {shown_id(found)}"

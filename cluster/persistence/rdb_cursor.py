@@ -185,8 +185,8 @@ class Cursor:
             raise self.error(UNREADABLE)
         return number
 
-    def skip_module_data(self) -> None:
-        """Skip a module's fields including their end mark."""
+    def skip_module_data(self, texts: list[bytes] | None = None) -> None:
+        """Skip a module's fields including their end mark. ``texts`` gets those that are texts."""
         while True:
             opcode = self.length()
             if opcode == ModuleOpcode.EOF:
@@ -198,7 +198,9 @@ class Cursor:
             elif opcode == ModuleOpcode.DOUBLE:
                 self.take(8)
             elif opcode == ModuleOpcode.STRING:
-                self.string()
+                text = self.string()
+                if texts is not None:
+                    texts.append(text)
             else:
                 raise self.error(f"Unknown module field type {opcode}")
 

@@ -102,6 +102,14 @@ def rdb_error(offset: int, reason: str) -> RdbError:
     return RdbError(f"Internal error in RDB reading offset {offset} -> {reason}")
 
 
+def module_id(name: str, encoding: int) -> int:
+    """Return the id of a module's type in one of its encodings."""
+    number = 0
+    for letter in name:
+        number = number << 6 | _MODULE_NAME_ALPHABET.index(letter)
+    return number << 10 | encoding
+
+
 def module_type_name(module_id: int) -> str:
     """Return the name of a module type: the nine characters in the upper 54 bits of its 64-bit id."""
     letters = []

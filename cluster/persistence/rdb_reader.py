@@ -55,6 +55,8 @@ _EMPTY_KEYS_LOGGED: Final = 10
 _SHOWN_KEY_BYTES: Final = 100
 _KEYS_AT_ONCE: Final = 256
 _REPAIRED_KEYS_LOGGED: Final = 5
+_INDEXES_OF_REDIS: Final = "ft_index0"
+_INDEX_NAMES_LOGGED: Final = 100
 
 
 class Progress(enum.Enum):
@@ -398,10 +400,9 @@ class RdbParser:
         cursor.length()
         if when_opcode != ModuleOpcode.UINT:
             raise cursor.error("bad when_opcode")
-        cursor.skip_module_data()
-        self.sink.log(
-            "warning", f"The RDB file contains AUX module data of '{module}', which is skipped: the module is unknown"
-        )
+        texts: list[bytes] = []
+        cursor.skip_module_data(texts if module == _INDEXES_OF_REDIS else None)
+        self.sink.log("warning", _describe_skipped(module, texts))
 
     def _on_function2(self) -> None:
         self._function(self._cursor.string())
@@ -473,6 +474,18 @@ def describe_repair(what: str, keys: list[bytes]) -> str:
     names = ", ".join(f"'{_readable(key)}'" for key in keys[:_REPAIRED_KEYS_LOGGED])
     more = ", ..." if len(keys) > _REPAIRED_KEYS_LOGGED else ""
     return f"RDB: repaired {what}. Keys: {len(keys)} ({names}{more})"
+
+
+def _describe_skipped(module: str, texts: list[bytes]) -> str:
+    """Return the log line about a module's auxiliary data. The layout of Redis's indexes is not documented."""
+    line = f"The RDB file contains AUX module data of '{module}', which is skipped: "
+    shown = dict.fromkeys(_readable(text.rstrip(b"\0")[:_SHOWN_KEY_BYTES]) for text in texts)
+    names = [f"'{name}'" for name in shown if name and name.isprintable()][:_INDEX_NAMES_LOGGED]
+    if not names:
+        return f"{line}the module is unknown"
+    line += f"the search index {names[0]} is missing, and so is any other. Create them again with FT.CREATE"
+    others = ", ".join(names[1:])
+    return f"{line}. The data also names these indexes, fields and prefixes: {others}" if others else line
 
 
 def _readable(text: bytes) -> str:

@@ -33,9 +33,9 @@ from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.native.members import MEMBER_TABLE, MemberTable, RankedTable, ranked
 from cluster.persistence import intset, listpack, stream_layout, ziplist, zipmap
+from cluster.persistence.added_types import read_added
 from cluster.persistence.rdb_cursor import UNREADABLE, Cursor, ShortRead, parse_double
 from cluster.persistence.rdb_format import RdbType, module_type_name
-from cluster.persistence.vector_set_layout import read_vector_set
 from cluster.settings import Settings
 
 V = TypeVar("V")
@@ -50,7 +50,8 @@ class ValueKind(enum.Enum):
     HASH = "hash"
     ZSET = "zset"
     STREAM = "stream"
-    VECTOR_SET = "vectorset"
+    ADDED = "added"
+    """One of added_types.py, which has the name."""
 
 
 class EmptyValue(Exception):
@@ -387,7 +388,7 @@ DECODERS: Final[dict[int, tuple[ValueKind | None, Reader]]] = {
     int(RdbType.HASH): (ValueKind.HASH, _read_hash),
     int(RdbType.ZSET_2): (ValueKind.ZSET, _read_zset_2),
     int(RdbType.MODULE): (None, _refuse_module),
-    int(RdbType.MODULE_2): (ValueKind.VECTOR_SET, read_vector_set),
+    int(RdbType.MODULE_2): (ValueKind.ADDED, read_added),
     int(RdbType.HASH_ZIPMAP): (ValueKind.HASH, _read_hash_zipmap),
     int(RdbType.LIST_ZIPLIST): (ValueKind.LIST, _read_list_ziplist),
     int(RdbType.SET_INTSET): (ValueKind.SET, _read_set_intset),
@@ -430,7 +431,7 @@ FACTORIES: Final[dict[ValueKind, Factory]] = {
     ValueKind.HASH: HashValue.of,
     ValueKind.ZSET: SortedSetValue.of,
     ValueKind.STREAM: lambda stream, settings: stream,
-    ValueKind.VECTOR_SET: lambda vectors, settings: vectors,
+    ValueKind.ADDED: lambda value, settings: value,
 }
 _SCORES_IN_LISTPACK: Final = frozenset({int(RdbType.ZSET_ZIPLIST), int(RdbType.ZSET_LISTPACK)})
 DEFAULTS: Final = Settings()

@@ -161,7 +161,8 @@ class RdbWriter:
             self._put(bytes((Opcode.IDLE,)) + encode_length(idle_s))
         if frequency is not None:
             self._put(bytes((Opcode.FREQ, frequency)))
-        code, pieces = self.encoders[type(value)](value, self.compress_up_to, self.settings)
+        encoder = self.encoders.get(type(value)) or self.encoders[object]
+        code, pieces = encoder(value, self.compress_up_to, self.settings)
         if len(key) < CHUNK_BYTES:
             head = bytes((code,)) + encode_strings((key,), self.compress_up_to > 0)
             if type(pieces) is tuple and len(pieces) == 1 and len(pieces[0]) < CHUNK_BYTES:

@@ -1,7 +1,7 @@
 """The snapshot of some slots for a whole move: their keys as commands.
 
 Invariants  The commands begin and end in database 0, and name no other one without keys. Redis and Valkey both know
-            them, except for the RESTORE of a vector set. Expired keys are included: their deletions follow as writes.
+            them, except for those of added types. Expired keys are included: their deletions follow as writes.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from cluster.errors import HashslotError
 from cluster.keyspace.database import Database
 from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.streams import StreamValue
-from cluster.keyspace.vector_sets import VectorSetValue
 from cluster.native.kernel import id_text
 from cluster.native.table import Table
+from cluster.persistence.added_types import AddedType, added_type_of
 from cluster.persistence.aof_base_writer import commands_of, write_table
 from cluster.slots.ranges import bits_to_slots
 
@@ -35,9 +35,9 @@ class UnfitValue(HashslotError):
     """An error: the target cannot hold a value. The text names the key."""
 
 
-def vector_set_refusal(key: bytes) -> str:
+def type_refusal(key: bytes, kind: AddedType) -> str:
     """Return the cause for which a move to Valkey fails at this key."""
-    return f"Key '{key[:100].decode('utf-8', 'replace')}' is a vector set, which Valkey cannot hold"
+    return f"Key '{key[:100].decode('utf-8', 'replace')}' is {kind.noun}, which Valkey cannot hold"
 
 
 @attrs.frozen
@@ -46,7 +46,7 @@ class SlotOrder:
 
     slots: int
     """One bit for each slot."""
-    takes_vector_sets: bool = True
+    is_for_hashslot: bool = True
     key_save_delay_us: int = 0
 
 
@@ -59,7 +59,7 @@ def write_slots(keyspace: Keyspace, order: SlotOrder, write: Callable[[bytes], o
             if index != selected:
                 selected = index
                 write(_encode((b"SELECT", b"%d" % index)))
-            if not {StreamValue, VectorSetValue}.isdisjoint(map(type, values.values())):
+            if not order.is_for_hashslot or StreamValue in map(type, values.values()):
                 yield from _write_rare_types(values, expiries, order, write)
             yield from write_table(values, expiries, write, one_by_one=bool(order.key_save_delay_us))
     if selected:
@@ -97,8 +97,8 @@ def _write_rare_types(
 ) -> Iterator[int]:
     """Write and remove the values for which the commands of an append-only file do not suffice."""
     for key, value in list(values.items()):
-        if type(value) is VectorSetValue and not order.takes_vector_sets:
-            raise UnfitValue(vector_set_refusal(key))
+        if not order.is_for_hashslot and (kind := added_type_of(value)) is not None and not kind.is_portable:
+            raise UnfitValue(type_refusal(key, kind))
         if type(value) is StreamValue and (deleted := _deleted_but_pending(value)):
             for words in _stream_commands(key, values.pop(key), expiries.get(key), deleted):
                 write(_encode(tuple(words)))

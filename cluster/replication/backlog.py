@@ -43,8 +43,8 @@ class Backlog:
         self.first_byte_offset = first_byte_offset
         """The offset of the first stored byte. If the backlog is empty, that of the next appended byte."""
         self.histlen = 0
-        self.unreadable_until: dict[Family, int] = {}
-        """For each family, an offset up to which the stream has a command that its servers cannot run."""
+        self.unreadable_until: dict[Family | bytes, int] = {}
+        """The last offset with a command that a family cannot run, or that needs the added type of this name."""
         self._chunks: list[bytes] = []
         self._starts: list[int] = []
         # Both lists are trimmed later: entries before _head are dropped chunks.

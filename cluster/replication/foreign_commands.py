@@ -9,7 +9,7 @@ from __future__ import annotations
 from cluster.dialects.families import Family
 from cluster.replication.effects import CloseReplica, Effect, Log
 from cluster.replication.manager import Replication
-from cluster.replication.replica import Announcement
+from cluster.replication.replica import Announcement, Replica
 
 
 def note_command_for(replication: Replication, family: Family) -> list[Effect]:
@@ -20,6 +20,20 @@ def note_command_for(replication: Replication, family: Family) -> list[Effect]:
 def note_command_of_redis_8_8(replication: Replication) -> list[Effect]:
     """Do the same for a command of Redis 8.8. Replicas of Redis name no version, so those of 8.8 get a snapshot too."""
     return [effect for family in Family for effect in _keep_from(replication, family, "Redis 8.8")]
+
+
+def note_type(replication: Replication, name: bytes, lacking: list[Replica]) -> list[Effect]:
+    """Note that the present command needs an added type, and disconnect the replicas that lack it."""
+    backlog, master = replication.feed.backlog, replication.state.master
+    if backlog is not None:
+        own_offset = replication.state.master_repl_offset + 1
+        backlog.unreadable_until[name] = own_offset if master is None else master.read_offset
+    effects: list[Effect] = []
+    for replica in lacking:
+        replica.leaving = True
+        text = f"Replica {replica.name} is disconnected: my master sent a command for the type {name.decode()}"
+        effects += (Log("warning", text), CloseReplica(replica))
+    return effects
 
 
 def _keep_from(replication: Replication, family: Family, runner: str) -> list[Effect]:
@@ -37,7 +51,9 @@ def _keep_from(replication: Replication, family: Family, runner: str) -> list[Ef
 
 def can_run_stream(replication: Replication, announced: Announcement, offset: int) -> bool:
     """Return whether a replica can run all commands from ``offset`` on."""
-    backlog, family = replication.feed.backlog, announced.family
-    if backlog is None or family is None or family not in backlog.unreadable_until:
-        return True
-    return offset > backlog.unreadable_until[family]
+    backlog = replication.feed.backlog
+    return backlog is None or all(
+        offset > until
+        for cause, until in backlog.unreadable_until.items()
+        if cause is announced.family or cause in announced.lacked_types
+    )

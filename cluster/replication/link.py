@@ -24,7 +24,7 @@ REPLY_LINE_MAX_BYTES = 64 * 1024
 EOF_MARK_BYTES = 40
 _NO_TRANSFER = -1
 _YIELDS = b"-" + YIELDING_MASTER
-_FORMATS = (b"capa", b"any-family", b"version", b"9.1.2")
+_FORMATS = (b"capa", b"any-family", b"capa", b"json", b"version", b"9.1.2")
 """Valkey sends expiring fields only to a replica of version 9. Redis refuses the option, which therefore comes last."""
 
 

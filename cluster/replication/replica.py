@@ -83,6 +83,9 @@ class Announcement:
     """True if the replica has data that this master has lost in a restart."""
     node_id: str = ""
     """The id that a replica has in its cluster. Redis, Valkey and 0.1 name none."""
+    types: set[bytes] = attrs.field(factory=set)
+    lacked_types: set[bytes] = attrs.field(factory=set)
+    """The names of the added types that the replica has announced, and of those that it may lack."""
 
     def note_own_capability(self, name: bytes) -> None:
         """Note a value of REPLCONF capa that only nodes of this project send."""

@@ -458,6 +458,7 @@ class CommandTable:
 
 def recorded_names() -> Iterator[bytes]:
     """Iterate over the commands of all dialects, with or without a handler here: rename-command accepts them."""
+    importlib.import_module("cluster.commands.modules")
     for dialect in DIALECTS:
         for record in read_records(dialect):
             yield record[0].lower().encode()
@@ -467,7 +468,9 @@ def recorded_names() -> Iterator[bytes]:
 
 def read_records(dialect: str) -> list[list[Any]]:
     """Return the commands, each with its subcommands, that ACL rules may name."""
-    later = {*recorded.LENT_BY_REDIS_8_8, *recorded.ONLY_REPLICATED, *_of_modules()}
+    later = {*recorded.LENT_BY_REDIS_8_8, *recorded.ONLY_REPLICATED}
+    if not DIALECTS[dialect].acl_repeats_rules:  # Its rules would name them unasked, and Redis 7.0 could not read that.
+        later.update(module_commands())
     declared = [
         each.metadata.record(name)
         for name, each in _declarations.items()
@@ -476,7 +479,7 @@ def read_records(dialect: str) -> list[list[Any]]:
     return recorded.with_additions(recorded.own_records(dialect), declared)
 
 
-def _of_modules() -> list[str]:
+def module_commands() -> list[str]:
     """Return the names of the commands for JSON and search."""
     return [name for name, each in _declarations.items() if each.metadata and "module" in each.metadata.flags]
 
@@ -500,8 +503,10 @@ def load_command_table(dialect: str, *, is_strict: bool = False) -> CommandTable
     later = _records_of_redis_8_8(recorded.LENT_BY_REDIS_8_8)
     borrows_later = DIALECTS[dialect].borrows_from_redis_8_8 and not is_strict
     records = recorded.with_additions(records, later if borrows_later else [])
-    of_modules = _records_of_redis_8_8(_of_modules())
-    records = recorded.with_additions(records, [] if is_strict else of_modules)
+    of_modules = _records_of_redis_8_8(module_commands())
+    records = recorded.with_additions(records, of_modules)
+    if is_strict:
+        records = [record for record in records if record not in of_modules]
     table = CommandTable([row for record in records if (row := _build_row(record, declared)) is not None])
     permissions, arities = (recorded.LENT_BY_REDIS_8, recorded.BORROWED_ARITIES) if borrows else ({}, {})
     if borrows_later:
@@ -510,14 +515,17 @@ def load_command_table(dialect: str, *, is_strict: bool = False) -> CommandTable
         each.arity = arities.get(each.name, each.arity)
         if needed := permissions.get(each.name.decode()):
             each.acl_names = tuple(name.encode() for name in needed)
-        elif "@json" in each.acl_categories or "@search" in each.acl_categories:
-            each.acl_names = (b"set" if each.is_write else b"get",)
     only_replicated = _records_of_redis_8_8(recorded.ONLY_REPLICATED)
     for others in (*map(recorded.changed_records, DIALECTS), later, of_modules, only_replicated):
         for record in recorded.flatten(others):
             if (declaration := declared.pop(record[0].lower(), None)) is not None:
                 foreign = Command(record, declaration.handler, declaration)
                 table.of_other_dialects[foreign.name] = foreign
+    if not DIALECTS[dialect].acl_repeats_rules:
+        for name in module_commands():
+            each = table.by_name.get(name.encode()) or table.of_other_dialects[name.encode()]
+            stand_in = b"del" if name in recorded.DELETING_IN_MODULES else b"set" if each.is_write else b"get"
+            each.acl_names = (stand_in,)
     declared = {name: each for name, each in declared.items() if each.metadata is None}  # The others await offer().
     if declared:
         raise RuntimeError(f"handlers of commands without metadata: {sorted(declared)}")

@@ -17,6 +17,7 @@ from cluster.keyspace.glob import Matcher, compile_glob
 from cluster.keyspace.strings import INT64_MIN, parse_int64
 from cluster.keyspace.values import type_name
 from cluster.native.scan_order import POSITIONS, position_of
+from cluster.persistence.added_types import ADDED_TYPES
 from cluster.resp.encode import EMPTY_ARRAY, EMPTY_BULK, array, bulk, bulk_array
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.session import Session
@@ -34,7 +35,7 @@ _RANGE: Final = b"ERR value is out of range, value must between -922337203685477
 _NAMES_ONLY: Final = {b"NOVALUES": b"HSCAN"}
 _NAMES_ONLY_IN_VALKEY: Final = {**_NAMES_ONLY, b"NOSCORES": b"ZSCAN"}
 """The options that leave the values out, each with its command."""
-_TYPES: Final = (b"string", b"list", b"set", b"zset", b"hash", b"stream")
+_TYPES: Final = (b"string", b"list", b"set", b"zset", b"hash", b"stream", *[kind.name.lower() for kind in ADDED_TYPES])
 
 
 class ScanOptions:
@@ -138,7 +139,7 @@ def visible_keys(db: Database, keys: list[bytes], wanted_type: bytes | None) -> 
     if wanted_type is None:
         return [key for key in keys if db.exists(key)] if db.count_expiring() else keys
     found = [(key, db.lookup_without_touch(key)) for key in keys]
-    return [key for key, value in found if value is not None and type_name(value) == wanted_type]
+    return [key for key, value in found if value is not None and type_name(value).lower() == wanted_type]
 
 
 def scan_reply(cursor: int, texts: Iterable[bytes]) -> bytes:

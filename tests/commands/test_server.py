@@ -347,7 +347,7 @@ def test_quoting_as_monitor_does() -> None:
 
 def test_modules_cannot_be_loaded() -> None:
     with OurNode(enable_module_command="yes") as node, node.raw() as client:
-        assert client.call("MODULE", "LIST") == []
+        assert [module[1] for module in client.call("MODULE", "LIST")] == [b"ReJSON", b"search"]
         assert str(client.ask("MODULE", "LOAD", "/lib/x.so")).startswith("ERR Error loading the extension")
         assert "Module /lib/x.so failed to load" in node.log_text()
 

@@ -14,7 +14,7 @@ from cluster.dialects.table import DIALECTS, REDIS_7_0, REDIS_8_0
 from cluster.node.sentinel.command_table import sentinel_records
 from cluster.sessions.documentation import docs_of
 from cluster.sessions.records import LENT_BY_REDIS_8_8, flatten, own_records
-from cluster.sessions.registry import Command, load_command_table
+from cluster.sessions.registry import Command, load_command_table, module_commands
 from tests.support.pages import REPOSITORY, cells, with_generated
 
 DOCUMENT = REPOSITORY / "docs" / "reference" / "commands.md"
@@ -31,6 +31,8 @@ TITLES = {
     "geo": "Geospatial indexes",
     "hyperloglog": "HyperLogLog",
     "module": "Vector sets",  # Redis 8.0 has them in a module.
+    "ReJSON": "JSON",
+    "search": "Search",
     "pubsub": "Publish/subscribe",
     "transactions": "Transactions",
     "scripting": "Scripts and functions",
@@ -65,7 +67,7 @@ def names_of_real_server(dialect: str) -> set[str]:
 
 def group_of(name: str, dialect: str) -> str:
     docs = rows_of(dialect)[name].declaration.docs or docs_of(dialect)[name]
-    return docs["group"]
+    return docs["module"] if name in module_commands() else docs["group"]
 
 
 def shown(names: Iterable[str]) -> str:
@@ -83,6 +85,8 @@ def label_of(name: str) -> str:
     conditions = [only_with([dialect for dialect in DIALECTS if name in rows_of(dialect)])]
     if name in LENT_BY_REDIS_8_8:
         conditions.insert(0, "from Redis 8.8")
+    elif name in module_commands():
+        conditions.insert(0, "from Redis 8.0")
     elif not any(name in names_of_real_server(dialect) for dialect in DIALECTS):
         conditions.insert(0, "Hashslot's own")
     elif name in rows_of(REDIS_7_0) and name not in names_of_real_server(REDIS_7_0):

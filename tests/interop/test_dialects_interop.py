@@ -13,6 +13,7 @@ from cluster.acl.catalog import CATEGORIES
 from cluster.dialects.table import REDIS_8_0, VALKEY_9_1
 from cluster.scripting.api import sha1_hex
 from cluster.sessions.records import LENT_BY_REDIS_8_8
+from cluster.sessions.registry import module_commands
 from tests.support.differential.pair import RESP3_CONNECTION, Pair
 from tests.support.differential.servers import both_servers, release_of
 from tests.support.servers import parse_info
@@ -69,6 +70,7 @@ def test_commands_have_the_same_metadata_and_syntax(pair: Pair) -> None:
     release = release_of(pair.servers[1])
     other_flags = _OTHER_KEY_FLAGS.get(release, {})
     ours, theirs = map(set, both(pair, "COMMAND", "LIST"))
+    ours -= {name.encode() for name in module_commands()}
     if pair.dialect != VALKEY_9_1:
         ours -= {name.encode() for name in LENT_BY_REDIS_8_8}
     assert ours == theirs
@@ -91,7 +93,7 @@ def test_commands_have_the_same_metadata_and_syntax(pair: Pair) -> None:
 def test_categories_have_the_same_commands(pair: Pair) -> None:
     for category in CATEGORIES:
         ours, theirs = map(sorted, both(pair, "ACL", "CAT", category))
-        assert ours == theirs
+        assert [name for name in ours if name.decode() not in module_commands()] == theirs
 
 
 def test_help(pair: Pair) -> None:
@@ -124,7 +126,7 @@ def test_directives_take_the_same_values(pair: Pair) -> None:
 def test_info_has_the_same_fields_but_for_the_documented_ones(pair: Pair) -> None:
     pair.begin()
     ours, theirs = map(parse_info, both(pair, "INFO"))
-    assert ours.keys() - theirs.keys() == {"hashslot_version", "hashslot_build", "python_version"}
+    assert ours.keys() - theirs.keys() - {"module"} == {"hashslot_version", "hashslot_build", "python_version"}
     assert [name for name in theirs if name not in ours and not is_documented(name)] == []
     ours, theirs = map(as_dict, both(pair, "MEMORY", "STATS"))
     assert [name for name in ours.keys() ^ theirs.keys() if not is_documented(name.decode()) and name != b"db.0"] == []

@@ -261,6 +261,7 @@ def test_a_restored_vector_set_reaches_a_redis_replica() -> None:
         replica.call("VADD", "v", "VALUES", 2, 1, 2, "point")
         payload = replica.call("DUMP", "v")
         follow(replica, ours)
+        ours.call("CONFIG", "SET", "replica-types", "vectorset")
         ours.call("RESTORE", "restored", 0, payload)
         in_step(ours, replica)
         assert replica.call("VCARD", "restored") == 1

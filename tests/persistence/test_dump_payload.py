@@ -128,9 +128,9 @@ def test_a_small_collection_stays_packed_and_means_the_same(head: bytes, each_bu
 
 
 @pytest.mark.parametrize(
-    ("version", "ending"), [(14, ": Hashslot does not support the module type 'ReJSON-RL'"), (10, "")]
+    ("version", "ending"), [(14, ": Hashslot does not support the module type 'ReJSON-RL' in encoding 9"), (10, "")]
 )
 def test_the_type_of_a_module_is_named_in_a_payload_of_redis_8(version: int, ending: str) -> None:
     with pytest.raises(RdbError) as refusal:
-        restore(sealed(b"\x07\x81" + bytes.fromhex("45e25238df912c03") + b"\x05\x02{}\x00", version))
+        restore(sealed(b"\x07\x81" + bytes.fromhex("45e25238df912c09") + b"\x05\x02{}\x00", version))
     assert str(refusal.value) == BAD + ending

@@ -31,6 +31,8 @@ UP_TO_PSYNC = b"+PONG\r\n+OK\r\n+OK\r\n"
 PLAIN = HandshakeOptions(listening_port=7001)
 CACHED = HandshakeOptions(listening_port=7001, replid=REPLID, next_offset=101)
 
+LATER_OPTIONS = (b"capa", b"json", b"version", b"9.1.2")
+
 
 def run(options: HandshakeOptions, *pieces: bytes) -> list[Action]:
     """Return all actions that result from a conversation."""
@@ -73,7 +75,7 @@ def test_full_synchronisation_from_a_file() -> None:
     assert sent(actions) == (
         command(b"PING")
         + command(b"REPLCONF", b"listening-port", b"7001")
-        + command(b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"any-family", b"version", b"9.1.2")
+        + command(b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"any-family", *LATER_OPTIONS)
         + command(b"PSYNC", b"?", b"-1")
     )
     assert others(actions) == [
@@ -135,7 +137,7 @@ def test_everything_that_a_replica_may_tell() -> None:
         + command(b"AUTH", b"us er", b"se\r\ncret")
         + command(b"REPLCONF", b"listening-port", b"7001")
         + command(b"REPLCONF", b"ip-address", b"10.1.2.3")
-        + command(b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"any-family", b"version", b"9.1.2")
+        + command(b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"any-family", *LATER_OPTIONS)
         + command(b"PSYNC", b"?", b"-1", b"FAILOVER")
     )
 

@@ -8,20 +8,30 @@ from __future__ import annotations
 
 import contextlib
 import enum
-import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final, TypeVar
 
 from cluster.admin.address import Address
-from cluster.admin.connection import ErrorReply, Reply, call, call_text
+from cluster.admin.connection import ErrorReply, Reply, call
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.loading.key_router import Command, KeyRouter, Request
-from cluster.admin.loading.payloads import CannotHold, Entry, Format, entry_of, is_same_value, module_of, sealed
+from cluster.admin.loading.payloads import (
+    FOOTER_BYTES,
+    CannotHold,
+    Entry,
+    Format,
+    entry_of,
+    is_same_value,
+    module_of,
+    sealed,
+)
 from cluster.admin.loading.replicas import find_replicas
-from cluster.admin.nodes.versions import is_hashslot, is_redis_from, release, version_text
+from cluster.admin.nodes.types import has_type, module_names
+from cluster.admin.nodes.versions import is_hashslot, release, version_text
 from cluster.admin.printable import printable_name
 from cluster.clock import unix_ms
 from cluster.machine import MACHINE
+from cluster.persistence.added_types import added_type_in, is_only_for_hashslot
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 
 T = TypeVar("T")
@@ -34,8 +44,6 @@ _LIMITS: Final = {"proto-max-bulk-len": 512 << 20, "client-query-buffer-limit": 
 """The defaults, for a target that refuses CONFIG."""
 _NAME_BYTES: Final = 100
 _EMPTY_STRING: Final = b"\0\0"
-_MODULE_NAME: Final = re.compile(r"^module:name=([^,]+)", re.MULTILINE)
-_MODULE_TYPES: Final = {"vectorset": "a vector set", "hashslotV": "a vector set of Hashslot"}
 
 
 class Presence(enum.Enum):
@@ -104,25 +112,29 @@ class KeyLoader:
         module = module_of(entry)
         if module is None:
             return
+        kind = added_type_in(entry.body)
         if module not in self._modules:
-            is_refused = str(self._try_value(entry.body, _unused_key())).startswith("ERR")
+            body = self.format.payload(entry)[:-FOOTER_BYTES] if kind is not None and kind.is_portable else entry.body
+            is_refused = str(self._try_value(body, _unused_key())).startswith("ERR")
             self._modules[module] = not is_refused and all(
-                self._can_follow(replica.address, module) for replica in self.replicas if replica.info
+                self._can_follow(replica.address, entry) for replica in self.replicas if replica.info
             )
         if not self._modules[module]:
-            raise CannotHold(_MODULE_TYPES.get(module, f"a value of the module type {module}"))
+            if kind is None:
+                raise CannotHold(f"a value of the module type {module}")
+            raise CannotHold(kind.noun + " of Hashslot" * is_only_for_hashslot(entry.body))
 
-    def _can_follow(self, replica: Address, module: str) -> bool:
-        """Return whether a replica reads a module's type that the masters read. A replica refuses a trial write."""
-        info = self.all_infos[replica]
-        if is_hashslot(info):
-            return module in _MODULE_TYPES
-        if module in _MODULE_TYPES:
-            return module == "vectorset" and is_redis_from(info, (8, 0))
-        return self._module_names(replica) >= self._module_names(next(iter(self.infos)))
+    def _can_follow(self, replica: Address, entry: Entry) -> bool:
+        """Return whether a replica reads a module's value that the masters read. A replica refuses a trial write."""
+        info, kind = self.all_infos[replica], added_type_in(entry.body)
+        if kind is not None:
+            is_readable = is_hashslot(info) or not is_only_for_hashslot(entry.body)
+            return is_readable and has_type(self.router.link(replica), info, kind)
+        master = next(iter(self.infos))
+        return not is_hashslot(info) and self._module_names(replica) >= self._module_names(master)
 
     def _module_names(self, address: Address) -> set[str]:
-        return set(_MODULE_NAME.findall(call_text(self.router.link(address), "INFO", "modules")))
+        return module_names(self.router.link(address), self.all_infos[address])
 
     def require_writable(self) -> None:
         """Raise Refused if a master takes no keys, for another reason than its memory."""

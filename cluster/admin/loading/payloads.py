@@ -24,7 +24,7 @@ from cluster.keyspace.producers import PRODUCERS_GROUP
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.streams import StreamValue
-from cluster.keyspace.vector_sets import VectorSetValue
+from cluster.persistence.added_types import added_type_in, added_type_of, module_id_in
 from cluster.persistence.aof_base_writer import commands_of
 from cluster.persistence.crc64 import crc64
 from cluster.persistence.dump_payload import FOOTER_BYTES, dump, restore, version_of
@@ -41,6 +41,7 @@ from cluster.persistence.rdb_format import (
 )
 
 __all__ = [
+    "FOOTER_BYTES",
     "CannotHold",
     "Entry",
     "Format",
@@ -109,7 +110,9 @@ class Format:
         """Return the payload for RESTORE. Raises CannotHold."""
         code = entry.body[0]
         version = _lowest_version(entry)
-        if self._has_reserved_names(entry):
+        kind = added_type_in(entry.body)
+        has_rare_encoding = kind is not None and kind.is_portable and module_id_in(entry.body) != kind.module_id
+        if has_rare_encoding or self._has_reserved_names(entry):
             return dump(self._value(entry))
         if version == RDB_VERSION:
             return sealed(entry.body, version)
@@ -227,7 +230,7 @@ def shape_of(entry: Entry) -> Shape:
     code = entry.body[0]
     if code == RdbType.STRING and not entry.body.startswith(_COMPRESSED_STRING):
         return Shape("string", len(entry.body))
-    if lacking_feature(code, entry.version) or module_of(entry) not in (None, "vectorset", "hashslotV"):
+    if lacking_feature(code, entry.version) or (module_of(entry) and not added_type_in(entry.body)):
         return Shape("other", entry.size)
     value = _decoded(entry, accepts_damage=True)
     if isinstance(value, bytes | int):
@@ -317,6 +320,6 @@ def _content(value: Any, now_ms: int) -> object:
         return "set", set(value)
     if isinstance(value, SortedSetValue):
         return "zset", dict(value.scores.items())
-    if isinstance(value, VectorSetValue):
-        return value.shape, dict(value.items())
+    if added_type_of(value) is not None:
+        return value.mix_into_digest(bytes(20))
     return list(commands_of(b"", _without_records(value), None))

@@ -42,6 +42,7 @@ from cluster.admin.nodes.databases import require_databases
 from cluster.admin.nodes.failing_replicas import failure_of
 from cluster.admin.nodes.node_table import ownership
 from cluster.admin.nodes.plain_shards import has_plain_port
+from cluster.admin.nodes.types import module_names
 from cluster.admin.nodes.versions import is_hashslot, version_text
 from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_myself, read_nodes
 from cluster.admin.slots.move_checks import require_known_types
@@ -75,7 +76,7 @@ def hand_over(
         )
     work = _survey(context, view, words)
     console.info(">>> Nodes and their replacements")
-    asked: set[tuple[str, str, bool]] = set()  # A master's keys are scanned once for each kind of new node.
+    asked: set[tuple[str, str, bool, str]] = set()  # A master's keys are scanned once for each kind of new node.
     for one in work.replacements:
         old, new = work.node(one.old_id), work.node(one.new_id)
         console.line(f"{'M' if old.is_master else 'S'}: {old.address} -> {new.address}")
@@ -89,10 +90,9 @@ def hand_over(
         require_databases(old, new)
         master = work.node(old.master_id or old.node_id)
         durable_shards.require_eligible(master, new)
-        if (
-            master is not new
-            and (question := (master.node_id, version_text(new_info), is_hashslot(new_info))) not in asked
-        ):
+        modules = ",".join(sorted(module_names(new.link, new_info)))
+        question = (master.node_id, version_text(new_info), is_hashslot(new_info), modules)
+        if master is not new and question not in asked:
             asked.add(question)
             require_known_types(master, new, master.slots)
         for objection in objections(old_info, new_info):

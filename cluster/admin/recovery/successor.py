@@ -140,7 +140,7 @@ class Successor:
 
     def _announcements(self, info: dict[str, str]) -> list[tuple[str, str]]:
         """Return the options of REPLCONF. They name the address of a replica: Sentinels never forget a new one."""
-        announcements = [("capa", "any-family")]
+        announcements = [("capa", "any-family"), ("capa", "json")]
         replica = replica_fields(info.get("slave0", ""))
         if "ip" in replica and "port" in replica:
             return [*announcements, ("ip-address", replica["ip"]), ("listening-port", replica["port"])]

@@ -5,13 +5,17 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 
+from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import ErrorReply, call_each, read_info
 from cluster.admin.errors import Refused
 from cluster.admin.nodes.databases import require_databases, selected, used_databases
+from cluster.admin.nodes.node_config import read_setting
+from cluster.admin.nodes.types import has_type
 from cluster.admin.nodes.versions import is_hashslot, is_redis_from, is_valkey, release, version_text
 from cluster.admin.nodes.view import ClusterNode
 from cluster.admin.printable import printable_name
 from cluster.admin.slots.slot_costs import keys_by_slot
+from cluster.persistence.added_types import ADDED_TYPES, AddedType
 from cluster.slots.hashing import key_slot
 
 _REDIS_7_FORMAT, _SHARED_FORMAT, _REDIS_8_FORMAT, _VALKEY_9_FORMAT = 10, 11, 12, 80
@@ -22,8 +26,9 @@ _FOOTER_BYTES = 10
 _REDIS_8_8_FORMAT = 14
 _USELESS_PAYLOAD_OF_8_8 = bytes.fromhex("000e002fc0843f5c4cb6ab")
 """A payload with the version 14 and a right checksum, which holds no function."""
-_KNOWN_TYPES = frozenset(b"none string list set zset hash stream vectorset".split())
-_BUILT_IN_MODULES = frozenset((b"vectorset", b"lua"))
+_KNOWN_TYPES = frozenset([*b"none string list set zset hash stream".split(), *(kind.name for kind in ADDED_TYPES)])
+_KNOWN_MODULES = frozenset([b"lua", b"search", *(name.encode() for kind in ADDED_TYPES for name in kind.modules)])
+"""The modules whose keys all have known types."""
 _EXPIRING_HASHES = re.compile(r"(?:subexpiry|keys_with_volatile_items)=(\d{1,20})")
 _SCAN_COUNT = 500
 
@@ -32,6 +37,7 @@ def require_readable(source: ClusterNode, target: ClusterNode, slots: Set[int], 
     """Raise Refused if ``target`` cannot take the keys of these slots."""
     require_databases(source, target)
     giver, taker = (read_info(node.link) for node in (source, target))
+    _require_added_types(source, giver, target, taker, slots)
     if _product(giver) == _product(taker):
         return
     refusal = _refusal(source, giver, target, taker)
@@ -45,11 +51,44 @@ def require_readable(source: ClusterNode, target: ClusterNode, slots: Set[int], 
     _require_types(source, giver, slots, taker, refusal)
 
 
-def require_known_types(source: ClusterNode, target: ClusterNode, slots: Set[int]) -> None:
-    """Raise Refused if these slots have a kind of data that ``target`` cannot hold."""
-    giver, taker = (read_info(node.link) for node in (source, target))
+def require_known_types(master: ClusterNode, replica: ClusterNode, slots: Set[int]) -> None:
+    """Raise Refused if these slots have a kind of data that ``replica`` cannot hold, or would not get."""
+    giver, taker = (read_info(node.link) for node in (master, replica))
+    _require_added_types(master, giver, replica, taker, slots)
     if _product(giver) != _product(taker):
-        _require_types(source, giver, slots, taker, _refusal(source, giver, target, taker))
+        _require_types(master, giver, slots, taker, _refusal(master, giver, replica, taker))
+    if not is_hashslot(giver) or is_hashslot(taker):
+        return
+    for kind in ADDED_TYPES:
+        name = kind.name.decode()
+        if kind.is_portable and has_type(replica.link, taker, kind):
+            is_named = name.lower() in (read_setting(master.link, "replica-types") or "").lower()
+            if not is_named and (key := _key_of(master, slots, kind)) is not None:
+                raise Refused(
+                    f"[ERR] {master.address} would refuse the replica {replica.address}: {printable_name(key)} is "
+                    f"{kind.noun}, and a replica does not tell its master that it has this type.",
+                    hint="Nothing was changed. If all replicas have the type, tell the nodes of Hashslot:\n"
+                    f"  {PROGRAM} call {master.address} CONFIG SET replica-types {name}",
+                )
+
+
+def _require_added_types(
+    source: ClusterNode, giver: Mapping[str, str], target: ClusterNode, taker: Mapping[str, str], slots: Set[int]
+) -> None:
+    if is_hashslot(giver) and is_hashslot(taker) and giver.get("module") == taker.get("module"):
+        return
+    for kind in ADDED_TYPES:
+        is_readable = kind.is_portable or is_hashslot(taker) or not is_hashslot(giver)
+        if has_type(source.link, giver, kind) and not (is_readable and has_type(target.link, taker, kind)):
+            if (key := _key_of(source, slots, kind)) is not None:
+                raise Refused(
+                    f"{_refusal(source, giver, target, taker)}: {printable_name(key)} is {kind.noun}.",
+                    hint="Nothing was changed. Delete such keys first.",
+                )
+
+
+def _key_of(node: ClusterNode, slots: Set[int], kind: AddedType) -> bytes | None:
+    return _find(node, slots, kind.name.decode(), lambda _node, keys: keys[0])
 
 
 def _refusal(source: ClusterNode, giver: Mapping[str, str], target: ClusterNode, taker: Mapping[str, str]) -> str:
@@ -66,11 +105,6 @@ def _require_types(
                 hint="Nothing was changed. Delete such keys first.",
             )
         return
-    has_vector_sets = is_hashslot(giver) or (is_redis_from(giver, (8, 0)) and not is_redis_from(taker, (8, 0)))
-    if has_vector_sets and (key := _find(source, slots, "vectorset", lambda _node, keys: keys[0])) is not None:
-        raise Refused(
-            f"{refusal}: {printable_name(key)} is a vector set.", hint="Nothing was changed. Delete such keys first."
-        )
     takes_expiring = is_redis_from(taker, (7, 4)) or (is_valkey(taker) and release(taker) >= (9, 0))
     if not takes_expiring and _may_have_expiring_fields(giver):
         if (key := _find(source, slots, "hash", _with_expiring_field)) is not None:
@@ -84,7 +118,7 @@ def _key_of_unknown_type(node: ClusterNode, info: Mapping[str, str], slots: Set[
     """Return a key whose type Hashslot lacks, or None."""
     node.link.send("MODULE", "LIST")
     modules = node.link.receive()
-    if isinstance(modules, list) and any(module[1] not in _BUILT_IN_MODULES for module in modules):
+    if isinstance(modules, list) and any(module[1] not in _KNOWN_MODULES for module in modules):
         return _find(node, slots, "", _with_unknown_type)
     return _find(node, slots, "array", _with_unknown_type) if is_redis_from(info, (8, 8)) else None
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from cluster import clock, errors
 from cluster.acl.access import DEFAULT_NAME
-from cluster.acl.catalog import CATEGORIES
+from cluster.acl.catalog import MODULE_CATEGORIES
 from cluster.acl.describe import describe_channels, describe_commands, describe_databases, describe_keys, user_flags
 from cluster.acl.errors import DefinitionError
 from cluster.acl.file import user_line
@@ -126,12 +126,18 @@ def save(client: Session, argv: list[bytes]) -> bytes:
 @command("acl|cat")
 def cat(client: Session, argv: list[bytes]) -> bytes:
     _refuse_more_than(3, argv)
+    categories = dict(client.server.acl.catalog.categories)
+    hidden: set[bytes] = set()
+    if client.server.settings.strict_compatibility:
+        for name in MODULE_CATEGORIES:
+            if (of_module := categories.pop(name.encode(), None)) is not None:
+                hidden.update(of_module.names)
     if len(argv) == 2:
-        return bulk_array([name.encode() for name in CATEGORIES])
-    category = client.server.acl.catalog.categories.get(errors.quoted(argv[2]).lower())
+        return bulk_array(list(categories))
+    category = categories.get(errors.quoted(argv[2]).lower())
     if category is None:
         raise CommandError(b"ERR Unknown category '%b'" % errors.quoted(argv[2])[:128])
-    return bulk_array(category.names)
+    return bulk_array([member for member in category.names if member not in hidden])
 
 
 @command("acl|dryrun")

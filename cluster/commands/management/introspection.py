@@ -14,6 +14,7 @@ from cluster.resp.encode import Encoder, array, bulk, bulk_array, integer, simpl
 from cluster.sessions.documentation import docs_of
 from cluster.sessions.help import help_reply
 from cluster.sessions.key_positions import InvalidKeys, key_positions
+from cluster.sessions.modules import MODULES
 from cluster.sessions.registry import Command, command
 from cluster.sessions.session import Session
 
@@ -96,7 +97,7 @@ def command_list(client: Session, argv: list[bytes]) -> bytes:
             raise CommandError(errors.SYNTAX)
         kind, wanted = argv[3].lower(), argv[4]
         if kind == b"module":
-            rows = []
+            rows = [row for row in rows if f"@{MODULES.get(wanted.decode('latin-1'))}" in row.acl_categories]
         elif kind == b"aclcat":
             category = "@" + wanted.lower().decode("latin-1")
             rows = [row for row in rows if category in row.acl_categories]

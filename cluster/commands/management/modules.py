@@ -1,17 +1,20 @@
-"""MODULE (moduleCommand in module.c). This server has no modules and cannot load any."""
+"""MODULE (moduleCommand in module.c). This server cannot load modules. It lists those whose commands it has."""
 
 from __future__ import annotations
 
 from cluster.errors import CommandError
-from cluster.resp.encode import EMPTY_ARRAY
+from cluster.resp.encode import EMPTY_ARRAY, array, bulk, integer
 from cluster.sessions.help import help_reply
+from cluster.sessions.modules import MODULE_VERSION, listed_modules
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
 
 
 @command("module|list")
 def module_list(client: Session, argv: list[bytes]) -> bytes:
-    return EMPTY_ARRAY
+    rest = [bulk(b"ver"), integer(MODULE_VERSION), bulk(b"path"), bulk(b""), bulk(b"args"), EMPTY_ARRAY]
+    names = listed_modules(client.server)
+    return array([client.encoder.map([bulk(b"name"), bulk(name.encode()), *rest]) for name in names])
 
 
 @command("module|load", Flag.PROTECTED)
@@ -32,6 +35,8 @@ def _not_loaded(client: Session, path: bytes) -> CommandError:
 
 @command("module|unload", Flag.PROTECTED)
 def module_unload(client: Session, argv: list[bytes]) -> bytes:
+    if argv[2].decode("latin-1") in listed_modules(client.server):
+        raise CommandError(b"ERR Error unloading module: the module is a part of the server")
     raise CommandError(b"ERR Error unloading module: no such module with that name")
 
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, cast
 from cluster import clock, errors
 from cluster.errors import CommandError
 from cluster.keyspace.strings import INT64_MAX, parse_int64
+from cluster.persistence.added_types import ADDED_TYPES
 from cluster.replication import requests
 from cluster.replication.coordinated_failover import FailoverRefused
 from cluster.replication.replica import (
@@ -303,6 +304,7 @@ def _capability(announced: Announcement, value: bytes) -> None:
     announced.capabilities |= _CAPABILITIES.get(value.lower(), Capability.NONE)
     announced.reads_any_family |= value.lower() == b"any-family"
     announced.note_own_capability(value.lower())
+    announced.types.update(kind.name for kind in ADDED_TYPES if kind.capability == value.lower())
 
 
 def _version(announced: Announcement, value: bytes) -> None:
@@ -357,6 +359,7 @@ def psync(client: Session, argv: list[bytes]) -> bytes | None:
         server.replication.perform(requests.take_over(replication, connection, replid, now_ms))
     server.replication.perform(requests.examine(replication, connection, replid, parse_int64(argv[2]) or 0, now_ms))
     name = requests.admit(replication, connection)
+    server.replication.types.admit_replica(connection)
     server.log.notice(f"Replica {name} asks for synchronization")
     try:
         offset = parse_integer(argv[2])
@@ -378,6 +381,7 @@ def sync(client: Session, argv: list[bytes]) -> bytes | None:
     server = client.server
     connection = _connection(client)
     name = requests.admit(server.replication.engine, connection)
+    server.replication.types.admit_replica(connection)
     server.log.notice(f"Replica {name} asks for synchronization")
     server.replication.perform(
         requests.synchronise_fully(server.replication.engine, connection, clock.monotonic_ms(), pre_psync=True)

@@ -252,6 +252,7 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("repl-backlog-size", Number(1, LONG_MAX, Notation.MEMORY, clamp=(16 << 10, LONG_MAX))),
     _row("repl-backlog-ttl", _LONG),
     _row("save-lost-writes", _SWITCH, HIDDEN | Flag.OWN),
+    _row("replica-types", _TEXT, HIDDEN | Flag.OWN),
     _row("replica-priority", _COUNT, alias="slave-priority"),
     _row("replica-announced", _SWITCH),
     _row("replica-announce-ip", Text(unset_when_empty=True, check=checks.replica_address), alias="slave-announce-ip"),

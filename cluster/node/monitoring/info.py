@@ -28,6 +28,7 @@ from cluster.node.memory.overview import overview, total_system_bytes
 from cluster.persistence.child import ChildKind
 from cluster.replication.info import info_replication
 from cluster.sessions.channels import Kind
+from cluster.sessions.modules import MODULE_VERSION, listed_modules
 from cluster.sessions.statistics import percentile_us
 from cluster.settings import decode_text, encode_text
 
@@ -481,7 +482,8 @@ def _cpu(server: Server, text: list[str]) -> None:
 
 
 def _modules(server: Server, text: list[str]) -> None:
-    """Add nothing, because Hashslot has no modules."""
+    for name in listed_modules(server):
+        text.append(f"module:name={name},ver={MODULE_VERSION},api=1,filters=0,usedby=[],using=[],options=[]\r\n")
 
 
 def _command_stats(server: Server, text: list[str]) -> None:

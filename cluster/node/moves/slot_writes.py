@@ -11,13 +11,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from cluster.dialects.families import Family
 from cluster.housekeeping import ReportException
 from cluster.keyspace.effects import FileOnly, Housekeeping
 from cluster.node.moves.libraries import offer
-from cluster.persistence.dump_payload import only_reader
+from cluster.persistence.added_types import ADDED_TYPES, AddedType, added_type_in
 from cluster.persistence.function_payload import restore_libraries
-from cluster.persistence.slot_snapshot import vector_set_refusal
+from cluster.persistence.slot_snapshot import type_refusal
 from cluster.replication.unit_encoding import NO_DATABASE, encode_command, encode_select
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command, CommandTable
@@ -31,7 +30,7 @@ MIXED_WRITE: Final = "A command has used keys of these slots together with keys 
 _FLUSHES: Final = (b"flushall", b"flushdb", b"swapdb")
 _DELETIONS: Final = (b"del", b"unlink")
 _RESTORES: Final = (b"restore", b"restore-asking")
-_VECTOR_WRITES: Final = (b"vadd", b"vrem", b"vsetattr")
+_TYPES_BY_WRITE: Final = {name: kind for kind in ADDED_TYPES for name in kind.writes}
 
 
 class _Receiver:
@@ -48,8 +47,8 @@ class _Receiver:
             # A read, such as PFCOUNT, changes only a cache.
             if type(argv) is not Housekeeping and (row is None or row.is_write):
                 link.lost = link.lost or LATE_WRITE
-        elif not link.is_extended and row is not None and _writes_vector_set(row, argv):
-            link.failure = link.failure or vector_set_refusal(argv[1])
+        elif not link.is_extended and row is not None and (kind := _unportable_type(row, argv)) is not None:
+            link.failure = link.failure or type_refusal(argv[1], kind)
         elif link.is_extended or row is None or row.is_write:  # Valkey would want the right for a read.
             if database != self._database:
                 self._database = database
@@ -65,9 +64,10 @@ class _Receiver:
             self._write(message)
 
 
-def _writes_vector_set(row: Command, argv: list[bytes]) -> bool:
-    """Return whether a command changes a vector set. No other effect restores a payload that only Redis reads."""
-    return row.name in _VECTOR_WRITES or (row.name in _RESTORES and only_reader(argv[3]) is Family.REDIS)
+def _unportable_type(row: Command, argv: list[bytes]) -> AddedType | None:
+    """Return the type that a command writes, if only Hashslot can take its values."""
+    kind = added_type_in(argv[3]) if row.name in _RESTORES else _TYPES_BY_WRITE.get(row.name)
+    return None if kind is None or kind.is_portable else kind
 
 
 class SlotWrites:

@@ -137,7 +137,7 @@ async def _serve(server: Server, in_background: bool) -> int:
     for path, *_arguments in server.settings.loadmodule:
         server.log.warning(
             f"The module {path.decode('utf-8', 'backslashreplace')} is not loaded: Hashslot has no modules. "
-            "Its commands are unknown, and data with its types is refused."
+            "JSON and search are built in. The commands of other modules are unknown, and their types are refused."
         )
     trio.socket.set_custom_hostname_resolver(Resolver())
     cron = Cron(server)

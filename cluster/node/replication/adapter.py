@@ -20,6 +20,7 @@ from cluster.durable_files import remove_quietly
 from cluster.gossip import open_slots
 from cluster.node.replication.master_link import ReplicaLink
 from cluster.node.replication.replaced_data import save_replaced_data
+from cluster.node.replication.replica_types import ReplicaTypes
 from cluster.replication import foreign_commands
 from cluster.replication.effects import (
     AnswerWait,
@@ -72,6 +73,7 @@ class ReplicationAdapter:
         """Whether this server is a replica, its master and its offsets."""
         self.feed: ReplicationFeed = self.engine.feed
         """The stream to the replicas."""
+        self.types = ReplicaTypes(server)
         self._link: Any = None
         """The running cluster.node.replication.master_link.ReplicaLink, or None."""
 

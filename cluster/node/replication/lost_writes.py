@@ -153,7 +153,7 @@ class LostWrites:
             return  # PSYNC would make the master save a snapshot.
         end_offset = int(info.get("master_repl_offset", "0")) + 1
         # The master lists this connection as a replica. Under another address, Sentinels would monitor it for ever.
-        await link.ask(*self._handshake.address_commands(), (b"REPLCONF", b"capa", b"any-family"))
+        await link.ask(*self._handshake.address_commands(), (b"REPLCONF", b"capa", b"any-family", b"capa", b"json"))
         stream = await link.follow(self._own.replid, master.history.offset, end_offset)
         if stream is None:
             return

@@ -60,7 +60,7 @@ _OTHERS = (
         (b"spublish",),
     ),
     *((b"client", b"getname"), (b"client", b"setname"), (b"readonly",), (b"readwrite",), (b"acl", b"whoami")),
-    *((b"restore-asking",), (b"cluster", b"keyslot"), (b"module", b"list")),
+    *((b"restore-asking",), (b"cluster", b"keyslot")),
 )
 _TO_ASK = [*_ASKED, *(name for name in _OTHERS if name in COMMANDS)]
 

@@ -1,0 +1,84 @@
+"""The rows of the commands for JSON and search, and the ways in which libraries find them."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from cluster.dialects.table import DIALECTS, REDIS_8_0, VALKEY_9_1
+from cluster.sessions.registry import load_command_table, module_commands
+from tests.support.pages import REPOSITORY
+from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.wire import decode
+
+
+@pytest.mark.parametrize("is_strict", [False, True])
+@pytest.mark.parametrize("dialect", DIALECTS)
+def test_libraries_find_them_unless_the_node_is_strict(dialect: str, is_strict: bool) -> None:
+    with ServerHarness(compatible_with=dialect, strict_compatibility=is_strict) as bench:
+        client = bench.connect()
+        signs = [
+            b"json.set" in client.ask("COMMAND", "INFO", "json.set"),  # redis-om
+            b"ft._list" in client.ask("COMMAND", "LIST", "FILTERBY", "MODULE", "search"),
+            b"search" in client.ask("MODULE", "LIST"),  # RedisVL
+            b"module:name=ReJSON,ver=80000," in client.ask("INFO", "modules"),
+            client.ask("FT._LIST") == b"*0\r\n",
+        ]
+        assert set(signs) == {not is_strict}
+        assert not (is_strict and b"json" in client.ask("ACL", "CAT") + client.ask("ACL", "CAT", "read"))
+        assert bench.server.commands.resolve_replicated([b"JSON.SET"]) is not None
+
+
+def test_every_row_has_its_handler(bench: ServerHarness, client: BenchClient) -> None:
+    table = load_command_table(REDIS_8_0)
+    for name in module_commands():
+        client.ask(name, *["x"] * (abs(table.by_name[name.encode()].arity) - 1))
+    assert bench.server.statistics.internal_errors == 0
+    assert client.ask("FT.SUGADD", "a", "b", 1).startswith(b"-ERR unknown command 'FT.SUGADD'")
+
+
+@pytest.mark.parametrize(
+    "request_text", ["JSON.GET a $", "JSON.DEBUG MEMORY a $", "JSON.MGET a b $", "JSON.MSET a $ 1 b $ 2"]
+)
+def test_cluster_clients_find_the_keys(client: BenchClient, request_text: str) -> None:
+    words = request_text.split()
+    first, last, step = decode(client.ask("COMMAND", "INFO", words[0]))[0][3:6]
+    keys = [word for word in words if word in "ab"]
+
+    assert words[first : last % len(words) + 1 : step] == keys
+    assert decode(client.ask("COMMAND", "GETKEYS", *words)) == [key.encode() for key in keys]
+
+
+@pytest.mark.parametrize(
+    ("dialect", "rules", "allowed"),
+    [
+        *((dialect, "+@read", {"JSON.GET", "FT.SEARCH"}) for dialect in DIALECTS),
+        ("redis-7.0", "+set", {"JSON.SET"}),
+        (REDIS_8_0, "+@json -json.del", {"JSON.GET", "JSON.SET"}),
+        (VALKEY_9_1, "+@search db=0", {"FT.SEARCH"}),
+    ],
+)
+def test_permissions(dialect: str, rules: str, allowed: set[str]) -> None:
+    with ServerHarness(compatible_with=dialect) as bench:
+        client = bench.connect()
+        client.ask("ACL", "SETUSER", "u", "~*", *rules.split())
+        names = ("JSON.GET", "JSON.SET", "JSON.DEL", "FT.SEARCH")
+        assert {name for name in names if client.ask("ACL", "DRYRUN", "u", name, *"k$1") == b"+OK\r\n"} == allowed
+
+
+def test_a_node_that_uses_neither_imports_neither() -> None:
+    program = """if True:
+        import sys
+        import cluster.node.process.start
+        from tests.support.sessions import ServerHarness
+        client = ServerHarness().connect()
+        client.pipeline(("HSET", "h", "a", 1), ("DUMP", "h"), ("INFO", "modules"), ("COMMAND", "DOCS"))
+        print(*sys.modules)
+    """
+    imported = subprocess.check_output([sys.executable, "-c", program], cwd=REPOSITORY, text=True).split()
+
+    assert "cluster.commands.modules" in imported
+    late = ("cluster.documents", "cluster.search", "msgspec", "jsonpath", "snowball", "cbor2", "numpy", "regex")
+    assert [name for name in imported if name.startswith(late)] == []

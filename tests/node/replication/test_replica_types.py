@@ -1,0 +1,77 @@
+"""A master keeps vector sets and JSON documents away from replicas that lack them."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.wire import decode
+
+OF_REDIS = ("listening-port", 7001, "capa", "eof", "capa", "psync2")
+OF_0_1 = (*OF_REDIS, "capa", "any-family")
+OURS = (*OF_0_1, "capa", "json")
+DOCUMENT = ("JSON.SET", "k", "$", "1")
+VECTOR = ("VADD", "k", "VALUES", 1, 1, "a")
+INDEX = ("FT.CREATE", "index", "SCHEMA", "a", "TAG")
+CASES = [
+    (OURS, "", DOCUMENT, b""),
+    (OF_0_1, "", VECTOR, b""),
+    (OF_0_1, "ReJSON-RL", DOCUMENT, b"lacks the type ReJSON-RL"),
+    (OF_REDIS, "vectorset", DOCUMENT, b"may lack the type ReJSON-RL"),
+    (OF_REDIS, "", VECTOR, b"may lack the type vectorset"),
+    (OF_REDIS, "vectorset, rejson-rl", DOCUMENT, b""),
+    (("capa", "eof"), "", DOCUMENT, b""),
+]
+Words = tuple[str | int, ...]
+
+
+def attach(bench: ServerHarness, options: Words, replid: str = "?", offset: int = -1) -> tuple[BenchClient, bytes]:
+    """Return a replica and the reply to its PSYNC. The snapshot waits for a cron, which never runs here."""
+    replica = bench.connect()
+    replica.ask("REPLCONF", *options)
+    return replica, replica.ask("PSYNC", replid, offset)
+
+
+@pytest.mark.parametrize(("options", "named", "write", "refusal"), [*CASES, (OF_0_1, "", INDEX, b"ReJSON-RL")])
+def test_a_write_after_the_replica(
+    bench: ServerHarness, client: BenchClient, options: Words, named: str, write: Words, refusal: bytes
+) -> None:
+    client.ask("CONFIG", "SET", "replica-types", named)
+    attach(bench, options)
+    reply = client.ask(*write)
+
+    assert refusal in reply and reply.startswith(b"-") == bool(refusal)
+    assert decode(client.ask("DBSIZE")) == (not refusal)
+
+
+@pytest.mark.parametrize(("options", "named", "write", "refusal"), CASES)
+def test_a_replica_after_the_write(
+    bench: ServerHarness, client: BenchClient, options: Words, named: str, write: Words, refusal: bytes
+) -> None:
+    client.pipeline(("CONFIG", "SET", "replica-types", named), ("SELECT", 3), write)
+    for _ in range(2):
+        reply = attach(bench, options)[1]
+        assert refusal in reply and reply.startswith(b"-NOMASTERLINK") == bool(refusal)
+    client.ask("DEL", "k")
+    assert attach(bench, options)[1] == b""
+
+
+def test_restore_is_such_a_write(bench: ServerHarness, client: BenchClient) -> None:
+    client.ask(*DOCUMENT)
+    payload = decode(client.ask("DUMP", "k"))
+    client.ask("DEL", "k")
+    attach(bench, OF_0_1)
+
+    assert b"lacks the type ReJSON-RL" in client.ask("RESTORE", "k", 0, payload)
+
+
+@pytest.mark.parametrize(("options", "continues"), [(OURS, True), (OF_0_1, False)])
+def test_a_replica_does_not_continue_over_commands_that_it_lacks(
+    bench: ServerHarness, client: BenchClient, options: Words, continues: bool
+) -> None:
+    attach(bench, OURS)
+    state = bench.server.replication.state
+    offset = state.master_repl_offset + 1
+    client.pipeline(DOCUMENT, ("DEL", "k"))
+
+    assert attach(bench, options, state.replid, offset)[1].startswith(b"+CONTINUE") == continues
