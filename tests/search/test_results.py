@@ -208,7 +208,7 @@ def test_a_cursor_ends(bench: ServerHarness, shop: BenchClient, ending: str) -> 
 
 
 def test_key_patterns_hold_for_results_counts_and_cursors(bench: ServerHarness, shop: BenchClient) -> None:
-    ask(shop, "ACL SETUSER ann on nopass +@all ~h:1* %W~h:2 '(+get ~h:3)'")
+    ask(shop, "ACL SETUSER ann on nopass +@all ~h:1* %W~h:2 '(+set ~h:3)'")
     ann = bench.connect()
     ann.ask("AUTH", "ann", "x")
     assert ask(ann, "FT.SEARCH i * NOCONTENT") == [3, "h:1", "h:10", "h:11"]
