@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from cluster.search.matching import Ball, Clause, Search
 from cluster.search.query import Knn, Query
+from cluster.search.scorers import spread
 from cluster.search.structures import Document, Documents
 
 if TYPE_CHECKING:
@@ -62,7 +63,7 @@ class Hits:
             return document.score
         if key not in self._scores:
             score = scorer.of_document(self._index, document, self._root.score(document))
-            self._scores[key] = score / self._root.spread(document) if scorer.divides_by_spread else score
+            self._scores[key] = score / spread(self._root.lists(document)) if scorer.divides_by_spread else score
         return self._scores[key]
 
     def distances(self, key: bytes) -> dict[bytes, float]:

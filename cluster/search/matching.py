@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
-from itertools import chain, pairwise, takewhile
+from itertools import chain, takewhile
 from typing import TYPE_CHECKING, Final
 
 from cluster.errors import CommandError
@@ -75,9 +75,9 @@ class Clause:
         """Return the sorted positions of the matching words in any document."""
         return []
 
-    def spread(self, document: Document) -> int:
-        """Return the distance between the clause's words in a matching document, at least 1."""
-        return 1
+    def lists(self, document: Document) -> list[list[int]]:
+        """Return the positions of each part that has words in a matching document."""
+        return []
 
 
 Plan = Callable[[Search], Clause]
@@ -121,6 +121,17 @@ class Words(Clause):
         self.search.spend(2 + len(entries) // 8)
         return list(filter(terms.__contains__, entries))
 
+    def _may_have(self, document: Document) -> bool:
+        """Rule out most documents without a look at their words."""
+        if self.expands:
+            return True
+        postings = self._found()
+        self.search.spend(1 + len(postings))
+        for posting in postings:  # noqa: SIM110  (A generator would take twice as long.)
+            if document in posting:
+                return True
+        return False
+
     def size(self, bound: float) -> int:
         if isinstance(self._terms, Pattern):
             structures = self.search.index.structures
@@ -146,8 +157,7 @@ class Words(Clause):
         return list(filter(found.__contains__, documents))
 
     def score(self, document: Document) -> float:
-        self.search.spend(1)
-        if not self._is_text:
+        if not self._is_text or not self._may_have(document):
             return 0.0
         index, scorer = self.search.index, self.search.scorer
         frequencies: dict[str, float] = {}
@@ -158,10 +168,12 @@ class Words(Clause):
         return scorer.of_union(scores) if scores else 0.0
 
     def positions(self, document: Document) -> list[int]:
+        if not self._is_text or not self._may_have(document):
+            return []
         # As in Redis, the positions run on from one field to the next.
         found: dict[int, None] = {}
         position = 0
-        for place in self.search.index.text_places if self._is_text else ():
+        for place in self.search.index.text_places:
             entries = document.values[place]
             terms = set(self._within(entries)) if place in self._places else ()
             if not terms and place >= max(self._places):
@@ -347,8 +359,8 @@ class Weighted(Clause):
     def positions(self, document: Document) -> list[int]:
         return self._part.positions(document)
 
-    def spread(self, document: Document) -> int:
-        return self._part.spread(document)
+    def lists(self, document: Document) -> list[list[int]]:
+        return self._part.lists(document)
 
 
 class Union(Clause):
@@ -382,8 +394,11 @@ class Union(Clause):
         return self.search.scorer.of_union([part.score(document) for part in self._parts])
 
     def positions(self, document: Document) -> list[int]:
+        return sorted(set(chain.from_iterable(self.lists(document))))
+
+    def lists(self, document: Document) -> list[list[int]]:
         self.search.spend(len(self._parts))
-        return sorted({position for part in self._parts for position in part.positions(document)})
+        return [positions for part in self._parts if (positions := part.positions(document))]
 
 
 class Intersection(Clause):
@@ -417,11 +432,10 @@ class Intersection(Clause):
         for part in parts:
             documents = part.select(documents)
         if self._is_ordered or self._slop < math.inf:
-            return [document for document in documents if self._is_close(self._lists(document))]
+            return [document for document in documents if self._is_close(self.lists(document))]
         return documents
 
-    def _lists(self, document: Document) -> list[list[int]]:
-        """Return the positions of each part that has words."""
+    def lists(self, document: Document) -> list[list[int]]:
         self.search.spend(len(self._parts))
         return [positions for part in self._parts if (positions := part.positions(document))]
 
@@ -446,11 +460,4 @@ class Intersection(Clause):
         return sum([part.score(document) for part in self._parts]) if self.select((document,)) else 0.0
 
     def positions(self, document: Document) -> list[int]:
-        return sorted(set(chain.from_iterable(self._lists(document)))) if self.select((document,)) else []
-
-    def spread(self, document: Document) -> int:
-        squares = 0
-        for one, other in pairwise(self._lists(document)):
-            merged = sorted([(position, 0) for position in one] + [(position, 1) for position in other])
-            squares += min(right[0] - left[0] for left, right in pairwise(merged) if left[1] != right[1]) ** 2
-        return math.isqrt(squares) or 1
+        return sorted(set(chain.from_iterable(self.lists(document)))) if self.select((document,)) else []

@@ -66,7 +66,6 @@ _TUNING: Final = {
 }
 """The attributes that tune an approximate search, with their values. The exact search satisfies each of them."""
 _YIELD: Final = b"yield_distance_as"
-_TEXT_STARTS: Final = ("word", "quoted", "wildcard", "%")
 _SHAPE_OPERATORS: Final = (b"WITHIN", b"CONTAINS", b"INTERSECTS", b"DISJOINT")
 
 
@@ -135,7 +134,10 @@ def _joined(plans: Sequence[Plan | None], join: Callable[[list[Plan]], Plan]) ->
 
 
 def _union(plans: Sequence[Plan | None]) -> Plan | None:
-    return _joined(plans, lambda present: partial(Union, present))
+    parts: list[Plan | None] = []
+    for plan in plans:
+        parts += plan.args[0] if isinstance(plan, partial) and plan.func is Union else [plan]
+    return _joined(parts, lambda present: partial(Union, present))
 
 
 Scope = tuple[Field, ...] | None

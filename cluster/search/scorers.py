@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable
+from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.search.structures import Document
@@ -26,6 +27,15 @@ class Scorer(NamedTuple):
     """Gets the sum over the terms."""
     of_union: Callable[[list[float]], float] = sum
     divides_by_spread: bool = False
+
+
+def spread(lists: list[list[int]]) -> int:
+    """Return the distance between the parts of a query in a document, at least 1. Each list has a part's positions."""
+    squares = 0
+    for one, other in pairwise(lists):
+        merged = sorted([(position, 0) for position in one] + [(position, 1) for position in other])
+        squares += min(right[0] - left[0] for left, right in pairwise(merged) if left[1] != right[1]) ** 2
+    return math.isqrt(squares) or max(1, len(lists) - 1)
 
 
 def _rarity(index: Index, term: str) -> int:

@@ -1,0 +1,261 @@
+"""The index against a plain scan, its costs, and its count of memory."""
+
+from __future__ import annotations
+
+import fnmatch
+import math
+import operator
+import random
+import struct
+import tracemalloc
+from collections.abc import Callable
+from functools import cache
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from cluster.errors import CommandError
+from cluster.keyspace import geohash
+from cluster.search.index import Index
+from cluster.search.query import parse_query
+from cluster.search.schema import LANGUAGES, parse_definition
+from tests.support.costs import counted_calls
+from tests.support.examples import examples
+
+SCHEMA = (
+    b"i SCHEMA t TEXT u TEXT NOSTEM g TAG INDEXMISSING n NUMERIC p GEO"
+    b" v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2"
+)
+STEMS = {"running": "run", "runs": "run", "run": "run", "cats": "cat", "cat": "cat", "cart": "cart", "dog": "dog"}
+WORDS = list(STEMS)
+TAGS = ["red", "reed", "blue", "dark red"]
+PARAMS = {b"q": struct.pack("<2f", 1, 2)}
+Values = dict[bytes, list[Any]]
+Test = Callable[[Values], bool]
+
+
+def new_index(schema: bytes = SCHEMA) -> Index:
+    return Index(parse_definition(schema.split()))
+
+
+def random_values(rng: random.Random) -> Values:
+    makers = {
+        b"t": lambda: " ".join(rng.choices([*WORDS, "the"], k=rng.randint(0, 5))).title().encode(),
+        b"u": lambda: ", ".join(rng.choices(WORDS, k=2)).encode(),
+        b"g": lambda: " , ".join(rng.choices(TAGS, k=rng.randint(1, 2))).upper().encode(),
+        b"n": lambda: float(rng.randint(-3, 3)),
+        b"p": lambda: (rng.choice([179.0, -179.0, 0.0]) + rng.uniform(-1, 1), rng.uniform(50, 52)),
+        b"v": lambda: [rng.randint(-3, 3), rng.randint(-3, 3)],
+    }
+    return {name: [make() for _ in range(rng.choice([1, 1, 2]))] for name, make in makers.items() if rng.random() < 0.8}
+
+
+def texts(values: Values, name: bytes) -> list[list[str]]:
+    split = [text.decode().lower().replace(",", "").split() for text in values.get(name, [])]
+    return [[word for word in words if word != "the"] for words in split]
+
+
+def tags(values: Values) -> list[str]:
+    return [tag.strip() for text in values.get(b"g", []) for tag in text.decode().lower().split(",")]
+
+
+def distance(values: Values) -> float:
+    return min([(x - 1) ** 2 + (y - 2) ** 2 for x, y in values.get(b"v", [])], default=math.inf)
+
+
+@cache
+def edits(one: str, other: str) -> int:
+    if not one or not other:
+        return len(one + other)
+    return min(edits(one[1:], other) + 1, edits(one, other[1:]) + 1, edits(one[1:], other[1:]) + (one[0] != other[0]))
+
+
+def random_leaf(rng: random.Random) -> tuple[str, Test]:
+    """Return a query, and the function that tests a document without an index."""
+    word, other, tag = rng.choice(WORDS), rng.choice(WORDS), rng.choice(TAGS)
+    low, high, slop = rng.randint(-3, 3), rng.randint(-3, 3), rng.randint(0, 2)
+    glob = rng.choice([word[:2] + "*", "*" + word[-2:], "*" + word[1:3] + "*"])
+    wild = rng.choice(["c?t*", "*n*n*", "r*s", "???", "re*d", "*"])
+    sign, compare = rng.choice([(">", operator.gt), ("<=", operator.le), ("==", operator.eq)])
+    longitude, radius_km = rng.choice([180, 0]), rng.choice([60, 150, 9000])
+
+    def has(accepts: Callable[[str], bool], *names: bytes) -> Test:
+        return lambda values: any(accepts(each) for name in names for text in texts(values, name) for each in text)
+
+    def has_pair(accepts: Callable[[int], bool]) -> Test:
+        return lambda values: any(
+            (one, two) == (word, other) and accepts(second - first)
+            for text in texts(values, b"t")
+            for first, one in enumerate(text)
+            for second, two in enumerate(text)
+        )
+
+    def is_near(place: tuple[float, float]) -> bool:
+        return geohash.distance_m(longitude, 51, *geohash.place_of(geohash.score_of(*place))) <= radius_km * 1000
+
+    stemmed, exact = has(lambda each: STEMS[each] == STEMS[word], b"t"), has(word.__eq__, b"u")
+    leaves: list[tuple[str, Test]] = [
+        (word, lambda values: stemmed(values) or exact(values)),
+        (f"@u:{word}", exact),
+        (glob, has(lambda each: fnmatch.fnmatch(each, glob), b"t", b"u")),
+        (f"@t:w'{wild}'", has(lambda each: fnmatch.fnmatch(each, wild), b"t")),
+        (f"@u|t:%{word}%", has(lambda each: edits(each, word) <= 1, b"t", b"u")),
+        (f"@u:%%{word}%%", has(lambda each: edits(each, word) <= 2, b"u")),
+        (f'@t:"{word} {other}"', has_pair(lambda gap: gap == 1)),
+        (f'@t:("{word}" "{other}")=>{{$slop:{slop}}}', has_pair(lambda gap: abs(gap) <= slop + 1)),
+        (f'@t:("{word}" "{other}")=>{{$slop:{slop}; $inorder:true}}', has_pair(lambda gap: 0 < gap <= slop + 1)),
+        (f"@g:{{{tag} | blue}}", lambda values: tag in tags(values) or "blue" in tags(values)),
+        (f"@g:{{{tag}}}", lambda values: tag in tags(values)),
+        ("@g:{re*}", lambda values: any(each.startswith("re") for each in tags(values))),
+        (f"@g:{{w'{wild}'}}", lambda values: bool(fnmatch.filter(tags(values), wild))),
+        ("ismissing(@g)", lambda values: b"g" not in values),
+        (f"@n:[({low} {high}]", lambda values: any(low < each <= high for each in values.get(b"n", []))),
+        (f"@n{sign}{low}", lambda values: any(compare(each, low) for each in values.get(b"n", []))),
+        (f"@p:[{longitude} 51 {radius_km} km]", lambda values: any(map(is_near, values.get(b"p", [])))),
+        (f"@v:[VECTOR_RANGE {5 * slop} $q]", lambda values: distance(values) <= 5 * slop),
+        ("*", lambda values: True),
+    ]
+    return rng.choice(leaves)
+
+
+def random_query(rng: random.Random, depth: int) -> tuple[str, Test]:
+    if not depth:
+        return random_leaf(rng)
+    (one, first), (other, second) = random_query(rng, depth - 1), random_query(rng, rng.randrange(depth))
+    queries: list[tuple[str, Test]] = [
+        (f"({one}) ({other})", lambda values: first(values) and second(values)),
+        (f"({one})|({other})", lambda values: first(values) or second(values)),
+        (f"({one}) -({other})", lambda values: first(values) and not second(values)),
+        (f"-({one})", lambda values: not first(values)),
+        (f"({one})=>{{$weight:2}} ~({other})", first),
+    ]
+    return rng.choice(queries)
+
+
+@settings(max_examples=examples(100))
+@given(st.integers(0, 2**32))
+def test_every_query_finds_what_a_scan_finds(seed: int) -> None:
+    rng = random.Random(seed)
+    index = new_index()
+    empty_bytes = index.memory_bytes
+    stored: dict[bytes, Values] = {}
+    for _ in range(50):
+        for key in [b"%d" % rng.randrange(25) for _ in range(2)]:
+            assert (key in index) == (stored.pop(key, None) is not None)
+            if rng.random() < 0.8:
+                stored[key] = random_values(rng)
+                index.put(key, stored[key])
+            else:
+                index.remove(key)
+        text, test = random_query(rng, rng.randint(0, 3))
+        admits = rng.choice([None, lambda key: not key.endswith(b"1")])
+        expected = [key for key, values in stored.items() if test(values) and (admits is None or admits(key))]
+        hits = index.find(parse_query(text.encode(), index.definition, PARAMS, 2), admits)
+        assert (list(hits.keys()), len(hits)) == (expected, len(expected)), text
+        assert hits.best(3) == sorted(expected, key=lambda key: -hits.score(key))[:3], text  # noqa: B023
+
+        count = rng.choice([0, 3, 100])
+        hits = index.find(
+            parse_query(f"({text})=>[KNN {count} @v $q AS d]".encode(), index.definition, PARAMS, 2), admits
+        )
+        pairs = [(key, distance(stored[key])) for key in expected if b"v" in stored[key]]
+        nearest = sorted(pairs, key=operator.itemgetter(1))[:count]
+        assert [(key, hits.distances(key)[b"d"]) for key in hits.keys()] == nearest, text  # noqa: SIM118
+    while index.drain(7):
+        pass
+    assert (index.memory_bytes, index.term_count, index.record_count, len(index)) == (empty_bytes, 0, 0, 0)
+
+
+def values_of(number: int) -> Values:
+    return {
+        b"t": [b"common %d w%dx" % (number % 7, number)],
+        b"g": [b"all,id%d,group%d" % (number, number // 10)],
+        b"n": [float(number)],
+        b"p": [(number / 100, 0.0)],
+        b"v": [[number, 0]],
+    }
+
+
+@cache
+def filled(count: int) -> Index:
+    index = new_index()
+    for number in range(count):
+        index.put(b"key:%d" % number, values_of(number))
+    return index
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        b"*",
+        b"@g:{all}",
+        b"@g:{group5}",
+        b"@n:[50 59]",
+        b"@p:[0.5 0 5 km]",
+        b"@n:[-inf inf] @g:{group5}",
+        b"@g:{all} -@n:[1000 inf] common @g:{group5}",
+        b"@g:{id*} *x (%common% | @n>3) @g:{group5}",
+        b"@v:[VECTOR_RANGE 1e9 $q] @g:{group5}",
+        b"@g:{group5}=>[KNN 3 @v $q]",
+    ],
+)
+def test_a_query_costs_by_its_result(text: bytes) -> None:
+    costs = []
+    for index in filled(200), filled(2000):
+        query = parse_query(text, index.definition, PARAMS, 2)
+        index.find(query)
+        with counted_calls() as calls:
+            hits = index.find(query)
+            assert hits.best(10)
+        costs.append((calls.count, hits._search._steps))
+    assert costs[1][0] < 1.5 * costs[0][0]
+    assert costs[1][1] <= 1.5 * costs[0][1]
+
+
+def test_the_count_of_memory_is_near_the_truth() -> None:
+    filled(200)  # Imports numpy.
+    tracemalloc.start()
+    try:
+        index = new_index(SCHEMA.replace(b"t TEXT", b"t TEXT NOSTEM"))
+        for number in range(500):
+            index.put(b"key:%d" % number, values_of(number))
+        traced_bytes = tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+    assert 0.75 < index.memory_bytes / traced_bytes < 1.33
+
+
+@pytest.mark.parametrize("values", [{b"v": [b"short"]}, {b"v": [[1]]}, {b"v": [[10**400, 1]]}, {b"p": [(0.0, 89.0)]}])
+def test_a_value_that_does_not_fit_removes_the_key(values: Values) -> None:
+    index = new_index()
+    index.put(b"k", values_of(1))
+    with pytest.raises(CommandError):
+        index.put(b"k", values_of(2) | values)
+    assert (len(index), index.memory_bytes) == (0, new_index().memory_bytes)
+
+
+@pytest.mark.parametrize(("metric", "expected"), [(b"L2", 13), (b"IP", -7), (b"COSINE", 0.2)])
+@pytest.mark.parametrize(
+    ("element", "code"),
+    [(b"FLOAT64", "d"), (b"FLOAT32", "f"), (b"FLOAT16", "e"), (b"BFLOAT16", ""), (b"INT8", "b"), (b"UINT8", "B")],
+)
+def test_distances(metric: bytes, expected: float, element: bytes, code: str) -> None:
+    def blob(*numbers: int) -> bytes:
+        return b"".join(struct.pack("<" + code, each) if code else struct.pack("<f", each)[2:] for each in numbers)
+
+    index = new_index(b"i SCHEMA v VECTOR HNSW 6 TYPE %b DIM 2 DISTANCE_METRIC %b" % (element, metric))
+    index.put(b"hash", {b"v": [blob(3, 4)]})
+    index.put(b"json", {b"v": [[3, 4.0]]})
+    hits = index.find(parse_query(b"*=>[KNN 2 @v $q]", index.definition, {b"q": blob(0, 2)}, 2))
+    assert hits.distances(b"hash") == hits.distances(b"json") == {b"__v_score": pytest.approx(expected)}
+
+
+def test_every_language_has_a_stemmer() -> None:
+    index = new_index()
+    for language in LANGUAGES:
+        index.put(
+            language.encode(), {b"t": ["Kindern ψυχές \udcffabc".encode(errors="surrogateescape")]}, 1.0, language
+        )
+    assert b"german" in index.find(parse_query(b"kind", index.definition, {}, 2)).best(99)
