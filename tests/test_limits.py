@@ -47,6 +47,10 @@ from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import RdbParser, RdbSink
 from cluster.resp.replies import NESTING_MAX, InvalidReply, ReplyReader
 from cluster.scripting import engine
+from cluster.search import matching
+from cluster.search.index import Index
+from cluster.search.query import parse_query
+from cluster.search.schema import parse_definition
 from cluster.sentinel.hello_message import parse as parse_hello
 from cluster.sessions.session import BlockedState
 from cluster.settings import OutputBufferLimit, Settings
@@ -138,6 +142,27 @@ def refused(name: str, *request: str | bytes | int, before: tuple[Any, ...] = ()
                 client.ask(*before)
             reply = capped(lambda: client.ask(*request))
         assert reply.startswith(b"-" + error_in(name).encode()), reply
+
+
+def refused_query(name: str, text: bytes, **smaller_limits: int) -> None:
+    """Register a row that a search query exceeds."""
+
+    @row(name)
+    def find() -> None:
+        index = Index(parse_definition([b"i", b"SCHEMA", b"t", b"TEXT", b"NOSTEM"]))
+        for number in range(101):
+            index.put(b"%d" % number, {b"t": [b"word%d" % number]})
+        with patch.dict(vars(matching), smaller_limits), pytest.raises(CommandError) as refusal:
+            index.find(parse_query(text, index.definition, {b"p": b"x" * MIB}, 2))
+        assert refusal.value.message.startswith(error_in(name).encode())
+
+
+refused_query("[query](search-queries.md), with the parameters that stand for words", b"$p")
+refused_query("words and signs of a query", b'"%b"' % (b"x " * 32_768))
+refused_query("nesting of a query", b"-" * 65 + b"x")
+refused_query("wildcard or fuzzy word", b"w'%b'" % (b"*" * 257))
+refused_query("terms that one pattern finds", b"word*", EXPANSIONS_MAX=100)
+refused_query("work of a query", b"*x|" * 10 + b"x", STEPS_MAX=1000)
 
 
 def closed(name: str, data: bytes, **settings: Any) -> None:

@@ -20,6 +20,7 @@ from cluster.search import matching, words
 from cluster.search.matching import Intersection, Plan, Union, Words, nothing
 from cluster.search.schema import LANGUAGES, Definition, Field, Kind
 from cluster.search.scorers import SCORERS, Scorer
+from cluster.search.structures import on_the_map
 from cluster.search.words import LETTER, WORD, Pattern, folded, unescaped
 
 QUERY_BYTES_MAX: Final = 1 << 20
@@ -495,7 +496,7 @@ class _Parser:
         if radius <= 0:
             raise CommandError(b"Invalid GeoFilter radius")
         field = self._field(name, Kind.GEO)
-        shape = Shape(longitude, latitude, 1.0, min(radius * unit_m, 1e8))  # That is more than the earth.
+        shape = Shape(*on_the_map(longitude, latitude), 1.0, min(radius * unit_m, 1e8))  # That is more than the earth.
         return nothing if field is None else partial(matching.Circle, field.name, shape)
 
     def _vector(self, name: bytes, word: bytes) -> tuple[bytes, bytes]:

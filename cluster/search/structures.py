@@ -145,4 +145,9 @@ def geohash_of(longitude: float, latitude: float) -> float:
     """Return the number for a place. Raises CommandError."""
     if not (abs(longitude) <= geohash.LONGITUDE_MAX and abs(latitude) <= geohash.LATITUDE_MAX):
         raise CommandError(b"Invalid geo coordinates: %f, %f" % (longitude, latitude))
-    return float(geohash.score_of(longitude, latitude))
+    return float(geohash.score_of(*on_the_map(longitude, latitude)))
+
+
+def on_the_map(longitude: float, latitude: float) -> tuple[float, float]:
+    """Move a place off the eastern and the northern edge, which lie in no square of the geohash."""
+    return min(longitude, geohash.LONGITUDE_MAX - 1e-9), min(latitude, geohash.LATITUDE_MAX - 1e-9)

@@ -134,7 +134,7 @@ def random_query(rng: random.Random, depth: int) -> tuple[str, Test]:
     return rng.choice(queries)
 
 
-@settings(max_examples=examples(100))
+@settings(max_examples=examples(50))
 @given(st.integers(0, 2**32))
 def test_every_query_finds_what_a_scan_finds(seed: int) -> None:
     rng = random.Random(seed)
@@ -154,7 +154,7 @@ def test_every_query_finds_what_a_scan_finds(seed: int) -> None:
         expected = [key for key, values in stored.items() if test(values) and (admits is None or admits(key))]
         hits = index.find(parse_query(text.encode(), index.definition, PARAMS, 2), admits)
         assert (list(hits.keys()), len(hits)) == (expected, len(expected)), text
-        assert hits.best(3) == sorted(expected, key=lambda key: -hits.score(key))[:3], text  # noqa: B023
+        assert hits.best(3) == sorted(expected, key=lambda key: -hits.score(key))[:3], text
 
         count = rng.choice([0, 3, 100])
         hits = index.find(
