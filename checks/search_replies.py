@@ -45,7 +45,8 @@ class _DataUnpickler(pickle.Unpickler):
 def read_answers(path: Path) -> list[dict[str, Any]]:
     with gzip.open(path) as file:
         content = _DataUnpickler(file).load()
-    return list(content["answers"] if isinstance(content, dict) else content)
+    answers = content["answers"] if isinstance(content, dict) else content
+    return [answer for answer in answers if not answer.get("excluded")]  # Those have no reply.
 
 
 def _word(value: object) -> bytes:
