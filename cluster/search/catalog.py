@@ -258,9 +258,9 @@ class Catalog:
     def build(self, follower: Follower, budget_us: int | None) -> None:
         """Go on building an index for this time. None: until it is complete."""
         if follower.is_building:
-            follower.build(None if budget_us is None else clock.monotonic_us() + budget_us)
+            is_complete = follower.build(None if budget_us is None else clock.monotonic_us() + budget_us)
             self._count(follower)
-            if not follower.is_building:
+            if is_complete:
                 self._end_building(follower)
 
     def _end_building(self, follower: Follower) -> None:
@@ -298,11 +298,11 @@ class Catalog:
 
     # Deleting documents -------------------------------------------------------------------------------------
 
-    def delete_documents(self, follower: Follower, count: int, admits: Callable[[bytes], bool]) -> int:
-        """Delete up to ``count`` admitted documents outside the hidden slots, as DEL would; return how many."""
+    def delete_documents(self, follower: Follower, count: int, admits: Callable[[bytes], bool] | None) -> int:
+        """Delete up to ``count`` documents that pass a test of ``admits_of``, as UNLINK would; return how many."""
         database, keyspace = self._database, self._server.keyspace
-        shown = (key for key in follower.index.keys() if not keyspace.hidden.has_key(key))  # noqa: SIM118
-        keys = list(islice(filter(admits, shown), count))
+        keys = follower.index.keys()
+        keys = list(islice(keys if admits is None else filter(admits, keys), count))
         for key in keys:
             database.delete(key, lazily=True)
             keyspace.propagate(0, [b"UNLINK", key])

@@ -6,18 +6,17 @@ have them too.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from typing import Final
 
 from cluster import clock, errors
-from cluster.acl.selectors import READ, WRITE
 from cluster.errors import CommandError
 from cluster.resp.encode import OK, bulk
 from cluster.search.catalog import FIRST_SLICE_US, catalog_of, postpone
 from cluster.search.cluster.routes import count_shards, needs_other_shards, on_all_nodes, purge_shards
 from cluster.search.description import counters_of, describe
 from cluster.search.schema import Definition, parse_definition, with_fields
+from cluster.search.visibility import admits_of, readable_patterns, writable_patterns
 from cluster.sessions.blocking import may_block
 from cluster.sessions.registry import Handler
 from cluster.sessions.session import Session
@@ -80,28 +79,20 @@ def _has_option(argv: list[bytes], option: bytes) -> bool:
 
 @on_all_nodes
 def ft_dropindex(client: Session, argv: list[bytes]) -> bytes | None:
-    return _drop(client, argv[1], deletes=_has_option(argv, b"DD"))
+    return _drop(client, argv, deletes=_has_option(argv, b"DD"))
 
 
 @on_all_nodes
 def ft_drop(client: Session, argv: list[bytes]) -> bytes | None:
-    return _drop(client, argv[1], deletes=not _has_option(argv, b"KEEPDOCS"))
+    return _drop(client, argv, deletes=not _has_option(argv, b"KEEPDOCS"))
 
 
-def may_use(client: Session, needed: int) -> Callable[[bytes], bool]:
-    """Return the test whether the key patterns of the client's user give these permissions on a key."""
-    selectors = client.user.selectors
-    if any(selector.all_keys for selector in selectors):
-        return lambda _key: True
-    return lambda key: any(selector.allows_key(key, needed) for selector in selectors)
-
-
-def _drop(client: Session, name: bytes, *, deletes: bool) -> bytes | None:
+def _drop(client: Session, argv: list[bytes], *, deletes: bool) -> bytes | None:
     """Drop an index. Many documents go in steps before it, each a run of this request.
 
     The index stays until the last step. So a document that a client writes after the index is gone is never deleted.
     """
-    catalog = catalog_of(client.server)
+    catalog, name = catalog_of(client.server), argv[1]
     follower = catalog.follower(name, client.db, _NO_INDEX_TO_DROP)
     if deletes and needs_other_shards(client):
         purge_shards(client, follower.definition, ft_dropindex)
@@ -113,7 +104,8 @@ def _drop(client: Session, name: bytes, *, deletes: bool) -> bytes | None:
         size = len(follower.index)
         # Each step also deletes as many documents as other clients have added since the last one.
         goal = min(size, follower.goal or size) - DELETED_AT_ONCE if may_block(client) else 0
-        deleted = catalog.delete_documents(follower, size - goal, may_use(client, WRITE))
+        admits = admits_of(client.db, writable_patterns(client, argv))
+        deleted = catalog.delete_documents(follower, size - goal, admits)
         if goal > 0 and deleted == size - goal:
             follower.goal = goal
             client.propagated_commands = []
@@ -173,7 +165,8 @@ def ft_info(client: Session, argv: list[bytes]) -> bytes | None:
         raise CommandError(errors.SYNTAX)
     follower = catalog_of(client.server).follower(argv[1], client.db)
     failure = follower.last_failure
-    if failure is not None and not may_use(client, READ)(failure[1]):
+    admits = admits_of(client.db, readable_patterns(client, argv))
+    if failure is not None and admits is not None and not admits(failure[1]):
         failure = None
     reply = partial(describe, client.encoder, follower.definition, failure=failure)
     if needs_other_shards(client):

@@ -105,19 +105,23 @@ class Extractor:
         self._definition = definition
         self._filter = None if definition.filter is None else compile_expression(definition.filter)
         self._score_field, self._language_field = definition.score_field, definition.language_field
-        if definition.is_json:
-            for path in (self._score_field, self._language_field, *(field.path for field in definition.fields)):
-                if path is not None:
-                    compile_path(path)
-        else:
+        if not definition.is_json:
             self._score_field = self._score_field or b"__score"
             self._language_field = self._language_field or b"__language"
+        paths = (self._score_field, self._language_field, *(field.path for field in definition.fields))
+        self._paths = [path for path in paths if path is not None]
+        """All that is read of a hash. So a write costs nothing for its other fields."""
+        if definition.is_json:
+            for path in self._paths:
+                compile_path(path)
+        elif self._filter is not None:
+            self._paths += self._filter.names
 
     def read(self, database: Database, key: bytes) -> Document | None:
         """Return the document at a key; None if the index is not for it. Raises CommandError for a wrong value."""
         definition = self._definition
-        content = json_root(database, key) if definition.is_json else hash_fields(database, key) or MISSING
-        if content is MISSING or not self._passes_filter(key, content):
+        content: Any = json_root(database, key) if definition.is_json else hash_fields(database, key, self._paths)
+        if content is (MISSING if definition.is_json else None) or not self._passes_filter(key, content):
             return None
         values: Values = {}
         for field in definition.fields:

@@ -79,8 +79,8 @@ class Follower:
         except Exception:
             self._database.keyspace.report_exception()
 
-    def build(self, deadline_us: int | None) -> None:
-        """Scan until the index is complete or the monotonic clock reaches the deadline."""
+    def build(self, deadline_us: int | None) -> bool:
+        """Scan until the index is complete or the monotonic clock reaches the deadline; return if it is complete."""
         while self.is_building:
             if self._scanned:
                 key = self._scanned.pop()
@@ -94,4 +94,5 @@ class Follower:
                 self._scanned_count += len(keys)
                 self._scanned = [key for key in reversed(keys) if key.startswith(self.definition.prefixes)]
             if deadline_us is not None and clock.monotonic_us() >= deadline_us:
-                return
+                break
+        return not self.is_building

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, Final
 
 from cluster.documents.paths import compile_path
 from cluster.documents.value import JsonValue
 from cluster.keyspace.database import Database
 from cluster.keyspace.expiring_hashes import ExpiringHash
-from cluster.keyspace.field_expiry import live_fields
+from cluster.keyspace.field_expiry import is_expired, live_fields
 from cluster.keyspace.hashes import HashValue
 from cluster.keyspace.packed import class_of, unpack
 
@@ -16,15 +17,21 @@ MISSING: Final = object()
 """The root of a key that holds no JSON document. None is JSON's null."""
 
 
-def hash_fields(database: Database, key: bytes) -> dict[bytes, bytes] | None:
-    """Return the fields of a hash that have not expired, or None if there are none. Do not change the result."""
-    value = database.peek(key)
-    if isinstance(value, ExpiringHash):
-        return live_fields(database.keyspace, value) or None
-    if class_of(value) is not HashValue:
+def hash_fields(database: Database, key: bytes, names: Iterable[bytes] | None = None) -> dict[bytes, bytes] | None:
+    """Return all fields of a hash that have not expired, or those with these names. None if it has none at all."""
+    value: Any = database.peek(key)
+    if class_of(value) not in (HashValue, ExpiringHash):
         return None
-    fields: dict[bytes, bytes] = (value if isinstance(value, HashValue) else unpack(value)).fields  # type: ignore[arg-type]
-    return fields
+    if not isinstance(value, HashValue):
+        value = unpack(value)
+    keyspace, fields, has_times = database.keyspace, value.fields, isinstance(value, ExpiringHash)
+    if names is None:
+        return (live_fields(keyspace, value) or None) if has_times else dict(fields.items())
+    if has_times and all(is_expired(keyspace, value, name) for name in fields):
+        return None
+    return {
+        name: fields[name] for name in names if name in fields and not (has_times and is_expired(keyspace, value, name))
+    }
 
 
 def json_root(database: Database, key: bytes) -> Any:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from cluster.acl.selectors import READ
+from cluster.acl.selectors import READ, WRITE
 from cluster.keyspace.glob import Glob
 
 if TYPE_CHECKING:
@@ -15,6 +15,15 @@ if TYPE_CHECKING:
 
 def readable_patterns(client: Session, argv: list[bytes]) -> list[bytes] | None:
     """Return the patterns of the keys that the user may read with this request, or None for all keys."""
+    return _patterns(client, argv, READ)
+
+
+def writable_patterns(client: Session, argv: list[bytes]) -> list[bytes] | None:
+    """Return the same for the keys that the user may delete."""
+    return _patterns(client, argv, WRITE)
+
+
+def _patterns(client: Session, argv: list[bytes], needed: int) -> list[bytes] | None:
     if client.user.is_unrestricted:
         return None
     row = client.server.commands.find(argv[0])
@@ -25,7 +34,7 @@ def readable_patterns(client: Session, argv: list[bytes]) -> list[bytes] | None:
         if has_database and all(selector.allows_command(name, argv) for name in row.acl_names):
             if selector.all_keys:
                 return None
-            patterns += [pattern for pattern, permission in selector.key_patterns.items() if permission & READ]
+            patterns += [pattern for pattern, permission in selector.key_patterns.items() if permission & needed]
     return None if b"*" in patterns else patterns
 
 

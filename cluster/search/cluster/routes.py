@@ -10,11 +10,11 @@ import msgspec
 from cluster.errors import CommandError
 from cluster.search.cluster.collecting import collect
 from cluster.search.cluster.messages import Question, to_bits
-from cluster.search.cluster.shard import ALL_SLOTS, INFO, PURGE, checksum_of, usable_slots, writable_patterns
+from cluster.search.cluster.shard import ALL_SLOTS, INFO, PURGE, checksum_of, usable_slots
 from cluster.search.parts import Part
 from cluster.search.requests import Request
 from cluster.search.schema import Definition
-from cluster.search.visibility import readable_patterns
+from cluster.search.visibility import readable_patterns, writable_patterns
 from cluster.sessions.redirections import has_foreign_data
 from cluster.sessions.registry import Handler
 from cluster.sessions.session import Session
@@ -81,5 +81,9 @@ def purge_shards(client: Session, definition: Definition, drop: Handler) -> None
         return drop(client, [b"FT.DROPINDEX", definition.name])
 
     collect(
-        client, Question([PURGE, definition.name, b"*"], checksum_of(definition), writable_patterns(client)), finish
+        client,
+        Question(
+            [PURGE, definition.name, b"*"], checksum_of(definition), writable_patterns(client, [client.last_command])
+        ),
+        finish,
     )

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from cluster import errors
-from cluster.acl.selectors import WRITE
 from cluster.errors import CommandError
 from cluster.resp.encode import array, bulk, bulk_array
 from cluster.search.aggregating import Aggregate
@@ -25,7 +24,7 @@ from cluster.search.follower import Follower
 from cluster.search.requests import Request
 from cluster.search.schema import Definition
 from cluster.search.searching import Search
-from cluster.search.visibility import admits_of, readable_patterns
+from cluster.search.visibility import admits_of, readable_patterns, writable_patterns
 from cluster.sessions.session import Session
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 
@@ -47,13 +46,6 @@ def command_for(question: Question) -> bytes:
 def checksum_of(definition: Definition) -> bytes:
     """Return a value that is equal for equal definitions."""
     return sha256(msgspec.msgpack.encode(definition.words)).digest()
-
-
-def writable_patterns(client: Session) -> list[bytes] | None:
-    """Return the patterns of the keys that the user may delete with its present command, or None for all keys."""
-    selectors = [one for one in client.user.selectors if one.allows_command(client.last_command, [])]
-    patterns = [key for one in selectors for key, permission in one.key_patterns.items() if permission & WRITE]
-    return None if b"*" in patterns or any(selector.all_keys for selector in selectors) else patterns
 
 
 def usable_slots(server: Server) -> int:
@@ -146,7 +138,7 @@ def ft__part(client: Session, argv: list[bytes]) -> bytes | None:
     if len(question.argv) < 3 or question.argv[0] not in _PARTS or command_for(question) != client.last_command.upper():
         raise CommandError(errors.SYNTAX)
     is_purge = question.argv[0] == PURGE
-    if (writable_patterns(client) if is_purge else readable_patterns(client, [client.last_command])) is not None:
+    if (writable_patterns if is_purge else readable_patterns)(client, [client.last_command]) is not None:
         raise CommandError(b"NOPERM this command needs the permission for all keys")
     if question.argv[0] != INFO and catalog_of(server).wait_until_built(client, question.argv[1]):
         return None
