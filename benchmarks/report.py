@@ -33,6 +33,7 @@ SHOWN: Final = {
         ("a script with 200,000 calls", "scripts", "read and write strings"),
         ("`JSON.SET` of 1 kB, processor time beside {peer}", "json", "JSON.SET, -P 1"),
         ("`JSON.GET` of 1 kB, processor time beside {peer}", "json", "JSON.GET, -P 1"),
+        ("tag query with ten results in 100,000 documents, beside ours in 10,000", "search", "tag query"),
     ),
     "Replicas, durable shards and the plain port": (
         ("`SET` with a replica", "replicated", "SET, -P 1, one replica"),

@@ -308,6 +308,26 @@ refused_json("regular expression in a path", '["a"]', "JSON.GET", "k", f"$[?@=~'
 refused_json("work of a JSON command", str([0] * 10_000), "JSON.GET", "k", "INDENT", " " * 30_000)
 
 
+INDEX = ("FT.CREATE", "i", "SCHEMA", "t", "TAG")
+VECTOR = ("VECTOR", "FLAT", 6, "TYPE", "INT8", "DISTANCE_METRIC", "L2", "DIM", 32769)
+TAGS = [word for number in range(1024) for word in (number, "TAG")]
+refused("definition of an index", "FT.CREATE", "j", "SCHEMA", "x" * MIB, "TAG", before=INDEX)
+refused("fields of an index", "FT.ALTER", "i", "SCHEMA", "ADD", *TAGS, before=INDEX)
+refused("dimensions of a vector field", "FT.ALTER", "i", "SCHEMA", "ADD", "v", *VECTOR, before=INDEX)
+refused("alias of an index", "FT.ALIASADD", "x" * 65537, "i", before=INDEX)
+
+
+@row("[indexes](search.md) and aliases together")
+def _index_names() -> None:
+    with ServerHarness() as bench:
+        client = bench.connect()
+        client.ask(*INDEX)
+        for number in range(9999):
+            bench.server.search.set_alias(b"%d" % number, b"i")
+        reply = client.ask("FT.CREATE", "j", *INDEX[2:])
+    assert reply.startswith(b"-" + error_in("[indexes](search.md) and aliases together").encode())
+
+
 @row("JSON document, with the new values of a command")
 def _large_document() -> None:
     """The limit is a hundredth here, to save time."""

@@ -1,0 +1,70 @@
+"""Indexes of real nodes: through files, on replicas, and while slots move."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from tests.support.replication import Start, follow, in_step
+from tests.support.servers import Server, eventually
+
+CREATE = ("FT.CREATE", "an index\n", "PREFIX", 2, "d:", "", "STOPWORDS", 0, "SCHEMA", "t", "TAG")
+
+
+def define(node: Server) -> None:
+    node.call("HSET", "d:1", "t", "x", "n", 1)
+    node.call(*CREATE)
+    node.call("FT.ALIASADD", "i", CREATE[1])
+    node.call("FT.ALTER", "i", "SCHEMA", "ADD", "n", "NUMERIC")
+
+
+def count(node: Server) -> int:
+    return node.call("FT.SEARCH", "i", "@t:{x} @n:[1 1]", "LIMIT", 0, 0)[0]
+
+
+@pytest.mark.parametrize("preamble", ["yes", "no"])
+def test_definitions_outlast_the_append_only_file_and_its_rewrite(start: Start, preamble: str) -> None:
+    node = start("ours", appendonly="yes", aof_use_rdb_preamble=preamble)
+    define(node)
+    node.restart()
+    assert count(node) == 1
+    node.call("BGREWRITEAOF")
+    eventually(lambda: node.info("persistence")["aof_rewrite_in_progress"] == "0")
+    node.call("HSET", "d:2", "t", "x", "n", 1)
+    node.restart()
+    assert count(node) == 2
+
+
+@pytest.mark.parametrize("load", ["disabled", "swapdb"])
+def test_a_replica_has_the_indexes_of_its_master(start: Start, load: str) -> None:
+    master = start("ours", repl_diskless_sync_delay=0)
+    replica = start("ours", repl_diskless_load=load)
+    define(master)
+    define(replica)
+    replica.call("HSET", "d:own", "t", "x", "n", 1)
+    replica.call("FT.CREATE", "own", "SCHEMA", "t", "TAG")
+    follow(replica, master)
+    assert (count(replica), len(replica.call("FT._LIST"))) == (1, 1)
+
+    master.call("EVAL", "for n = 1, 300 do redis.call('HSET', 'd:' .. n, 't', 'x', 'n', 1) end", 0)
+    in_step(master, replica)
+    assert count(replica) == 300
+
+    master.call("FT.DROPINDEX", "i", "DD")
+    in_step(master, replica)
+    assert (replica.call("DBSIZE"), replica.call("FT._LIST")) == (0, [])
+
+
+@pytest.mark.newer_servers
+def test_a_snapshot_with_definitions_loads_here_and_in_other_servers(start: Start) -> None:
+    node = start("ours")
+    define(node)
+    node.call("SAVE")
+    node.restart()
+    assert count(node) == 1
+    for kind in ("redis-8.0", "valkey-9.1"):
+        other = start(kind, enable_debug_command="yes")
+        shutil.copy(node.directory / "dump.rdb", other.directory)
+        other.call("DEBUG", "RELOAD", "NOSAVE")
+        assert other.call("DBSIZE") == 1

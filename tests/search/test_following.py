@@ -1,0 +1,201 @@
+"""A property test through real commands: after any changes, each query finds what a scan of the keys finds."""
+
+from __future__ import annotations
+
+import json
+import struct
+from collections.abc import Callable
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+from unittest.mock import patch
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from cluster import clock
+from cluster.keyspace.expiry import expire_due
+from tests.support.examples import examples
+from tests.support.sessions import ServerHarness
+from tests.support.still_time import StillTime
+from tests.support.wire import decode
+
+Content = dict[str, Any]
+Step = tuple[Any, ...]
+
+SCHEMA = {
+    "t": "TAG INDEXMISSING",
+    "n": "NUMERIC",
+    "w": "TEXT",
+    "g": "GEO",
+    "v": "VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2",
+}
+QUERIES: dict[str, Callable[[Content], bool]] = {
+    "*": lambda _: True,
+    "@t:{a}": lambda content: content.get("t") == "a",
+    "-@t:{b}": lambda content: content.get("t") != "b",
+    "ismissing(@t)": lambda content: "t" not in content,
+    "@n:[1 (3]": lambda content: 1 <= content.get("n", 0) < 3,
+    "@w:red | @n:[3 +inf]": lambda content: "red" in content.get("w", "") or content.get("n", 0) >= 3,
+    '@w:"red fox"': lambda content: content.get("w") == "red fox",
+    "@g:[10 10 50 km]": lambda content: content.get("g") == "10,10",
+    "@v:[VECTOR_RANGE 1.5 $zero]": lambda content: content.get("v", [9])[0] <= 1,
+}
+
+keys = st.sampled_from(["d:1", "d:2", "d:3", "d:long:4", "other"])
+names = st.sampled_from(sorted(SCHEMA))
+contents = st.fixed_dictionaries(
+    {"filler": st.sampled_from(["x", "x" * 100])},  # A hash with the long one is not packed.
+    optional={
+        "t": st.sampled_from("ab"),
+        "n": st.sampled_from([0, 1, 2, 3, "wrong"]),
+        "w": st.sampled_from(["red fox", "fox red", "blue"]),
+        "g": st.sampled_from(["10,10", "20,20"]),
+        "v": st.sampled_from([[0], [1], [2]]),
+    },
+)
+
+
+def step(*words: object) -> st.SearchStrategy[Step]:
+    return st.tuples(*(word if isinstance(word, st.SearchStrategy) else st.just(word) for word in words))
+
+
+writes = st.one_of(step("write_hash", keys, contents), step("write_json", keys, contents))
+changes = st.one_of(
+    step("HDEL", keys, names),
+    step("HINCRBY", keys, "n", 1),
+    step("HSETNX", keys, "t", "a"),
+    step("HPEXPIRE", keys, st.sampled_from([0, 5000]), "FIELDS", 2, names, "filler"),
+    step("HSETEX", keys, "PX", 5000, "FIELDS", 1, "t", "b"),
+    step("HGETDEL", keys, "FIELDS", 1, names),
+    step("JSON.DEL", keys, st.sampled_from(["$", "$.t", "$.n"])),
+    step("JSON.NUMINCRBY", keys, "$.n", 1),
+    step("JSON.MERGE", keys, "$", '{"t":"a","w":"blue"}'),
+    step(st.sampled_from(["DEL", "UNLINK", "PERSIST"]), keys),
+    step("PEXPIRE", keys, st.sampled_from([0, 5000])),
+    step("RENAME", keys, keys),
+    step("COPY", keys, keys, "REPLACE"),
+    step("COPY", keys, keys, "DB", 1, "REPLACE"),
+    step("MOVE", keys, 1),
+    step("SET", keys, "text"),
+    step("SUNIONSTORE", keys, "none"),
+    step("EVAL", "redis.call('HSET', KEYS[1], 't', 'a')", 1, keys),
+    step("SWAPDB", 0, 1),
+    step("DEBUG", "RELOAD"),
+    step("DEBUG", "RELOAD", "NOSAVE", "NOFLUSH", "MERGE"),
+    step("restore", keys, keys),
+    step("move_back", keys),
+    step("flush", st.sampled_from(["FLUSHDB", "FLUSHALL"])),
+    step(st.sampled_from(["wait", "sweep", "evict", "define", "slice"])),
+)
+
+
+class Story:
+    """A server with an index over hashes and one over JSON. Its methods in lower case are steps."""
+
+    def __init__(self, bench: ServerHarness, time: StillTime) -> None:
+        self.bench, self.time, self.client = bench, time, bench.connect()
+        self.define()
+        self.call("SAVE")
+
+    def call(self, *words: Any) -> Any:
+        reply = self.client.ask(*words)
+        for _ in range(100):
+            if reply:
+                return decode(reply)
+            self.slice()
+            reply = self.client.read()
+        raise AssertionError(f"no reply to {words}")
+
+    def slice(self) -> None:
+        self.time.per_look_ms = 1
+        self.bench.server.timers.run_due(clock.monotonic_ms() + 1)
+        self.time.per_look_ms = 0
+        self.bench.run()
+
+    def define(self) -> None:
+        """Create the indexes anew. The clock races, so that the next steps meet incomplete ones."""
+        for kind, path in (("HASH", "{0}"), ("JSON", "$.{0} AS {0}")):
+            schema = " ".join(f"{path.format(name)} {options}" for name, options in SCHEMA.items())
+            self.call("FT.DROPINDEX", kind)
+            self.time.per_look_ms = 4
+            assert self.call(*f"FT.CREATE {kind} ON {kind} PREFIX 2 d: d:long SCHEMA {schema}".split()) == b"OK"
+            self.time.per_look_ms = 0
+
+    def write_hash(self, key: str, content: Content) -> None:
+        texts = {name: struct.pack("<f", *value) if name == "v" else value for name, value in content.items()}
+        self.call("HSET", key, *(word for pair in texts.items() for word in pair))
+
+    def write_json(self, key: str, content: Content) -> None:
+        self.call("JSON.SET", key, "$", json.dumps(content))
+
+    def restore(self, source: str, target: str) -> None:
+        self.call("RESTORE", target, 0, self.call("DUMP", source) or b"", "REPLACE")
+
+    def move_back(self, key: str) -> None:
+        self.client.pipeline(("SELECT", 1), ("MOVE", key, 0), ("SELECT", 0))
+
+    def flush(self, command: str) -> None:
+        self.call(command)
+        self.define()
+
+    def wait(self) -> None:
+        self.time.pass_ms(6000)
+
+    def sweep(self) -> None:
+        self.wait()
+        self.call("PING")
+        expire_due(self.bench.server.keyspace, 1000)
+
+    def evict(self) -> None:
+        limit = self.bench.server.memory.used_bytes() - 1
+        self.call("CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", "allkeys-random")
+        self.call("SET", "pressure", "x")
+        self.call("CONFIG", "SET", "maxmemory", 0)
+
+    def scanned(self, kind: str) -> dict[bytes, Content]:
+        """Read all documents of a kind that an index must have."""
+        documents = {}
+        for key in self.call("KEYS", "d:*"):
+            reply = self.call("HGETALL" if kind == "HASH" else "JSON.GET", key)
+            if reply and not isinstance(reply, Exception):
+                content = content_of(reply) if kind == "HASH" else json.loads(reply)
+                if content.get("n") != "wrong":
+                    documents[key] = content
+        return documents
+
+    def check(self) -> None:
+        options = ("NOCONTENT", "PARAMS", 2, "zero", bytes(4), "DIALECT", 2)
+        for kind in ("HASH", "JSON"):
+            replies = {query: self.call("FT.SEARCH", kind, query, *options) for query in QUERIES}
+            documents = self.scanned(kind)
+            for query, holds in QUERIES.items():
+                expected = sorted(key for key, content in documents.items() if holds(content))
+                assert [replies[query][0], *sorted(replies[query][1:])] == [len(expected), *expected], (kind, query)
+
+
+def content_of(words: list[bytes]) -> Content:
+    return {
+        name.decode(): struct.unpack("<f", text) if name == b"v" else int(text) if text.isdigit() else text.decode()
+        for name, text in zip(words[::2], words[1::2], strict=True)
+    }
+
+
+@settings(max_examples=examples(60), deadline=None)
+@given(st.lists(writes, min_size=4, max_size=6), st.lists(st.lists(writes | changes, max_size=8), max_size=4))
+def test_each_query_finds_what_a_scan_finds(first: list[Step], rounds: list[list[Step]]) -> None:
+    time = StillTime()
+    with (
+        patch.multiple(clock.SOURCE, monotonic_ns=time.monotonic_ns, unix_ns=time.time_ns),
+        TemporaryDirectory() as folder,
+        ServerHarness(dir=folder, logfile=f"{folder}/log", enable_debug_command="yes") as bench,
+    ):
+        story = Story(bench, time)
+        for steps in (first, *rounds):
+            for name, *arguments in steps:
+                if name.islower():
+                    getattr(story, name)(*arguments)
+                else:
+                    story.call(name, *arguments)
+            story.check()
+        assert bench.server.statistics.internal_errors == 0, Path(folder, "log").read_text()
