@@ -37,7 +37,8 @@ class UnfitValue(HashslotError):
 
 def type_refusal(key: bytes, kind: AddedType) -> str:
     """Return the cause for which a move to Valkey fails at this key."""
-    return f"Key '{key[:100].decode('utf-8', 'replace')}' is {kind.noun}, which Valkey cannot hold"
+    remark = " without its module" if kind.is_portable else ""
+    return f"Key '{key[:100].decode('utf-8', 'replace')}' is {kind.noun}, which Valkey cannot hold{remark}"
 
 
 @attrs.frozen
@@ -46,7 +47,8 @@ class SlotOrder:
 
     slots: int
     """One bit for each slot."""
-    is_for_hashslot: bool = True
+    lacked_types: frozenset[AddedType] = frozenset()
+    """The types that the target cannot hold."""
     key_save_delay_us: int = 0
 
 
@@ -59,7 +61,7 @@ def write_slots(keyspace: Keyspace, order: SlotOrder, write: Callable[[bytes], o
             if index != selected:
                 selected = index
                 write(_encode((b"SELECT", b"%d" % index)))
-            if not order.is_for_hashslot or StreamValue in map(type, values.values()):
+            if order.lacked_types or StreamValue in map(type, values.values()):
                 yield from _write_rare_types(values, expiries, order, write)
             yield from write_table(values, expiries, write, one_by_one=bool(order.key_save_delay_us))
     if selected:
@@ -97,7 +99,7 @@ def _write_rare_types(
 ) -> Iterator[int]:
     """Write and remove the values for which the commands of an append-only file do not suffice."""
     for key, value in list(values.items()):
-        if not order.is_for_hashslot and (kind := added_type_of(value)) is not None and not kind.is_portable:
+        if (kind := added_type_of(value)) is not None and kind in order.lacked_types:
             raise UnfitValue(type_refusal(key, kind))
         if type(value) is StreamValue and (deleted := _deleted_but_pending(value)):
             for words in _stream_commands(key, values.pop(key), expiries.get(key), deleted):

@@ -23,6 +23,7 @@ class MoveError(enum.Enum):
     # The message of a failed job, as the tool reads it.
     NO_PERMISSION = r"NOPERM"
     LOGIN_FAILED = r"NOAUTH|\bAUTH\b|WRONGPASS|unauthenticated"
+    MODULE_FORBIDS = r"module \S+ does not support atomic slot migration"  # Valkey's, also as the source's reply.
     STRAY_KEYS = r"has keys in these slots"
     NO_ROOM = r"\bOOM\b"
     LOST_PEER = r"(?i)connect|no longer|primary|demoted|does not (know|agree)|already being imported"  # Of Valkey.

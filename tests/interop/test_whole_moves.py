@@ -181,6 +181,13 @@ def test_every_type_moves_to_our_node_to_valkey_and_back_under_a_writer_with_tls
             assert "begins again" not in node.log_text()
 
 
+@pytest.mark.newer_servers
+def test_a_document_is_refused_by_name_for_valkey_without_json() -> None:
+    with masters("ours", "valkey-9.1", ours={}) as (source, target):
+        source.call("JSON.SET", "book", "$", "{}")
+        assert Move(source, target).wait().startswith(b"failed Key 'book' is a JSON document")
+
+
 def test_a_vector_set_moves_to_our_node() -> None:
     with masters("ours", "ours", ours={"compatible_with": "redis-8.0"}) as (source, target):
         source.call("VADD", "vectors", "VALUES", 2, 0.5, 1, "element")

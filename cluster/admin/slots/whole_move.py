@@ -42,6 +42,10 @@ def stray_keys(target: ClusterNode) -> Obstacle:
     return Obstacle(f"{target.address} has keys in these slots already", remedy)
 
 
+def _module_obstacle(node: ClusterNode) -> Obstacle:
+    return Obstacle(f"a module of {node.address} does not support them", "Upgrade or unload that module.")
+
+
 class Cancelled(AdminError):
     """A move that has ended at the user's request. Its slots have stayed."""
 
@@ -191,6 +195,8 @@ class WholeMove:
                 f"{source} cannot log in at {target} ({job.message})",
                 "Set masterauth, and masteruser if needed, on all nodes.",
             )
+        if MoveError.MODULE_FORBIDS.matches(job.message):
+            raise _module_obstacle(self.target.master)
         if MoveError.STRAY_KEYS.matches(job.message):
             raise stray_keys(self.target.master)
         if MoveError.NO_ROOM.matches(job.message):
@@ -217,6 +223,8 @@ class WholeMove:
             self._starts -= 1
             if MoveError.SOURCE_FORBIDS.matches(error.text):
                 raise Obstacle(f"{source.address} refuses them ({error.text})", "Log in as another user.") from None
+            if MoveError.MODULE_FORBIDS.matches(error.text):
+                raise _module_obstacle(source) from None
             if MoveError.SOURCE_NOT_READY.matches(error.text):
                 raise
             raise Refused(str(error)) from None

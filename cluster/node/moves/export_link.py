@@ -24,9 +24,11 @@ from cluster.node.moves.byte_queue import ByteQueue
 from cluster.node.moves.libraries import ask_for_libraries, commands_for
 from cluster.node.moves.slot_writes import SlotWrites
 from cluster.node.moves.snapshot_child import SlotSnapshot
+from cluster.node.moves.target_types import ask_for_lacked_types
 from cluster.node.moves.valkey_replicas import wait_for_replicas
 from cluster.node.tls.context import encrypt_link
 from cluster.node.tls.socket import text_of
+from cluster.persistence.added_types import AddedType
 from cluster.persistence.child import ChildProcess
 from cluster.persistence.slot_snapshot import SlotOrder, UnfitValue
 from cluster.replication.unit_encoding import encode_command
@@ -133,6 +135,7 @@ class _Connection:
         self._address = ("", 0)
         self._libraries: dict[bytes, bytes] | None = None
         """The target's libraries, if it has told them."""
+        self._lacked_types: frozenset[AddedType] = frozenset()
         self._reader = ReplyReader(reply_bytes_max=LINE_BYTES_MAX)
         self._queued = ByteQueue()
         """The output of the present pass."""
@@ -205,7 +208,7 @@ class _Connection:
         if self._life.cancel_called:
             return
         self._ready.add(commands_for(server, link, self._libraries))
-        order = SlotOrder(link.slots, link.is_extended, settings.rdb_key_save_delay)
+        order = SlotOrder(link.slots, self._lacked_types, settings.rdb_key_save_delay)
         try:
             self.snapshot = SlotSnapshot(server.keyspace, order)
         except OSError as problem:
@@ -256,6 +259,8 @@ class _Connection:
         port = node.plain_port if uses_second_port else node.port
         if server.scripting.functions.sources():
             self._libraries = await ask_for_libraries(server, node.ip, port)
+        if not self.link.is_extended:
+            self._lacked_types = await ask_for_lacked_types(server, node.ip, port)
         sock = await open_connection(node.ip, port, settings.bind_source_addr)
         if settings.tls_replication:
             sock = await encrypt_link(server, sock, is_server=False)

@@ -1,0 +1,24 @@
+"""The added types that a target of Valkey lacks. At an unknown command it closes the link without a word."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cluster.node.replication.peer_commands import PeerConnection
+from cluster.persistence.added_types import ADDED_TYPES, AddedType, met_types
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+
+async def ask_for_lacked_types(server: Server, host: str, port: int) -> frozenset[AddedType]:
+    """Return the types that the target cannot hold. If it does not tell, it gets the values. Raises OSError."""
+    lacked = {kind for kind in ADDED_TYPES if not kind.is_portable}
+    if doubtful := met_types - lacked:
+        with await PeerConnection.open(server, host, port, uses_tls=server.settings.tls_replication) as target:
+            (info,) = await target.ask((b"INFO", b"modules"))
+        if isinstance(info, bytes):
+            for kind in doubtful:
+                if not any(f"module:name={name},".encode() in info for name in kind.modules):
+                    lacked.add(kind)
+    return frozenset(lacked)
