@@ -8,14 +8,18 @@ from __future__ import annotations
 
 import json
 import os
+import subprocess
 from collections import defaultdict
 
+from benchmarks.calm import wait_for_calm
 from benchmarks.figures import Progress, Row, Section
-from benchmarks.throughput import cpu_seconds, redis_benchmark
+from benchmarks.throughput import CLIENTS, cpu_seconds
 from tests.support.servers import OurNode, RealValkey9, Server
 
 MODULE_VARIABLE = "HASHSLOT_VALKEY_JSON"
 REQUESTS = 100_000
+KEYS = 1000
+"""So few that every JSON.GET finds its key."""
 DOCUMENT = json.dumps(
     {
         "id": 1234567,
@@ -44,14 +48,22 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
             for pipeline in (1, 16):
                 for server, cases in ((ours, CASES), (peer, CASES if module else STRING_CASES)):
                     for name, request in cases.items():
-                        before = cpu_seconds(server)
-                        redis_benchmark(server, request, pipeline, requests)
-                        times[f"{name}, -P {pipeline}", server].append((cpu_seconds(server) - before) / requests * 1e6)
+                        times[f"{name}, -P {pipeline}", server].append(time_us(server, request, pipeline, requests))
             progress(f"{len(times)} cases")
     notes = {"peer": "Valkey 9.1 with valkey-json" if module else "our `SET` or `GET`", "goal": "3" if module else "6"}
     return Section(
-        command="`redis-benchmark -c 50`, 100,000 keys",
+        command=f"`redis-benchmark -c {CLIENTS}`, {KEYS:,} keys",
         unit="µs",
         rows=[Row(name, times[name, ours], times[name, peer], notes) for name, server in list(times) if server is ours],
         remark="The goal is the highest acceptable ratio.",
     )
+
+
+def time_us(server: Server, request: list[str], pipeline: int, requests: int) -> float:
+    """Return the server's processor time for one request."""
+    command = ["redis-benchmark", "-h", "127.0.0.1", "-p", str(server.port), "-c", str(CLIENTS), "-r", str(KEYS)]
+    command += ["-n", str(requests), "-P", str(pipeline), "-q", *request]
+    wait_for_calm()
+    before = cpu_seconds(server)
+    subprocess.run(command, capture_output=True, timeout=600, check=True)
+    return (cpu_seconds(server) - before) / requests * 1e6
