@@ -53,7 +53,15 @@ LENT_BY_REDIS_8_8: Final[dict[str, tuple[str, ...]]] = {
     "xnack": ("xclaim",),
 }
 """The same for commands of Redis 8.8. That server is not recorded, so each handler declares its metadata."""
-DELETING_IN_MODULES: Final = ("json.del", "json.forget", "ft.drop", "ft.dropindex")
+DELETING_IN_MODULES: Final = (
+    "json.del",
+    "json.forget",
+    "ft.drop",
+    "ft.dropindex",
+    "ft._dropifx",
+    "ft._dropindexifx",
+    "ft._purge",
+)
 """The commands that need the permission for DEL under redis-7.0. The others of JSON and search need SET or GET."""
 ONLY_REPLICATED: Final = ("trimslots",)
 """The commands of Redis 8.8 that only a master or a file may use."""
