@@ -112,7 +112,7 @@ class Sharing:
         if not self.is_behind or client.is_master_link or client.replica is not None or self._server.scripting.is_busy:
             return False
         if self.users is None and self.libraries is None:
-            return row.name.startswith(b"ft.")
+            return bool(row.name.startswith(b"ft."))
         is_node = self.users is not None and client.user is self.users.node_user
         return not (is_node or row.name in _NEVER_HELD or (row.name == b"auth" and argv[1] == NODE_USER))
 
