@@ -108,12 +108,6 @@ class Index:
         self._count(document, -1)
         return True
 
-    def drain(self, count: int) -> bool:
-        """Remove up to ``count`` documents, and return whether any remain."""
-        for key in [key for key, _ in zip(reversed(self.documents), range(count), strict=False)]:
-            self.remove(key)
-        return bool(self.documents)
-
     def _prepared(self, place: int, values: Sequence[Any], language: str) -> Sequence[Any]:
         """Return the values of a field as its structure takes them."""
         field = self.definition.fields[place]

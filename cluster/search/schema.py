@@ -159,7 +159,7 @@ def _number(word: bytes, option: bytes, *, is_whole: bool = False) -> float:
         number = float(word)
     except ValueError:
         number = math.nan
-    if not 0 <= number < math.inf or b"_" in word or (is_whole and not word.isdigit()):
+    if not 0 <= number < math.inf or b"_" in word or (is_whole and not (word.isdigit() and len(word) <= 20)):
         raise _error(b"Bad arguments for %b: Could not convert argument to expected type", option)
     return number
 

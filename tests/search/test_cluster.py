@@ -150,6 +150,26 @@ def test_results_have_each_document_once_while_slots_move(way: str) -> None:
     assert query_until(world, has_moved, world.nodes, 5 if way == "whole" else 2) == []
 
 
+@pytest.mark.parametrize("way", ["whole", "key by key", "deletion"])
+def test_the_indexes_of_masters_and_replicas_follow_the_keys_of_a_slot(way: str) -> None:
+    world = start(2, 1, compatible_with="valkey-9.1")
+    source, target = world.nodes[:2]
+    ask(source, CREATE)
+    if way == "key by key":
+        KeyByKeyMove(world, FULL_SLOT, source, target).run()
+    elif way == "whole":
+        ask(source, ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", FULL_SLOT, FULL_SLOT, "NODE", target.node_id])
+    else:
+        assert ask(source, ["CLUSTER", "FLUSHSLOT", FULL_SLOT]) == b"OK"
+    sizes = [0, 0 if way == "deletion" else 20] * 2
+    databases = [node.server.keyspace.databases[0] for node in world.nodes]
+
+    world.run_until(lambda: [database.stored_slot_size(FULL_SLOT) for database in databases] == sizes, 9000)
+
+    for node, database in zip(world.nodes, databases, strict=True):
+        assert sorted(node.server.search.followers[b"i"].index.keys()) == sorted(dict(database.items()))
+
+
 def test_a_key_that_is_on_both_ends_of_a_move_to_a_master_without_slots_counts_once() -> None:
     world = start(1)
     source, target = world.nodes[0], world.add_node()

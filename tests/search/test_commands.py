@@ -83,6 +83,7 @@ def awaited(bench: ServerHarness, client: BenchClient) -> bytes:
         ("SCHEMA v VECTOR FLAT 4 TYPE FLOAT32 DIM 2", "Missing mandatory parameter"),
         ("SCHEMA v VECTOR FLAT 2 M 2", "Bad arguments for algorithm FLAT: M"),
         ("SCHEMA v VECTOR FLAT 1 M", "Bad number of arguments"),
+        pytest.param(f"SCHEMA v VECTOR FLAT 2 DIM {'0' * 5000}1", "Bad arguments for vector", id="many digits"),
         ("TEMPORARY 9 SCHEMA t TAG", "TEMPORARY is not supported"),
         ("PAYLOAD_FIELD p SCHEMA t TAG", "PAYLOAD_FIELD is not supported"),
         ("SCHEMA t TEXT PHONETIC dm:en", "PHONETIC is not supported"),

@@ -163,8 +163,8 @@ def test_every_query_finds_what_a_scan_finds(seed: int) -> None:
         pairs = [(key, distance(stored[key])) for key in expected if b"v" in stored[key]]
         nearest = sorted(pairs, key=operator.itemgetter(1))[:count]
         assert [(key, hits.distances(key)[b"d"]) for key in hits.keys()] == nearest, text  # noqa: SIM118
-    while index.drain(7):
-        pass
+    for key in list(index.keys()):
+        index.remove(key)
     assert (index.memory_bytes, index.term_count, index.record_count, len(index)) == (empty_bytes, 0, 0, 0)
 
 
