@@ -5,13 +5,12 @@ Specification: "Aggregations" in Redis's documentation. Recorded replies of Redi
 
 from __future__ import annotations
 
-import calendar
 import math
 import operator
 import re
-import time
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final, TypeAlias
 
 from cluster.errors import CommandError
 from cluster.keyspace.geohash import distance_m
@@ -22,8 +21,7 @@ TEXT_BYTES_MAX: Final = 1 << 20
 PIECES_MAX: Final = 10_000
 TIME_FORMAT_BYTES_MAX: Final = 256
 _ISO_FORMAT: Final = b"%FT%TZ"
-_SECONDS_MAX: Final = 253_402_300_799
-"""The end of the year 9999."""
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 Operator: TypeAlias = Callable[[Value, Value], Value]
 
@@ -143,41 +141,44 @@ def _split(value: Value, separators: Value = b",", strip: Value = b" ") -> Value
 
 
 def _time_format(value: Value) -> str:
-    """Return a format for ``time``, whose strptime lacks C's abbreviations."""
+    """Return a format for ``datetime``, whose strptime lacks C's abbreviations."""
     long_forms = {"%F": "%Y-%m-%d", "%T": "%H:%M:%S", "%D": "%m/%d/%y", "%R": "%H:%M"}
     text = _string(value, TIME_FORMAT_BYTES_MAX).decode(errors="replace")
     return re.sub("%.", lambda found: long_forms.get(found[0], found[0]), text)
 
 
-def _format_time(value: Value, template: Value = _ISO_FORMAT) -> Value:
-    seconds, layout = number_or_none(value), _time_format(template)
-    if seconds is None or not abs(seconds) <= _SECONDS_MAX:
-        return None
+def _moment(seconds: float | None) -> datetime | None:
     try:
-        return time.strftime(layout, time.gmtime(int(seconds))).encode() or None
-    except ValueError:
+        return None if seconds is None else _EPOCH + timedelta(seconds=int(seconds))
+    except (OverflowError, ValueError):
         return None
+
+
+def _format_time(value: Value, template: Value = _ISO_FORMAT) -> Value:
+    moment, layout = _moment(number_or_none(value)), _time_format(template).partition("\0")[0]
+    return None if moment is None else moment.strftime(layout).encode(errors="replace") or None
 
 
 def _parse_time(value: Value, template: Value = _ISO_FORMAT) -> Value:
     text, layout = _string(value, TIME_FORMAT_BYTES_MAX), _time_format(template)
     try:
-        return float(calendar.timegm(time.strptime(text.decode(), layout)))
+        moment = datetime.strptime(text.decode(), layout)
     except (ValueError, re.error):
         return None
+    return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
 
 
-def _of_time(part: Callable[[time.struct_time], int]) -> Callable[[Value], Value]:
+def _of_time(part: Callable[[datetime], float]) -> Callable[[Value], Value]:
     def apply(value: Value) -> Value:
         seconds = number_or_none(value)
-        return float(part(time.gmtime(int(seconds)))) if seconds is not None and 0 <= seconds <= _SECONDS_MAX else None
+        moment = None if seconds is None or seconds < 0 else _moment(seconds)
+        return None if moment is None else float(part(moment))
 
     return apply
 
 
-def _rounded_time(kept: int) -> Callable[[Value], Value]:
-    """Return a function that keeps the first ``kept`` of year, month, day, hour and minute."""
-    return _of_time(lambda moment: calendar.timegm(moment[:kept] + (0, 1, 1, 0, 0, 0)[kept:]))
+def _rounded_time(**lowest: Any) -> Callable[[Value], Value]:
+    return _of_time(lambda moment: moment.replace(**lowest).timestamp())
 
 
 def _geodistance(*values: Value) -> Value:
@@ -209,15 +210,15 @@ FUNCTIONS: Final[dict[bytes, tuple[Callable[..., Value], int, float]]] = {
     b"split": (_split, 1, 3),
     b"timefmt": (_format_time, 1, 2),
     b"parsetime": (_parse_time, 1, 2),
-    b"month": (_rounded_time(2), 1, 1),
-    b"day": (_rounded_time(3), 1, 1),
-    b"hour": (_rounded_time(4), 1, 1),
-    b"minute": (_rounded_time(5), 1, 1),
-    b"dayofweek": (_of_time(lambda moment: (moment.tm_wday + 1) % 7), 1, 1),
-    b"dayofmonth": (_of_time(lambda moment: moment.tm_mday), 1, 1),
-    b"dayofyear": (_of_time(lambda moment: moment.tm_yday - 1), 1, 1),
-    b"monthofyear": (_of_time(lambda moment: moment.tm_mon - 1), 1, 1),
-    b"year": (_of_time(lambda moment: moment.tm_year), 1, 1),
+    b"month": (_rounded_time(day=1, hour=0, minute=0, second=0), 1, 1),
+    b"day": (_rounded_time(hour=0, minute=0, second=0), 1, 1),
+    b"hour": (_rounded_time(minute=0, second=0), 1, 1),
+    b"minute": (_rounded_time(second=0), 1, 1),
+    b"dayofweek": (_of_time(lambda moment: moment.isoweekday() % 7), 1, 1),
+    b"dayofmonth": (_of_time(lambda moment: moment.day), 1, 1),
+    b"dayofyear": (_of_time(lambda moment: moment.timetuple().tm_yday - 1), 1, 1),
+    b"monthofyear": (_of_time(lambda moment: moment.month - 1), 1, 1),
+    b"year": (_of_time(lambda moment: moment.year), 1, 1),
     b"geodistance": (_geodistance, 2, 4),
 }
 """Each function, with the least and the most arguments. The parser has ``exists`` and ``case``, which are lazy."""

@@ -21,6 +21,14 @@ def parse_request(argv: list[bytes], definition: Definition) -> Request:
 
 
 def ft_search(client: Session, argv: list[bytes]) -> bytes | None:
+    return _answer(client, [b"FT.SEARCH", *argv[1:]])  # rename-command may have changed the name.
+
+
+def ft_aggregate(client: Session, argv: list[bytes]) -> bytes | None:
+    return _answer(client, [b"FT.AGGREGATE", *argv[1:]])
+
+
+def _answer(client: Session, argv: list[bytes]) -> bytes | None:
     catalog = catalog_of(client.server)
     if catalog.wait_until_built(client, argv[1]):
         return None
@@ -31,9 +39,6 @@ def ft_search(client: Session, argv: list[bytes]) -> bytes | None:
         return None
     admits = admits_of(client.db, readable_patterns(client, argv))
     return request.finish([request.run(index, client.db, admits, is_alone=True)], client)
-
-
-ft_aggregate = ft_search
 
 
 def ft_cursor(client: Session, argv: list[bytes]) -> bytes:
@@ -53,7 +58,7 @@ def ft_cursor(client: Session, argv: list[bytes]) -> bytes:
     if action == b"DEL":
         cursors.close(number)
         return OK
-    patterns = readable_patterns(client, argv)
+    patterns = readable_patterns(client, [b"FT.CURSOR", *argv[1:]])
     if patterns is not None and (cursor.patterns is None or not set(cursor.patterns) <= set(patterns)):
         cursors.close(number)
         raise CommandError(b"NOPERM The user has lost the permission for keys that the cursor may contain")

@@ -31,7 +31,7 @@ class Search(Request):
         self._sort: Source | None = None
         self._descends = False
         super().__init__(argv, definition)
-        if self._returned == []:
+        if self._returned is not None and not self._returned:
             self._flags.add(b"NOCONTENT")
         if self._sort and self._sort.name not in (*definition.by_name, *self._query.distance_names):
             raise CommandError(b"Property `%b` not loaded nor in schema" % self._sort.name[:128])

@@ -26,8 +26,8 @@ def writable_patterns(client: Session, argv: list[bytes]) -> list[bytes] | None:
 def _patterns(client: Session, argv: list[bytes], needed: int) -> list[bytes] | None:
     if client.user.is_unrestricted:
         return None
-    row = client.server.commands.find(argv[0])
-    assert row is not None
+    commands, own_name = client.server.commands, argv[0].lower()
+    row = commands.find(own_name) or next(each for each in commands.by_name.values() if each.name == own_name)  # Renamed.
     patterns = []
     for selector in client.user.selectors:
         has_database = selector.databases is None or client.db.index in selector.databases

@@ -220,6 +220,12 @@ def test_key_patterns_hold_for_results_counts_and_cursors(bench: ServerHarness, 
     assert ask(ann, f"FT.CURSOR READ i {number}").startswith("-NOPERM")
 
 
+def test_a_renamed_command_stays_the_same_query(bench: ServerHarness, shop: BenchClient) -> None:
+    bench.server.commands.rename(b"ft.search", b"find")
+    ask(shop, "ACL SETUSER default resetkeys ~h:2")
+    assert ask(shop, "FIND i * NOCONTENT") == [1, "h:2"]
+
+
 def test_queries_run_in_transactions_and_scripts(shop: BenchClient) -> None:
     assert ask(shop, """EVAL "return redis.call('FT.SEARCH', 'i', '*', 'LIMIT', 0, 0)" 0""") == [12]
     shop.pipeline(("MULTI",), ("DEL", "h:0"), ("FT.AGGREGATE", "i", "*", "LIMIT", 0, 0))
