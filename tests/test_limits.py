@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import itertools
 import random
 import re
 import socket
@@ -336,6 +338,62 @@ def _large_document() -> None:
         client.ask("JSON.SET", "k", "$", str([0] * 100))
         reply = capped(lambda: client.ask("JSON.SET", "k", "$[*]", f'"{"x" * 10_000}"'))
     assert reply == b"-ERR a JSON document cannot have more than %d bytes\r\n" % (64 * MIB)
+
+
+def refused_result(
+    name: str, *options: str | int, command: str = "FT.AGGREGATE", earlier: int = 0, **patches: Any
+) -> None:
+    """Register a row that a query exceeds after ``earlier`` runs. ``patches`` lower limits, to save time."""
+
+    @row(name)
+    def ask() -> None:
+        with ServerHarness() as bench, contextlib.ExitStack() as stack:
+            client, request = bench.connect(), (command, "i", "*", *options)
+            client.pipeline(("FT.CREATE", "i", "SCHEMA", "t", "TAG"), ("HSET", "a", "t", "x"), ("HSET", "b", "t", "y"))
+            client.ask(command, "i", "*")
+            assert b"-" not in client.pipeline(*[request] * earlier)
+            for target, value in patches.items():
+                stack.enter_context(patch("cluster.search." + target.replace("__", "."), value))
+            reply = capped(lambda: client.ask(*request))
+        assert reply.startswith(b"-" + error_in(name).encode()), reply
+
+
+def _split_into(count: int) -> str:
+    return f"split('{','.join('x' * count)}')"
+
+
+_SLOW_CLOCK = Mock(monotonic_ms=partial(next, itertools.count(0, 2000)))
+refused_result("time of a [query](search-results.md#limits)", "LOAD", "*", "TIMEOUT", 10**6, parts__clock=_SLOW_CLOCK)
+refused_result("rows of a query in memory", "LOAD", "*", parts__RESULT_BYTES_MAX=500)
+refused_result("arguments of a query", *["VERBATIM"] * 98, requests__ARGUMENTS_MAX=100)
+refused_result("offset and count of its `LIMIT`", "LIMIT", 0, 1_000_001)
+refused_result(
+    "properties of `LOAD` or `GROUPBY`; arguments of `RETURN`", "RETURN", 3073, *"t" * 3073, command="FT.SEARCH"
+)
+refused_result("steps of `FT.AGGREGATE`", *["FILTER", "1"] * 65)
+refused_result("properties of its `SORTBY`", "SORTBY", 9, *["@t"] * 9)
+refused_result(
+    "groups of one row that has lists",
+    "APPLY",
+    _split_into(101),
+    "AS",
+    "a",
+    "APPLY",
+    "@a",
+    "AS",
+    "b",
+    "GROUPBY",
+    2,
+    "@a",
+    "@b",
+)
+refused_result("size of `RANDOM_SAMPLE`", "GROUPBY", 0, "REDUCE", "RANDOM_SAMPLE", 2, "@t", 1001)
+refused_result("expression of `APPLY` or `FILTER`", "FILTER", "1+" * 512 + "1")
+refused_result("nesting of an expression", "FILTER", "(" * 65 + "1" + ")" * 65)
+refused_result("string in a function", *["APPLY", "format('%s%s', @t, @t)", "AS", "t"] * 21)
+refused_result("strings from `split`, specifiers of `format`", "APPLY", _split_into(10_001))
+refused_result("cursors of an index", "WITHCURSOR", "COUNT", 1, earlier=128)
+refused_result("memory of all cursors", "WITHCURSOR", "COUNT", 1, earlier=2, cursors__CURSOR_BYTES_MAX=500)
 
 
 @row("entry of a stream")

@@ -27,7 +27,9 @@ def _patterns(client: Session, argv: list[bytes], needed: int) -> list[bytes] | 
     if client.user.is_unrestricted:
         return None
     commands, own_name = client.server.commands, argv[0].lower()
-    row = commands.find(own_name) or next(each for each in commands.by_name.values() if each.name == own_name)  # Renamed.
+    row = commands.find(own_name) or next(
+        each for each in commands.by_name.values() if each.name == own_name
+    )  # Renamed.
     patterns = []
     for selector in client.user.selectors:
         has_database = selector.databases is None or client.db.index in selector.databases

@@ -8,6 +8,7 @@ from typing import Final
 from tests.fuzz.data_file_targets import aof_target, encodings_target, lzf_target, manifest_target, rdb_target
 from tests.fuzz.document_targets import json_path_target, json_target
 from tests.fuzz.protocol_targets import bus_target, handshake_target, replies_target, resp_target
+from tests.fuzz.result_targets import expression_target, request_target
 from tests.fuzz.search_targets import queries_target
 from tests.fuzz.target import Target
 from tests.fuzz.text_file_targets import acl_target, config_target, nodes_target, sentinel_target
@@ -30,6 +31,8 @@ TARGETS: Final[dict[str, Callable[[], Target]]] = {
     "json": json_target,
     "jsonpath": json_path_target,
     "queries": queries_target,
+    "expression": expression_target,
+    "aggregate": request_target,
     "numbers": numbers_target,
     "hyperloglog": hyperloglog_target,
 }
