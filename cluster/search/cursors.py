@@ -60,6 +60,7 @@ class Cursors:
             pass
         self.by_id[number] = cursor
         self.memory_bytes += size_bytes
+        client.server.memory_limit.end_credit()  # A cursor is far larger than its request.
         return number
 
     def find(self, client: Session, index_name: bytes, number: int) -> Cursor | None:
