@@ -24,12 +24,13 @@ _FILTERS: Final = {b"FILTER": (Kind.NUMERIC, 2), b"GEOFILTER": (Kind.GEO, 4)}
 class Search(Request):
     """A request of FT.SEARCH."""
 
+    _returned: list[Source] | None = None
+    _sort: Source | None = None
+    _descends = False
+
     def __init__(self, argv: list[bytes], definition: Definition) -> None:
         self._flags: set[bytes] = set()
         self._start, self._end = 0, 10
-        self._returned: list[Source] | None = None
-        self._sort: Source | None = None
-        self._descends = False
         super().__init__(argv, definition)
         if self._returned is not None and not self._returned:
             self._flags.add(b"NOCONTENT")
