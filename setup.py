@@ -96,10 +96,11 @@ TYPES = """
 [mypy]
 explicit_package_bases = True
 ignore_missing_imports = True
-[mypy-trio.*]
+[mypy-trio.*,cluster.documents.*,cluster.search.*]
 follow_imports = skip
 """
-"""mypy's configuration while it compiles. The compiled code needs no types of the libraries."""
+"""mypy's configuration while it compiles. The compiled code needs no types of the libraries, nor of JSON and search,
+whose libraries are not installed for the build."""
 REQUIRED = ["mypy>=2.5,<2.6", "attrs>=23.2"]
 """The packages for compiling. Each version of mypy may find other errors."""
 
