@@ -11,6 +11,7 @@ from typing import Final
 
 from cluster.errors import CommandError
 from cluster.persistence.added_types import DOCUMENT
+from cluster.resp.encode import array, bulk_array
 from cluster.sessions.metadata import KeySpec, Metadata, key_range
 from cluster.sessions.registry import Handler, command
 from cluster.sessions.session import Session
@@ -66,7 +67,7 @@ _SEARCH: Final[dict[str, tuple[int, str, list[KeySpec], str, str]]] = {
     "ft._dropifx": (-2, "write", [], "commands", "Delete an index and its documents if it exists"),
     "ft._dropindexifx": (-2, "write", [], "commands", "Delete an index if it exists"),
     # For other nodes and the CLI.
-    "ft._definitions": (1, "readonly", [], "cluster.shard", "List the commands that create the indexes"),
+    "ft._definitions": (1, "readonly", [], "", "List the commands that create the indexes"),
     "ft._part": (2, "readonly noscript", [], "cluster.shard", "Give another node this shard's part of a result"),
     "ft._purge": (2, "write noscript", [], "cluster.shard", "Delete this shard's documents for FT.DROPINDEX DD"),
     # Queries.
@@ -97,6 +98,12 @@ class _LateHandler:
         return self._handler(client, argv)
 
 
+def _definitions(client: Session, _argv: list[bytes]) -> bytes:
+    """Handle FT._DEFINITIONS. The CLI sends it to nodes without indexes too, which must not load search for that."""
+    catalog = client.server.search
+    return array([] if catalog is None else list(map(bulk_array, catalog.commands())))
+
+
 def _declare() -> None:
     for rows, folder, category, owner in (
         (_JSON, "documents", "json", "ReJSON"),
@@ -105,7 +112,8 @@ def _declare() -> None:
         for name, (arity, flags, keys, module, summary) in rows.items():
             docs = {"summary": summary, "group": "module", "module": owner}
             metadata = Metadata(arity, f"{flags} module", category, keys=keys, docs=docs)
-            command(name, metadata=metadata)(_LateHandler(f"cluster.{folder}.{module}", name, "write" in flags).run)
+            late = _LateHandler(f"cluster.{folder}.{module}", name, "write" in flags)
+            command(name, metadata=metadata)(late.run if module else _definitions)
 
 
 _declare()

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.admin.errors import Refused
 from tests.support.certificates import shared_certificates
 from tests.support.clusters import ClusterFixture
 from tests.support.loading import tool
-from tests.support.servers import OurNode
+from tests.support.servers import OurNode, RealRedis
 from tests.support.wire import ReplyError
 
 CREATE = ("FT.CREATE", "i", "SCHEMA", "t", "TAG")
@@ -35,6 +36,15 @@ def test_a_master_of_redis_is_named_by_the_query_and_by_doctor() -> None:
         with pytest.raises(ReplyError, match=f"master {real.address} cannot search"):
             ours.call(*COUNT)
         assert f"search index i is missing or differs on {real.address}" in tool("doctor", ours.address)
+
+
+def test_a_hand_over_to_a_node_without_search_is_refused() -> None:
+    with ClusterFixture(1) as cluster, RealRedis(cluster=True) as new:
+        (old,) = cluster.nodes
+        old.call(*CREATE)
+
+        with pytest.raises(Refused, match="would lack the search index i"):
+            tool("hand-over", old.address, new.address, "--yes")
 
 
 def test_import_brings_the_indexes() -> None:

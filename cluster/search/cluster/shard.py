@@ -15,7 +15,7 @@ import msgspec
 
 from cluster import errors
 from cluster.errors import CommandError
-from cluster.resp.encode import array, bulk, bulk_array
+from cluster.resp.encode import bulk
 from cluster.search.aggregating import Aggregate
 from cluster.search.catalog import catalog_of
 from cluster.search.cluster.messages import Answer, Question, to_bitmap, to_bits
@@ -147,9 +147,3 @@ def ft__part(client: Session, argv: list[bytes]) -> bytes | None:
 
 
 ft__purge = ft__part
-
-
-def ft__definitions(client: Session, _argv: list[bytes]) -> bytes:
-    """Return the commands that create all indexes and aliases, for the CLI."""
-    catalog = client.server.search
-    return array([] if catalog is None else list(map(bulk_array, catalog.commands())))
