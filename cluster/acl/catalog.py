@@ -66,6 +66,7 @@ class Catalog:
         self._commands: tuple[CatalogCommand, ...] = ()
         self._categories: dict[bytes, Category] = {}
         self._by_name: dict[bytes, CatalogCommand] = {}
+        self._module_names: dict[bytes, list[bytes]] = {}
 
     @property
     def commands(self) -> tuple[CatalogCommand, ...]:
@@ -84,6 +85,14 @@ class Catalog:
         """Commands and subcommands by full lower-case name."""
         self._build()
         return self._by_name
+
+    def module_commands(self, name: bytes) -> list[bytes]:
+        """Return the commands of JSON and search that a command name or ``@category`` covers, if they have no bits.
+
+        They have none under redis-7.0: its canonical rules would name them unasked, and Redis 7.0 could not read that.
+        """
+        self._build()
+        return self._module_names.get(name.lower(), [])
 
     def find(self, name: bytes) -> CatalogCommand | None:
         """Return the command or ``container|subcommand`` of this name, in any case, or None."""
@@ -114,6 +123,10 @@ class Catalog:
             return row
 
         for record in self._read_records(self.dialect.name):
+            if not self.dialect.acl_repeats_rules and "module" in record[2]:
+                for name in (record[0], *record[6]):
+                    self._module_names.setdefault(name.encode(), []).append(record[0].encode())
+                continue
             subcommands = tuple(build(each, (), True) for each in record[9])
             commands.append(build(record, subcommands, False))
         self._categories = {

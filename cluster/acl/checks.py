@@ -167,9 +167,8 @@ class Checker:
             ):
                 if index not in selector.databases:
                     return Reason.DATABASE, position
-        for name in row.acl_names:
-            if not selector.allows_command(name, argv):
-                return Reason.COMMAND, 0
+        if not selector.allows_request(row.name, row.acl_names, argv):
+            return Reason.COMMAND, 0
         # For a single key with all permissions, the flags of the command's key spec do not matter.
         if row.has_keys and not (
             selector.all_keys or (row.single_key and selector.allows_key(argv[1], READ_AND_WRITE))

@@ -9,7 +9,7 @@ of the command table. The newer dialects instead repeat the rules that they were
 
 from __future__ import annotations
 
-from cluster.acl.catalog import ALL_COMMANDS, FUTURE, NO_COMMANDS, Catalog, CatalogCommand, Category
+from cluster.acl.catalog import ALL_COMMANDS, FUTURE, MODULE_CATEGORIES, NO_COMMANDS, Catalog, CatalogCommand, Category
 from cluster.acl.selectors import READ, READ_AND_WRITE, WRITE, Selector
 from cluster.acl.users import User
 
@@ -82,7 +82,19 @@ def describe_commands(selector: Selector) -> bytes:
             words.append(sign + category.name)
             reached = reached | category.reach if is_additive else reached & ~category.reach
         words += _single_commands(selector, reached)
-    return b" ".join(words)
+    return b" ".join(words + _module_rules(selector) if selector.module_rules else words)
+
+
+def _module_rules(selector: Selector) -> list[bytes]:
+    """Return the rules that name JSON and search. They come last, because @read and @write would undo them."""
+    rules, words = dict(selector.module_rules), []
+    for category in (b"@" + name.encode() for name in MODULE_CATEGORIES):
+        names = selector.catalog.module_commands(category)
+        if all(name in rules for name in names):
+            usual = 2 * sum(rules[name] for name in names) > len(names)
+            words.append((b"+" if usual else b"-") + category)
+            rules = {name: allow for name, allow in rules.items() if allow != usual or name not in names}
+    return words + [(b"+" if allow else b"-") + name for name, allow in sorted(rules.items())]
 
 
 def _fitting_categories(catalog: Catalog, wanted: int, *, is_additive: bool) -> list[Category]:

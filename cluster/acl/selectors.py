@@ -44,6 +44,8 @@ class Selector:
         """The patterns in the order in which they were added."""
         self.command_rules: dict[bytes, bytes] = {}
         """The rules for commands and categories since +@all or -@all, in their order: the sign of each name."""
+        self.module_rules: dict[bytes, bool] = {}
+        """Under redis-7.0: whether each command of JSON and search is allowed, if a rule has named it."""
         self.databases: frozenset[int] | None = None
         """The databases that may be used; None: all."""
         # The checks fill these three on first use, and each rule empties them.
@@ -57,6 +59,7 @@ class Selector:
         twin.commands, twin.databases = self.commands, self.databases
         twin.first_arguments = {bit: dict(arguments) for bit, arguments in self.first_arguments.items()}
         twin.command_rules = dict(self.command_rules)
+        twin.module_rules = dict(self.module_rules)
         twin.key_patterns = dict(self.key_patterns)
         twin.channel_patterns = dict(self.channel_patterns)
         return twin
@@ -64,6 +67,15 @@ class Selector:
     @property
     def is_unrestricted(self) -> bool:
         return self.all_commands and self.all_keys and self.all_channels and self.databases is None
+
+    def allows_request(self, name: bytes, needed: tuple[bytes, ...], argv: list[bytes]) -> bool:
+        """Return whether a command may run. ``needed`` are the commands whose permissions it needs."""
+        if name in self.module_rules:
+            return self.module_rules[name]
+        for each in needed:  # noqa: SIM110 - A generator would slow down each request.
+            if not self.allows_command(each, argv):
+                return False
+        return True
 
     def allows_command(self, name: bytes, argv: list[bytes]) -> bool:
         """Return whether the command of this full name may run with the first argument of ``argv``."""
@@ -102,9 +114,12 @@ class Selector:
         prefixed = _PREFIXES.get(word[:1])
         if prefixed is None:
             raise RuleError(errors.SYNTAX)
-        prefixed(self, rule)
-        if word.startswith((b"+", b"-")) and self.catalog.dialect.acl_repeats_rules:
-            self._note_command_rule(word[:1], word[1:].lower())
+        if not word.startswith((b"+", b"-")):
+            prefixed(self, rule)
+        elif not self._apply_to_modules(word[1:].lower(), allow=word.startswith(b"+")):
+            prefixed(self, rule)
+            if self.catalog.dialect.acl_repeats_rules:
+                self._note_command_rule(word[:1], word[1:].lower())
 
     def _choose_databases(self, word: bytes) -> bool:
         """Apply a rule about databases; return False if the word is none."""
@@ -117,6 +132,18 @@ class Selector:
         return True
 
     # Commands -----------------------------------------------------------------------------------------------
+
+    def _apply_to_modules(self, name: bytes, *, allow: bool) -> bool:
+        """Apply a rule to the commands that have no bits. Return True if it concerns only these."""
+        covered = self.catalog.module_commands(name)
+        if name.startswith(b"@") and name[1:] in self.catalog.categories:
+            for command in covered:  # The commands that stand for them are in this category too.
+                self.module_rules.pop(command, None)
+            return False
+        if covered:
+            self.module_rules.update(dict.fromkeys(covered, allow))
+            self.all_commands &= allow
+        return bool(covered)
 
     def _note_command_rule(self, sign: bytes, name: bytes) -> None:
         """Append a rule. It replaces earlier rules for the same name and for its subcommands."""
@@ -133,12 +160,14 @@ class Selector:
         self.all_commands = True
         self.first_arguments.clear()
         self.command_rules.clear()
+        self.module_rules.clear()
 
     def _forbid_all_commands(self) -> None:
         self.commands = NO_COMMANDS
         self.all_commands = False
         self.first_arguments.clear()
         self.command_rules.clear()
+        self.module_rules.clear()
 
     def _change_commands(self, mask: int, *, allow: bool) -> None:
         if allow:

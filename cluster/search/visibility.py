@@ -33,7 +33,7 @@ def _patterns(client: Session, argv: list[bytes], needed: int) -> list[bytes] | 
     patterns = []
     for selector in client.user.selectors:
         has_database = selector.databases is None or client.db.index in selector.databases
-        if has_database and all(selector.allows_command(name, argv) for name in row.acl_names):
+        if has_database and selector.allows_request(row.name, row.acl_names, argv):
             if selector.all_keys:
                 return None
             patterns += [pattern for pattern, permission in selector.key_patterns.items() if permission & needed]

@@ -458,7 +458,6 @@ class CommandTable:
 
 def recorded_names() -> Iterator[bytes]:
     """Iterate over the commands of all dialects, with or without a handler here: rename-command accepts them."""
-    importlib.import_module("cluster.commands.modules")
     for dialect in DIALECTS:
         for record in read_records(dialect):
             yield record[0].lower().encode()
@@ -468,9 +467,8 @@ def recorded_names() -> Iterator[bytes]:
 
 def read_records(dialect: str) -> list[list[Any]]:
     """Return the commands, each with its subcommands, that ACL rules may name."""
+    importlib.import_module("cluster.commands.modules")
     later = {*recorded.LENT_BY_REDIS_8_8, *recorded.ONLY_REPLICATED}
-    if not DIALECTS[dialect].acl_repeats_rules:  # Its rules would name them unasked, and Redis 7.0 could not read that.
-        later.update(module_commands())
     declared = [
         each.metadata.record(name)
         for name, each in _declarations.items()

@@ -56,7 +56,11 @@ def test_cluster_clients_find_the_keys(client: BenchClient, request_text: str) -
     [
         *((dialect, "+@read", {"JSON.GET", "FT.SEARCH"}) for dialect in DIALECTS),
         ("redis-7.0", "+set", {"JSON.SET"}),
-        (REDIS_8_0, "+@json -json.del", {"JSON.GET", "JSON.SET"}),
+        *((dialect, "+@json -json.del", {"JSON.GET", "JSON.SET"}) for dialect in DIALECTS),
+        ("redis-7.0", "+@all -@JSON", {"FT.SEARCH"}),
+        ("redis-7.0", "+@json -@write +FT.SEARCH", {"JSON.GET", "FT.SEARCH"}),
+        ("redis-7.0", "+json.get -get", {"JSON.GET"}),
+        ("redis-7.0", "+@search -@all", set()),
         (VALKEY_9_1, "+@search db=0", {"FT.SEARCH"}),
     ],
 )
@@ -65,7 +69,18 @@ def test_permissions(dialect: str, rules: str, allowed: set[str]) -> None:
         client = bench.connect()
         client.ask("ACL", "SETUSER", "u", "~*", *rules.split())
         names = ("JSON.GET", "JSON.SET", "JSON.DEL", "FT.SEARCH")
-        assert {name for name in names if client.ask("ACL", "DRYRUN", "u", name, *"k$1") == b"+OK\r\n"} == allowed
+        client.ask("ACL", "SETUSER", "copy", *decode(client.ask("ACL", "LIST"))[-1].split()[2:])
+        for user in ("u", "copy"):
+            assert {name for name in names if client.ask("ACL", "DRYRUN", user, name, *"k$1") == b"+OK\r\n"} == allowed
+
+
+def test_under_the_default_only_those_who_name_them_see_them(client: BenchClient) -> None:
+    client.pipeline(("ACL", "SETUSER", "u", "+@read"), ("ACL", "SETUSER", "v", "+@json", "-json.del"))
+    *others, named = decode(client.ask("ACL", "LIST"))
+
+    assert named.endswith(b" -@all +@json -json.del")
+    assert b"json" not in b"".join(others) + client.ask("ACL", "CAT") + client.ask("ACL", "CAT", "read")
+    assert b"json.get" in client.ask("ACL", "CAT", "json")
 
 
 def test_a_node_that_uses_neither_imports_neither() -> None:

@@ -136,6 +136,9 @@ def cat(client: Session, argv: list[bytes]) -> bytes:
         return bulk_array(list(categories))
     category = categories.get(errors.quoted(argv[2]).lower())
     if category is None:
+        names = client.server.acl.catalog.module_commands(b"@" + argv[2])
+        if names and not client.server.settings.strict_compatibility:
+            return bulk_array(names)
         raise CommandError(b"ERR Unknown category '%b'" % errors.quoted(argv[2])[:128])
     return bulk_array([member for member in category.names if member not in hidden])
 

@@ -17,7 +17,7 @@ USERS = (b"alice", b"bob", b"default")
 KEYS = (b"foo", b"foobar", b"bar", b"b?r", b"read", b"rw")
 CHANNELS = (b"news", b"news:1", b"n*", b"*")
 
-_records = read_records(REDIS_7_0)
+_records = [record for record in read_records(REDIS_7_0) if "module" not in record[2]]
 COMMANDS = [name for record in _records for name in (record[0], *(each[0] for each in record[9]))]
 """The full names of commands and subcommands."""
 
