@@ -41,7 +41,7 @@ class Edit:
         if self._reserved:
             self.work.spend(size // 8)  # The request has paid only for the first copy.
         self._reserved += size
-        if self._document.size + self._reserved > DOCUMENT_BYTES_MAX:
+        if self._document.size + self._reserved > DOCUMENT_BYTES_MAX and self.work.is_limited:
             raise CommandError(TOO_LARGE)
         if match.depth + size // 2 > DEPTH_MAX and match.depth + depth_of(tree) > DEPTH_MAX:
             raise CommandError(TOO_DEEP)

@@ -1,117 +1,132 @@
-"""Redis's spelling of JSONPath, as tokens for the parser of jsonpath-rfc9535.
+"""Translates Redis's spelling of JSONPath into that of RFC 9535, with calls that count the work.
 
-Redis differs from RFC 9535: a name after a dot may have almost any character, a dot may stand before a bracket, ``=~``
-compares with a regular expression, and filters have no functions.
+Redis differs: a name after a dot may have almost any character, a dot may stand before a bracket, ``=~`` compares with
+a regular expression, and filters have no functions. The functions in a translation are those of paths.py.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
-from jsonpath_rfc9535 import JSONPathEnvironment, JSONPathError
-from jsonpath_rfc9535.filter_expressions import Expression, IntegerLiteral
-from jsonpath_rfc9535.parse import Parser
-from jsonpath_rfc9535.segments import JSONPathSegment
-from jsonpath_rfc9535.tokens import Token, TokenStream, TokenType
-
+from cluster.documents.text import dump, load
 from cluster.errors import CommandError
 
-# The parser and the evaluation recurse for each filter and operator.
+# The library recurses for each filter, segment and operator.
 FILTERS_MAX: Final = 16
-OPERATORS_MAX: Final = 200
+PARTS_MAX: Final = 200
 
-_OPERATORS: Final = {
-    "==": TokenType.EQ,
-    "!=": TokenType.NE,
-    "<=": TokenType.LE,
-    ">=": TokenType.GE,
-    "=~": TokenType.OP,
-    "&&": TokenType.AND,
-    "||": TokenType.OR,
-    "<": TokenType.LT,
-    ">": TokenType.GT,
-    "!": TokenType.NOT,
-    "(": TokenType.LPAREN,
-}
-_SYMBOLS: Final = {
-    **_OPERATORS,
-    ")": TokenType.RPAREN,
-    "[": TokenType.LBRACKET,
-    "]": TokenType.RBRACKET,
-    "$": TokenType.ROOT,
-    "@": TokenType.CURRENT,
-    "?": TokenType.FILTER,
-    "*": TokenType.WILD,
-    ",": TokenType.COMMA,
-    ":": TokenType.COLON,
-    "true": TokenType.TRUE,
-    "false": TokenType.FALSE,
-    "null": TokenType.NULL,
-}
+_COMPARISONS: Final = ("==", "!=", "<=", ">=", "=~", "<", ">")
+_PARTS: Final = (*_COMPARISONS, "&&", "||", "!", "(", "[", ",")
+_BORDERS: Final = ("&&", "||", "!", "(", ")", "?", ",", "]")
+"""The tokens before and behind a test in a filter."""
 _TOKEN: Final = (
-    r"(?P<dots>\.\.?)(?:(?=[\[*])|(?P<PROPERTY>[^.\[\]()\s%s]+))"
-    r"""|"(?P<DOUBLE_QUOTE_STRING>(?:[^"\\]|\\.)*+)"|'(?P<SINGLE_QUOTE_STRING>(?:[^'\\]|\\.)*+)'"""
-    r"|(?P<FLOAT>-?[0-9]++(?=[.eE])(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?)|(?P<INT>-?[0-9]{1,20}(?![0-9]))"
-    rf"|(?P<symbol>{'|'.join(map(re.escape, _SYMBOLS))})|\s+"
+    r"(?P<dots>\.\.?)(?:(?=\[)|(?P<wild>\*)|(?P<name>[^.\[\]()\s%s]+))"
+    r"""|(?P<string>"(?:[^"\\]|\\.)*+"|'(?:[^'\\]|\\.)*+')"""
+    r"|(?P<number>-?[0-9]++(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?)"
+    r"|(?P<symbol>[=!<>]=|=~|&&|\|\||[<>!()\[\]$@?*,:]|true|false|null)|\s+"
 )
 _OUTSIDE_BRACKETS: Final = re.compile(_TOKEN % "")
 _INSIDE_BRACKETS: Final = re.compile(_TOKEN % "=!<>&|,")
+_QUOTES: Final = re.compile(r'\\.|"')
+_SINGLE: Final = re.compile(r'".*|0|-?[1-9][0-9]{0,14}', re.DOTALL)
+_LONG_INTEGER: Final = re.compile(r"-?[0-9]{16,20}")
 
 
-class _Parser(Parser):
-    PRECEDENCES = Parser.PRECEDENCES | {TokenType.OP: Parser.PRECEDENCE_RELATIONAL}
-    BINARY_OPERATORS = Parser.BINARY_OPERATORS | {TokenType.OP: "=~"}
-    COMPARISON_OPERATORS = Parser.COMPARISON_OPERATORS | {"=~"}
+class Token(NamedTuple):
+    """A token in the RFC's spelling, and its position in the path. Each selector stands in brackets."""
 
-    def parse_integer_literal(self, stream: TokenStream) -> Expression:
-        """Keep all digits: the library rounds to a double."""
-        return IntegerLiteral(stream.current, int(stream.current.value))
+    text: str
+    position: int
 
 
-_PARSER: Final = _Parser(env=JSONPathEnvironment())
-
-
-def parse_segments(path: str) -> tuple[JSONPathSegment, ...]:
-    """Parse a path that begins with ``$``. Raises CommandError."""
-    tokens = list(_tokens(path))
-    kinds = [token.type_ for token in tokens]
-    if kinds.count(TokenType.FILTER) > FILTERS_MAX or sum(map(kinds.count, _OPERATORS.values())) > OPERATORS_MAX:
-        raise CommandError(b"ERR a path can have at most %d filters and %d operators" % (FILTERS_MAX, OPERATORS_MAX))
-    try:
-        return tuple(_PARSER.parse(TokenStream(tokens)))
-    except JSONPathError as failure:
-        raise _refusal(path, failure.token.index if failure.token else 0, failure.args[0]) from None
-    except (ValueError, IndexError):
-        raise _refusal(path, 0, "invalid escape") from None
-
-
-def _tokens(path: str) -> Iterator[Token]:
-    position = 0
-    is_filter: list[bool] = []  # One entry for each open bracket.
+def tokens_of(path: str) -> list[Token]:
+    """Split a path behind its ``$``. Raises CommandError."""
+    tokens: list[Token] = []
+    position, depth = 1, 0
     while position < len(path):
-        found = (_INSIDE_BRACKETS if is_filter else _OUTSIDE_BRACKETS).match(path, position)
+        found = (_INSIDE_BRACKETS if depth else _OUTSIDE_BRACKETS).match(path, position)
         if found is None:
-            raise _refusal(path, position, "expected a name, a bracket or an operator")
-        if found["dots"] == "..":
-            yield Token(TokenType.DOUBLE_DOT, "..", position, path)
-        if (group := found.lastgroup) not in (None, "dots"):
-            kind = _SYMBOLS[found[0]] if group == "symbol" else TokenType[str(group)]
-            if kind is TokenType.LBRACKET:
-                is_filter.append(False)
-            elif kind is TokenType.RBRACKET:
-                del is_filter[-1:]
-            elif kind in (TokenType.FILTER, TokenType.COMMA):
-                is_filter[-1:] = [kind is TokenType.FILTER]
-            elif kind is TokenType.INT and is_filter[-1:] == [False]:
-                kind = TokenType.INDEX
-            yield Token(kind, found[str(group)], position, path)
+            raise refusal(path, position, "expected a name, a bracket or an operator")
+        try:
+            tokens += [Token(text, position) for text in _spelling(found)]
+        except ValueError:
+            raise refusal(path, position, "invalid escape") from None
+        depth += (found[0] == "[") - (found[0] == "]")
         position = found.end()
-    yield Token(TokenType.EOF, "", position, path)
+    return tokens
 
 
-def _refusal(path: str, position: int, reason: str) -> CommandError:
-    position = max(position, 0)
+def _spelling(found: re.Match[str]) -> Iterator[str]:
+    if found["dots"] == "..":
+        yield ".."
+    if found["wild"] or found["name"]:
+        yield from ("[", found["wild"] or dump(found["name"]).decode(), "]")
+    elif found["string"]:
+        inner = _QUOTES.sub(lambda part: {"\\'": "'", '"': '\\"'}.get(part[0], part[0]), found[0][1:-1])
+        yield dump(load(f'"{inner}"')).decode()
+    elif found["number"] or found["symbol"]:
+        yield found[0]
+
+
+def static_keys(tokens: list[Token]) -> list[str | int] | None:
+    """Return the names and indexes of a path that has nothing else, or None."""
+    starts = range(0, len(tokens), 3)
+    if not all(_is_single(tokens, start) for start in starts):
+        return None
+    return [load(text) if text[0] == '"' else int(text) for text, _ in tokens[1::3]]
+
+
+def _is_single(tokens: list[Token], start: int) -> bool:
+    texts = [token.text for token in tokens[start : start + 3]]
+    return texts[::2] == ["[", "]"] and _SINGLE.fullmatch(texts[1]) is not None
+
+
+def translate(path: str, tokens: list[Token]) -> str:
+    """Return the path for the library. Raises CommandError.
+
+    Each segment that can select several values begins with a filter that selects nothing, and pays for each child as if
+    all parts of the path looked at it. Comparisons become calls, which count too, and keep true apart from 1.
+    """
+    texts = ["$", *(token.text for token in tokens), ""]
+    parts = sum(map(texts.count, _PARTS))
+    if texts.count("?") > FILTERS_MAX or parts > PARTS_MAX:
+        raise CommandError(b"ERR a path can have at most %d filters and %d other parts" % (FILTERS_MAX, PARTS_MAX))
+    result = ["$"]
+    starts: list[int] = []  # For each open bracket: the place in the result at which the present test begins.
+    comparing: set[int] = set()  # The depths with an open call.
+    for before, (at, (text, position)), after in zip(texts, enumerate(tokens), texts[2:], strict=False):
+        depth = len(starts)
+        if not depth and text not in ("[", ".."):
+            raise refusal(path, position, "expected a dot or a bracket")
+        if text == "$" and depth > 1:  # The library would take the wrong value for the root.
+            raise refusal(path, position, "$ cannot stand in a filter within a filter")
+        if text in _BORDERS and depth in comparing:
+            comparing.remove(depth)
+            result.append(")")
+        if text == "[":
+            is_counted = before == ".." or not _is_single(tokens, at)
+            result.append(f"[?spend({2 + parts})," if is_counted else "[")
+            starts.append(len(result))
+        elif text in _COMPARISONS:
+            result.insert(starts[-1], "compare(")
+            result.append(f',"{text}",')
+            comparing.add(depth)
+        elif text == "@" and before in _BORDERS and after in _BORDERS:
+            result.append('compare(0,"==",0)')  # The library would take 0 and false for missing values.
+        elif _LONG_INTEGER.fullmatch(text) and (before in _COMPARISONS or after in _COMPARISONS):
+            result.append(f'integer("{text}")')  # The library would round it to a double.
+        else:
+            result.append(text if text in ("..", "]") or before == "[" else f" {text}")
+        if text == "]":
+            starts.pop()
+        elif text in _BORDERS:
+            starts[-1] = len(result)
+    return "".join(result)
+
+
+def refusal(path: str, position: int, reason: str) -> CommandError:
+    """Create the error for an invalid path, in Redis's form."""
     text = f'Error occurred on position {position + 1}, "{path[:position]} ---->>>> {path[position:]}", {reason}.'
     return CommandError(text.encode(errors="replace"))

@@ -1,28 +1,29 @@
 """Paths into documents, and the values that they select.
 
-The library parses a path (path_syntax.py). The evaluation is ours, because the library's has no limit for its work.
+A path of only names and indexes is a row of lookups. The library evaluates all others, as path_syntax.py writes them.
 """
 
 from __future__ import annotations
 
 import functools
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextvars import ContextVar
 from typing import Any, Final, NamedTuple
 
-from jsonpath_rfc9535 import filter_expressions as expressions
-from jsonpath_rfc9535.segments import JSONPathRecursiveDescentSegment, JSONPathSegment
-from jsonpath_rfc9535.selectors import FilterSelector, IndexSelector, JSONPathSelector, NameSelector, SliceSelector
+from jsonpath_rfc9535 import JSONPathEnvironment, JSONPathError, JSONPathNode
+from jsonpath_rfc9535.function_extensions import ExpressionType, FilterFunction
 
-from cluster.documents.path_syntax import parse_segments
+from cluster.documents.path_syntax import refusal, static_keys, tokens_of, translate
 from cluster.documents.patterns import is_found
+from cluster.documents.text import DEPTH_MAX
 from cluster.documents.work import Work
 from cluster.errors import CommandError
 
 PATH_BYTES_MAX: Final = 16384
 CACHED_PATHS_MAX: Final = 1024
 _CACHED_BYTES_MAX: Final = 256
-_NOTHING: Final = object()
-"""The value of a path in a filter that selects nothing."""
+_WORK: Final[ContextVar[Work]] = ContextVar("work")
+"""The work of the path that the library is evaluating."""
 _NUMBERS: Final = (int, float)
 
 
@@ -43,7 +44,7 @@ class Match(NamedTuple):
 class Path:
     """A compiled path."""
 
-    __slots__ = ("_segments", "is_legacy", "is_root", "is_static", "text")
+    __slots__ = ("_keys", "_query", "is_legacy", "is_root", "is_static", "text")
 
     def __init__(self, text: bytes) -> None:
         if len(text) > PATH_BYTES_MAX:
@@ -55,32 +56,56 @@ class Path:
         self.text = text
         """The path with ``$``."""
         try:
-            self._segments = parse_segments(text.decode())
+            path = text.decode()
         except UnicodeDecodeError:
             raise CommandError(b"ERR the path is not valid UTF-8") from None
-        self.is_root = not self._segments
-        self.is_static = all(map(_is_static, self._segments))
+        tokens = tokens_of(path)
+        keys = static_keys(tokens)
+        self._keys = keys or []
+        try:
+            self._query = _LIBRARY.compile(translate(path, tokens)) if keys is None else None
+        except (JSONPathError, ValueError, OverflowError):
+            raise refusal(path, 0, "expected a valid selector or filter") from None
+        self.is_root = not tokens
+        self.is_static = keys is not None
         """True if the path has only single names and indexes. It then selects at most one value."""
 
     def find(self, root: Any, work: Work | None = None) -> list[Any]:
         """Return the selected values. Raises CommandError if that is too much work."""
-        return [match.value for match in self.matches([root], work or Work())]
+        if self.is_static:
+            return [match.value for match in _follow(self._keys, [root], work or Work())]
+        return [node.value for node in self._nodes(root, work or Work())]
 
     def matches(self, holder: list[Any], work: Work) -> list[Match]:
         """Return the selected places of the tree ``holder[0]``."""
-        return _Search(holder, work).follow(self._segments)
+        if self.is_static:
+            return _follow(self._keys, holder, work)
+        places = {id(holder[0]): Match(holder, 0, 0, None)}  # Those of the containers, by their identity.
+
+        def place_of(node: JSONPathNode) -> Match:
+            assert node.parent is not None
+            container: Any = node.parent.value
+            parent = places.get(id(container)) or places.setdefault(id(container), place_of(node.parent))
+            key: Any = node.location[-1]
+            return Match(container, key % len(container) if type(key) is int else key, parent.depth + 1, parent)
+
+        return [place_of(node) for node in self._nodes(holder[0], work)]
 
     def vacancy(self, holder: list[Any], work: Work) -> Match | None:
         """Return the place of the new member that the path names, or None if there is no object for it."""
         if not self.is_static:
             raise CommandError(b"ERR wrong static path")
-        last = self._segments[-1].selectors[0]
-        if not isinstance(last, NameSelector):
+        if type(name := self._keys[-1]) is not str:
             raise CommandError(b"ERR index out of bounds")
-        for parent in _Search(holder, work).follow(self._segments[:-1]):
+        for parent in _follow(self._keys[:-1], holder, work):
             if type(parent.value) is dict:
-                return Match(parent.value, last.name, parent.depth + 1, parent)
+                return Match(parent.value, name, parent.depth + 1, parent)
         return None
+
+    def _nodes(self, root: Any, work: Work) -> Iterator[JSONPathNode]:
+        assert self._query is not None
+        _WORK.set(work)
+        return iter(self._query.finditer(root))
 
 
 _cached_path: Final = functools.lru_cache(maxsize=CACHED_PATHS_MAX)(Path)
@@ -91,90 +116,67 @@ def compile_path(text: bytes) -> Path:
     return _cached_path(text) if len(text) <= _CACHED_BYTES_MAX else Path(text)
 
 
-def _is_static(segment: JSONPathSegment) -> bool:
-    first, *others = segment.selectors
-    is_single = not others and isinstance(first, (NameSelector, IndexSelector))
-    return is_single and not isinstance(segment, JSONPathRecursiveDescentSegment)
-
-
-class _Search:
-    """The evaluation of one path in one tree."""
-
-    def __init__(self, holder: list[Any], work: Work) -> None:
-        self._root = Match(holder, 0, 0, None)
-        self._work = work
-
-    def follow(self, segments: Sequence[JSONPathSegment], start: Match | None = None) -> list[Match]:
-        matches = [start or self._root]
-        for segment in segments:
-            parents = self._containers(matches) if isinstance(segment, JSONPathRecursiveDescentSegment) else matches
-            matches = []
-            for parent in parents:
-                for selector in segment.selectors:
-                    matches += self._select(selector, parent)
-            if not matches:
-                break
-        return matches
-
-    def _containers(self, matches: list[Match]) -> Iterator[Match]:
-        """Yield the matches and all containers in them, each before its children."""
-        waiting = matches[::-1]
-        while waiting:
-            yield (parent := waiting.pop())
-            value = parent.value
-            keys = _keys(value)
-            self._work.spend(len(keys))
-            inner = [key for key in keys if type(value[key]) in (dict, list)]
-            waiting += [Match(value, key, parent.depth + 1, parent) for key in reversed(inner)]
-
-    def _select(self, selector: JSONPathSelector, parent: Match) -> Iterable[Match]:
-        value = parent.value
-        keys: Sequence[Any] = ()
-        if type(selector) is NameSelector:
-            if type(value) is dict and selector.name in value:
-                keys = (selector.name,)
-        elif type(selector) is IndexSelector:
-            if type(value) is list and -len(value) <= selector.index < len(value):
-                keys = (selector.index % len(value),)
-        elif type(selector) is SliceSelector:
-            if type(value) is list and selector.slice.step != 0:
-                keys = range(len(value))[selector.slice]
+def _follow(keys: Sequence[Any], holder: list[Any], work: Work) -> list[Match]:
+    match = Match(holder, 0, 0, None)
+    for key in keys:
+        work.spend(1)
+        value = match.value
+        if type(value) is dict and key in value:
+            match = Match(value, key, match.depth + 1, match)
+        elif type(value) is list and type(key) is int and -len(value) <= key < len(value):
+            match = Match(value, key % len(value), match.depth + 1, match)
         else:
-            keys = _keys(value)
-        self._work.spend(len(keys) or 1)
-        children = [Match(value, key, parent.depth + 1, parent) for key in keys]
-        if type(selector) is FilterSelector:
-            return [child for child in children if self._holds(selector.expression.expression, child)]
-        return children
+            return []
+    return [match]
 
-    def _holds(self, test: Any, current: Match) -> bool:
-        self._work.spend(1)
-        if type(test) is expressions.ComparisonExpression:
-            return self._compare(self._operand(test.left, current), test.operator, self._operand(test.right, current))
-        if type(test) is expressions.LogicalExpression:
-            if test.operator == "&&":
-                return self._holds(test.left, current) and self._holds(test.right, current)
-            return self._holds(test.left, current) or self._holds(test.right, current)
-        if type(test) is expressions.PrefixExpression:
-            return not self._holds(test.right, current)
-        return self._operand(test, current) is not _NOTHING
 
-    def _operand(self, term: Any, current: Match) -> Any:
-        if type(term) in (expressions.RelativeFilterQuery, expressions.RootFilterQuery):
-            found = self.follow(term.query.segments, current if type(term) is expressions.RelativeFilterQuery else None)
-            return found[0].value if found else _NOTHING
-        return term.value if isinstance(term, expressions.FilterExpressionLiteral) else self._holds(term, current)
+def _spend(steps: int) -> bool:
+    _WORK.get().spend(steps)
+    return False
 
-    def _compare(self, left: Any, operator: str, right: Any) -> bool:
-        are_texts = type(left) is str and type(right) is str
-        if operator == "=~":
-            return are_texts and is_found(right, left, self._work)
-        if are_equal(left, right, self._work):
-            return operator in ("==", "<=", ">=")
-        if operator in ("==", "!="):
-            return operator == "!="
-        has_order = are_texts or (type(left) in _NUMBERS and type(right) in _NUMBERS)
-        return has_order and (left < right) == operator.startswith("<")
+
+def _compare(left: Any, operator: str, right: Any) -> bool:
+    are_texts = type(left) is str and type(right) is str
+    if operator == "=~":
+        return are_texts and is_found(right, left, _WORK.get())
+    if are_equal(left, right, _WORK.get()):
+        return operator in ("==", "<=", ">=")
+    if operator in ("==", "!="):
+        return operator == "!="
+    has_order = are_texts or (type(left) in _NUMBERS and type(right) in _NUMBERS)
+    return has_order and (left < right) == operator.startswith("<")
+
+
+class _Function(FilterFunction):
+    """A function for the library's filters."""
+
+    def __init__(self, call: Callable[..., Any], arity: int, result: ExpressionType) -> None:
+        self._call, self._arguments, self._result = call, [ExpressionType.VALUE] * arity, result
+
+    @property
+    def arg_types(self) -> list[ExpressionType]:
+        return self._arguments
+
+    @property
+    def return_type(self) -> ExpressionType:
+        return self._result
+
+    def __call__(self, *arguments: Any, **_names: Any) -> Any:
+        return self._call(*arguments)
+
+
+class _Library(JSONPathEnvironment):
+    max_recursion_depth = DEPTH_MAX + 1
+
+    def setup_function_extensions(self) -> None:
+        self.function_extensions.update(
+            spend=_Function(_spend, 1, ExpressionType.LOGICAL),
+            compare=_Function(_compare, 3, ExpressionType.LOGICAL),
+            integer=_Function(int, 1, ExpressionType.VALUE),
+        )
+
+
+_LIBRARY: Final = _Library()
 
 
 def _keys(value: Any) -> Sequence[Any]:
@@ -197,6 +199,6 @@ def are_equal(one: Any, other: Any, work: Work, *, mixes_numbers: bool = True) -
             if kind is dict and one.keys() != other.keys():
                 return False
             waiting += [(one[key], other[key]) for key in _keys(one)]
-        elif one != other:
+        elif one is not other and one != other:
             return False
     return True

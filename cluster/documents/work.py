@@ -1,6 +1,6 @@
 """The limit for the work of one command.
 
-Work is counted, never timed. So a master, its replicas and the append-only file agree on every refusal.
+A replica and the append-only file have no limit: they must do what the master has done, which may be Redis.
 """
 
 from __future__ import annotations
@@ -11,14 +11,18 @@ from cluster.errors import CommandError
 
 STEPS_MAX: Final = 2_000_000
 BYTES_PER_STEP: Final = 128
+MATCHING_MS_MAX: Final = 1000
 
 
 class Work:
     """The steps that a command has left. A step is one visited value, or 128 bytes of text."""
 
-    __slots__ = ("_steps", "patterns")
+    __slots__ = ("_steps", "is_limited", "matching_ms", "patterns")
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_limited: bool = True) -> None:
+        self.is_limited = is_limited
+        self.matching_ms = 0
+        """The time that regular expressions have taken."""
         self._steps = STEPS_MAX
         self.patterns: set[str] = set()
         """The regular expressions whose compilation is counted already."""
@@ -26,7 +30,7 @@ class Work:
     def spend(self, steps: int) -> None:
         """Count steps. Raises CommandError beyond the limit."""
         self._steps -= steps
-        if self._steps < 0:
+        if self._steps < 0 and self.is_limited:
             raise CommandError(b"ERR the JSON command needs more than %d steps" % STEPS_MAX)
 
     def spend_bytes(self, count: int) -> None:

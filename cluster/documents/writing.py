@@ -35,10 +35,14 @@ def _signal(client: Session, key: bytes, event: bytes) -> None:
     client.db.notify("d", event, key)
 
 
+def _work(client: Session) -> Work:
+    return Work(is_limited=not client.is_master_link)
+
+
 def _open(client: Session, key: bytes, path: Path) -> Edit:
     if (document := checked(client.db.claim(key))) is None:
         raise CommandError(NO_KEY)
-    return Edit(document, path, Work())
+    return Edit(document, path, _work(client))
 
 
 def _commit(client: Session, argv: list[bytes], edit: Edit) -> None:
@@ -51,14 +55,14 @@ def _assign(
     document: JsonValue | None,
     path: Path,
     parsed: tuple[Any, bytes],
+    work: Work,
     *,
-    work: Work | None = None,
     condition: bytes = b"",
     merges: bool = False,
 ) -> JsonValue | None:
     """Set or merge a value. Return the changed or new document, or None if nothing is set."""
     tree, text = parsed
-    if len(text) > DOCUMENT_BYTES_MAX:
+    if len(text) > DOCUMENT_BYTES_MAX and work.is_limited:
         raise CommandError(TOO_LARGE)
     if document is None:
         if condition != b"XX" and not path.is_root:
@@ -69,7 +73,7 @@ def _assign(
             return None
         document.replace(text)
         return document
-    edit = Edit(document, path, work or Work())
+    edit = Edit(document, path, work)
     if condition == (b"NX" if edit.matches else b"XX"):
         return None
     for match in reversed(edit.matches):  # Inner matches first, because an outer one can remove them.
@@ -104,10 +108,10 @@ def json_set(client: Session, argv: list[bytes]) -> bytes:
             raise CommandError(b"ERR the option FORMAT is not supported" if word == b"FORMAT" else errors.SYNTAX)
     path, parsed = compile_path(argv[2]), parse(argv[3])
     if float_type:
-        numbers.narrow_arrays(parsed[0], float_type, Work())
+        numbers.narrow_arrays(parsed[0], float_type, _work(client))
         parsed = parsed[0], dump(parsed[0])
     old = checked(client.db.claim(argv[1]))
-    return _store(client, argv[1], old, _assign(old, path, parsed, condition=condition), b"json.set")
+    return _store(client, argv[1], old, _assign(old, path, parsed, _work(client), condition=condition), b"json.set")
 
 
 def json_merge(client: Session, argv: list[bytes]) -> bytes:
@@ -115,7 +119,7 @@ def json_merge(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(errors.SYNTAX)
     path, parsed = compile_path(argv[2]), parse(argv[3])
     old = checked(client.db.claim(argv[1]))
-    return _store(client, argv[1], old, _assign(old, path, parsed, merges=True), b"json.merge")
+    return _store(client, argv[1], old, _assign(old, path, parsed, _work(client), merges=True), b"json.merge")
 
 
 def json_mset(client: Session, argv: list[bytes]) -> bytes:
@@ -124,13 +128,13 @@ def json_mset(client: Session, argv: list[bytes]) -> bytes:
     changes: dict[bytes, list[tuple[bytes, bytes]]] = {}
     for key, path_text, text in zip(argv[1::3], argv[2::3], argv[3::3], strict=True):
         changes.setdefault(key, []).append((path_text, text))
-    work, results = Work(), []
+    work, results = _work(client), []
     for key, pairs in changes.items():
         old = checked(client.db.claim(key))
         new = None if old is None else old.copy()  # A later change can still fail.
         for path_text, text in pairs:
             path = compile_path(path_text)
-            if (new := _assign(new, path, parse(text), work=work)) is None:
+            if (new := _assign(new, path, parse(text), work)) is None:
                 raise no_path(path)
         results.append((key, old, new))
     for key, old, new in results:
@@ -146,7 +150,7 @@ def json_del(client: Session, argv: list[bytes]) -> bytes:
         client.db.delete(key)
         client.db.notify("d", b"json.del", key)
         return ONE
-    edit = Edit(document, path, Work())
+    edit = Edit(document, path, _work(client))
     matches = edit.outermost(edit.matches)
     groups: dict[int, tuple[Any, set[Any]]] = {}
     for match in matches:

@@ -223,3 +223,14 @@ def test_a_replica_has_the_same_documents() -> None:
         in_step(master, replica)
         everything = ("JSON.MGET", *range(len(CHANGES)), ".")
         assert replica.call(*everything) == master.call(*everything)
+
+
+def test_a_replica_does_all_that_its_master_has_done(client: BenchClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.documents.work.STEPS_MAX", 10)
+    client.ask("JSON.SET", "k", "$", str([0] * 20))
+    writes = [("JSON.SET", "k", "$[*]", 1), ("JSON.NUMINCRBY", "k", "$[*]", 1), ("JSON.DEL", "k", "$[1:]")]
+    assert all(b"steps" in client.ask(*write) for write in writes)
+    client.session.is_master_link = True
+    client.pipeline(*writes)
+    client.session.is_master_link = False
+    assert client.ask("JSON.GET", "k").endswith(b"$3\r\n[2]\r\n")

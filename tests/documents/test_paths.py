@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from typing import Any
 
@@ -13,7 +14,7 @@ from hypothesis import strategies as st
 from cluster.documents import path_syntax
 from cluster.documents.paths import compile_path
 from cluster.documents.patterns import is_found
-from cluster.documents.work import Work
+from cluster.documents.work import STEPS_MAX, Work
 from cluster.errors import CommandError
 from tests.documents.strategies import PATHS, TREES
 from tests.support.examples import examples
@@ -38,21 +39,27 @@ TREE = {"a-b": [{"n": 0, "s": "Alloy", "p": "^A"}, {"n": 2**63 + 1, "s": "x\n"}]
         ('$..[?(@.s =~ "x$")].n', []),
         ("$..[?(@.s=~@.p)].n", [0]),
         ('$..[?(@.n =~ "0")]', []),
+        ("$.a-b[0][?@]", [0, "Alloy", "^A"]),
+        ("$.a-b[?(!(@.n > 1) && 0 == @.n)].s", ["Alloy"]),
+        ("$[?(@[?(@.n==0)])][0, -2].n", [0, 0]),
+        (r"$.a-b[?(@.s =~ '^\\p{Lu}[[:alpha:]]+$')].n", [0]),
     ],
 )
 def test_spellings_of_redis(path: str, found: list[Any]) -> None:
     assert compile_path(path.encode()).find(TREE) == found
 
 
-@pytest.mark.parametrize("path", ["", "$.", "$..", "$[", "$[a]", "$.a b", "$[?(@.a==)]", "$[?length(@)>1]", "$['\\x']"])
+@pytest.mark.parametrize(
+    "path", ["", "$.", "$..", "$[", "$[a]", "$.a b", "$[?(@.a==)]", "$[?length(@)>1]", "$['\\x']", "$]"]
+)
 def test_a_wrong_path_is_refused_with_its_position(path: str) -> None:
     with pytest.raises(CommandError, match="Error occurred on position"):
         compile_path(path.encode())
 
 
-@pytest.mark.parametrize(("opening", "closing"), [("(", ")"), ("!", ""), ("@||", ""), ("1==", "")])
+@pytest.mark.parametrize(("opening", "closing"), [("(", ")"), ("!(", ")"), ("@||", ""), ("@.a||", "")])
 def test_the_deepest_path_fits_on_the_stack(opening: str, closing: str) -> None:
-    filters, operators = path_syntax.FILTERS_MAX, path_syntax.OPERATORS_MAX
+    filters, operators = path_syntax.FILTERS_MAX, (path_syntax.PARTS_MAX - 16) // (1 + (opening in ("!(", "@.a||")))
     tree: Any = 1
     for _ in range(filters):
         tree = [tree]
@@ -81,11 +88,21 @@ def test_a_regular_expression_matches_as_in_python(pattern: str, text: str) -> N
     assert is_found(pattern, text, Work()) == bool(re.search(pattern, text))
 
 
-def test_a_regular_expression_does_not_backtrack() -> None:
-    assert not is_found("^(a+)+$", "a" * 200 + "b", Work())
+@pytest.mark.parametrize("pattern", ["((a{999}){999}){999}", "(" * 30 + "a" + ")+" * 30, "a{99999999}"])
+def test_repetitions_do_not_fill_the_memory(pattern: str) -> None:
+    with pytest.raises(CommandError, match="can have at most"):
+        is_found(pattern, "a", Work())
 
 
-@pytest.mark.parametrize("pattern", [r"(a)\1", "(?=a)", r"\p{L}", "[[:alpha:]]", "("])
+@pytest.mark.parametrize("path", ["$" + "..*" * 9 + ".x", "$" + "[0,0,0]" * 30 + ".x", "$[?@" + "..*" * 9 + ".x]"])
+def test_work_without_a_result_counts(path: str) -> None:
+    work = Work()
+    work.spend(STEPS_MAX - 10_000)
+    with pytest.raises(CommandError, match="steps"):
+        compile_path(path.encode()).find(json.loads("[" * 128 + "]" * 128), work)
+
+
+@pytest.mark.parametrize("pattern", [r"(a)\1", "(?=a)", "(?R)", "("])
 def test_an_unsupported_regular_expression_is_refused(pattern: str) -> None:
     with pytest.raises(CommandError, match="unsupported regular expression"):
         is_found(pattern, "a", Work())
