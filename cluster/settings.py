@@ -244,7 +244,7 @@ class Settings:
     repl_disable_tcp_nodelay: bool = False  # save packets at the price of delay
     repl_backlog_size: int = 1 << 20  # bytes of the command stream kept for partial resynchronisation
     repl_backlog_ttl: int = 3600  # seconds a master without replicas keeps it; 0: for ever
-    replica_types: str = ""  # the added types that all replicas of Redis or Valkey have: ReJSON-RL, vectorset
+    replica_types: str = ""  # the types of replicas that their master cannot ask: ReJSON-RL
     replica_priority: int = 100  # preference as a new master (lower is preferred); 0: never
     save_lost_writes: bool = True  # a replaced master saves the writes that its successor lacks; see replication.md
     replica_announced: bool = True  # listed by Sentinel

@@ -39,13 +39,13 @@ def dump(client: Session, argv: list[bytes]) -> bytes:
 
 
 @command("restore")
-def restore(client: Session, argv: list[bytes]) -> bytes:
+def restore(client: Session, argv: list[bytes]) -> bytes | None:
     """Handle RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]."""
     return _restore(client, argv)
 
 
 @command("restore-asking")
-def restore_asking(client: Session, argv: list[bytes]) -> bytes:
+def restore_asking(client: Session, argv: list[bytes]) -> bytes | None:
     """Handle RESTORE-ASKING, the RESTORE that MIGRATE sends to a node that imports the slot."""
     partial, client.partial_value = client.partial_value, None
     if len(argv) > 5 and argv[4] == PIECE and may_block(client):
@@ -107,7 +107,7 @@ def _restore_options(words: list[bytes]) -> RestoreOptions:
     return RestoreOptions(replace, absolute_ttl, idle_seconds, frequency)
 
 
-def _restore(client: Session, argv: list[bytes], assembled: object = None) -> bytes:
+def _restore(client: Session, argv: list[bytes], assembled: object = None) -> bytes | None:
     """Store the value of the payload, or else ``assembled``, which has arrived in pieces."""
     key, db = argv[1], client.db
     keyspace = db.keyspace
@@ -124,6 +124,8 @@ def _restore(client: Session, argv: list[bytes], assembled: object = None) -> by
         value, family = _restored(client, key, argv[3]), only_reader(argv[3])
         kind = added_type_of(value)
     if kind is not None:
+        if client.server.replication.types.postpones_write(client):
+            return None
         client.server.replication.types.admit_write(kind, client)
     if family is not None:
         client.server.replication.note_command_for(family, client)

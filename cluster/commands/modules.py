@@ -81,9 +81,10 @@ _SEARCH: Final[dict[str, tuple[int, str, list[KeySpec], str, str]]] = {
 class _LateHandler:
     """Imports a handler at its first call."""
 
-    def __init__(self, module: str, name: str, is_write: bool) -> None:
+    def __init__(self, module: str, name: str, flags: str) -> None:
         self._module = module
-        self._is_write = is_write
+        self._is_write = "write" in flags
+        self._only_drops = name.startswith("ft.") and "denyoom" not in flags
         self._name = name
         self._handler: Handler | None = None
 
@@ -93,9 +94,17 @@ class _LateHandler:
                 self._handler = getattr(importlib.import_module(self._module), self._name.replace(".", "_"))
             except (ImportError, OSError) as error:  # A library is missing, or the node has no file descriptor left.
                 raise CommandError(f"ERR cannot load the code of {self._name.upper()}: {error}".encode()) from None
-        if self._is_write:  # A replica without documents has no indexes either.
-            client.server.replication.types.admit_write(DOCUMENT, client)
-        return self._handler(client, argv)
+        if not self._is_write:
+            return self._handler(client, argv)
+        types = client.server.replication.types  # A replica without documents has no indexes either.
+        if types.postpones_write(client):
+            return None
+        if not self._only_drops:
+            types.admit_write(DOCUMENT, client)
+            return self._handler(client, argv)
+        reply = self._handler(client, argv)  # No replica keeps an operator from dropping an index.
+        types.note_write(DOCUMENT)
+        return reply
 
 
 def _definitions(client: Session, _argv: list[bytes]) -> bytes:
@@ -112,7 +121,7 @@ def _declare() -> None:
         for name, (arity, flags, keys, module, summary) in rows.items():
             docs = {"summary": summary, "group": "module", "module": owner}
             metadata = Metadata(arity, f"{flags} module", category, keys=keys, docs=docs)
-            late = _LateHandler(f"cluster.{folder}.{module}", name, "write" in flags)
+            late = _LateHandler(f"cluster.{folder}.{module}", name, flags)
             command(name, metadata=metadata)(late.run if module else _definitions)
 
 

@@ -112,7 +112,9 @@ def _projected(vector: Sequence[float], shape: Shape) -> Sequence[float]:
 
 
 @command("vadd")
-def vadd(client: Session, argv: list[bytes]) -> bytes:
+def vadd(client: Session, argv: list[bytes]) -> bytes | None:
+    if client.server.replication.types.postpones_write(client):
+        return None
     _check_arity(argv, 5)
     reduced = parse_bounded(argv[3], 1, DIMENSIONS_MAX, _INVALID_VECTOR) if argv[2].lower() == b"reduce" else 0
     vector, words = _parse_vector(argv[4 if reduced else 2 :])

@@ -105,6 +105,11 @@ def added_type_of(value: object) -> AddedType | None:
     return _BY_NAME.get(getattr(value, "type_name", b""))
 
 
+def types_in_info(info: bytes) -> set[AddedType]:
+    """Return the types of a server, from its reply to INFO modules."""
+    return {kind for kind in ADDED_TYPES for name in kind.modules if f"module:name={name},".encode() in info}
+
+
 def module_id_in(payload: bytes) -> int | None:
     """Return the id in a payload with the value of a module, or None for another payload."""
     return int.from_bytes(payload[2:10], "big") if payload.startswith(_BEFORE_ID) else None

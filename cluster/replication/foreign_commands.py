@@ -31,7 +31,7 @@ def note_type(replication: Replication, name: bytes, lacking: list[Replica]) -> 
     effects: list[Effect] = []
     for replica in lacking:
         replica.leaving = True
-        text = f"Replica {replica.name} is disconnected: my master sent a command for the type {name.decode()}"
+        text = f"Replica {replica.name} is disconnected: the stream has a command for the type {name.decode()}"
         effects += (Log("warning", text), CloseReplica(replica))
     return effects
 

@@ -261,7 +261,13 @@ def test_a_restored_vector_set_reaches_a_redis_replica() -> None:
         replica.call("VADD", "v", "VALUES", 2, 1, 2, "point")
         payload = replica.call("DUMP", "v")
         follow(replica, ours)
-        ours.call("CONFIG", "SET", "replica-types", "vectorset")
         ours.call("RESTORE", "restored", 0, payload)
         in_step(ours, replica)
         assert replica.call("VCARD", "restored") == 1
+        with pytest.raises(ReplyError, match="lacks the type ReJSON-RL"):
+            ours.call("JSON.SET", "document", "$", "1")
+        ours.call("VADD", "added", "VALUES", 2, 1, 2, "point")
+        assert replica.call("CLIENT", "KILL", "TYPE", "master") == 1
+        ours.call("VADD", "added", "VALUES", 2, 2, 1, "other")
+        in_step(ours, replica)
+        assert replica.call("VCARD", "added") == 2

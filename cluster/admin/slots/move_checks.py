@@ -5,11 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 
-from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import ErrorReply, call_each, read_info
 from cluster.admin.errors import Refused
 from cluster.admin.nodes.databases import require_databases, selected, used_databases
-from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.types import has_type
 from cluster.admin.nodes.versions import is_hashslot, is_redis_from, is_valkey, release, version_text
 from cluster.admin.nodes.view import ClusterNode
@@ -57,19 +55,6 @@ def require_known_types(master: ClusterNode, replica: ClusterNode, slots: Set[in
     _require_added_types(master, giver, replica, taker, slots)
     if _product(giver) != _product(taker):
         _require_types(master, giver, slots, taker, _refusal(master, giver, replica, taker))
-    if not is_hashslot(giver) or is_hashslot(taker):
-        return
-    for kind in ADDED_TYPES:
-        name = kind.name.decode()
-        if kind.is_portable and has_type(replica.link, taker, kind):
-            is_named = name.lower() in (read_setting(master.link, "replica-types") or "").lower()
-            if not is_named and (key := _key_of(master, slots, kind)) is not None:
-                raise Refused(
-                    f"[ERR] {master.address} would refuse the replica {replica.address}: {printable_name(key)} is "
-                    f"{kind.noun}, and a replica does not tell its master that it has this type.",
-                    hint="Nothing was changed. If all replicas have the type, tell the nodes of Hashslot:\n"
-                    f"  {PROGRAM} call {master.address} CONFIG SET replica-types {name}",
-                )
 
 
 def _require_added_types(

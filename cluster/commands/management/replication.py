@@ -346,7 +346,7 @@ _REPLCONF_OPTIONS = {
 @command("psync")
 def psync(client: Session, argv: list[bytes]) -> bytes | None:
     """Handle PSYNC replid offset [FAILOVER]: continue at the offset if possible, else start a full resync."""
-    if client.replica is not None:
+    if client.replica is not None or client.server.replication.types.postpones_replica(client):
         return None
     server = client.server
     replication = server.replication.engine
@@ -359,7 +359,7 @@ def psync(client: Session, argv: list[bytes]) -> bytes | None:
         server.replication.perform(requests.take_over(replication, connection, replid, now_ms))
     server.replication.perform(requests.examine(replication, connection, replid, parse_int64(argv[2]) or 0, now_ms))
     name = requests.admit(replication, connection)
-    server.replication.types.admit_replica(connection)
+    server.replication.types.admit_replica(connection, replid)
     server.log.notice(f"Replica {name} asks for synchronization")
     try:
         offset = parse_integer(argv[2])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster.node.replication.peer_commands import PeerConnection
-from cluster.persistence.added_types import ADDED_TYPES, AddedType, met_types
+from cluster.persistence.added_types import ADDED_TYPES, AddedType, met_types, types_in_info
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -18,7 +18,5 @@ async def ask_for_lacked_types(server: Server, host: str, port: int) -> frozense
         with await PeerConnection.open(server, host, port, uses_tls=server.settings.tls_replication) as target:
             (info,) = await target.ask((b"INFO", b"modules"))
         if isinstance(info, bytes):
-            for kind in doubtful:
-                if not any(f"module:name={name},".encode() in info for name in kind.modules):
-                    lacked.add(kind)
+            lacked |= doubtful - types_in_info(info)
     return frozenset(lacked)

@@ -33,7 +33,7 @@ class PeerConnection:
         self._reader = ReplyReader()
 
     @classmethod
-    async def open(cls, server: Server, host: str, port: int, *, uses_tls: bool) -> Self:
+    async def open(cls, server: Server, host: str, port: int, *, uses_tls: bool, logs_in: bool = True) -> Self:
         """Connect and log in."""
         settings = server.settings
         sock = await open_connection(host, port, settings.bind_source_addr)
@@ -41,7 +41,8 @@ class PeerConnection:
             sock = await encrypt_link(server, sock, is_server=False)
         connection = cls(server, sock)
         try:
-            await connection.ask(*server.access.login_commands(host, port))
+            if logs_in:
+                await connection.ask(*server.access.login_commands(host, port))
         except BaseException:
             connection.close()
             raise

@@ -1,22 +1,32 @@
 """Keeps the types of persistence/added_types.py away from replicas that lack them.
 
 Such a replica would skip the commands and lose their data, or end at a snapshot. So whichever comes second is refused:
-the write or the replica. Redis and Valkey do not tell their modules, so the operator names them in ``replica-types``.
+the write or the replica. Redis and Valkey do not tell their modules, so the master asks them when it first needs to
+know. Without an answer ``replica-types`` decides, and a Redis may have the types that its later versions have.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
+
+import trio
 
 from cluster.errors import CommandError
-from cluster.persistence.added_types import ADDED_TYPES, AddedType, added_type_of, met_types
+from cluster.node.replication.peer_commands import PeerConnection
+from cluster.persistence.added_types import ADDED_TYPES, AddedType, added_type_of, met_types, types_in_info
 from cluster.replication import foreign_commands
-from cluster.replication.replica import Announcement, replica_name
+from cluster.replication.replica import Announcement, Enquiry, Replica, peer_ip, replica_name
+from cluster.sessions.blocking import may_block
+from cluster.sessions.session import BlockedState
+from cluster.settings import encode_text
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
     from cluster.replication.server_facts import ReplicaSession
     from cluster.sessions.session import Session
+
+ENQUIRY_MS: Final = 2000
+"""The longest time for the question to a replica."""
 
 
 class ReplicaTypes:
@@ -26,34 +36,122 @@ class ReplicaTypes:
         self._server = server
         self._examples: dict[AddedType, tuple[int, bytes]] = {}
         """The database and the key that the last search has found. A refused replica returns every second."""
+        self._waiting: dict[Session, BlockedState] = {}
+        """The clients whose request runs again after the next answer."""
+
+    def postpones_write(self, client: Session) -> bool:
+        """Let a write wait until the replicas have told their types. Return False if it runs now."""
+        replicas = self._server.replication.feed.replicas
+        asked = [self._is_asking(one.session.id, one.announced) for one in replicas if not one.leaving]
+        return any(asked) and self._postpone(client)
+
+    def postpones_replica(self, client: Session) -> bool:
+        """The same for PSYNC, on a node that has met an added type."""
+        announced = self._server.replication.feed.announcement(client.id)
+        return bool(met_types) and self._is_asking(client.id, announced) and self._postpone(client)
 
     def admit_write(self, kind: AddedType, client: Session) -> None:
         """Call this before a write that needs the type. Raises CommandError if a replica lacks it."""
         met_types.add(kind)
+        lacking = self._lacking(kind)
+        if lacking and not (client.is_master_link and self._server.replication.state.is_replica):
+            first = lacking[0]
+            text = _refusal(first.name, first.announced, kind)
+            if first.announced.enquiry is Enquiry.FAILED:  # It may have been busy.
+                first.announced.enquiry = Enquiry.NONE
+            else:
+                self._is_asking(first.session.id, first.announced)
+            raise CommandError(f"ERR {text}".encode())
+        self.note_write(kind)
+
+    def note_write(self, kind: AddedType) -> None:
+        """Disconnect the replicas that lack the type of a write. They cannot continue behind it either."""
         replication = self._server.replication
-        lacking = [one for one in replication.feed.replicas if not one.leaving and self._lacks(one.announced, kind)]
-        if lacking and not (client.is_master_link and replication.state.is_replica):
-            raise CommandError(f"ERR {_refusal(lacking[0].name, lacking[0].announced, kind)}".encode())
-        if effects := foreign_commands.note_type(replication.engine, kind.name, lacking):
+        if effects := foreign_commands.note_type(replication.engine, kind.name, self._lacking(kind)):
             replication.perform(effects)
 
-    def admit_replica(self, session: ReplicaSession) -> None:
-        """Raise CommandError if a key has a type that the replica lacks."""
-        announced = self._server.replication.feed.announcement(session.id)
-        lacked = [kind for kind in ADDED_TYPES if self._lacks(announced, kind)]
-        announced.lacked_types = {kind.name for kind in lacked}
-        for kind in lacked:
-            examples = dict(self._examples)
-            if kind in met_types and self._has_key_of(kind):
-                text = _refusal(replica_name(session, announced), announced, kind)
+    def admit_replica(self, session: ReplicaSession, replid: str = "") -> None:
+        """Raise CommandError if a key has a type that the replica lacks, or cannot read in a snapshot."""
+        announced, state = self._server.replication.feed.announcement(session.id), self._server.replication.state
+        announced.lacked_types = {kind.name for kind in ADDED_TYPES if self._lacks(announced, kind)}
+        loads_snapshot = _is_foreign(announced) and replid.lower() not in (state.replid, state.replid2)
+        for kind in ADDED_TYPES:
+            examples, is_lacked = dict(self._examples), kind.name in announced.lacked_types
+            is_unfit = is_lacked or (loads_snapshot and not kind.is_portable)
+            if is_unfit and kind in met_types and self._has_key_of(kind):
+                name = replica_name(session, announced)
+                unreadable = f"The replica {name} cannot read the type {kind.name.decode()} in a snapshot of Hashslot"
+                text = _refusal(name, announced, kind) if is_lacked else unreadable
                 self._server.log.at_level("verbose" if examples == self._examples else "warning", text)
                 raise CommandError(f"NOMASTERLINK {text}".encode())
+
+    def _lacking(self, kind: AddedType) -> list[Replica]:
+        replicas = self._server.replication.feed.replicas
+        return [one for one in replicas if not one.leaving and self._lacks(one.announced, kind)]
 
     def _lacks(self, announced: Announcement, kind: AddedType) -> bool:
         if kind.name in announced.types or announced.rdb_only or not announced.listening_port:  # A tool has no port.
             return False
-        named = self._server.settings.replica_types.lower().replace(",", " ").split()
-        return announced.reads_any_family or kind.name.decode().lower() not in named
+        if announced.reads_any_family or announced.enquiry is Enquiry.ANSWERED:
+            return True
+        if kind.in_redis_from is not None and not announced.has_version:
+            return False
+        return kind.name.decode().lower() not in self._server.settings.replica_types.lower().replace(",", " ").split()
+
+    def _is_asking(self, session_id: int, announced: Announcement) -> bool:
+        """Ask a replica of Redis or Valkey if that is due. Return True if a request should wait for the answer."""
+        if announced.enquiry is Enquiry.NONE and _is_foreign(announced):
+            announced.enquiry = Enquiry.RUNNING
+            self.start_enquiry(self._server.sessions.by_id[session_id], announced)
+        return announced.enquiry is Enquiry.RUNNING
+
+    def _postpone(self, client: Session) -> bool:
+        if client.request is None or not may_block(client):
+            return False
+        client.queued.appendleft(client.request)
+        blocked = self._waiting[client] = BlockedState("postponed", None, lambda: None)
+        self._server.sessions.block(client, blocked)
+        return True
+
+    def start_enquiry(self, replica: Session, announced: Announcement) -> None:
+        """Begin to ask a replica. That ends with ``end_enquiry``."""
+        self._server.nursery.start_soon(self._enquire, replica, announced)
+        self._server.reactor.let_tasks_run()
+
+    def end_enquiry(self, announced: Announcement, info: object) -> None:
+        """Take a replica's reply to INFO modules, or its failure, and let the waiting requests run."""
+        announced.enquiry = Enquiry.ANSWERED if isinstance(info, bytes) else Enquiry.FAILED
+        if isinstance(info, bytes):
+            announced.types.update(kind.name for kind in types_in_info(info))
+        waiting, self._waiting = self._waiting, {}
+        for client, blocked in waiting.items():
+            if client.blocked is blocked:  # It may have left, and the end of a pause wakes it too.
+                self._server.sessions.unblock(client, None)
+        self._server.reactor.request_flush()
+
+    async def _enquire(self, replica: Session, announced: Announcement) -> None:
+        server, info = self._server, None
+        address = peer_ip(replica.address), announced.listening_port  # An announced address could be anybody's.
+        try:
+            with trio.move_on_after(ENQUIRY_MS / 1000):
+                uses_tls = server.settings.tls_replication
+                with await PeerConnection.open(server, *address, uses_tls=uses_tls, logs_in=False) as link:
+                    info = (await link.ask(*self._logins(replica), (b"INFO", b"modules")))[-1]
+        except (OSError, OverflowError, ValueError):
+            pass  # The refusals name the remedy.
+        except Exception:
+            server.report_exception()
+        self.end_enquiry(announced, info)
+
+    def _logins(self, replica: Session) -> list[tuple[bytes, ...]]:
+        """Return the logins to try. They tell the replica only passwords of the user that it is here."""
+        settings = self._server.settings
+        logins = [(settings.requirepass,), (settings.masteruser or "default", settings.masterauth)]
+        return [
+            (b"AUTH", *map(encode_text, login))
+            for login in logins
+            if login[-1] and not replica.user.nopass and replica.user.accepts_password(encode_text(login[-1]))
+        ]
 
     def _has_key_of(self, kind: AddedType) -> bool:
         databases = self._server.keyspace.databases
@@ -68,8 +166,14 @@ class ReplicaTypes:
         return False
 
 
+def _is_foreign(announced: Announcement) -> bool:
+    return bool(announced.listening_port) and not announced.reads_any_family and not announced.rdb_only
+
+
 def _refusal(replica: str, announced: Announcement, kind: AddedType) -> str:
-    name = kind.name.decode()
-    if announced.reads_any_family:
-        return f"The replica {replica} lacks the type {name} ({kind.noun}). Upgrade it first"
-    return f"The replica {replica} may lack the type {name} ({kind.noun}). If it has it, name it in replica-types"
+    what = f"the type {kind.name.decode()} ({kind.noun})"
+    if announced.reads_any_family or announced.enquiry is Enquiry.ANSWERED:
+        return f"The replica {replica} lacks {what}. Upgrade it first"
+    if announced.enquiry is Enquiry.FAILED:
+        return f"The replica {replica} may lack {what}: it does not answer. If it has it, name it in replica-types"
+    return f"The replica {replica} has not yet told whether it has {what}. Try again"

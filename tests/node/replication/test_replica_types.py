@@ -18,11 +18,20 @@ CASES = [
     (OF_0_1, "", VECTOR, b""),
     (OF_0_1, "ReJSON-RL", DOCUMENT, b"lacks the type ReJSON-RL"),
     (OF_REDIS, "vectorset", DOCUMENT, b"may lack the type ReJSON-RL"),
-    (OF_REDIS, "", VECTOR, b"may lack the type vectorset"),
+    ((*OF_REDIS, "version", "9.0.0"), "", VECTOR, b"may lack the type vectorset"),
     (OF_REDIS, "vectorset, rejson-rl", DOCUMENT, b""),
     (("capa", "eof"), "", DOCUMENT, b""),
 ]
 Words = tuple[str | int, ...]
+
+
+@pytest.fixture(autouse=True)
+def answer(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> list[bytes | None]:
+    """The reply of all replicas to INFO modules, which arrives at once. None: they cannot be reached."""
+    types = bench.server.replication.types
+    reply: list[bytes | None] = [None]
+    monkeypatch.setattr(types, "start_enquiry", lambda _replica, announced: types.end_enquiry(announced, reply[0]))
+    return reply
 
 
 def attach(bench: ServerHarness, options: Words, replid: str = "?", offset: int = -1) -> tuple[BenchClient, bytes]:
@@ -54,6 +63,35 @@ def test_a_replica_after_the_write(
         assert refusal in reply and reply.startswith(b"-NOMASTERLINK") == bool(refusal)
     client.ask("DEL", "k")
     assert attach(bench, options)[1] == b""
+
+
+@pytest.mark.parametrize(
+    ("info", "write", "is_refused"),
+    [
+        (None, VECTOR, False),
+        (b"module:name=vectorset,ver=1", VECTOR, False),
+        (b"", VECTOR, True),
+        (b"module:name=ReJSON,ver=80000", DOCUMENT, False),
+        (b"module:name=vectorset,ver=1", DOCUMENT, True),
+    ],
+)
+def test_the_master_asks_a_replica_of_redis(
+    bench: ServerHarness, answer: list[bytes | None], info: bytes | None, write: Words, is_refused: bool
+) -> None:
+    answer[0] = info
+    attach(bench, OF_REDIS)
+    assert bench.connect().ask(*write).startswith(b"-") == is_refused
+
+
+def test_redis_gets_no_snapshot_with_our_vector_sets(bench: ServerHarness, client: BenchClient) -> None:
+    client.ask(*VECTOR)
+    assert b"cannot read the type vectorset" in attach(bench, OF_REDIS)[1]
+
+
+def test_an_index_keeps_no_replica_away_and_can_be_dropped(bench: ServerHarness, client: BenchClient) -> None:
+    client.ask(*INDEX)
+    assert attach(bench, OF_REDIS)[1] == b""
+    assert client.ask("FT.DROPINDEX", "index") == b"+OK\r\n"
 
 
 def test_restore_is_such_a_write(bench: ServerHarness, client: BenchClient) -> None:
