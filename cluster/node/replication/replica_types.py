@@ -46,9 +46,14 @@ class ReplicaTypes:
         return any(asked) and self._postpone(client)
 
     def postpones_replica(self, client: Session) -> bool:
-        """The same for PSYNC, on a node that has met an added type."""
-        announced = self._server.replication.feed.announcement(client.id)
-        return bool(met_types) and self._is_asking(client.id, announced) and self._postpone(client)
+        """The same for PSYNC, if a key or the backlog has an added type."""
+        feed = self._server.replication.feed
+        announced = feed.announcement(client.id)
+        if not _is_foreign(announced) or announced.enquiry in (Enquiry.ANSWERED, Enquiry.FAILED):
+            return False
+        in_backlog = () if feed.backlog is None else feed.backlog.unreadable_until
+        is_needed = any(kind.name in in_backlog or self._has_key_of(kind) for kind in met_types)
+        return is_needed and self._is_asking(client.id, announced) and self._postpone(client)
 
     def admit_write(self, kind: AddedType, client: Session) -> None:
         """Call this before a write that needs the type. Raises CommandError if a replica lacks it."""
