@@ -146,6 +146,23 @@ def refused(name: str, *request: str | bytes | int, before: tuple[Any, ...] = ()
         assert reply.startswith(b"-" + error_in(name).encode()), reply
 
 
+def left_out(name: str, kind: str, value: bytes) -> None:
+    """Register a row that a document of an index exceeds."""
+
+    @row(name)
+    def write() -> None:
+        with ServerHarness() as bench:
+            client = bench.connect()
+            client.ask("FT.CREATE", "i", "SCHEMA", "t", kind)
+            assert client.ask("HSET", "k", "t", value) == b":1\r\n"
+            assert error_in(name).encode() in client.ask("FT.INFO", "i")
+            assert client.ask("FT.SEARCH", "i", "*") == b"*1\r\n:0\r\n"
+
+
+left_out("texts and tags of a document in one index, with 32 bytes for each value", "TAG", b"x," * 125_000)
+left_out("different words of a document, without `NOSTEM` fields", "TEXT", b" ".join(b"%d" % n for n in range(50_001)))
+
+
 def refused_query(name: str, text: bytes, **smaller_limits: int) -> None:
     """Register a row that a search query exceeds."""
 

@@ -19,7 +19,6 @@ from cluster import clock
 from cluster.errors import CommandError
 from cluster.housekeeping import attempt
 from cluster.keyspace.database import Database
-from cluster.keyspace.field_schedule import key_of
 from cluster.search.cursors import Cursors
 from cluster.search.follower import Follower
 from cluster.search.index import Index
@@ -35,8 +34,6 @@ MAX_NAMES: Final = 10_000
 SLICE_US: Final = 3000
 FIRST_SLICE_US: Final = 10_000
 """The time for which the command that defines an index builds it. A small index is then complete with the reply."""
-DUE_HASHES: Final = 1000
-"""The most hashes that a query indexes anew, because fields have expired that the sweep has not deleted yet."""
 UNKNOWN_INDEX: Final = b"Unknown index name"
 _FREED_AT_ONCE: Final = 32
 _ALIAS_BYTES: Final = 128
@@ -97,10 +94,10 @@ class Catalog:
         follower = self.follower(name, database, b"%b: no such index" % name[:128])
         self.build(follower, None)
         follower.uses += 1
-        if (schedule := database.field_schedule) is not None:
-            due = min(schedule.below_score(float(database.keyspace.now_ms + 1), False), DUE_HASHES)
-            for key in map(key_of, schedule.window(0, due)[0] if due else ()):
-                self._key_changed(database, key)
+        try:
+            follower.hide_expired_fields()
+        finally:
+            self._count(follower)
         return follower.definition, follower.index
 
     def is_building(self, name: bytes) -> bool:

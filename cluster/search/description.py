@@ -15,16 +15,24 @@ _DEFAULT_TUNING: Final[dict[str, dict[bytes, bytes]]] = {
     "HNSW": {b"M": b"16", b"EF_CONSTRUCTION": b"200"},
     "SVS-VAMANA": {b"GRAPH_MAX_DEGREE": b"32", b"CONSTRUCTION_WINDOW_SIZE": b"200"},
 }
+_ORDER: Final = b"""num_docs max_doc_id num_terms num_records inverted_sz_mb vector_index_sz_mb
+    total_inverted_index_blocks offset_vectors_sz_mb doc_table_size_mb sortable_values_size_mb key_table_size_mb
+    records_per_doc_avg bytes_per_record_avg offsets_per_term_avg offset_bits_per_record_avg hash_indexing_failures
+    indexing percent_indexed""".split()
+"""The figures that node-redis 4 reads by position. Those about structures that only Redis has are 0."""
 
 
 def counters_of(follower: Follower) -> dict[bytes, float]:
     """Return the figures of an index on this node."""
     index = follower.index
+    parts = list(zip(index.definition.fields, index.structures, strict=True))
     return {
         b"num_docs": len(index),
         b"max_doc_id": index.last_id,
         b"num_terms": index.term_count,
         b"num_records": index.record_count,
+        b"inverted_sz_mb": sum(each.memory_bytes for field, each in parts if field.vector is None) / _MEGABYTE,
+        b"vector_index_sz_mb": sum(each.memory_bytes for field, each in parts if field.vector) / _MEGABYTE,
         b"total_index_memory_sz_mb": follower.memory_bytes / _MEGABYTE,
         b"hash_indexing_failures": follower.failures,
         b"indexing": int(follower.is_building),
@@ -42,10 +50,13 @@ def describe(
         b"index_options": [hint for hint in HINTS if hint in definition.hints],
         b"index_definition": _rules(definition),
         b"attributes": [_attribute(field, is_resp3=encoder.version == 3) for field in definition.fields],
-        **counters,
+        **dict.fromkeys(_ORDER, 0),
+        b"gc_stats": {},
+        b"cursor_stats": {},
     }
     if definition.stopwords is not DEFAULT_STOPWORDS:
         reply[b"stopwords_list"] = sorted(definition.stopwords)
+    reply |= counters
     reason, key = failure or (b"N/A", b"N/A")
     reply[b"Index Errors"] = {
         b"indexing failures": counters[b"hash_indexing_failures"],

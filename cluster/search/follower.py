@@ -12,8 +12,11 @@ from typing import Final
 from cluster import clock
 from cluster.errors import CommandError
 from cluster.keyspace.database import Database
+from cluster.keyspace.expiring_hashes import ExpiringHash
+from cluster.keyspace.field_schedule import key_of
 from cluster.search.extraction import Extractor
 from cluster.search.index import Index
+from cluster.search.parts import TIMEOUT_MS_MAX, Budget
 from cluster.search.schema import Definition
 
 _KEYS_AT_ONCE: Final = 64
@@ -43,6 +46,8 @@ class Follower:
         """The functions to call when the scan ends, or the index is dropped or replaced."""
         self.goal: int | None = None
         """While FT.DROPINDEX deletes documents: how many its last step has left."""
+        self._expired_counts: dict[bytes, int] = {}
+        """For a hash that waits for the sweep: how many of its fields had expired when it was indexed."""
         self.uses = 0
         self.failures = 0
         self.last_failure: tuple[bytes, bytes] | None = None
@@ -59,6 +64,7 @@ class Follower:
 
     def update(self, key: bytes) -> None:
         """Index the present value of a key that has one of the prefixes. Never raises an exception."""
+        self._expired_counts.pop(key, None)
         try:
             document = self._extractor.read(self._database, key)
             if document is None:
@@ -70,6 +76,20 @@ class Follower:
         except Exception:
             self._database.keyspace.report_exception()
             self._fail(key, b"Internal error")
+
+    def hide_expired_fields(self) -> None:
+        """Index the hashes anew whose expired fields the sweep has not deleted yet. Raises CommandError."""
+        schedule, now_ms = self._database.field_schedule, self._database.keyspace.now_ms
+        if schedule is None or self.definition.is_json or not (due := schedule.below_score(float(now_ms), True)):
+            return
+        budget = Budget(TIMEOUT_MS_MAX)
+        for key in map(key_of, schedule.window(0, due)[0]):
+            if key.startswith(self.definition.prefixes) and type(value := self._database.peek(key)) is ExpiringHash:
+                count = len(value.due(now_ms, len(value)))
+                if count != self._expired_counts.get(key, 0):
+                    self.update(key)
+                    self._expired_counts[key] = count
+                budget.spend()
 
     def _fail(self, key: bytes, reason: bytes) -> None:
         self.failures += 1

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import heapq
 import math
-from collections.abc import Callable, Iterable
-from itertools import islice
+from collections.abc import Callable, Iterable, Sequence
+from itertools import islice, pairwise
 from operator import attrgetter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from cluster.search.matching import Ball, Clause, Search
 from cluster.search.query import Knn, Query
 from cluster.search.scorers import spread
 from cluster.search.structures import Document, Documents
+from cluster.search.words import STEM, is_word
 
 if TYPE_CHECKING:
     from cluster.search.index import Index
@@ -21,9 +22,11 @@ if TYPE_CHECKING:
 class Hits:
     """The documents that match a query. The methods that need scores may raise CommandError."""
 
-    def __init__(self, index: Index, query: Query, admits: Callable[[bytes], bool] | None) -> None:
+    def __init__(
+        self, index: Index, query: Query, admits: Callable[[bytes], bool] | None, check_time: Callable[[], None]
+    ) -> None:
         self._index = index
-        self._search = Search(index, query.scorer)
+        self._search = Search(index, query.scorer, check_time)
         self._root = query.plan(self._search)
         self._scores: dict[bytes, float] = {}
         self._documents: Documents
@@ -52,19 +55,33 @@ class Hits:
     def best(self, count: int) -> list[bytes]:
         """Return the keys with the highest scores. Equal scores keep the order of ``keys``."""
         count = min(count, len(self))
-        if not self._search.has_text and len(self._index.scores) < 2:
+        if not self._search.texts and len(self._index.scores) < 2:
             return list(islice(self.keys(), count))
         return heapq.nlargest(count, self.keys(), key=self.score)
 
     def score(self, key: bytes) -> float:
         """Return the relevance of a hit. Without words in the query, that is the score of the document."""
         document, scorer = self._index.documents[key], self._search.scorer
-        if not self._search.has_text:
+        if not self._search.texts:
             return document.score
         if key not in self._scores:
+            self._search.check_time()
             score = scorer.of_document(self._index, document, self._root.score(document))
             self._scores[key] = score / spread(self._root.lists(document)) if scorer.divides_by_spread else score
         return self._scores[key]
+
+    def values(self, key: bytes, name: bytes) -> Sequence[Any]:
+        """Return what the index has for a field of a hit."""
+        return self._index.documents[key].values[self._index.places[name]]
+
+    def matching_words(self, key: bytes, name: bytes) -> set[str]:
+        """Return the words in a text field of a hit that the query asks for, also by their stems."""
+        entries = self.values(key, name)
+        found: set[str] = set()
+        for terms in self._search.texts:
+            self._search.check_time()
+            found.update(terms if isinstance(terms, frozenset) else filter(terms.accepts, filter(is_word, entries)))
+        return found | {word for word, after in pairwise(entries) if after[:1] == STEM and after in found}
 
     def distances(self, key: bytes) -> dict[bytes, float]:
         """Return the distances of a hit, by the names that the query gives them."""

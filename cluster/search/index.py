@@ -6,12 +6,15 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from cluster.errors import CommandError
 from cluster.search.hits import Hits
 from cluster.search.query import Query
 from cluster.search.schema import Definition, Field, Kind
 from cluster.search.structures import Document, Numbers, Terms, geohash_of
-from cluster.search.words import encoded, entries_of, is_word, tags_of
+from cluster.search.words import Stems, entries_of, is_word, tags_of
 
+INDEXED_BYTES_MAX: Final = 4 << 20
+_VALUE_BYTES: Final = 32
 _INDEX_BYTES: Final = 1000
 _DOCUMENT_BYTES: Final = 240
 _ENTRY_BYTES: Final = 40
@@ -60,12 +63,11 @@ class Index:
     def term_count(self) -> int:
         return len(self.term_documents)
 
-    def tag_values(self, name: bytes) -> list[bytes]:
-        return list(map(encoded, self.structures[self.places[name]].starting_with("")[1]))
-
-    def find(self, query: Query, admits: Callable[[bytes], bool] | None = None) -> Hits:
+    def find(
+        self, query: Query, admits: Callable[[bytes], bool] | None = None, check_time: Callable[[], None] = lambda: None
+    ) -> Hits:
         """Return the documents that match, as far as ``admits`` accepts their keys. Raises CommandError."""
-        return Hits(self, query, admits)
+        return Hits(self, query, admits, check_time)
 
     def put(
         self, key: bytes, values: Mapping[bytes, Sequence[Any]], score: float = 1.0, language: str | None = None
@@ -73,8 +75,10 @@ class Index:
         """Index a key anew. If a value does not fit its field, remove the key and raise CommandError."""
         self.remove(key)
         fields = self.definition.fields
-        language = language or self.definition.language
-        prepared = [self._prepared(place, values.get(field.name, ()), language) for place, field in enumerate(fields)]
+        if sum(_size_of(field, values.get(field.name, ())) for field in fields) > INDEXED_BYTES_MAX:
+            raise CommandError(b"The indexed values of a document are limited to %d bytes" % INDEXED_BYTES_MAX)
+        stems = Stems(language or self.definition.language)
+        prepared = [self._prepared(place, values.get(field.name, ()), stems) for place, field in enumerate(fields)]
         self.last_id += 1
         document = self.documents[key] = Document(key, self.last_id, score)
         for place, structure in enumerate(self.structures):
@@ -108,13 +112,13 @@ class Index:
         self._count(document, -1)
         return True
 
-    def _prepared(self, place: int, values: Sequence[Any], language: str) -> Sequence[Any]:
+    def _prepared(self, place: int, values: Sequence[Any], stems: Stems) -> Sequence[Any]:
         """Return the values of a field as its structure takes them."""
         field = self.definition.fields[place]
         if not values or not field.is_indexed:
             return ()
         if field.kind is Kind.TEXT:
-            return entries_of(values, field, self.definition.stopwords, language)
+            return entries_of(values, field, self.definition.stopwords, stems)
         if field.kind is Kind.TAG:
             return tags_of(values, field)
         if field.kind is Kind.GEO:
@@ -131,6 +135,15 @@ class Index:
         self.memory_bytes += sign * (_DOCUMENT_BYTES + len(document.key) + 8 * len(document.values))
         self.total_length += sign * document.length
         self.record_count += sign * sum(len(set(value)) for value in document.values)
+
+
+def _size_of(field: Field, values: Sequence[Any]) -> int:
+    """Measure the work of indexing a field in bytes of text. Each tag, number, place or vector adds a fixed amount."""
+    if not field.is_indexed:
+        return 0
+    texts = values if field.kind in (Kind.TEXT, Kind.TAG) else ()
+    count = len(values) + (sum(text.count(field.separator) for text in texts) if field.separator else 0)
+    return _VALUE_BYTES * count + sum(map(len, texts))
 
 
 def _change(counts: Counter[Any], names: Iterable[Any], sign: int) -> None:

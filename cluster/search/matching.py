@@ -26,24 +26,30 @@ if TYPE_CHECKING:
 EXPANSIONS_MAX: Final = 100_000
 STEPS_MAX: Final = 20_000_000
 _ELEMENTS_PER_STEP: Final = 256
+_STEPS_PER_CHECK: Final = 1000
 
 
 class Search:
     """One run of a query."""
 
-    def __init__(self, index: Index, scorer: Scorer) -> None:
+    def __init__(self, index: Index, scorer: Scorer, check_time: Callable[[], None]) -> None:
         self.index = index
         self.scorer = scorer
-        self.has_text = False
+        self.check_time = check_time
+        self.texts: list[frozenset[str] | Pattern] = []
+        """The words that clauses ask for, outside of negations. The clauses themselves would make a cycle."""
         self.distances: dict[bytes, dict[Document, float]] = {}
         """By the name that the query gives them."""
-        self._steps = 0
+        self._steps = self._checked_steps = 0
 
     def spend(self, steps: int) -> None:
         """Count work. A step is about one look at a document or a word."""
         self._steps += steps
         if self._steps > STEPS_MAX:
             raise CommandError(b"The query needs more than %d steps" % STEPS_MAX)
+        if self._steps > self._checked_steps + _STEPS_PER_CHECK:
+            self._checked_steps = self._steps
+            self.check_time()
 
 
 class Clause:
@@ -94,7 +100,7 @@ class Words(Clause):
         self._terms = terms
         self._postings: list[Documents] | None = None
         self.expands = isinstance(terms, Pattern)
-        search.has_text |= self._is_text
+        search.texts += [terms] * self._is_text
         search.spend(10 * len(fields))
 
     def _found(self) -> list[Documents]:
@@ -162,7 +168,8 @@ class Words(Clause):
         index, scorer = self.search.index, self.search.scorer
         frequencies: dict[str, float] = {}
         for place in self._places:
-            for term in self._within(document.values[place]):
+            terms = self._within(document.values[place])
+            for term in dict.fromkeys(terms) if b"NOFREQS" in index.definition.hints else terms:
                 frequencies[term] = frequencies.get(term, 0.0) + index.definition.fields[place].weight
         scores = [scorer.of_term(index, document, term, count) for term, count in frequencies.items() if count]
         return scorer.of_union(scores) if scores else 0.0
@@ -307,9 +314,9 @@ class Negation(Clause):
 
     def __init__(self, plan: Plan, search: Search) -> None:
         super().__init__(search)
-        had_text = search.has_text
+        count = len(search.texts)
         self._part = plan(search)
-        search.has_text = had_text
+        del search.texts[count:]
 
     def select(self, documents: Documents) -> Documents:
         self.search.spend(1 + len(documents))

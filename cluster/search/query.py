@@ -159,6 +159,10 @@ class _Parser:
             raise CommandError(
                 b"LANGUAGE chinese is not supported" if self._language == "chinese" else b"No such language"
             )
+        if options.slop is not None or options.in_order:
+            self._refuse_with(b"NOOFFSETS", b"SLOP or INORDER")
+        if options.in_fields:
+            self._refuse_with(b"NOFIELDS", b"INFIELDS")
         chosen = set(options.in_fields or definition.by_name)
         self._text_fields = tuple(
             field for field in definition.fields if field.kind is Kind.TEXT and field.name in chosen
@@ -212,6 +216,10 @@ class _Parser:
     def _need_dialect_2(self) -> None:
         if self._is_old:
             raise self._refusal()
+
+    def _refuse_with(self, hint: bytes, feature: bytes) -> None:
+        if hint in self._definition.hints:
+            raise CommandError(b"%b is not supported for an index with %b" % (feature, hint))
 
     def _parameter(self, word: bytes) -> bytes:
         self._need_dialect_2()
@@ -311,6 +319,7 @@ class _Parser:
             if len(names) > 1:
                 raise self._refusal()
             return self._tags(self._field(names[0], Kind.TAG)) if self._kind == "{" else self._range(names[0])
+        self._refuse_with(b"NOFIELDS", b"The choice of a text field")
         chosen = {field.name for name in names if (field := self._field(name, Kind.TEXT))}
         scope = tuple(field for field in (self._text_fields if scope is None else scope) if field.name in chosen)
         return self._operand(scope)
@@ -343,6 +352,8 @@ class _Parser:
                 raise _error(b"Invalid attribute %b", name)
             elif value.lower() not in (b"false", b"0"):
                 raise CommandError(b"$phonetic is not supported")
+        if closeness:
+            self._refuse_with(b"NOOFFSETS", b"$slop or $inorder")
         if isinstance(plan, partial) and plan.func is Intersection:
             plan = partial(plan, **closeness)
         return plan if plan is None or weight == 1 else partial(matching.Weighted, plan, weight)
@@ -382,6 +393,8 @@ class _Parser:
             return self._empty(fields)
         found = words.words_of(text, self._stop_words)
         self._count(0, len(found))
+        if len(found) > 1:
+            self._refuse_with(b"NOOFFSETS", b"A phrase")
         plans = [_words(fields, frozenset((word,))) for word in found]
         return _joined(plans, lambda present: partial(Intersection, present, slop=0, is_ordered=True))
 

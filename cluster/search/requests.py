@@ -97,7 +97,7 @@ class Request(abc.ABC):
     def run(self, index: Index, database: Database, admits: Admits, *, is_alone: bool = False) -> Part:
         """Return the part of one shard. ``is_alone`` promises that there is no other part, which saves work."""
         budget = Budget(self.timeout_ms)
-        hits = index.find(self._query, admits)
+        hits = index.find(self._query, admits, budget.spend)
         budget.spend()
         return self._part_of(hits, Loader(database, self.definition.is_json, self._dialect >= 3, budget), is_alone)
 

@@ -31,7 +31,7 @@ LANGUAGES: Final = frozenset(
 """Redis's languages without Chinese, which needs a dictionary."""
 ELEMENT_BYTES: Final = {"FLOAT64": 8, "FLOAT32": 4, "FLOAT16": 2, "BFLOAT16": 2, "INT8": 1, "UINT8": 1}
 HINTS: Final = (b"NOFREQS", b"NOFIELDS", b"NOOFFSETS", b"NOHL", b"MAXTEXTFIELDS")
-"""The options by which Redis sizes its structures."""
+"""The options by which Redis sizes its structures. All but the last take a feature from queries."""
 
 
 class Kind(enum.Enum):

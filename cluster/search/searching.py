@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from cluster.errors import CommandError
@@ -9,8 +10,9 @@ from cluster.resp.encode import Encoder, bulk
 from cluster.search.loading import Loader, Source, source_of
 from cluster.search.parts import ROW_BYTES, Entry, Part, merge
 from cluster.search.requests import Request, encode_results, encode_row, parse_limit, parse_names
-from cluster.search.schema import Definition, Kind, Words
+from cluster.search.schema import Definition, Field, Kind, Words
 from cluster.search.values import Row, Value, number_text, sort_by
+from cluster.search.words import marked
 
 if TYPE_CHECKING:
     from cluster.search.hits import Hits
@@ -27,6 +29,8 @@ class Search(Request):
     _returned: list[Source] | None = None
     _sort: Source | None = None
     _descends = False
+    _highlighted: Sequence[Field] = ()
+    _tags = (b"<b>", b"</b>")
 
     def __init__(self, argv: list[bytes], definition: Definition) -> None:
         self._flags: set[bytes] = set()
@@ -49,11 +53,25 @@ class Search(Request):
                 raise CommandError(b"Multiple SORTBY steps are not allowed")
             self._sort = source_of(self.definition, words.take(option).removeprefix(b"@"), as_sorted=True)
             self._descends = not words.accept(b"ASC") and words.accept(b"DESC")
+        elif option == b"HIGHLIGHT":
+            self._parse_highlight(words)
         elif option in _FILTERS:
             self._options.setdefault("filters", []).append(self._parse_filter(option, words))
         else:
             return False
         return True
+
+    def _parse_highlight(self, words: Words) -> None:
+        definition = self.definition
+        if definition.is_json or definition.hints & {b"NOHL", b"NOOFFSETS"}:
+            raise CommandError(b"HIGHLIGHT is not supported for an index on JSON, or with NOHL or NOOFFSETS")
+        names = words.counted(b"FIELDS") if words.accept(b"FIELDS") else []
+        if unknown := [name for name in names if name not in definition.by_name]:
+            raise CommandError(b"Property `%b` is not in schema" % unknown[0][:128])
+        chosen = set(names or definition.by_name)
+        self._highlighted = [field for field in definition.fields if field.kind is Kind.TEXT and field.name in chosen]
+        if words.accept(b"TAGS"):
+            self._tags = words.take(b"TAGS"), words.take(b"TAGS")
 
     def _parse_filter(self, option: bytes, words: Words) -> bytes:
         """Return FILTER or GEOFILTER as a query."""
@@ -82,17 +100,29 @@ class Search(Request):
             entry.distance = self._distance(hits, entry.key)
             if b"NOCONTENT" not in self._flags and (position >= self._start or not is_alone):
                 entry.row = self._content(entry, hits.distances(entry.key), loader)
+                self._highlight(entry, hits, loader)
             loader.budget.spend(ROW_BYTES)
         return Part(len(hits), entries)
 
     def _sort_value(self, key: bytes, hits: Hits, loader: Loader) -> Value:
         assert self._sort is not None
         name = self._sort.name
-        return (
-            hits.distances(key).get(name)
-            if name in self._query.distance_names
-            else loader.load(key, [self._sort]).get(name)
-        )
+        if name in self._query.distance_names:
+            return hits.distances(key).get(name)
+        if self._sort.is_number and (numbers := hits.values(key, name)):
+            return float(numbers[0])
+        return loader.load(key, [self._sort]).get(name)
+
+    def _highlight(self, entry: Entry, hits: Hits, loader: Loader) -> None:
+        def mark(word: bytes) -> bytes:
+            loader.budget.spend(sum(map(len, self._tags)))
+            return word.join(self._tags)
+
+        for field in self._highlighted:
+            words = hits.matching_words(entry.key, field.name)
+            for name in {each.name for each in self._returned or () if each.path == field.path} or {field.path}:
+                if isinstance(text := entry.row.get(name), bytes):
+                    entry.row[name] = marked(text, words, mark)
 
     def _content(self, entry: Entry, distances: dict[bytes, float], loader: Loader) -> Row:
         if self._returned is not None:

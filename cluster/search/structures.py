@@ -129,7 +129,7 @@ class Numbers:
         return [entry[2] for entry in self._sorted.islice(*self._span(low, high))]
 
     def add(self, document: Document, numbers: Sequence[float]) -> Sequence[float]:
-        different = tuple(set(numbers))
+        different = tuple(dict.fromkeys(numbers))  # SORTBY takes the first.
         for number in different:
             self._sorted.add((number, document.number, document))
         self.memory_bytes += _TUPLE_BYTES + _NUMBER_BYTES * len(different)

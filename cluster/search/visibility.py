@@ -44,7 +44,10 @@ def admits_of(database: Database, patterns: list[bytes] | None) -> Callable[[byt
     """Return the test for a key, or None if every key passes."""
     keyspace = database.keyspace
     if patterns is None and not keyspace.hides_slots:
-        return (lambda key: not database.is_expired(key)) if database.count_expiring() else None
+        soonest_ms = database.table.soonest_ms  # Without the parked keys.
+        if not keyspace.hidden.must_unpark and (soonest_ms is None or soonest_ms > keyspace.now_ms):
+            return None
+        return lambda key: not database.is_expired(key)
     globs = [Glob(pattern) for pattern in patterns or ()]
     return lambda key: (
         (patterns is None or any(glob.matches(key) for glob in globs))

@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 
 import snowballstemmer
 
+from cluster.errors import CommandError
 from cluster.search.schema import Field
 
 STEM: Final = "S"
@@ -19,6 +20,7 @@ STEM: Final = "S"
 GAP: Final = "G"
 """The entry between two values of one field. It keeps a phrase within one value."""
 GAP_WORDS: Final = 100
+STEMS_MAX: Final = 50_000
 LETTER: Final = rb"[0-9A-Za-z_\x80-\xff]"
 WORD: Final = rb"(?:%b++|\\.)++" % LETTER
 """The expression for a word. A backslash makes any character a part of it."""
@@ -65,7 +67,25 @@ def stem_of(word: str, language: str) -> str:
     return _stem(word, language) if len(word) in _STEMMED_LENGTHS and not word.isdigit() else word
 
 
-def entries_of(texts: Sequence[bytes], field: Field, stop_words: frozenset[bytes], language: str) -> list[str]:
+class Stems(dict[str, str]):
+    """The stems for the different words of one document."""
+
+    def __init__(self, language: str) -> None:
+        self._language = language
+
+    def __missing__(self, word: str) -> str:
+        if len(self) >= STEMS_MAX:
+            raise CommandError(b"A document is limited to %d different words with stems" % STEMS_MAX)
+        stem = self[word] = stem_of(word, self._language)
+        return stem
+
+
+def marked(text: bytes, words: set[str], mark: Callable[[bytes], bytes]) -> bytes:
+    """Return a text in which ``mark`` has changed each of these words."""
+    return _WORDS.sub(lambda word: mark(word[0]) if folded(unescaped(word[0])) in words else word[0], text)
+
+
+def entries_of(texts: Sequence[bytes], field: Field, stop_words: frozenset[bytes], stems: Stems) -> list[str]:
     """Return the words of a text field in their order, with stems and gaps."""
     entries: list[str] = []
     for text in texts:
@@ -75,7 +95,7 @@ def entries_of(texts: Sequence[bytes], field: Field, stop_words: frozenset[bytes
             entries.append("")
         for word in words_of(text, stop_words):
             entries.append(word)
-            if field.is_stemmed and (stem := stem_of(word, language)) != word:
+            if field.is_stemmed and (stem := stems[word]) != word:
                 entries.append(STEM + stem)
     return entries
 

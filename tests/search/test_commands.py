@@ -11,6 +11,7 @@ import pytest
 
 from cluster import clock
 from cluster.search.index import Index
+from cluster.search.loading import Loader
 from tests.support.costs import counted_calls, traced_memory
 from tests.support.sessions import BenchClient, ServerHarness
 from tests.support.still_time import StillTime
@@ -111,6 +112,118 @@ def test_info_shows_the_definition(client: BenchClient) -> None:
     ]
     client.ask("HELLO", 3)
     assert decode(client.ask("FT.INFO", "i"))[b"attributes"][0][b"flags"] == [b"SORTABLE", b"NOSTEM"]
+
+
+def test_info_has_the_positions_that_node_redis_reads(client: BenchClient) -> None:
+    ask(client, "FT.CREATE i STOPWORDS 1 x SCHEMA v VECTOR FLAT 6 TYPE INT8 DIM 1 DISTANCE_METRIC L2")
+    ask(client, "HSET k v 1")
+    names = list(shown := info(client))
+    assert (
+        names[19:25] == b"hash_indexing_failures indexing percent_indexed gc_stats cursor_stats stopwords_list".split()
+    )
+    assert float(shown[b"vector_index_sz_mb"]) > float(shown[b"inverted_sz_mb"]) == 0
+
+
+@pytest.mark.parametrize(
+    ("option", "words"),
+    [
+        ("NOHL", ["a1", "HIGHLIGHT"]),
+        ("NOOFFSETS", ["a1", "HIGHLIGHT"]),
+        ("NOOFFSETS", ['"a1 a2"']),
+        ("NOOFFSETS", ["a1 a2", "SLOP", 0]),
+        ("NOOFFSETS", ["(a1 a2)=>{$inorder: true}"]),
+        ("NOFIELDS", ["@t:a1"]),
+        ("NOFIELDS", ["a1", "INFIELDS", 1, "t"]),
+    ],
+)
+def test_an_option_of_the_index_takes_its_feature_away(client: BenchClient, option: str, words: list[Any]) -> None:
+    ask(client, f"FT.CREATE i {option} SCHEMA t TEXT g TAG")
+    client.ask("HSET", "k", "t", "a1 a2", "g", "x")
+    assert found(client, "a2 a1 @g:{x}") == [b"k"]
+    reply = client.ask("FT.SEARCH", "i", *words)
+    assert reply.startswith(b"-") and option.encode() in reply
+
+
+@pytest.mark.parametrize(("option", "score"), [("", b"3"), ("NOFREQS", b"1")])
+def test_nofreqs_counts_a_word_once(client: BenchClient, option: str, score: bytes) -> None:
+    ask(client, f"FT.CREATE i {option} SCHEMA t TEXT")
+    ask(client, "HSET k t x,x,x")
+    assert decode(ask(client, "FT.SEARCH i x NOCONTENT WITHSCORES SCORER DISMAX")) == [1, b"k", score]
+
+
+def test_no_expired_field_matches_before_the_sweep(client: BenchClient, still_time: StillTime) -> None:
+    ask(client, "DEBUG SET-ACTIVE-EXPIRE 0")
+    ask(client, CREATE)
+    fill(client, 1100)
+    client.pipeline(*(("HPEXPIRE", f"d:{n}", 10, "FIELDS", 1, "n") for n in range(1100)))
+    ask(client, "HPEXPIRE d:0 20 FIELDS 1 t")
+    still_time.pass_ms(10)
+    assert found(client, "@n:[0 inf]") == []
+    assert b"d:0" in found(client, "@t:{t0}")
+    still_time.pass_ms(10)
+    assert b"d:0" not in found(client, "@t:{t0}")
+    assert info(client)[b"max_doc_id"] == 3301  # One indexing for each write and expiry, none for a query.
+
+
+def test_a_page_costs_nothing_for_keys_that_expire_later(client: BenchClient, still_time: StillTime) -> None:
+    ask(client, CREATE)
+    fill(client, 1000)
+    ask(client, "PEXPIRE d:0 10")
+    found(client)
+    with counted_calls(900):
+        assert ask(client, "FT.SEARCH i * LIMIT 0 0") == b"*1\r\n:1000\r\n"
+    still_time.pass_ms(10)
+    assert ask(client, "FT.SEARCH i * LIMIT 0 0") == b"*1\r\n:999\r\n"
+
+
+def test_sortby_takes_numbers_from_the_index(client: BenchClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    ask(client, CREATE)
+    fill(client, 20)
+    monkeypatch.delattr(Loader, "load")
+    assert decode(ask(client, "FT.SEARCH i * NOCONTENT SORTBY n DESC LIMIT 0 2")) == [20, b"d:19", b"d:18"]
+    ask(client, "FT.CREATE j ON JSON SCHEMA $.n AS n NUMERIC")
+    client.ask("JSON.MSET", "a", "$", '{"n":[10,1]}', "b", "$", '{"n":[9,20]}')
+    assert decode(ask(client, "FT.SEARCH j * NOCONTENT SORTBY n")) == [2, b"b", b"a"]
+
+
+def test_a_query_leaves_no_cycle(client: BenchClient) -> None:
+    ask(client, "FT.CREATE i SCHEMA t TEXT")
+    ask(client, "HSET k t word")
+    ask(client, "FT.SEARCH i word")
+    gc.collect()
+    ask(client, "FT.SEARCH i word|wo* HIGHLIGHT")
+    assert gc.collect() == 0
+
+
+@pytest.mark.parametrize(
+    "words", [["|".join(["-x*"] * 1000), "LIMIT", 0, 0], ["x", "LIMIT", 0, 1]], ids=["match", "score"]
+)
+def test_the_time_limit_ends_the_work(client: BenchClient, still_time: StillTime, words: list[Any]) -> None:
+    ask(client, "FT.CREATE i SCHEMA t TEXT")
+    client.pipeline(*(("HSET", n, "t", "x") for n in range(3000)))
+    found(client)
+    client.ask("INFO", "memory")  # The node measures new values once.
+    still_time.per_look_ms = 1
+    with counted_calls(200_000 if len(words[0]) > 1 else 20_000):
+        assert client.ask("FT.SEARCH", "i", *words, "TIMEOUT", 20, "DIALECT", 2) == b"-Timeout limit was reached\r\n"
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("run HIGHLIGHT", ["a", "<b>Running</b>, <b>runs</b> & the Café", "b", "<b>run</b> far", "g", "run"]),
+        ("run VERBATIM HIGHLIGHT RETURN 1 title", ["title", "Running, runs & the Café"]),
+        (
+            "café|far HIGHLIGHT FIELDS 1 title TAGS [ ] RETURN 2 title b",
+            ["title", "Running, runs & the [Café]", "b", "run far"],
+        ),
+        ("fa*|-run HIGHLIGHT RETURN 3 b AS c", ["c", "run <b>far</b>"]),
+    ],
+)
+def test_highlight_marks_the_words_of_the_query(client: BenchClient, line: str, expected: list[str]) -> None:
+    ask(client, "FT.CREATE i SCHEMA a AS title TEXT b TEXT g TAG")
+    client.ask("HSET", "k", "a", "Running, runs & the Café", "b", "run far", "g", "run")
+    assert decode(ask(client, f"FT.SEARCH i {line}"))[2] == [word.encode() for word in expected]
 
 
 def test_alter_indexes_the_new_field_of_old_documents(client: BenchClient, still_time: StillTime) -> None:
