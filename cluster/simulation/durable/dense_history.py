@@ -58,7 +58,8 @@ class DenseHistory(DurableHistory):
     def ended(self, server: SimulatedServer) -> None:
         assert isinstance(server, DurableNode)
         settings = server.settings
-        has_saved = server.process.exit_code == 0 and bool(settings.save)
+        stop = server.server.stopping.options  # As in Redis, a shutdown that begins during a load saves nothing.
+        has_saved = server.process.exit_code == 0 and bool(settings.save) and not (stop and stop.save is False)
         is_complete = server.has_synced_file if settings.appendonly else has_saved
         if is_complete and settings.appendonly == self.world.settings["appendonly"] and not server.is_loading:
             self._saved[server.index] = {

@@ -176,7 +176,7 @@ class SimulatedServer(Host):
     def shut_down(self) -> None:
         """Send SIGTERM. The process ends some time later, or refuses."""
         if self.is_running:
-            self._owes_shutdown = self.is_starting
+            self._owes_shutdown = self.is_starting or self.is_loading
             self.process.send_signal(signal.SIGTERM)
             self.process.run_now()
 
