@@ -27,9 +27,9 @@ def _patterns(client: Session, argv: list[bytes], needed: int) -> list[bytes] | 
     if client.user.is_unrestricted:
         return None
     commands, own_name = client.server.commands, argv[0].lower()
-    row = commands.find(own_name) or next(
-        each for each in commands.by_name.values() if each.name == own_name
-    )  # Renamed.
+    renamed = (each for each in commands.by_name.values() if each.name == own_name)
+    if (row := commands.find(own_name) or next(renamed, None)) is None:  # rename-command has removed it.
+        return []
     patterns = []
     for selector in client.user.selectors:
         has_database = selector.databases is None or client.db.index in selector.databases

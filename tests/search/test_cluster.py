@@ -271,3 +271,66 @@ def test_a_restore_brings_the_indexes_of_a_backup_back() -> None:
 
     assert names(second) == [b"i", b"younger"]
     assert ask(second, ["FT.SEARCH", "a", *SEARCH[2:]]) == FOUND
+
+
+@pytest.mark.parametrize("rules", ["+@search -ft.search -ft.dropindex", "+@all db=1"])
+def test_the_internal_commands_give_no_user_a_further_command_or_database(rules: str) -> None:
+    first = start(1, compatible_with="valkey-9.1", cluster_databases=2).nodes[0]
+    assert ask(first, CREATE, ["ACL", "SETUSER", "app", "on", ">word", "~*", *rules.split()]) == b"OK"
+    login: list[list[Word]] = [["SELECT", int("db=" in rules)], ["AUTH", "app", "word"]]
+    checksum = shard.checksum_of(first.server.search.followers[b"i"].definition)
+
+    for name, carried in ((b"FT._PART", b"FT.SEARCH"), (b"FT._PURGE", b"FT._PURGE")):
+        question = msgspec.msgpack.encode(Question([carried, b"i", b"*"], checksum, None, b"\xff" * 2048))
+        assert ask(first, *login, [name, question])[:6] == "NOPERM"
+    assert ask(first, ["DBSIZE"]) == len(KEYS)
+
+
+def test_nodes_can_ask_with_the_user_that_the_error_names() -> None:
+    world = start(2, masteruser="nodes", masterauth="word")
+    for node in world.nodes:
+        ask(node, ["ACL", "SETUSER", "nodes", "on", ">word", "+@search", "~*"])
+
+    assert ask(world.nodes[0], CREATE, SEARCH) == FOUND
+    assert ask(world.nodes[0], ["FT.DROPINDEX", "i", "DD"]) == b"OK"
+
+
+@pytest.mark.parametrize("master", ["without slots", "that has started empty"])
+def test_the_flush_of_a_master_that_serves_no_keys_drops_no_index(master: str) -> None:
+    world = start(2, 1, appendonly=False, save="")
+    first, flushed, *_ = world.nodes
+    ask(first, CREATE)
+    if master == "without slots":
+        flushed = world.add_node()
+        world.run_until(lambda: not flushed.is_starting, 1000)
+        world.meet(flushed, first)
+        world.run_until(lambda: flushed.server.search is not None and not flushed.state.health, 9000)
+    else:
+        world.partition([world.nodes[3]])
+        flushed.kill()
+        flushed.start()
+        world.run_until(lambda: not flushed.is_starting and flushed.state.lacks_data, 1000)
+
+    assert ask(flushed, ["FLUSHALL"]) == b"OK"
+
+    assert [names(flushed), names(first)] == [[b"i"]] * 2
+
+
+@pytest.mark.slow
+def test_a_durable_client_sees_no_uncommitted_write_of_another_shard() -> None:
+    world = start(2, 2, DurableWorld, durable_writes="on-request")
+    first, second = world.nodes[:2]
+    ask(first, CREATE, SEARCH)
+    world.run(500)
+    replicas = [node for node in world.nodes if node.state.myself.master is node.state.find(second.node_id)]
+    world.partition(replicas)
+    assert ask(second, ["HSET", "d{a}", "n", 99]) == 1
+
+    assert ask(first, SEARCH)[-1] == b"d{a}"
+    replies: list[Any] = []
+    Connection(first, PORT).send([["CLIENT", "DURABLE", "ON"], SEARCH], replies.extend)
+    world.run(200)
+    assert not replies
+    world.heal()
+    world.run_until(lambda: bool(replies), 9000)
+    assert replies[-1][-1] == b"d{a}"

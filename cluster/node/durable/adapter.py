@@ -162,6 +162,9 @@ class DurableMode(ShardHooks):
     def check_promise(self) -> None:
         pass
 
+    def has_promised(self, client: Session) -> bool:
+        return client.is_durable
+
     def holds_reply(self, client: Session) -> bool:
         client.is_durable_once = True
         return True

@@ -29,6 +29,10 @@ class ShardHooks:
         """Raise CommandError if no client can ask for replies that wait for a majority."""
         raise CommandError(b"ERR CLIENT DURABLE needs durable-writes on-request or yes")
 
+    def has_promised(self, client: Session) -> bool:
+        """Return whether a client has asked for replies that wait for a majority."""
+        return False
+
     def holds_reply(self, client: Session) -> bool:
         """Let the reply to an order wait for a majority. Return False if the shard has no such wait."""
         client.is_durable_once = False

@@ -167,9 +167,19 @@ class Sharing:
         return self._confirm(client, indexes, reply)
 
     def data_flushed(self, client: Session) -> bytes | None:
-        """Drop the indexes on all nodes after a client's flush of database 0. Return OK, or block the client."""
-        indexes = self.indexes
-        if indexes is None or client.is_master_link or self._server.loader.is_loading:
+        """Drop the indexes on all nodes after a client's flush of database 0. Return OK, or block the client.
+
+        An operator also flushes a master that has started empty, or that has no slots. That drops nothing.
+        """
+        indexes, state = self.indexes, self._ctx.state
+        if indexes is None or self._server.loader.is_loading:
+            return OK
+        is_outside = not state.myself.slot_count and any(node.slot_count for node in state.nodes.values())
+        if client.is_master_link:  # The records may be ahead of the stream, or behind it.
+            self._step_soon()
+            return OK
+        if is_outside or state.lacks_data:
+            indexes.tend()
             return OK
         with contextlib.suppress(CommandError):  # The keys are gone in any case, and the replicas must get that.
             if names := indexes.engine.records.values():

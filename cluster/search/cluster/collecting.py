@@ -35,7 +35,7 @@ RETRIES_MAX: Final = 50
 _RANGES_SHOWN: Final = 8
 _IN_TRANSACTION: Final = b"ERR A transaction or script cannot use an index that spans several shards"
 _NO_LOGIN: Final = (
-    b"refuses this node's login. Set masterauth and masteruser on all nodes, for a user with +ft._part +ft._purge ~*,"
+    b"refuses this node's login. Set masterauth and masteruser on all nodes, for a user with +@search ~*,"
     b" or set cluster-share-users yes"
 )
 _LASTING: Final = {
@@ -62,7 +62,8 @@ class _Collection:
     def __init__(self, client: Session, question: Question, finish: Finish) -> None:
         assert client.server.cluster is not None
         self._client, self._server, self._state = client, client.server, client.server.cluster
-        self._question, self._finish = question, finish
+        self._question = msgspec.structs.replace(question, needs_commit=client.server.shard.has_promised(client))
+        self._finish = finish
         self._missing = ALL_SLOTS
         self._targets: dict[int, str] = {}
         """The masters that the next round asks in place of the owners of these slots."""

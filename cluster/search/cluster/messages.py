@@ -24,6 +24,8 @@ class Question(msgspec.Struct, frozen=True):
     """The slots among ``slots`` whose owner has answered, and has named this master as the target of their move."""
     skipped: frozenset[bytes] = frozenset()
     """The keys for which such owners have answered."""
+    needs_commit: bool = False
+    """True if the client has sent CLIENT DURABLE ON. A durable shard then answers once its part is committed."""
 
 
 class Answer(msgspec.Struct, frozen=True):

@@ -1,7 +1,7 @@
 """A master's side of a query: the slots for which it can answer, and its part for them.
 
-Permissions The asking node names the key patterns of its client. Its own login must be allowed all keys, so the command
-            gives nobody a further key, and a narrow login makes no result partial.
+Permissions The asking node names the key patterns of its client. Its own login must be allowed the carried command on
+            all keys. So nobody gains a key or a command, and a narrow login makes no result partial.
 """
 
 from __future__ import annotations
@@ -138,11 +138,14 @@ def ft__part(client: Session, argv: list[bytes]) -> bytes | None:
     if len(question.argv) < 3 or question.argv[0] not in _PARTS or command_for(question) != client.last_command.upper():
         raise CommandError(errors.SYNTAX)
     is_purge = question.argv[0] == PURGE
-    if (writable_patterns if is_purge else readable_patterns)(client, [client.last_command]) is not None:
-        raise CommandError(b"NOPERM this command needs the permission for all keys")
+    carried = [b"FT.DROPINDEX", *question.argv[1:]] if is_purge else question.argv
+    if client.db.index or (writable_patterns if is_purge else readable_patterns)(client, carried) is not None:
+        raise CommandError(b"NOPERM this command needs the permission for %b on all keys of database 0" % carried[0])
     if question.argv[0] != INFO and catalog_of(server).wait_until_built(client, question.argv[1]):
         return None
     client.prevent_propagation = True
+    if question.needs_commit:
+        server.shard.holds_reply(client)
     return bulk(msgspec.msgpack.encode(answer(server, question)))
 
 
