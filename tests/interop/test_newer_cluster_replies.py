@@ -32,7 +32,7 @@ FOR_BOTH = f"""
     CLUSTER SETSLOT 1 STABLE TIMEOUT 5; CLUSTER SETSLOT 1 STABLE TIMEOUT; CLUSTER SETSLOT 1 STABLE TIMEOUT -1
     CLUSTER SETSLOT 1 STABLE TIMEOUT x; CLUSTER SETSLOT 1 STABLE x; CLUSTER SETSLOT 1 NODE
     CONFIG SET cluster-announce-human-nodename a#b; CONFIG SET cluster-announce-client-ipv4 x
-    CONFIG SET availability-zone z cluster-announce-client-ipv4 10.1.1.1 cluster-announce-client-port 9
+    CONFIG SET cluster-announce-client-ipv4 10.1.1.1 cluster-announce-client-port 9 availability-zone z
     CONFIG SET cluster-announce-port 8 cluster-announce-bus-port 7
     CLUSTER FORGET {OTHER}; CLUSTER FORGET {OTHER}; CLUSTER FORGET {SHARD}; CLUSTER SLOTS; CLUSTER SHARDS; CLUSTER NODES
 """
