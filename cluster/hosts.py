@@ -13,6 +13,11 @@ _MEMBER: Final = re.compile(r"(?:\[([0-9a-f:.]+)\]|([\w.-]{1,253}|[0-9a-f:.]+)):
 _NAME: Final = re.compile(r"[\w.-]*")
 
 
+def without_colons(text: str) -> str:
+    """Return a text with addresses as a value of CLUSTER INFO. redis-py refuses a line with a second colon."""
+    return text.replace(": ", "; ").replace(":", "/")
+
+
 def is_announceable(text: str) -> bool:
     """Return whether a text is one IP address or host name, without a port. An empty text announces no host."""
     if _NAME.fullmatch(text):

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.gossip.effects import Log, LogLevel
+from cluster.hosts import without_colons
 from cluster.settings import NO_TOKEN
 
 OTHER_TOKEN: Final = "it has another cluster-token"
@@ -50,7 +51,7 @@ class Refusals:
         if self.count or mode != "none":
             yield f"cluster_token:{mode}"
             yield f"cluster_token_refusals:{self.count}"
-            yield f"cluster_token_refused_by:{','.join(self._recent(now_ms))}"
+            yield f"cluster_token_refused_by:{without_colons(','.join(self._recent(now_ms)))}"
 
     def _recent(self, now_ms: int) -> dict[str, int]:
         return {address: at_ms for address, at_ms in self._called_ms.items() if now_ms - at_ms < RECENT_MS}

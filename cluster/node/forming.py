@@ -17,6 +17,7 @@ from cluster.forming.cards import Stage
 from cluster.forming.engine import Forming
 from cluster.gossip.messages import Message, MessageType, Module
 from cluster.gossip.sockets import host_bytes
+from cluster.hosts import without_colons
 from cluster.machine import MACHINE
 
 if TYPE_CHECKING:
@@ -49,7 +50,7 @@ class FormingAdapter:
         """Return the lines for CLUSTER INFO."""
         engine = self.engine
         fields = {"state": engine.stage.value, "entry": engine.entry, "waits": engine.reason}
-        return "".join(f"cluster_members_{name}:{value}\r\n" for name, value in fields.items())
+        return "".join(f"cluster_members_{name}:{without_colons(value)}\r\n" for name, value in fields.items())
 
     def tick(self) -> None:
         """Run the engine, and begin the lookups that it wants."""

@@ -104,7 +104,7 @@ def test_refusals_are_all_counted_and_seldom_logged() -> None:
     assert list(refusals.info_lines([NO_TOKEN], 1)) == []
     assert [len(refusals.note("10.0.0.1", 17000, OTHER_TOKEN, 1)) for _ in range(3)] == [1, 0, 0]
     assert sum(len(refusals.note(f"10.0.1.{host}", None, OTHER_TOKEN, 1)) for host in range(50)) == LINES_MAX - 1
-    lines = ["cluster_token:required", "cluster_token_refusals:53", "cluster_token_refused_by:10.0.0.1:17000"]
+    lines = ["cluster_token:required", "cluster_token_refusals:53", "cluster_token_refused_by:10.0.0.1/17000"]
     assert list(refusals.info_lines([A], 1)) == lines
     assert list(refusals.info_lines([A], 1 + RECENT_MS))[-1] == "cluster_token_refused_by:"
     assert refusals.note("10.0.0.1", 17000, OTHER_TOKEN, 1 + LOG_PERIOD_MS)

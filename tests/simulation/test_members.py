@@ -9,6 +9,7 @@ import pytest
 
 from cluster.causes import CLUSTER_STOPPER
 from cluster.errors import CommandError
+from cluster.hosts import without_colons
 from cluster.node.forming import LOOKUPS_MAX
 from cluster.simulation.machines.node import SimulatedNode
 from cluster.simulation.machines.server import DIR, PORT
@@ -39,13 +40,14 @@ def formed(masters: int, replicas: int, **settings: int | str) -> MembersWorld:
 
 def field(node: SimulatedNode, name: str) -> str:
     lines = node.command("CLUSTER", "INFO").decode().splitlines() if node.has_started else ()
-    return next((line.partition(":")[2] for line in lines if line.startswith(f"cluster_members_{name}:")), "")
+    fields = dict(line.split(":") for line in lines if line.startswith("cluster_members_"))  # As redis-py does.
+    return fields.get(f"cluster_members_{name}", "")
 
 
 def await_reason(node: SimulatedNode, words: str) -> None:
     """Wait until the log and CLUSTER INFO name a cause."""
     node.world.run_until(lambda: any(words in line for line in node.log), LIMIT_MS)
-    assert words in field(node, "waits")
+    assert without_colons(words) in field(node, "waits")
 
 
 def lose_disks(world: MembersWorld, *nodes: SimulatedNode) -> None:
@@ -65,7 +67,7 @@ def test_six_members_form_the_cluster_of_create_in_spite_of_the_delay_for_copies
     masters = [node.state.myself for node in world.nodes if node.state.myself.is_master]
     assert [(node.config_epoch, node.slot_count) for node in masters] == [(1, 5461), (3, 5462), (5, 5461)]
     assert all(master.replicas[0].ip != world.nodes[2 * zone + 1].ip for zone, master in enumerate(masters))
-    assert [field(node, "entry") for node in world.nodes] == [f"node{index}:{PORT}" for index in range(6)]
+    assert [field(node, "entry") for node in world.nodes] == [f"node{index}/{PORT}" for index in range(6)]
 
 
 @pytest.mark.parametrize(
@@ -283,7 +285,7 @@ def test_an_empty_node_at_the_outdated_address_of_a_silent_member_does_not_repla
     emptied.start()
     world.run(5000)
 
-    assert (field(emptied, "state"), field(emptied, "entry")) == ("empty", f"{moved.name}:{PORT}")
+    assert (field(emptied, "state"), field(emptied, "entry")) == ("empty", f"{moved.name}/{PORT}")
     world.publish(moved, 0)
     world.publish(emptied, 0)
     world.heal()

@@ -10,6 +10,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import info_field
 from cluster.admin.errors import Refused
 from cluster.admin.nodes.view import ClusterNode
+from cluster.hosts import without_colons
 
 
 def demands_token(cluster_info: str) -> bool:
@@ -40,4 +41,4 @@ def _kept_apart(nodes: Sequence[ClusterNode]) -> Iterator[tuple[ClusterNode, Clu
 
 
 def _bus_address(node: ClusterNode) -> str:
-    return f"{resolve_ip(node.address.host)}:{node.bus_port or node.address.port + BUS_PORT_OFFSET}"
+    return without_colons(f"{resolve_ip(node.address.host)}:{node.bus_port or node.address.port + BUS_PORT_OFFSET}")
