@@ -101,6 +101,10 @@ class Series:
             ):
                 foreign.append(name)
                 console.line(f"{self._at(name)} stays: it is no backup of this cluster, or has other files too")
+            elif manifest.created_unix_ms > unix_ms():  # If it counted, it would displace the recent backups.
+                console.warn(
+                    f"*** WARNING: {self._at(name)} is newer than this machine's clock. It stays, and does not count."
+                )
             elif len(kept) < keep:
                 if not self._has_all_bytes(name, manifest):
                     console.warn(f"*** WARNING: {self._at(name)} is damaged, and does not count.")

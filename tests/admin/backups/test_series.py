@@ -78,6 +78,17 @@ def test_only_backups_of_this_cluster_are_deleted(run: Run, node: Server, tmp_pa
     assert set(folders(tmp_path)[:-1]) == foreign
 
 
+def test_backups_of_a_clock_that_was_ahead_displace_no_others(run: Run, tmp_path: Path) -> None:
+    run(2)
+    ahead = folders(tmp_path)[0].rename(tmp_path / "backup-29990101T000000Z")
+    manifest = ahead / "manifest.json"
+    manifest.write_text(manifest.read_text().replace('"created_unix_ms": ', '"created_unix_ms": 3'))
+
+    warning = f"*** WARNING: {ahead} is newer than this machine's clock. It stays, and does not count.\n"
+    assert [run(2) for _ in range(3)] == [(0, warning)] * 3
+    assert folders(tmp_path)[2:] == [ahead]
+
+
 def test_a_single_server_keeps_its_own_backups(run: Run, tmp_path: Path) -> None:
     run(1)
     with OurNode() as single:
