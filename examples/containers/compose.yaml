@@ -8,6 +8,7 @@ x-node: &node
     --cluster-members node-0:6379 node-1:6379 node-2:6379 --cluster-replicas 2
     --cluster-plain-port 6380 --metrics-port 9121
   secrets: [hashslot.conf]
+  init: true # Process 1 would miss a SIGTERM while it starts.
   restart: unless-stopped
   stop_grace_period: 10m # A master passes its role on, and saves.
   healthcheck: # `up --wait` returns when the cluster serves.

@@ -34,6 +34,7 @@ spec:
     metadata: {labels: {app: hashslot}}
     spec:
       terminationGracePeriodSeconds: 600 # After SIGTERM, a master passes its role on, and saves.
+      shareProcessNamespace: true # Process 1 would miss a SIGTERM while it starts.
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
