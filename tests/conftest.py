@@ -20,6 +20,7 @@ import cluster
 import hashslot
 from cluster import clock
 from cluster.keyspace.reclaim import RECLAIMER
+from cluster.persistence.added_types import met_types
 from hashslot.processes import ForkServer
 from tests.persistence.kernel import with_kernel
 from tests.support import processes
@@ -153,6 +154,13 @@ def still_time(monkeypatch: pytest.MonkeyPatch) -> StillTime:
     monkeypatch.setattr(clock.SOURCE, "unix_ns", still.time_ns)
     monkeypatch.setattr(clock.SOURCE, "sleep", still.sleep)
     return still
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _no_values_of_earlier_files() -> None:
+    """Reset what all servers of a process share: the values that wait to be freed, and the added types in use."""
+    RECLAIMER.drain(60_000_000)
+    met_types.clear()
 
 
 @pytest.fixture

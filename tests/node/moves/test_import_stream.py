@@ -148,6 +148,7 @@ def test_a_source_loads_only_what_the_target_is_known_to_lack(target: Node) -> N
         ("noeviction", ("EX", 1000), False),
     ],
 )
+@pytest.mark.usefixtures("own_reclaimer")
 def test_a_full_target_evicts_its_own_keys_as_its_policy_allows(
     target: Node, policy: str, expiry: tuple[Argument, ...], evicts: bool
 ) -> None:
