@@ -98,6 +98,8 @@ def _tested_build() -> Iterator[None]:
 def _without_old_objects() -> None:
     """Free the previous file's garbage. Hide all other objects, such as the collected tests, from the collector."""
     gc.collect()
+    RECLAIMER.drain(60_000_000)  # All servers of a process share these two.
+    met_types.clear()
     gc.freeze()
 
 
@@ -154,13 +156,6 @@ def still_time(monkeypatch: pytest.MonkeyPatch) -> StillTime:
     monkeypatch.setattr(clock.SOURCE, "unix_ns", still.time_ns)
     monkeypatch.setattr(clock.SOURCE, "sleep", still.sleep)
     return still
-
-
-@pytest.fixture(scope="module", autouse=True)
-def _no_values_of_earlier_files() -> None:
-    """Reset what all servers of a process share: the values that wait to be freed, and the added types in use."""
-    RECLAIMER.drain(60_000_000)
-    met_types.clear()
 
 
 @pytest.fixture
