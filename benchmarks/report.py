@@ -31,6 +31,8 @@ SHOWN: Final = {
         ("`SET` with TLS", "tls", "SET, -P 1"),
         ("wait for a `GET`, the slowest of 100 requests", "latency", "GET, -c 50, p99"),
         ("a script with 200,000 calls", "scripts", "read and write strings"),
+        ("processor time of `INFO` on a node of a cluster", "monitoring", "INFO default, -P 1"),
+        ("a scrape of `/metrics`, beside one of redis_exporter", "monitoring", "scrape"),
         ("`JSON.SET` of 1 kB, processor time beside {peer}", "json", "JSON.SET, -P 1"),
         ("`JSON.GET` of 1 kB, processor time beside {peer}", "json", "JSON.GET, -P 1"),
         ("tag query with ten results in 100,000 documents, beside ours in 10,000", "search", "tag query"),
