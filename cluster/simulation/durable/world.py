@@ -44,7 +44,9 @@ class DurableWorld(World):
             if end.is_outbound and isinstance(end.host, DurableNode):
                 self.scheduler.guarded(self.checker.on_stream_data, end.host, data)
             elif word := self.misspelled.get(end.peer.host):
-                data = data.replace(word, word[:-1] + b"_", 1)
+                # The replica of an ordinary shard would skip the command, as in Redis.
+                if isinstance(end.host, DurableNode) and end.host.shard.is_active:
+                    data = data.replace(word, word[:-1] + b"_", 1)
         return self._tamper_with_bus(end, data)
 
     def spell_right(self, replica: Host) -> None:
