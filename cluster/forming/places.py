@@ -175,6 +175,9 @@ def _row_of_newcomer(survey: Survey, source: Card, me: Card, replicas: int, heir
     waiting = survey.empty_nodes(rows)
     before = [entry for entry, node_id in waiting.items() if node_id in heirs.values() or entry < me.entry]
     before += [card.entry for card in survey.members() if card.stage is not Stage.MEMBER or card.node_id not in placed]
+    # The cluster already knows such a node, so its answer is outdated, and its row may lack its shard.
+    named = [survey.cards[row.node_id] for row in rows if row.node_id in survey.cards]
+    before += [card.entry for card in named if card.stage is Stage.EMPTY]
     if before:
         return f"waiting for {before[0]} to join first"
     heads = [row for row in rows if row.is_master and (row.slots or row.is_heard)]

@@ -359,6 +359,8 @@ def test_new_members_form_a_shard_while_the_others_have_the_shorter_list() -> No
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("scenario", "seed"), [("founding", 90), ("founding", 132), ("healing", 1), ("in-time", 1)])
+@pytest.mark.parametrize(
+    ("scenario", "seed"), [("founding", 90), ("founding", 132), ("founding", 20976), ("healing", 1), ("in-time", 1)]
+)
 def test_a_cluster_forms_among_faults(scenario: str, seed: int) -> None:
     run(plan_run(f"members-{scenario}", seed))
