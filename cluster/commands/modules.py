@@ -59,7 +59,7 @@ _SEARCH: Final[dict[str, tuple[int, str, list[KeySpec], str, str]]] = {
     "ft.drop": (-2, "write", [], "commands", "Delete an index and its documents"),
     "ft.dropindex": (-2, "write", [], "commands", "Delete an index"),
     "ft.info": (-2, "readonly", [], "commands", "Describe an index"),
-    # What a master of Redis sends to its replicas, and writes to its append-only file.
+    # A master of Redis sends these commands to its replicas, and writes them to its append-only file.
     "ft._aliasaddifnx": (3, _GROWS, [], "commands", "Add an alias unless it exists"),
     "ft._aliasdelifx": (2, "write", [], "commands", "Remove an alias if it exists"),
     "ft._alterifnx": (-2, _GROWS, [], "commands", "Add fields to an index unless they exist"),

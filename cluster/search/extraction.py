@@ -23,7 +23,7 @@ _SHOWN_BYTES: Final = 100
 
 
 class Document(NamedTuple):
-    """What an index gets of a key."""
+    """The contents of a key that an index needs."""
 
     values: Values
     score: float

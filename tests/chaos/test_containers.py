@@ -26,7 +26,7 @@ EXAMPLES = REPOSITORY / "examples" / "containers"
 @pytest.fixture
 def containers(tmp_path: Path) -> Iterator[Containers]:
     """Provide a network, and the secrets that the page's commands make."""
-    if reason := machines_missing():
+    if reason := machines_missing():  # Network namespaces need `ip` and privileges. In CI, a skip is a failure.
         pytest.skip(reason)
     page = (REPOSITORY / "docs" / "how-to" / "run-in-containers.md").read_text()
     script = next(block for block in re.findall(r"```sh\n(.*?)```", page, re.DOTALL) if "openssl" in block)

@@ -52,7 +52,7 @@ class SharedUsers(SharedKind):
         self._has_warned = False
         self._configured = {user.name: describe_user(user) for user in self._acl.users() if is_shared(user.name)}
         """The configured users that no record has replaced in this process."""
-        if self._is_open():  # Nobody has configured this user, so it must not win against a password.
+        if self._is_open():  # No operator has configured this user, so it must not win against a password.
             del self._configured[DEFAULT_NAME]
         records = self.engine.records
         if records.by_name:

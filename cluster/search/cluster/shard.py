@@ -1,7 +1,7 @@
 """A master's side of a query: the slots for which it can answer, and its part for them.
 
 Permissions The asking node names the key patterns of its client. Its own login must be allowed the carried command on
-            all keys. So nobody gains a key or a command, and a narrow login makes no result partial.
+            all keys. So no client gains a key or a command, and a narrow login makes no result partial.
 """
 
 from __future__ import annotations
