@@ -142,23 +142,23 @@ class SnapshotSender:
         path = self._saving.path()
         try:
             file = MACHINE.files.open_file(path, "rb")  # Closed by the task that sends it.
+            size = MACHINE.files.fstat(file.fileno()).st_size  # The file can be cut before the task begins.
         except OSError as failure:
             self._server.log.warning(f"SYNC failed. Can't open/stat DB after BGSAVE: {failure.strerror}")
             return False
-        self._server.nursery.start_soon(self._send_file, replica, file)
+        self._server.nursery.start_soon(self._send_file, replica, file, size)
         return True
 
-    async def _send_file(self, replica: Replica, file: BinaryIO) -> None:
+    async def _send_file(self, replica: Replica, file: BinaryIO, size: int) -> None:
         self._server.reactor.tasks_at_work += 1
         try:
-            await self._send_whole_file(replica, file)
+            await self._send_whole_file(replica, file, size)
         finally:
             self._server.reactor.tasks_at_work -= 1
 
-    async def _send_whole_file(self, replica: Replica, file: BinaryIO) -> None:
+    async def _send_whole_file(self, replica: Replica, file: BinaryIO, left: int) -> None:
         server = self._server
         with file:
-            left = MACHINE.files.fstat(file.fileno()).st_size
             server.replication.send(replica, b"$%d\r\n" % left)
             while left:
                 try:
