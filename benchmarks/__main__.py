@@ -9,6 +9,8 @@ from __future__ import annotations
 import argparse
 import datetime
 import sys
+import time
+import traceback
 from collections.abc import Callable
 
 from benchmarks import (
@@ -58,6 +60,7 @@ def main() -> int:
         print(f"benchmarks compare with redis-server: {reason}", file=sys.stderr)
         return 1
     build, status = report.our_build(), 0
+    failed: list[str] = []
     for name, measure in measurements(options.quick).items():
         if options.names and name not in options.names:
             continue
@@ -65,11 +68,21 @@ def main() -> int:
             print(f"{name} is not measured: {reason}", file=sys.stderr)
             status = 1 if options.names else 0
             continue
-        section = measure(progress_for(name))
+        began = time.monotonic()
+        try:
+            section = measure(progress_for(name))
+        except Exception:
+            traceback.print_exc()
+            failed.append(name)
+            continue
+        progress_for(name)(f"took {time.monotonic() - began:.0f} s")
         print("", name, section.command, section.remark, "", *report.table(section), sep="\n", flush=True)
         if not options.quick:
             save(name, section, report.conditions(build, datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d")))
             write_pages()
+    if failed:
+        print(f"These parts have failed, and keep their old figures: {' '.join(failed)}", file=sys.stderr)
+        return 1
     return status
 
 
@@ -81,30 +94,30 @@ def write_pages() -> None:
 
 def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
     """Return the function for each section, by the name of its file."""
-    scale, few, many = (0.1, 1, 3) if quick else (1.0, 5, 11)
+    scale, few, many = (0.1, 1, 3) if quick else (1.0, 3, 11)
     return {
         "commands": lambda progress: commands.measure(few, scale, progress),
-        "everyday": lambda progress: everyday.measure(min(few, 3), scale, progress),
+        "everyday": lambda progress: everyday.measure(few, scale, progress),
         "every-command": lambda progress: everyday.measure_commands(scale, progress),
-        "monitoring": lambda progress: monitoring.measure(max(few, 3), scale, progress),
+        "monitoring": lambda progress: monitoring.measure(3, scale, progress),
         "cluster-mode": lambda progress: throughput.measure(few, scale, progress),
         "tls": lambda progress: encrypted.measure(few, scale, progress),
-        "cache": lambda progress: cache.measure(min(few, 3), scale, progress),
-        "cache-rates": lambda progress: cache.measure_rates(min(few, 3), scale, progress),
+        "cache": lambda progress: cache.measure(few, scale, progress),
+        "cache-rates": lambda progress: cache.measure_rates(few, scale, progress),
         "cache-waits": lambda progress: cache.measure_waits(scale, progress),
         "replicated": lambda progress: replicated.measure(few, scale, progress),
         "durable": lambda progress: durable.measure(few, scale, progress),
-        "passed-on": lambda progress: passed_on.measure(min(few, 3), scale, progress),
+        "passed-on": lambda progress: passed_on.measure(few, scale, progress),
         "latency": lambda progress: latency.measure(few, scale, progress),
         "scripts": lambda progress: scripts.measure(few, scale, progress),
-        "json": lambda progress: documents.measure(min(few, 3), scale, progress),
-        "search": lambda progress: search.measure(min(few, 3), scale, progress),
+        "json": lambda progress: documents.measure(few, scale, progress),
+        "search": lambda progress: search.measure(few, scale, progress),
         "key-memory": lambda progress: key_memory.measure(scale, progress),
         "memory": lambda progress: footprint.measure_memory(few, progress),
         "start": lambda progress: footprint.measure_start(many, progress),
         "persistence": lambda progress: persistence.measure(0.05 if quick else 1.0, progress),
         "outage": lambda progress: availability.measure(few, progress),
-        "sentinel": lambda progress: sentinel_outage.measure(1 if quick else 10, progress),
+        "sentinel": lambda progress: sentinel_outage.measure(1 if quick else 5, progress),
         "lost-machine": lambda progress: lost_machine.measure(1 if quick else 7, progress),
         "resharding": lambda progress: resharding.measure(1 if quick else 3, scale, progress),
         "whole-moves": lambda progress: resharding.measure_whole_moves(1 if quick else 3, scale, progress),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import signal
 import time
-from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from benchmarks.figures import Progress, Row, Section
@@ -26,7 +26,7 @@ KINDS: tuple[Kind, Kind] = ("ours", "real")
 
 
 def measure(repetitions: int, progress: Progress) -> Section:
-    """End a master of a new cluster, `repetitions` times for each kind and signal, one after the other."""
+    """End a master of a new cluster, `repetitions` times for each kind and signal."""
     return Section(
         command="a client that writes all the time, default timeouts",
         unit="s",
@@ -34,18 +34,19 @@ def measure(repetitions: int, progress: Progress) -> Section:
         remark=(
             "Three masters, one replica each; a writer on the killed master's slots that follows redirections. The "
             "longest time without an acknowledged write. The writer waits one second for a reply, then asks another "
-            f"node. {repetitions} clusters of each kind for each signal."
+            f"node. {repetitions} clusters of each kind for each signal. Clusters that wait for the node timeout run "
+            "at the same time."
         ),
     )
 
 
 def _row(ending: signal.Signals, repetitions: int, progress: Progress) -> Row:
-    outages: dict[Kind, list[float]] = defaultdict(list)
-    for repetition in range(repetitions):
-        for kind in KINDS if repetition % 2 == 0 else KINDS[::-1]:
-            outages[kind].append(outage(kind, ending))
-        last = ", ".join(f"{kind} {outages[kind][-1]:.2f} s" for kind in KINDS)
-        progress(f"{repetition + 1}/{repetitions}  {ending.name}: {last}")
+    outages: dict[Kind, list[float]] = {}
+    for kind in KINDS:
+        waits_for_timeout = kind == "real" or ending is signal.SIGSTOP
+        with ThreadPoolExecutor(repetitions if waits_for_timeout else 1) as pool:
+            outages[kind] = list(pool.map(outage, [kind] * repetitions, [ending] * repetitions))
+        progress(f"{ending.name}, {kind}: " + ", ".join(f"{seconds:.2f} s" for seconds in outages[kind]))
     return Row(ending.name, outages["ours"], outages["real"])
 
 

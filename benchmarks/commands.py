@@ -12,7 +12,7 @@ from tests.support.servers import KINDS, Kind, Server
 # The order is redis-benchmark's, because some tests remove the elements that earlier ones added.
 TESTS = ["ping_inline", "ping_mbulk", "set", "get", "incr", "lpush", "rpush", "lpop", "rpop", "sadd", "hset", "spop"]
 TESTS += ["zadd", "zpopmin", "lrange_100", "lrange_300", "lrange_500", "lrange_600", "mset"]
-REQUESTS = {1: 60_000, 16: 160_000}
+REQUESTS = {1: 30_000, 16: 120_000}
 # These tests make fewer requests: big replies take long, and spop and zpopmin must not empty their key.
 FEWER = {"spop": 2, "zpopmin": 2, "mset": 3, "lrange_100": 3, "lrange_300": 8, "lrange_500": 12, "lrange_600": 14}
 PREPARATION = "needed to benchmark"

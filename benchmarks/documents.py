@@ -17,7 +17,7 @@ from benchmarks.throughput import CLIENTS, cpu_seconds
 from tests.support.servers import OurNode, RealValkey9, Server
 
 MODULE_VARIABLE = "HASHSLOT_VALKEY_JSON"
-REQUESTS = 100_000
+REQUESTS = 40_000
 KEYS = 1000
 """So few that every JSON.GET finds its key."""
 DOCUMENT = json.dumps(

@@ -9,7 +9,7 @@ from benchmarks.throughput import CLIENTS, KEYS, Measured, cpu_seconds, redis_be
 from tests.support.certificates import shared_certificates, tls_server
 
 TESTS = ("set", "get")
-REQUESTS = {1: 100_000, 16: 400_000}
+REQUESTS = {1: 40_000, 16: 200_000}
 
 
 def measure(repetitions: int, scale: float, progress: Progress) -> Section:

@@ -10,7 +10,7 @@ from benchmarks.figures import Progress, Row, Section
 from benchmarks.throughput import KEYS
 from tests.support.servers import KINDS, Kind, Server
 
-REQUESTS = {1: 30_000, 50: 100_000, 1000: 100_000}
+REQUESTS = {1: 10_000, 50: 50_000, 1000: 50_000}
 """By the number of clients."""
 PERCENTILES = {1: (50.0, 99.0), 50: (99.0, 99.9), 1000: (99.0, 99.9)}
 _DISTRIBUTION = re.compile(r"^([\d.]+)% <= ([\d.]+) milliseconds", re.MULTILINE)

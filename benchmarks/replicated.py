@@ -11,7 +11,7 @@ from tests.support.servers import KINDS, Kind, Server
 from tests.support.waiting import eventually
 
 TESTS = ("set", "incr", "lpush")
-REQUESTS = {1: 60_000, 16: 300_000}
+REQUESTS = {1: 30_000, 16: 120_000}
 SETTINGS = {"one replica": 1, "two replicas": 2, "appendonly yes": 0}
 """The number of replicas for each row. Without replicas, the master writes an append-only file."""
 

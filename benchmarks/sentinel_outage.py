@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 import time
-from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
 
 from benchmarks.figures import Progress, Row, Section
 from tests.support.sentinels import NAME, SentinelGroup
@@ -23,7 +23,7 @@ PING_SECONDS = 1.0
 
 
 def measure(repetitions: int, progress: Progress) -> Section:
-    """Kill the master of a new group, `repetitions` times for each kind and setting, alternately."""
+    """Kill the master of a new group, `repetitions` times for each kind and setting."""
     return Section(
         command=f"a client that writes all the time; `crash-timeout {CRASH_TIMEOUT_MS}`, which is off by default",
         unit="s",
@@ -31,19 +31,19 @@ def measure(repetitions: int, progress: Progress) -> Section:
         remark=(
             "One master, two replicas, three Sentinels with quorum 2; a writer that asks the Sentinels for the master "
             f"whenever a write fails. From the last acknowledged write to the next one. {repetitions} groups of each "
-            "kind for each setting: our Sentinels with our nodes, redis-sentinel with redis-server."
+            "kind for each setting: our Sentinels with our nodes, redis-sentinel with redis-server. The groups of "
+            "redis-sentinel wait for their timeout, and run at the same time."
         ),
     )
 
 
 def _row(down_after_ms: int, repetitions: int, progress: Progress) -> Row:
-    outages: dict[Kind, list[float]] = defaultdict(list)
-    for repetition in range(repetitions):
-        for kind in KINDS if repetition % 2 == 0 else KINDS[::-1]:
-            outages[kind].append(outage(kind, down_after_ms))
-        last = ", ".join(f"{kind} {outages[kind][-1]:.2f} s" for kind in KINDS)
-        progress(f"{repetition + 1}/{repetitions}  down-after-milliseconds {down_after_ms}: {last}")
-    return Row(f"down-after-milliseconds {down_after_ms}", outages["ours"], outages["real"])
+    name, outages = f"down-after-milliseconds {down_after_ms}", {}
+    for kind in KINDS:
+        with ThreadPoolExecutor(repetitions if kind == "real" else 1) as pool:
+            outages[kind] = list(pool.map(outage, [kind] * repetitions, [down_after_ms] * repetitions))
+        progress(f"{name}, {kind}: " + ", ".join(f"{seconds:.2f} s" for seconds in outages[kind]))
+    return Row(name, outages["ours"], outages["real"])
 
 
 def outage(kind: Kind, down_after_ms: int) -> float:

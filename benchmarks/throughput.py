@@ -23,7 +23,7 @@ TESTS = ("set", "get", "incr", "mset", "ping")
 MSET = ["MSET", *[word for _ in range(10) for word in ("key:{tag}:__rand_int__", "xxx")]]
 SINGLE_TESTS = {test: ["-t", test] for test in ("set", "get", "incr", "ping_inline", "ping_mbulk")} | {"mset": MSET}
 """redis-benchmark's arguments for each test, where ping is two of them."""
-REQUESTS = {1: 200_000, 16: 800_000}
+REQUESTS = {1: 30_000, 16: 160_000}
 TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 
 Measured = dict[tuple[str, int, Kind], list[float]]
