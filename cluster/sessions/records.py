@@ -1,13 +1,14 @@
 """The replies of the real servers to COMMAND, as tools/record_command_table.py recorded them.
 
 A record is the list that COMMAND INFO gives for a command. The file of a newer server has only the records that differ
-from those of Redis 7.0.
+from those of Redis 7.0. All servers of a process share the records, so no caller may change one.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
@@ -69,16 +70,17 @@ BORROWED_ARITIES: Final = {b"zrank": -3, b"zrevrank": -3}
 """Commands that take more arguments than their record says, because they have an option of Redis 8.0."""
 
 
-def changed_records(dialect: str) -> list[Record]:
+@cache
+def changed_records(dialect: str) -> tuple[Record, ...]:
     """Return the commands that Redis 7.0 lacks or describes otherwise."""
-    records: list[Record] = json.loads(_CHANGES[dialect])
-    return records
+    return tuple(json.loads(_CHANGES[dialect]))
 
 
-def own_records(dialect: str) -> list[Record]:
+@cache
+def own_records(dialect: str) -> tuple[Record, ...]:
     """Return the commands of the dialect's real server."""
     by_name = {record[0].lower(): record for record in (*json.loads(_OF_REDIS_7_0), *changed_records(dialect))}
-    return [by_name[name] for name in sorted(by_name)]
+    return tuple(by_name[name] for name in sorted(by_name))
 
 
 def borrowed_records() -> list[Record]:
@@ -86,14 +88,14 @@ def borrowed_records() -> list[Record]:
     return [record for record in flatten(changed_records(REDIS_8_0)) if record[0].lower() in LENT_BY_REDIS_8]
 
 
-def flatten(records: list[Record]) -> Iterator[Record]:
+def flatten(records: Iterable[Record]) -> Iterator[Record]:
     """Iterate over commands and their subcommands."""
     for record in records:
         yield record
         yield from record[9]
 
 
-def with_additions(records: list[Record], additions: list[Record]) -> list[Record]:
+def with_additions(records: Iterable[Record], additions: list[Record]) -> list[Record]:
     """Add commands and subcommands, or replace those of the same name."""
     by_name = {record[0].lower(): record for record in records}
     for addition in additions:
@@ -101,8 +103,8 @@ def with_additions(records: list[Record], additions: list[Record]) -> list[Recor
         if not bar:
             by_name[container] = addition
         elif container in by_name:
-            siblings = by_name[container][9]
-            siblings[:] = [*(record for record in siblings if record[0] != addition[0]), addition]
+            *fields, siblings = by_name[container]
+            by_name[container] = [*fields, [*(record for record in siblings if record[0] != addition[0]), addition]]
         else:
             raise RuntimeError(f"a subcommand without its container: {addition[0]}")
     return [by_name[name] for name in sorted(by_name)]

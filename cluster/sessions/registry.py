@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Callable, Iterable, Iterator
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.dialects.table import DIALECTS, VALKEY_9_1
@@ -236,7 +237,7 @@ class Command:
         self.acl_categories: list[str] = categories
         self.acl_names: tuple[bytes, ...] = (self.name,)
         """The commands that ACL rules must allow; other ones if ACL rules cannot name this command."""
-        self.flags = _union(flags, declared)
+        self.flags: int = _union(tuple(flags), declared)
         self.has_keys = bool(specs)
         self.implies_asking: bool = "asking" in flags
         self.is_write: bool = "write" in flags
@@ -311,7 +312,8 @@ class Command:
         self.latencies = []
 
 
-def _union(names: list[str], declared: tuple[int, ...]) -> int:
+@cache
+def _union(names: tuple[str, ...], declared: tuple[int, ...]) -> int:
     """Join the recorded flags with those of the declaration."""
     flags = 0
     for name in names:
@@ -470,11 +472,16 @@ def read_records(dialect: str) -> list[list[Any]]:
     importlib.import_module("cluster.commands.modules")
     later = {*recorded.LENT_BY_REDIS_8_8, *recorded.ONLY_REPLICATED}
     declared = [
-        each.metadata.record(name)
+        _declared_record(each.metadata, name)
         for name, each in _declarations.items()
         if each.metadata is not None and not each.metadata.permissions and name not in later
     ]
     return recorded.with_additions(recorded.own_records(dialect), declared)
+
+
+@cache
+def _declared_record(metadata: Metadata, name: str) -> list[Any]:
+    return metadata.record(name)
 
 
 def module_commands() -> list[str]:
@@ -486,7 +493,7 @@ def _records_of_redis_8_8(names: Iterable[str]) -> list[list[Any]]:
     """Return the metadata that the handlers declare, or else Valkey's record of the same command."""
     of_valkey = {record[0]: record for record in recorded.changed_records(VALKEY_9_1)}
     return [
-        of_valkey[name] if (metadata := _declarations[name].metadata) is None else metadata.record(name)
+        of_valkey[name] if (metadata := _declarations[name].metadata) is None else _declared_record(metadata, name)
         for name in names
     ]
 

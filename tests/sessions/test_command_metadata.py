@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.dialects.table import REDIS_7_0
+from cluster.dialects.table import DIALECTS, REDIS_7_0
+from cluster.node.sentinel.command_table import sentinel_records
 from cluster.sessions.key_positions import InvalidKeys, _find, key_positions
+from cluster.sessions.records import changed_records, own_records
 from cluster.sessions.registry import CommandTable, Flag, load_command_table, recorded_names
 from tests.support.servers import OurNode
 
@@ -122,3 +124,12 @@ def test_renaming_what_does_not_exist_stops_the_start() -> None:
         node.launch()
         assert node.wait_exit() == 1
         assert ">>> 'rename-command nosuch x'\nNo such command in rename-command" in node.log_text()
+
+
+@pytest.mark.parametrize("dialect", DIALECTS)
+def test_no_table_changes_the_records_that_all_servers_of_a_process_share(dialect: str) -> None:
+    load_command_table(dialect)
+    sentinel_records(dialect)
+
+    assert changed_records(dialect) == changed_records.__wrapped__(dialect)
+    assert own_records(dialect) == own_records.__wrapped__(dialect)

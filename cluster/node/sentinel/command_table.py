@@ -27,9 +27,11 @@ def sentinel_records(dialect: str, *, is_strict: bool = False) -> list[Any]:
     for record in own[0][9]:
         if record[0] == _TAKES_COORDINATED and not is_strict:
             record[1] = -abs(record[1])
-    shared = [record for record in read_records(dialect) if record[0] in _FROM_NODE]
-    for record in shared:
-        record[9] = [subrecord for subrecord in record[9] if subrecord[0] not in _ONLY_OF_NODES]
+    shared = [
+        [*record[:9], [subrecord for subrecord in record[9] if subrecord[0] not in _ONLY_OF_NODES]]
+        for record in read_records(dialect)
+        if record[0] in _FROM_NODE
+    ]
     return sorted([*shared, *own], key=lambda row: row[0])
 
 
