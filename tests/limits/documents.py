@@ -1,0 +1,42 @@
+"""The limits of JSON documents."""
+
+from __future__ import annotations
+
+from unittest.mock import patch
+
+from tests.limits.rows import MIB, capped, refused, row
+from tests.support.sessions import ServerHarness
+
+
+def refused_json(name: str, document: str, *request: str) -> None:
+    """Register a row that a command exceeds in a document. The first JSON command imports its code."""
+    refused(name, *request, before=("JSON.SET", "k", "$", document))
+
+
+refused_json("nesting of a [JSON document](json.md#limits)", "1", "JSON.SET", "k", "$", "[" * 129 + "]" * 129)
+refused_json("path in a document", "1", "JSON.GET", "k", "a" * 16385)
+refused_json("filters and other parts of a path", "1", "JSON.GET", "k", "$" + "[?@]" * 17)
+refused_json("regular expression in a path", '["a"]', "JSON.GET", "k", f"$[?@=~'{'a' * 513}']")
+
+
+@row("time of the regular expressions of a JSON command")
+def _slow_expression() -> None:
+    """The limit is a hundredth here, to save time."""
+    with ServerHarness() as bench, patch("cluster.documents.patterns.MATCHING_MS_MAX", 10):
+        client = bench.connect()
+        client.ask("JSON.SET", "k", "$", f'["{"a" * 60}b"]')
+        reply = client.ask("JSON.GET", "k", "$[?@=~'^(a|aa)+$']")
+    assert reply == b"-ERR the regular expressions need more than 10 ms\r\n"
+
+
+refused_json("work of a JSON command", str([0] * 10_000), "JSON.GET", "k", "INDENT", " " * 30_000)
+
+
+@row("JSON document, with the new values of a command")
+def _large_document() -> None:
+    """The limit is a hundredth here, to save time."""
+    with ServerHarness() as bench, patch("cluster.documents.editing.DOCUMENT_BYTES_MAX", 64 * MIB // 100):
+        client = bench.connect()
+        client.ask("JSON.SET", "k", "$", str([0] * 100))
+        reply = capped(lambda: client.ask("JSON.SET", "k", "$[*]", f'"{"x" * 10_000}"'))
+    assert reply == b"-ERR a JSON document cannot have more than %d bytes\r\n" % (64 * MIB)

@@ -1,0 +1,202 @@
+"""The limits of the cluster bus, of replies from other nodes, and of the state that nodes share."""
+
+from __future__ import annotations
+
+import random
+import struct
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+from unittest.mock import Mock
+
+import attrs
+import pytest
+
+from cluster.errors import BusError, CommandError, ConfigError
+from cluster.gossip.effects import CloseLink
+from cluster.gossip.entrance import Entrance
+from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
+from cluster.gossip.seal import Seal
+from cluster.gossip.wire import MAX_PACKET_BYTES, MAX_SHORT_PACKET_BYTES, Discarded, FrameDecoder, encode
+from cluster.history import events, journal
+from cluster.node.monitoring import event_file
+from cluster.node.sentinel.connections import REPLY_BYTES_MAX as SENTINEL_REPLY_BYTES_MAX
+from cluster.resp.replies import NESTING_MAX, InvalidReply, ReplyReader
+from cluster.sentinel.hello_message import parse as parse_hello
+from cluster.settings import Settings
+from cluster.sharing.records import LimitError, Records
+from cluster.slots.moves import Moves
+from tests.limits.rows import MIB, capped, error_in, raises, row
+from tests.node.config.config_support import loaded
+from tests.support.cluster_bus import PEER, message
+from tests.support.engines import EngineHarness, logged, of_kind
+
+
+def packet(kind: MessageType, length: int, **changes: Any) -> bytes:
+    """Return the header of a packet that claims to have this length."""
+    data = encode(Message(attrs.evolve(message(kind).header, **changes), EMPTY))
+    return data[:4] + struct.pack(">I", length) + data[8:]
+
+
+def breaks_the_link(name: str, data: bytes) -> None:
+    @row(name)
+    def feed() -> None:
+        with pytest.raises(BusError):
+            capped(lambda: list(FrameDecoder().feed(data)))
+
+
+breaks_the_link(
+    "packet of the cluster bus with a message for subscribers", packet(MessageType.PUBLISH, MAX_PACKET_BYTES + 1)
+)
+breaks_the_link("any other packet of the cluster bus", packet(MessageType.PING, MAX_SHORT_PACKET_BYTES + 1))
+
+
+@row("packet from an unknown node")
+def _packet_from_an_unknown_node() -> None:
+    decoder = FrameDecoder()
+    assert list(decoder.feed(packet(MessageType.PUBLISH, MAX_PACKET_BYTES))) == []
+    assert decoder.sender == PEER  # The bus compares it with the known nodes, see test_bus.py.
+
+
+@row("connections to the bus that have not proven their token or certificate")
+def _unproven_connections() -> None:
+    member, *strangers = [Mock(**{"getsockname.return_value": ("10.0.0.1", 1)}) for _ in range(259)]
+    arrivals = [(member, ("10.0.0.2", 1)), *((sock, ("10.0.0.3", 1)) for sock in strangers), BlockingIOError]
+    for sock in (member, *strangers):
+        sock.recv.side_effect = BlockingIOError
+    listener = Mock(**{"accept.side_effect": arrivals})
+    entrance = Entrance(Mock(nodes=["myself"]), Settings(cluster_token=(b"a" * 16,)), Mock(), [listener], None, Mock())
+    entrance.open(Mock())
+    entrance.pump()
+    assert [sock for sock in (member, *strangers) if sock.close.called] == strangers[:1]
+
+
+@raises("record on a link with a [token](cluster-token.md)", BusError)
+def _record() -> None:
+    Seal(b"a", b"b").unwrap(struct.pack(">I", 64 * 1024 + 1))
+
+
+@raises("`cluster-members`", ConfigError)
+def _members() -> None:
+    loaded("cluster-enabled yes\ncluster-members " + " ".join(f"node-{number}:6379" for number in range(257)))
+
+
+@raises("`cluster-token-file`", ConfigError)
+def _token_file() -> None:
+    with TemporaryDirectory() as folder:
+        Path(folder, "token").write_bytes(b"a" * 4097)
+        loaded(f"cluster-token-file {folder}/token")
+
+
+@row("extension of a packet")
+def _extension_of_a_packet() -> None:
+    data = packet(MessageType.PING, 2264, mflags=MessageFlags.EXT_DATA)
+    data = data[:174] + b"\0\1" + data[176:]
+    [item] = capped(lambda: list(FrameDecoder().feed(data + struct.pack(">IHH", 1 << 31, 0, 0))))
+    assert isinstance(item, Discarded)
+
+
+@row("epoch")
+def _epoch() -> None:
+    bench = EngineHarness()
+    peer = bench.peer("a")
+    effects = capped(lambda: bench.hear(peer, MessageType.PING, current_epoch=1 << 63))
+    assert "impossible epoch" in logged(effects)[0]
+
+
+@row("data waiting for a link")
+def _data_waiting_for_a_link() -> None:
+    bench = EngineHarness(cluster_link_sendbuf_limit=1000)
+    link = bench.peer("a").link
+    assert link is not None
+    link.send_buffer_allocated_bytes = 1001
+    assert [close.link for close in of_kind(bench.tick(), CloseLink)] == [link]
+
+
+def read_reply(data: bytes, **limits: int) -> object:
+    reader = ReplyReader(**limits)
+    reader.feed(data)
+    return reader.gets()
+
+
+@row("reply to a Sentinel")
+def _reply_to_a_sentinel() -> None:
+    with pytest.raises(InvalidReply, match="too long"):
+        capped(lambda: read_reply(b"$4194304\r\n", reply_bytes_max=SENTINEL_REPLY_BYTES_MAX))
+
+
+@row("reply to `redis-cluster-cli`")
+def _reply_to_the_cli() -> None:
+    with pytest.raises(InvalidReply, match="too long"):
+        capped(lambda: read_reply(b"$1073741824\r\n"))
+
+
+@row("line of a reply")
+def _line_of_a_reply() -> None:
+    with pytest.raises(InvalidReply, match="line"):
+        capped(lambda: read_reply(b"-" + b"a" * 65537))
+
+
+@row("elements of a reply")
+def _elements_of_a_reply() -> None:
+    with pytest.raises(InvalidReply, match="too many elements"):
+        capped(lambda: read_reply(b"*10000001\r\n"))
+
+
+@row("nesting of a server's reply")
+def _nesting_of_a_servers_reply() -> None:
+    with pytest.raises(InvalidReply, match="nested"):
+        capped(lambda: read_reply(b"*1\r\n" * (NESTING_MAX + 1)))
+
+
+@row("hello message of a Sentinel")
+def _hello_message() -> None:
+    fields = ["127.0.0.1", "26379", "a" * 40, "1", "m", "127.0.0.1", "6379", "1"]
+    assert parse_hello(",".join(fields)) is not None
+    assert capped(lambda: parse_hello(",".join(fields * 1000))) is None
+    fields[3] = str(1 << 63)
+    assert parse_hello(",".join(fields)) is None
+
+
+@row("open [moves of slots](whole-moves.md) at one master")
+def _open_moves() -> None:
+    copies = Mock(**{"refusal.return_value": b""})
+    owners = Mock(**{"open_slots_error.return_value": b""})
+    moves = Moves(Settings(), owners, copies, Mock(**{"is_loading.return_value": False}), random.Random(0))
+    with pytest.raises(CommandError, match=error_in("open [moves of slots](whole-moves.md) at one master")):
+        capped(lambda: moves.start([(1 << slot, "a" * 40) for slot in range(257)], 0))
+
+
+@row("[events](monitoring.md#events) of a node")
+def _events() -> None:
+    kept, node = journal.Journal(), events.Party("a" * 101)
+    for at_ms in range(101):
+        kept.put(events.Event(events.Kind.FAILOVER, at_ms, node, voters=(node,) * 17))
+    oldest, *others = events.decode_all(kept.lines())
+    assert (oldest.at_ms, len(others), len(oldest.voters), len(oldest.node.node_id)) == (1, 99, 16, 100)
+
+
+@row("`nodes.conf.events`")
+def _file_of_events() -> None:
+    line = events.encode(events.Event(events.Kind.STARTED, 1, events.Party("a")))
+    with TemporaryDirectory() as folder:
+        event_file.write_events(f"{folder}/file", [line, bytes(4 * MIB), line])
+        assert len(event_file.read_events(f"{folder}/file")) == 1
+
+
+@row("[shared](shared-users.md) users, or libraries")
+def _shared_records() -> None:
+    records = Records()
+    records.put(records.changed({b"%d" % number: b"" for number in range(10_000)}, "a"))
+    with pytest.raises(LimitError, match="10000"):
+        records.changed({b"more": b""}, "a")
+    assert records.changed({b"0": None, b"more": b""}, "a")
+
+
+@row("one shared user or library; all of a kind")
+def _shared_bytes() -> None:
+    records = Records()
+    records.put(records.changed({b"%d" % number: bytes(MIB) for number in range(7)}, "a"))
+    for value, limit in ((bytes(MIB + 1), MIB), (bytes(MIB), 8 * MIB)):
+        with pytest.raises(LimitError, match=str(limit)):
+            records.changed({b"more": value}, "a")

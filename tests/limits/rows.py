@@ -1,0 +1,92 @@
+"""The rows of docs/reference/limits.md, and the functions that register a try for one."""
+
+from __future__ import annotations
+
+import re
+import tracemalloc
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cluster.errors import HashslotError
+from tests.support.costs import counted_calls
+from tests.support.sessions import ServerHarness
+
+DOCUMENT = Path(__file__).parents[2] / "docs" / "reference" / "limits.md"
+MEMORY_MAX_BYTES = 4 << 20
+CALLS_MAX = 100_000
+MIB = 1 << 20
+
+TRIES: dict[str, Callable[[], object]] = {}
+"""For each row of the tables, by its first column: a function that exceeds the limit and checks the refusal."""
+Try = Callable[[], object]
+
+
+def row(name: str) -> Callable[[Try], Try]:
+    """Register a function for a row."""
+
+    def register(function: Try) -> Try:
+        assert name not in TRIES
+        TRIES[name] = function
+        return function
+
+    return register
+
+
+def documented_rows() -> list[tuple[str, str]]:
+    """Return the first and the third column of the tables of sizes."""
+    sizes = DOCUMENT.read_text().partition("\n## Sizes\n")[2]
+    cells = [line.split("|") for line in sizes.splitlines() if line.startswith("| ")]
+    return [(each[1].strip(), each[3].strip()) for each in cells if each[1].strip() != "input"]
+
+
+ROWS = dict(documented_rows())
+
+
+def capped(action: Callable[[], Any], memory_bytes: int = MEMORY_MAX_BYTES) -> Any:
+    """Return the result of ``action``. Fail if it needs much memory or makes many calls."""
+    tracemalloc.start()
+    try:
+        with counted_calls(CALLS_MAX):
+            result = action()
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert peak < memory_bytes, f"{peak} bytes"
+    return result
+
+
+def error_in(name: str) -> str:
+    """Return the error text that the table names for a row, up to its variable part."""
+    text = re.search(r"`([^`…(]+[^`… (])", ROWS[name])
+    assert text is not None
+    return text[1]
+
+
+def refused(name: str, *request: str | bytes | int, before: tuple[Any, ...] = (), **settings: Any) -> None:
+    """Register a row that a command exceeds. ``before`` is sent first."""
+
+    @row(name)
+    def ask() -> None:
+        with ServerHarness(**settings) as bench:
+            client = bench.connect()
+            if before:
+                client.ask(*before)
+            reply = capped(lambda: client.ask(*request))
+        assert reply.startswith(b"-" + error_in(name).encode()), reply
+
+
+def raises(name: str, error: type[HashslotError], memory_bytes: int = MEMORY_MAX_BYTES) -> Callable[[Try], Try]:
+    """Register a function that must raise ``error`` with the text of the row."""
+
+    def register(function: Try) -> Try:
+        @row(name)
+        def check() -> None:
+            with pytest.raises(error, match=re.escape(error_in(name))):
+                capped(function, memory_bytes)
+
+        return function
+
+    return register

@@ -1,0 +1,146 @@
+"""The limits of indexes and queries."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from functools import partial
+from typing import Any
+from unittest.mock import Mock, patch
+
+import pytest
+
+from cluster.errors import CommandError
+from cluster.search import matching
+from cluster.search.index import Index
+from cluster.search.query import parse_query
+from cluster.search.schema import parse_definition
+from tests.limits.rows import MIB, capped, error_in, refused, row
+from tests.search import test_cluster as search_cluster
+from tests.support.sessions import ServerHarness
+
+
+def left_out(name: str, kind: str, value: bytes) -> None:
+    """Register a row that a document of an index exceeds."""
+
+    @row(name)
+    def write() -> None:
+        with ServerHarness() as bench:
+            client = bench.connect()
+            client.ask("FT.CREATE", "i", "SCHEMA", "t", kind)
+            assert client.ask("HSET", "k", "t", value) == b":1\r\n"
+            assert error_in(name).encode() in client.ask("FT.INFO", "i")
+            assert client.ask("FT.SEARCH", "i", "*") == b"*1\r\n:0\r\n"
+
+
+left_out("texts and tags of a document in one index, with 32 bytes for each value", "TAG", b"x," * 125_000)
+left_out("different words of a document, without `NOSTEM` fields", "TEXT", b" ".join(b"%d" % n for n in range(50_001)))
+
+
+def refused_query(name: str, text: bytes, **smaller_limits: int) -> None:
+    """Register a row that a search query exceeds."""
+
+    @row(name)
+    def find() -> None:
+        index = Index(parse_definition([b"i", b"SCHEMA", b"t", b"TEXT", b"NOSTEM"]))
+        for number in range(101):
+            index.put(b"%d" % number, {b"t": [b"word%d" % number]})
+        with patch.dict(vars(matching), smaller_limits), pytest.raises(CommandError) as refusal:
+            index.find(parse_query(text, index.definition, {b"p": b"x" * MIB}, 2))
+        assert refusal.value.message.startswith(error_in(name).encode())
+
+
+refused_query("[query](search-queries.md), with the parameters that stand for words", b"$p")
+refused_query("words and signs of a query", b'"%b"' % (b"x " * 32_768))
+refused_query("nesting of a query", b"-" * 65 + b"x")
+refused_query("wildcard or fuzzy word", b"w'%b'" % (b"*" * 257))
+refused_query("terms that one pattern finds", b"word*", EXPANSIONS_MAX=100)
+refused_query("work of a query", b"*x|" * 10 + b"x", STEPS_MAX=1000)
+
+
+INDEX = ("FT.CREATE", "i", "SCHEMA", "t", "TAG")
+VECTOR = ("VECTOR", "FLAT", 6, "TYPE", "INT8", "DISTANCE_METRIC", "L2", "DIM", 32769)
+TAGS = [word for number in range(1024) for word in (number, "TAG")]
+refused("definition of an index", "FT.CREATE", "j", "SCHEMA", "x" * MIB, "TAG", before=INDEX)
+refused("fields of an index", "FT.ALTER", "i", "SCHEMA", "ADD", *TAGS, before=INDEX)
+refused("dimensions of a vector field", "FT.ALTER", "i", "SCHEMA", "ADD", "v", *VECTOR, before=INDEX)
+refused("alias of an index", "FT.ALIASADD", "x" * 65537, "i", before=INDEX)
+
+
+@row("[indexes](search.md) and aliases together")
+def _index_names() -> None:
+    with ServerHarness() as bench:
+        client = bench.connect()
+        client.ask(*INDEX)
+        for number in range(9999):
+            bench.server.search.set_alias(b"%d" % number, b"i")
+        reply = client.ask("FT.CREATE", "j", *INDEX[2:])
+    assert reply.startswith(b"-" + error_in("[indexes](search.md) and aliases together").encode())
+
+
+def refused_result(
+    name: str, *options: str | int, command: str = "FT.AGGREGATE", earlier: int = 0, **patches: Any
+) -> None:
+    """Register a row that a query exceeds after ``earlier`` runs. ``patches`` lower limits, to save time."""
+
+    @row(name)
+    def ask() -> None:
+        with ServerHarness() as bench, contextlib.ExitStack() as stack:
+            client, request = bench.connect(), (command, "i", "*", *options)
+            client.pipeline(("FT.CREATE", "i", "SCHEMA", "t", "TAG"), ("HSET", "a", "t", "x"), ("HSET", "b", "t", "y"))
+            client.ask(command, "i", "*")
+            assert b"-" not in client.pipeline(*[request] * earlier)
+            for target, value in patches.items():
+                stack.enter_context(patch("cluster.search." + target.replace("__", "."), value))
+            reply = capped(lambda: client.ask(*request))
+        assert reply.startswith(b"-" + error_in(name).encode()), reply
+
+
+def _split_into(count: int) -> str:
+    return f"split('{','.join('x' * count)}')"
+
+
+_SLOW_CLOCK = Mock(monotonic_ms=partial(next, itertools.count(0, 2000)))
+refused_result("time of a [query](search-results.md#limits)", "LOAD", "*", "TIMEOUT", 10**6, parts__clock=_SLOW_CLOCK)
+refused_result("rows of a query in memory", "LOAD", "*", parts__RESULT_BYTES_MAX=500)
+refused_result("arguments of a query", *["VERBATIM"] * 98, requests__ARGUMENTS_MAX=100)
+refused_result("offset and count of its `LIMIT`", "LIMIT", 0, 1_000_001)
+refused_result(
+    "properties of `LOAD` or `GROUPBY`; arguments of `RETURN`", "RETURN", 3073, *"t" * 3073, command="FT.SEARCH"
+)
+refused_result("steps of `FT.AGGREGATE`", *["FILTER", "1"] * 65)
+refused_result("properties of its `SORTBY`", "SORTBY", 9, *["@t"] * 9)
+refused_result(
+    "groups of one row that has lists",
+    "APPLY",
+    _split_into(101),
+    "AS",
+    "a",
+    "APPLY",
+    "@a",
+    "AS",
+    "b",
+    "GROUPBY",
+    2,
+    "@a",
+    "@b",
+)
+refused_result("size of `RANDOM_SAMPLE`", "GROUPBY", 0, "REDUCE", "RANDOM_SAMPLE", 2, "@t", 1001)
+refused_result("expression of `APPLY` or `FILTER`", "FILTER", "1+" * 512 + "1")
+refused_result("nesting of an expression", "FILTER", "(" * 65 + "1" + ")" * 65)
+refused_result("string in a function", *["APPLY", "format('%s%s', @t, @t)", "AS", "t"] * 21)
+refused_result("strings from `split`, specifiers of `format`", "APPLY", _split_into(10_001))
+refused_result("cursors of an index", "WITHCURSOR", "COUNT", 1, earlier=128)
+refused_result("memory of all cursors", "WITHCURSOR", "COUNT", 1, earlier=2, cursors__CURSOR_BYTES_MAX=500)
+
+
+@row("wait of a [query for other shards](search-in-a-cluster.md)")
+def _other_shards() -> None:
+    """tests/search/test_cluster.py also tries the 10 s and the connections."""
+    world = search_cluster.start(2)
+    first, second = world.nodes
+    search_cluster.ask(first, search_cluster.CREATE)
+    second.kill()
+    began_ms = world.now_ms
+    assert search_cluster.ask(first, search_cluster.SEARCH).startswith("CLUSTERDOWN The result would lack")
+    assert 1000 <= world.now_ms - began_ms < 2000
