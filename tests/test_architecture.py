@@ -138,7 +138,10 @@ EXCEPTIONS = {
 def linux_names_in(path: Path) -> set[str]:
     """Return the names and folders of Linux in the code of a module. Docstrings do not count."""
     names = {*LINUX_FUNCTIONS, *(name for module in LINUX_ONLY.values() for name in module)}
-    nodes = list(ast.walk(ast.parse(path.read_text())))
+    source = path.read_text()
+    if not any(word.rstrip("/") in source for word in (*names, *LINUX_FOLDERS)):
+        return set()
+    nodes = list(ast.walk(ast.parse(source)))
     docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
     found = set()
     for node in nodes:
@@ -290,7 +293,7 @@ def test_few_files_ask_about_durable_mode() -> None:
         name
         for path in sorted(PACKAGE.rglob("*.py"))
         if not (name := path.relative_to(PACKAGE).as_posix()).startswith(DURABLE_FOLDERS)
-        if asks_about_durable_mode(path)
+        if "durab" in path.read_text().lower() and asks_about_durable_mode(path)
     ]
     assert "node/passes.py" in asking
     assert len(asking) <= 25, asking

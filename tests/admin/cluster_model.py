@@ -26,6 +26,30 @@ from cluster.admin.errors import CannotConnect, ConnectionLost
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 
 
+class Owners(dict[int, str]):
+    """A table from slots to node ids. It keeps its words for CLUSTER NODES until it changes."""
+
+    words: Mapping[str, list[str]] | None = None
+
+
+def _forgetting_words(change: Callable[..., Any]) -> Callable[..., Any]:
+    def method(owners: Owners, *arguments: Any) -> Any:
+        try:
+            return change(owners, *arguments)
+        finally:
+            owners.words = None
+
+    return method
+
+
+for _name in ("__setitem__", "__delitem__", "__ior__", "clear", "pop", "popitem", "setdefault", "update"):
+    setattr(Owners, _name, _forgetting_words(getattr(dict, _name)))
+
+
+def _as_owners(table: dict[int, str]) -> dict[int, str]:
+    return Owners(table)
+
+
 @attrs.define(eq=False, repr=False)  # The nodes contain one another, so a failed test would take minutes to print them.
 class ModelNode:
     """A node of the model: its role, its keys, and its own table of the cluster."""
@@ -34,7 +58,7 @@ class ModelNode:
     address: Address
     node_id: str
     known: dict[str, ModelNode] = attrs.field(factory=dict)
-    owners: dict[int, str] = attrs.field(factory=dict)  # slot → node id, as this node believes.
+    owners: dict[int, str] = attrs.field(factory=dict, converter=_as_owners)  # As this node believes.
     epoch: int = 0
     master_id: str | None = None
     migrating: dict[int, str] = attrs.field(factory=dict)
@@ -127,7 +151,8 @@ class ModelNode:
         return b"OK"
 
     def do_cluster_nodes(self, _command: Sequence[bytes]) -> Reply:
-        owned = _words_by_owner(self.owners)
+        assert isinstance(self.owners, Owners)
+        owned = self.owners.words = self.owners.words or _words_by_owner(self.owners)
         rows = [self._row(node, owned.get(node.node_id, [])) for node in self.cluster.in_order_of(self)]
         return "".join(rows).encode()
 
@@ -401,11 +426,13 @@ class ModelCluster:
         """Make a cluster from the slots of each master's address, and the master's address of each replica."""
         everybody = {node.node_id: node for node in self.nodes}
         by_address = {str(node.address): node for node in self.nodes}
+        owners: dict[int, str] = {}
+        for address, owned in slots.items():
+            owners.update(dict.fromkeys(owned, by_address[address].node_id))
         for epoch, node in enumerate(self.nodes, start=1):
             node.known.update(everybody)
             node.epoch = epoch
-            for address, owned in slots.items():
-                node.owners.update(dict.fromkeys(owned, by_address[address].node_id))
+            node.owners.update(owners)
         for replica, master in (replicas or {}).items():
             by_address[replica].master_id = by_address[master].node_id
 

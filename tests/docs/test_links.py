@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import re
 from collections import Counter
@@ -31,6 +32,7 @@ def prose(page: Path) -> str:
     return _FENCED_CODE.sub("", page.read_text())
 
 
+@functools.cache
 def anchors(page: Path) -> set[str]:
     """Return the anchors of the headings, as GitHub makes them: a repeated one gets -1, -2 and so on."""
     headings = re.findall(r"^#+ (.*)", prose(page), re.M)
