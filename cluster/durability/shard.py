@@ -170,7 +170,7 @@ class Shard:
     def join(self, charter: Charter) -> None:
         """Enter the shard of ``charter`` without a position. A node that returns to its shard keeps term and vote."""
         self._forget_data()
-        self.replication.state.places.forget()  # CLUSTER RESET empties the data set without a write in the stream.
+        self.replication.state.places.forget()  # Outside the shard, the data set may have changed without a write.
         if charter.shard_id != self.charter.shard_id:
             self.charter, self.term, self.voted_for = Charter(), 0, ""
         self.is_active = True

@@ -207,6 +207,17 @@ def test_a_member_that_was_reset_does_not_name_its_data_by_the_last_write_of_the
     assert replica.replication.state.last_write != master.replication.state.last_write
 
 
+def test_a_node_that_joins_names_its_data_by_no_earlier_place() -> None:
+    """The stream need not show all that has happened to the data set outside the shard."""
+    shard = written_shard()
+    master, replica, _ = shard.nodes
+    state = replica.replication.state
+    assert state.last_write.offset < state.master_repl_offset
+    replica.shard.leave()
+    replica.shard.join(master.shard.charter)
+    assert state.last_write == Place(state.replid, state.master_repl_offset)
+
+
 def test_the_bookmark_of_an_earlier_release_gives_a_position_but_no_history() -> None:
     shard = written_shard()
     before = copies(shard)

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
+import attrs
 import pytest
 
+from cluster.simulation.runs import ALL_SCENARIOS
 from tests.simulation.mutations import MUTATIONS, ROOT, Mutation
 from tests.simulation.mutations import __main__ as command
 
@@ -21,13 +25,19 @@ def test_the_mutation_changes_one_place_and_leaves_valid_code(mutation: Mutation
     compile(source.replace(mutation.old, mutation.new), mutation.file, "exec")
 
 
+def test_the_rows_name_scenarios_and_tests_that_exist() -> None:
+    assert {mutation.scenario for mutation in MUTATIONS} <= set(ALL_SCENARIOS)
+    for file, _, name in (mutation.test.partition("::") for mutation in MUTATIONS if mutation.test):
+        assert f"\ndef {name}(" in (ROOT / file).read_text()
+
+
 def test_a_copy_that_cannot_start_has_found_nothing(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     row = Mutation("broken", "cluster/simulation/__main__.py", "import argparse\n", "import no_such_module\n", "")
     monkeypatch.setattr(command, "MUTATIONS", [row])
 
-    assert command.main([]) == 1
+    assert command.main(["--jobs", "1"]) == 1
 
     assert "NOT FOUND: the simulator has ended without a failed seed" in capsys.readouterr().out
 
@@ -35,4 +45,17 @@ def test_a_copy_that_cannot_start_has_found_nothing(
 def test_a_seed_that_meets_an_undefined_name_has_found_nothing() -> None:
     failure = "seed 0, scenario random: NameError: name 'gone' is not defined"
 
-    assert command.objection(failure) == "the mutated code cannot run"
+    assert command.objection(MUTATIONS[0], failure) == "the mutated code cannot run"
+
+
+def test_a_seed_that_fails_without_the_mutation_has_found_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.simulation.__main__.run", Mock(side_effect=AssertionError))
+    failure = "seed 987654, scenario random: AssertionError: a write is lost"
+
+    assert command.objection(MUTATIONS[0], failure) == "this run fails without the mutation too"
+
+
+def test_a_test_that_cannot_start_has_found_nothing() -> None:
+    row = attrs.evolve(MUTATIONS[0], test="tests/test_gone.py")
+
+    assert command.objection(row, "exit code 4, 'not found'") == "pytest has ended without a failed test"

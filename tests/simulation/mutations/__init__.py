@@ -2,6 +2,7 @@
 
 Role        Each row of :data:`MUTATIONS` replaces a piece of source by a wrong one. The command applies one row at a
             time to a copy of the package, and runs seeds there until a check fails or the time is over.
+            A row that names a test runs that test instead.
 Tables      The rows are in ``subjects/``, one module for each subject.
 Use         ``make mutations MINUTES=10 ONLY=second-vote``, or ``python -m tests.simulation.mutations --list``.
 Units       Minutes and seconds of processor time, so that a busy machine finds as much as an idle one.

@@ -3,47 +3,89 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
+import functools
+import gc
+import io
 import os
 import re
 import resource
+import shlex
 import shutil
 import signal
 import subprocess
 import sys
 import tempfile
+from concurrent.futures import ProcessPoolExecutor, as_completed
 from pathlib import Path
 
+from cluster.simulation import __main__ as simulator
 from tests.simulation.mutations import MUTATIONS, ROOT, Mutation
 
 FIRST_SHARE = 0.4
 """The part of the time for the scenario that is tried first."""
 TIME_IS_OVER = (-signal.SIGXCPU, -signal.SIGKILL)
 """The exit codes of a simulator that has used all its time."""
-SIMULATOR = [sys.executable, "-m", "cluster.simulation", "--runs-to-shorten", "0", "--compatible-with", "redis-7.0"]
+OPTIONS = ["--runs-to-shorten", "0", "--compatible-with", "redis-7.0"]
+FAILED_SEED = re.compile(r"seed (\d+), scenario ([\w-]+):")
+FAILED_TEST = "FAILED "
 
 
 def find(mutation: Mutation, seconds: float) -> tuple[str, float]:
-    """Run seeds with this mutation. Return the failure, or nothing, and the seconds that it took."""
+    """Run seeds or a test with this mutation. Return the failure, or nothing, and the seconds that it took."""
     with tempfile.TemporaryDirectory(prefix="hashslot-mutation-") as folder:
         shutil.copytree(ROOT / "cluster", Path(folder, "cluster"))  # With its bytecode, which saves seconds.
         mutation.apply(Path(folder))
         began_s = _child_seconds()
-        failure = _simulate(folder, seconds * FIRST_SHARE, "--scenario", mutation.scenario, str(mutation.seed))
-        failure = failure or _simulate(folder, seconds * (1 - FIRST_SHARE))
+        if mutation.test:
+            failure = _run_test(Path(folder), mutation.test)
+        else:
+            failure = _simulate(folder, seconds * FIRST_SHARE, "--scenario", mutation.scenario, str(mutation.seed))
+            failure = failure or _simulate(folder, seconds * (1 - FIRST_SHARE))
         return failure, _child_seconds() - began_s
 
 
-def objection(failure: str) -> str:
+def objection(mutation: Mutation, failure: str) -> str:
     """Return why ``failure`` has not found the mutation, or nothing if it has."""
-    named = re.match(r"seed (\d+), scenario ([\w-]+):", failure)
-    if named is None:
+    if not failure:
+        return "no run has failed"
+    named = FAILED_SEED.match(failure)
+    if mutation.test and not failure.startswith(FAILED_TEST):
+        return "pytest has ended without a failed test"
+    if not mutation.test and named is None:
         return "the simulator has ended without a failed seed"
     if re.search(r"\b(NameError|ImportError|ModuleNotFoundError|SyntaxError)\b", failure):
         return "the mutated code cannot run"
-    command = [*SIMULATOR, "--seed", named[1], "--scenario", named[2]]
-    if subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode:
-        return "this run fails without the mutation too"
-    return ""
+    passes = _passes(named[1], named[2]) if named else not _run_test(ROOT, mutation.test)
+    return "" if passes else "this run fails without the mutation too"
+
+
+@functools.cache
+def _passes(seed: str, scenario: str) -> bool:
+    """Return whether a seed passes without a mutation. Many rows share their seed."""
+    with contextlib.redirect_stdout(io.StringIO()):
+        return simulator.main([*OPTIONS, "--seed", seed, "--scenario", scenario]) == 0
+
+
+def _run_test(folder: Path, test: str) -> str:
+    """Run a test with the package in ``folder``. Return the failure, or nothing."""
+    path = shlex.join([str(folder), ".", "tools"])
+    ended = subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", "--tb=no", "-p", "no:cacheprovider", "-o", f"pythonpath={path}", test],
+        cwd=ROOT,
+        env=os.environ | {"COLUMNS": "400"},  # pytest cuts the line of a failure to this width.
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    return _failure(ended, [line for line in ended.stdout.splitlines() if line.startswith(FAILED_TEST)])
+
+
+def _failure(ended: subprocess.CompletedProcess[str], lines: list[str]) -> str:
+    """Return the last line that names a failure, or else the way in which a failed process has ended."""
+    if ended.returncode == 0:
+        return ""
+    return lines[-1] if lines else f"exit code {ended.returncode}, {ended.stderr[-300:]!r}"
 
 
 def _child_seconds() -> float:
@@ -54,7 +96,7 @@ def _child_seconds() -> float:
 def _simulate(folder: str, seconds: float, *options: str) -> str:
     """Run seeds with the package in ``folder`` for a time. Return the failure, or nothing."""
     limit_s = round(seconds) + 1
-    command = [*SIMULATOR, "--for", "1e9", *options]
+    command = [sys.executable, "-m", "cluster.simulation", *OPTIONS, "--for", "1e9", *options]
     # The copy comes first in sys.path, because it is in the current directory.
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
     ended = subprocess.run(
@@ -67,8 +109,7 @@ def _simulate(folder: str, seconds: float, *options: str) -> str:
     )
     if ended.returncode in TIME_IS_OVER:
         return ""
-    lines = [line for line in ended.stdout.splitlines() if line.startswith("seed ") and ", scenario " in line]
-    return lines[-1] if lines else f"exit code {ended.returncode}, {ended.stderr[-300:]!r}"
+    return _failure(ended, [line for line in ended.stdout.splitlines() if FAILED_SEED.match(line)])
 
 
 def main(arguments: list[str]) -> int:
@@ -76,25 +117,41 @@ def main(arguments: list[str]) -> int:
     parser = argparse.ArgumentParser(description="Put small errors into the engines, and look whether they are found.")
     parser.add_argument("--minutes", type=float, default=10, help="the time for each mutation (default: 10)")
     parser.add_argument("--only", action="append", help="the name of a mutation; may be given several times")
+    parser.add_argument("--jobs", type=int, help="the mutations to try at once (default: the number of cores)")
     parser.add_argument("--list", action="store_true", help="print the names")
     options = parser.parse_args(arguments)
     chosen = [mutation for mutation in MUTATIONS if not options.only or mutation.name in options.only]
+    if unknown := set(options.only or ()) - {mutation.name for mutation in chosen}:
+        parser.error(f"no such mutation: {', '.join(sorted(unknown))}")
     if options.list:
         print(*(f"{mutation.name:32} {mutation.breaks}" for mutation in MUTATIONS), sep="\n")
         return 0
-    found = 0
-    for mutation in chosen:
-        failure, took_s = find(mutation, options.minutes * 60)
-        if not failure:
-            failure = f"NOT FOUND: {mutation.breaks}"
-        elif reason := objection(failure):
-            failure = f"NOT FOUND: {reason}: {failure}"
-        else:
-            found += 1
-        print(f"{mutation.name:32} {took_s:6.0f} s  {failure}", flush=True)
-    print(f"{found} of {len(chosen)} mutations found within {options.minutes:g} minutes each")
-    return int(found < len(chosen))
+    missed, moved = [], []
+    with ProcessPoolExecutor(options.jobs) as pool:
+        tries = {pool.submit(find, mutation, options.minutes * 60): mutation for mutation in chosen}
+        try:
+            for done in as_completed(tries):
+                mutation, (failure, took_s) = tries[done], done.result()
+                if reason := objection(mutation, failure):
+                    failure = f"NOT FOUND: {reason}: {failure or mutation.breaks}"
+                    missed.append(mutation.name)
+                elif (named := FAILED_SEED.match(failure)) and named.groups() != (
+                    str(mutation.seed),
+                    mutation.scenario,
+                ):
+                    moved.append(f'{mutation.name:32} "{named[2]}", {named[1]}')
+                print(f"{mutation.name:32} {took_s:6.0f} s  {failure}", flush=True)
+        finally:
+            pool.shutdown(cancel_futures=True)
+    if moved:
+        print("These rows are found sooner if they name this scenario and seed:", *sorted(moved), sep="\n")
+    if missed:
+        print("Not found:", *sorted(missed))
+    print(f"{len(chosen) - len(missed)} of {len(chosen)} mutations found within {options.minutes:g} minutes each")
+    return int(bool(missed))
 
 
 if __name__ == "__main__":
+    gc.freeze()  # As in the simulator's own command, because the seeds without a mutation run in this process.
+    gc.set_threshold(200_000, 2, 2)
     sys.exit(main(sys.argv[1:]))

@@ -199,8 +199,8 @@ MUTATIONS = [
         "cluster/durability/shard.py",
         "self.replication.state.places.forget()",
         "pass",
-        "a member that was reset names its empty data set by the shard's last write",
-        "durable-returns",
+        "a member that returns names its data set by the last write before it left",
+        test="tests/durability/test_position.py::test_a_node_that_joins_names_its_data_by_no_earlier_place",
     ),
     # Beginnings, epochs and members
     Mutation(
@@ -236,7 +236,7 @@ MUTATIONS = [
         "if any(node.config_epoch > ctx",
         "if False and any(node.config_epoch > ctx",
         "a master keeps a smaller config epoch than its predecessor's",
-        "durable-epochs",
+        test="tests/durability/test_elections.py::test_a_master_outbids_the_config_epoch_of_its_predecessor",
     ),
     Mutation(
         "durable-keeps-dead-member",
