@@ -95,8 +95,8 @@ quick: $(VENV)/.testing  ## the tests of `make test` that start no server
 test-compiled: $(VENV)/.development redis $(COMPILED)/.done  ## tests/interop and tests/chaos, with nodes of the compiled build
 	HASHSLOT_PACKAGE=$(COMPILED) $(PYTEST) tests/interop tests/chaos $(PYTEST_ARGS)
 
-test-python-build: $(VENV)/.development redis  ## the tests of `make test-all`, with nodes of the Python build
-	HASHSLOT_PACKAGE= $(PYTEST) --tier test-all $(PYTEST_ARGS)
+test-python-build: $(VENV)/.development redis  ## the tests of `make test-all` that start servers, with nodes of the Python build
+	HASHSLOT_PACKAGE= $(PYTEST) --tier test-all --only-servers $(PYTEST_ARGS)
 
 test-plain: test-python-build # Its name in version 0.1.
 
@@ -127,7 +127,8 @@ simulate: $(VENV)/.development  ## simulated clusters with faults, for MINUTES=5
 	$(BIN)/python -m cluster.simulation --for $(MINUTES) --seed $(SEED)
 
 mutations: $(VENV)/.development  ## put small errors into the engines, and look whether the simulator finds each in MINUTES=10
-	$(BIN)/python -m tests.simulation.mutations --minutes $(MINUTES) $(addprefix --only ,$(ONLY))
+	nice $(BIN)/python -m tests.simulation.mutations --minutes $(MINUTES) $(addprefix --only ,$(ONLY)) \
+		$(addprefix --jobs ,$(filter-out auto,$(JOBS)))
 
 chaos: $(VENV)/.development redis  ## real clusters while masters are killed, stopped and cut off, and an operator's routines; MINUTES=10 for each kind
 	$(BIN)/python -m checks.chaos --minutes $(MINUTES)

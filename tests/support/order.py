@@ -12,9 +12,8 @@ from typing import Final
 
 import pytest
 
-from tests.support.tiers import starts_nodes
+from tests.support import tiers
 
-_FOLDERS_WITH_SERVERS: Final = ("tests/chaos/", "tests/hashslot/", "tests/interop/", "tests/laptop/", "tests/tools/")
 LONG_FILES: Final = (
     "tests/interop/test_sentinel_failover.py",
     "tests/interop/test_sentinel_mixed_quorum.py",
@@ -62,7 +61,5 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     tests: dict[str, list[pytest.Item]] = {}
     for item in items:
         tests.setdefault(item.nodeid.partition("::")[0], []).append(item)
-    has_servers = {
-        file: file.startswith(_FOLDERS_WITH_SERVERS) or any(map(starts_nodes, tests[file])) for file in tests
-    }
+    has_servers = {file: any(map(tiers.has_servers, tests[file])) for file in tests}
     items[:] = [item for file in in_order(has_servers) for item in tests[file]]

@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.servers import REPOSITORY
 
 SUITE = {
@@ -73,3 +75,10 @@ def test_the_second_tier_has_the_rest_and_all_examples_and_no_skip_passes_in_ci(
     assert names_with("FAILED", output) == {"slow"}
     assert "ERROR tests/test_skipped.py" in output
     assert "100 examples" in output
+
+
+@pytest.mark.release
+def test_a_run_for_another_build_has_only_the_tests_with_servers(tmp_path: Path) -> None:
+    output = run_suite(tmp_path, "--tier", "test-all", "--only-servers")
+
+    assert names_with("PASSED", output) == {"kill", "story"}

@@ -30,7 +30,8 @@ _TIER_OF_MARKER: Final = {
 }
 """The first marker that a test has decides, before its folder does."""
 _TIER_OF_FOLDER: Final = {"tests/interop/": TEST_ALL, "tests/chaos/": TEST_ALL}
-_NODE_STARTERS: Final = ("OurNode", "FailingNode", "ClusterFixture", "make_server", "hashslot")
+_FOLDERS_WITH_SERVERS: Final = ("tests/chaos/", "tests/hashslot/", "tests/interop/", "tests/laptop/", "tests/tools/")
+_NODE_STARTERS: Final = ("OurNode", "FailingNode", "ClusterFixture", "PlainShard", "make_server", "hashslot")
 _WORKERS_MAX: Final = 12
 
 
@@ -60,6 +61,12 @@ def starts_nodes(item: pytest.Item) -> bool:
     return module is not None and not vars(module).keys().isdisjoint(_NODE_STARTERS)
 
 
+def has_servers(item: pytest.Item) -> bool:
+    """Return whether a test may start any server, also through another program."""
+    needs_program = item.get_closest_marker("real_redis") or item.get_closest_marker("newer_servers")
+    return bool(needs_program) or item.nodeid.startswith(_FOLDERS_WITH_SERVERS) or starts_nodes(item)
+
+
 def chosen_tiers(config: pytest.Config) -> set[str]:
     """Return the tiers that the command line asks for."""
     if named := config.getoption("--tier"):
@@ -74,6 +81,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         choices=(TEST, TEST_ALL, RELEASE),
         help="the tests of this make target. Default: test, or all tests of the files and folders that are named",
     )
+    parser.addoption("--only-servers", action="store_true", help="leave out the tests that start no server")
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -86,8 +94,8 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    tiers = chosen_tiers(config)
-    others = {item: None for item in items if not tiers & tiers_of(item)}
+    tiers, only_servers = chosen_tiers(config), config.getoption("--only-servers")
+    others = {item: None for item in items if not tiers & tiers_of(item) or (only_servers and not has_servers(item))}
     config.hook.pytest_deselected(items=list(others))
     items[:] = [item for item in items if item not in others]
 
