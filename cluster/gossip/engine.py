@@ -360,7 +360,11 @@ class GossipEngine:
         links.connect_failed(ctx, link, reason)
         if is_refused and node is not None:
             if crashes.note_refusal(ctx, node):
-                self._report_suspicions(is_new=True)
+                if ctx.state.pfail_nodes > 1 and outgoing.has_pong_table(ctx.state):
+                    # Many nodes can crash together, and each report names them all. The next tick sends one report.
+                    self._report_group, self._next_report_ms = 0, ctx.now_ms
+                else:
+                    self._report_suspicions(is_new=True)
             health.stop_if_refused(ctx)
 
     # -- time ---------------------------------------------------------------------------------------

@@ -62,7 +62,8 @@ def update_health(ctx: Context) -> None:
     if is_master and state.health is ClusterHealth.FAIL and is_young and not _was_surely_not_replaced(ctx, voters):
         return
 
-    in_majority = sum(_is_reachable(ctx, node) for node in voters) >= state.quorum
+    unreachable = sum(node.is_master and not _is_reachable(ctx, node) for node in _doubtful_owners(ctx))
+    in_majority = len(voters) - unreachable >= state.quorum
     if not in_majority and (voters or not clock.is_newborn):
         clock.among_minority_ms = ctx.now_ms
     has_right_data = not state.lacks_data and not state.is_held and state.backup is not Backup.SURE
@@ -117,8 +118,10 @@ def stop_if_refused(ctx: Context) -> None:
         return
     if not state.myself.replicas:
         return  # No node can replace this one.
-    refused_ms = sorted(node.refused_since_ms for node in _voters(ctx) if node.refused_since_ms)
     dispensable = state.size - state.quorum
+    if len(state.watched) <= dispensable:
+        return  # A node that refuses connections is watched.
+    refused_ms = sorted(node.refused_since_ms for node in _voters(ctx) if node.refused_since_ms)
     if len(refused_ms) <= dispensable:
         return
     if ctx.now_ms < refused_ms[dispensable] + timeout_ms:
@@ -195,7 +198,12 @@ def _set_health(ctx: Context, health: ClusterHealth) -> None:
 
 def _voters(ctx: Context) -> list[Node]:
     """Return the masters with slots, which make the majority."""
-    return [node for node in ctx.state.nodes.values() if node.is_master and node.slot_count]
+    return [node for node in ctx.state.nodes.values() if node.slot_count and node.is_master]
+
+
+def _doubtful_owners(ctx: Context) -> list[Node]:
+    """Return the nodes with slots that can be PFAIL or FAIL. A settled node is neither."""
+    return [node for node in (ctx.state.myself, *ctx.state.watched) if node.slot_count]
 
 
 def _is_reachable(ctx: Context, node: Node) -> bool:
@@ -207,7 +215,9 @@ def _is_covered(ctx: Context) -> bool:
     """Return whether every slot has a working owner, or the settings do not require that."""
     if not ctx.settings.cluster_require_full_coverage:
         return True
-    return sum(node.slot_count for node in ctx.state.nodes.values() if not is_down(ctx, node)) == SLOT_COUNT
+    if any(is_down(ctx, node) for node in _doubtful_owners(ctx)):
+        return False
+    return sum(node.slot_count for node in ctx.state.nodes.values()) == SLOT_COUNT
 
 
 def _may_rejoin(ctx: Context, voters: list[Node]) -> bool:

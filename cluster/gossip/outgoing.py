@@ -166,6 +166,10 @@ def has_pong_table(state: ClusterState) -> bool:
     return len(state.nodes) >= PONG_TABLE_NODES_MIN
 
 
+def _shares_pong_table(state: ClusterState, peer: Node) -> bool:
+    return has_pong_table(state) and peer.members == state.pongs.members.digest
+
+
 def send_ping(
     ctx: Context, link: Link, kind: MessageType, *, about: Sequence[Node] = (), slots: bytes | None = None
 ) -> None:
@@ -179,7 +183,7 @@ def send_ping(
     if kind is MessageType.PING and not link.inbound and peer is not None:
         peer.ping_sent_ms = ctx.now_ms
         state.watch(peer)
-    if peer is not None and has_pong_table(state) and peer.members == state.pongs.members.digest:
+    if peer is not None and _shares_pong_table(state, peer):
         entries, pong_times = _suspected(ctx), state.pongs.as_sent(state.to_unix_ms(ctx.now_ms))
     else:
         entries, pong_times = _gossip_entries(ctx), None
@@ -214,10 +218,21 @@ def _newer_extensions(ctx: Context, peer: Node | None) -> dict[str, Any]:
 
 
 def broadcast_pong(ctx: Context) -> None:
-    """Send a PONG to every node, so that a change of this node is known before the next pings."""
+    """Send a PONG to every node, so that a change of this node is known before the next pings.
+
+    In a large cluster, the peers that know the same nodes get no gossip with it. So a message serves many of them.
+    """
+    groups: dict[Extensions, list[Node]] = {}
     for node in ctx.state.nodes.values():
-        if node.link is not None and not _is_left_out(node):
+        if node.link is None or _is_left_out(node):
+            continue
+        if _shares_pong_table(ctx.state, node):
+            groups.setdefault(node.reads, []).append(node)
+        else:
             send_ping(ctx, node.link, MessageType.PONG)
+    for peers in groups.values():
+        body = Gossip((), ctx.state.myself.hostname or None, **_newer_extensions(ctx, peers[0]))
+        send(ctx, [peer.link for peer in peers], build_header(ctx, MessageType.PONG, MessageFlags.EXT_DATA), body)
 
 
 def pong_replicas_of_my_shard(ctx: Context) -> None:

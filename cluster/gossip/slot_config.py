@@ -244,7 +244,10 @@ def newer_owner(
     ``besides`` does not count as such a node.
     """
     disputed = int.from_bytes(claimed_slots, "little") & ~ctx.state.not_claimed
-    newer = [node for node in ctx.state.nodes.values() if node.slot_count and node.config_epoch > config_epoch]
+    first = ctx.state.owners[lowest_slot(disputed)] if disputed else None
+    # The slots usually have one owner, as in a request for votes.
+    owners = [first] if first is not None and not disputed & ~first.slot_bits else ctx.state.nodes.values()
+    newer = [node for node in owners if node.slot_count and node.config_epoch > config_epoch]
     found = [(lowest_slot(bits), node) for node in newer if node is not besides and (bits := node.slot_bits & disputed)]
     return min(found, key=lambda pair: pair[0], default=None)
 

@@ -421,7 +421,9 @@ class ClusterState:
         """Give all slots of ``owner`` to ``heir``, which has none. Return False if one of them is being moved."""
         if heir.slot_count or self.importing or self.migrating or self.moves.imported or self.not_claimed:
             return False
-        self.owners[:] = [heir if node is owner else node for node in self.owners]
+        edges = sorted(owner.slot_edges)
+        for first, end in zip(edges[::2], edges[1::2], strict=True):
+            self.owners[first:end] = [heir] * (end - first)
         heir.slots, owner.slots = owner.slots, NO_SLOTS
         heir.slot_count, owner.slot_count = owner.slot_count, 0
         heir.slot_edges, owner.slot_edges = owner.slot_edges, set()

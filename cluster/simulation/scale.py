@@ -5,8 +5,8 @@
 Role        Starts clusters whose nodes are connected already, counts the bytes on the bus while nothing happens, then
             kills masters at the same moment. Half of the nodes are masters, each with one replica.
 Columns     ``detect``  from the failure until the first node marks a killed master as FAIL; ``elect`` until all killed
-            masters are replaced; ``agree`` until all nodes know that. ``cpu`` is the processor time for a virtual
-            second without events. Below 1000, the simulation is faster than real time.
+            masters are replaced; ``agree`` until all nodes know that and serve. ``cpu`` is the processor time for a
+            virtual second without events. Below 1000, the simulation is faster than real time.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from typing import Final
 import attrs
 
 from cluster.gossip.messages import Gossip, Message, Update
+from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.wire import (
     EXTENSION_ALIGNMENT,
     EXTENSION_HEADER,
@@ -134,7 +135,7 @@ def measure_failover(world: LargeWorld, killed: int) -> tuple[int, int, int]:
                 owner = owners[slot]
                 if owner is None or owner.node_id != new_owner:
                     return False
-        return True
+        return all(node.state.health is ClusterHealth.OK for node in others)
 
     world.run_until(all_agree, limit_ms)
     return detect_ms, elect_ms, world.now_ms - failed_ms

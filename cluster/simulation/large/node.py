@@ -61,17 +61,22 @@ class ThinNode:
 
     def finish(self, _local_effects: Sequence[Effect]) -> None:
         """End an input of the engine, and perform the effects on the bus. The others concern data and disk."""
+        writes: dict[Link, list[Message]] = {}
         for effect in self.engine.before_sleep(self._scheduler.now_ms):
             if not is_routine(effect):
                 self._tick_soon()
             match effect:
                 case Send(links, message):
-                    for peer, end, delay_ms in filter(None, map(self._peers.get, links)):
-                        self._scheduler.after(delay_ms, partial(peer._receive, end, self._world.carry(message)))
+                    for link in links:
+                        writes.setdefault(link, []).append(message)
                 case OpenLink(link, host, _):
                     self._scheduler.after(DELAY_MS_MAX, partial(self._connect, self.engine, link, host))
                 case CloseLink(link):
                     self._close(link)
+        for link, messages in writes.items():  # As on the bus, a link's messages leave and arrive together.
+            if link in self._peers:
+                peer, end, delay_ms = self._peers[link]
+                self._scheduler.after(delay_ms, partial(peer._receive, end, list(map(self._world.carry, messages))))
 
     # -- ticks ----------------------------------------------------------------------------------------
 
@@ -92,11 +97,12 @@ class ThinNode:
 
     # -- links ----------------------------------------------------------------------------------------
 
-    def join(self, link: Link, peer: ThinNode) -> None:
-        """Connect ``link`` at once. Only the peer's engine is told."""
+    def join(self, link: Link, peer: ThinNode) -> Link:
+        """Connect ``link`` at once, and return its other end. Only the peer's engine is told."""
         end = peer.engine.link_accepted(self.ip, peer.ip, self._scheduler.now_ms)
         delay_ms = self._world.rng.randint(0, DELAY_MS_MAX)
         self._peers[link], peer._peers[end] = (peer, end, delay_ms), (self, link, delay_ms)
+        return end
 
     def _connect(self, engine: ClusterEngine, link: Link, host: str) -> None:
         if engine is not self.engine or self.ended_ms or not link.is_open:
@@ -114,9 +120,11 @@ class ThinNode:
             peer, end, delay_ms = self._peers.pop(link)
             self._scheduler.after(delay_ms, partial(peer._notice_end, end))
 
-    def _receive(self, link: Link, message: Message) -> None:
+    def _receive(self, link: Link, messages: list[Message]) -> None:
         if link in self._peers:
-            self.finish(self.engine.on_message(link, message, self._scheduler.now_ms))
+            for message in messages:
+                self.engine.on_message(link, message, self._scheduler.now_ms)
+            self.finish(())
 
     def _notice_end(self, link: Link) -> None:
         if self._peers.pop(link, None) is not None:

@@ -10,8 +10,9 @@ import random
 from collections.abc import Callable
 from typing import Final
 
+from cluster.gossip.links import adopt_inbound
 from cluster.gossip.messages import Message
-from cluster.gossip.nodes import Link, Node, NodeFlags, new_node_id
+from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags, new_node_id
 from cluster.gossip.pong_table import PongTable, PongTimes, members_of
 from cluster.gossip.risks import my_risk
 from cluster.gossip.state import ClusterState
@@ -47,7 +48,9 @@ class LargeWorld:
                 if not peer.is_myself:
                     peer.members, peer.risk = node.state.pongs.members.digest, risk
                     peer.link = Link(FIRST_LINK_ID, inbound=False, node=peer, created_ms=self.now_ms)
-                    node.join(peer.link, self.by_ip[peer.ip])
+                    other = self.by_ip[peer.ip]
+                    caller = other.state.nodes[node.state.myself.node_id]
+                    adopt_inbound(other.engine.context, caller, node.join(peer.link, other))
         for node in self.nodes:
             node.finish(node.engine.trust_configuration(self.now_ms))
 
@@ -88,11 +91,13 @@ class LargeWorld:
                 bus_port=BUS_PORT,
                 pong_received_ms=now_ms,
                 data_received_ms=now_ms,
+                health=ClusterHealth.OK,
             )
             for index, node_id in enumerate(ids)
         ]
         nodes[own_index].flags |= NodeFlags.MYSELF
         state = ClusterState(nodes[own_index], dict(zip(ids, nodes, strict=True)), current_epoch=masters)
+        state.health, state.health_clock.has_been_ok = ClusterHealth.OK, True
         for index, (master, replica) in enumerate(zip(nodes[:masters], nodes[masters:], strict=True)):
             state.set_replica_of(replica, master)
             state.assign_free_range(index * SLOT_COUNT // masters, (index + 1) * SLOT_COUNT // masters - 1, master)
