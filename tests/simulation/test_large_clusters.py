@@ -8,7 +8,7 @@ import pytest
 
 from cluster.gossip.messages import Gossip, Message, MessageType
 from cluster.gossip.nodes import ClusterHealth
-from cluster.gossip.outgoing import PONG_TABLE_NODES_MIN
+from cluster.gossip.outgoing import PONG_TABLE_NODES_MIN, REPORT_TARGETS
 from cluster.gossip.wire import decode, encode
 from cluster.simulation import scale
 from cluster.simulation.judges.checker import inconsistency
@@ -78,6 +78,22 @@ def test_masters_that_die_together_are_replaced_and_return() -> None:
     ]
     assert len({node.state.myself.config_epoch for node in world.nodes if node.state.myself.is_master}) == NODES // 2
     assert not any(inconsistency(node.state) for node in world.nodes)
+
+
+def test_the_loss_of_a_third_of_the_masters_causes_few_messages_with_gossip() -> None:
+    world, lost = given_cluster(), NODES // 6
+    with_entries = 0
+
+    def count(message: Message) -> Message:
+        nonlocal with_entries
+        with_entries += isinstance(message.body, Gossip) and bool(message.body.entries)
+        return message
+
+    world.carry = count
+    *_, agree_ms = scale.measure_failover(world, lost)
+
+    assert agree_ms < 1500
+    assert with_entries < (NODES // 2 - lost) * 3 * REPORT_TARGETS, "A master reports all crashes in two rounds"
 
 
 def test_the_measurement_prints_a_row_for_each_number_of_masters_that_can_be_replaced(

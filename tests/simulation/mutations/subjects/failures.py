@@ -22,7 +22,7 @@ MUTATIONS = [
     Mutation(
         "minority-serves",
         "cluster/gossip/health.py",
-        "    in_majority = sum(_is_reachable(ctx, node) for node in voters) >= state.quorum",
+        "    in_majority = len(voters) - unreachable >= state.quorum",
         "    in_majority = True",
         "a master without a majority goes on accepting writes",
         "switch-failure",
@@ -112,8 +112,8 @@ MUTATIONS = [
     Mutation(
         "returned-master-is-not-covered",
         "cluster/gossip/health.py",
-        "    return sum(node.slot_count for node in ctx.state.nodes.values() if not is_down(ctx, node)) == SLOT_COUNT",
-        "    return sum(node.slot_count for node in ctx.state.nodes.values() if not node.is_fail) == SLOT_COUNT",
+        "    if any(is_down(ctx, node) for node in _doubtful_owners(ctx)):",
+        "    if any(node.is_fail for node in _doubtful_owners(ctx)):",
         "the cluster is down although the failed master serves again",
         "crashes-without-heir",
     ),
