@@ -334,7 +334,7 @@ class ClusterBus:
         for link in order.links:
             connection = self._connections.get(link.link_id)
             if connection is not None:
-                packets = packets or encode(order.message, order.more)
+                packets = packets or encode(order.message)
                 connection.chunks.append(packets)
                 sizes[kind] = sizes.get(kind, 0) + len(packets)
                 self._to_write[link.link_id] = connection

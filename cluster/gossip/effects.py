@@ -99,10 +99,9 @@ class EmptyDatabase:
 
 @attrs.frozen
 class PublishLocal:
-    """A message that came over the bus, for this node's own subscribers."""
+    """Messages that came over the bus, for this node's own subscribers."""
 
-    channel: bytes
-    payload: bytes
+    publications: tuple[Publish, ...]
     is_sharded: bool
 
 
@@ -185,8 +184,6 @@ class Send:
 
     links: tuple[Link, ...]
     message: Message
-    more: list[Publish] = attrs.field(factory=list, hash=False)
-    """The bodies of further messages with the same header, for a run of PUBLISH or of SPUBLISH."""
 
 
 BusEffect: TypeAlias = OpenLink | CloseLink | Send

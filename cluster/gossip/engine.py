@@ -104,8 +104,6 @@ class GossipEngine:
         """The time at which suspicions are reported to the next group of masters; 0: all of them have the reports."""
         self._report_group = 0
         self._unix_offset_ms = ctx.state.unix_offset_ms
-        self._publication_header: Header | None = None
-        """The header of the last message if that was a publication. A run of publications shares this object."""
         self.announced_ip = ""
         ctx.handlers.update(
             {
@@ -135,7 +133,7 @@ class GossipEngine:
         ctx, header = self.ctx, message.header
         if not link.is_open:
             return
-        ctx.state.messages_received[header.type] += 1
+        ctx.state.messages_received[header.type] += 1 + len(message.more)
         if header.version != PROTOCOL_VERSION:
             return
         if header.type == ctx.state.dropped_message_type:
@@ -151,9 +149,8 @@ class GossipEngine:
             sender.data_received_ms = ctx.now_ms
             if sender.refused_since_ms:
                 crashes.note_sign_of_life(ctx, sender)
-            if header is not self._publication_header and not sender.in_handshake and not sender.is_myself:
+            if not sender.in_handshake and not sender.is_myself:
                 self._note_header(sender, header)
-        self._publication_header = header if isinstance(message.body, Publish) else None
         handler = ctx.handlers.get(header.type)
         if handler is not None:
             handler(link, sender, message)
@@ -338,7 +335,7 @@ class GossipEngine:
         assert isinstance(message.body, Publish)
         if sender is not None:
             is_sharded = message.header.type is MessageType.PUBLISHSHARD
-            self.ctx.emit(PublishLocal(message.body.channel, message.body.payload, is_sharded))
+            self.ctx.emit(PublishLocal((message.body, *message.more), is_sharded))
 
     def _on_update(self, _link: Link, sender: Node | None, message: Message) -> None:
         """Update one master's slots: a peer noticed that this node's slot table is older than its own."""

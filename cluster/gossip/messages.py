@@ -1,6 +1,6 @@
 """The messages of the cluster bus as values. wire.py converts them to bytes and back.
 
-Invariants  A message is immutable, and header and body together hold everything that the packet says. Times in gossip
+Invariants  Header and body are immutable, and together hold everything that the packet says. Times in gossip
             entries are Unix *seconds*, as on the wire. Text from the wire (ids, addresses) is decoded as latin-1
             without the padding. It can be any text, and is checked where it is used.
 Source      Redis 7.0.15, cluster.h (clusterMsg, clusterMsgData*, clusterMsgPingExt).
@@ -200,10 +200,12 @@ BODY_CLASSES: Final[dict[MessageType, type[Body]]] = {
 
 @attrs.frozen
 class Message:
-    """One packet of the bus. ``body`` is an instance of ``BODY_CLASSES[header.type]``."""
+    """One packet of the bus, or a run of publications. ``body`` is an instance of ``BODY_CLASSES[header.type]``."""
 
     header: Header
     body: Body
+    more: list[Publish] = attrs.field(factory=list, hash=False)
+    """The bodies of the packets that follow with the same header, in a run of PUBLISH or of SPUBLISH."""
 
     @property
     def type(self) -> MessageType:

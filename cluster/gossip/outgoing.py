@@ -294,24 +294,28 @@ def publish(ctx: Context, body: Publish, *, is_sharded: bool) -> None:
 
     Messages that follow one another to the same links share the header of the first.
     """
-    state = ctx.state
-    nodes: Iterable[Node] = state.nodes.values()
-    if is_sharded:
-        master = state.myself.shard_master
-        nodes = () if master is None else (master, *master.replicas)
-    links = tuple([link for node in nodes if (link := node.link) and link.is_open and not _is_left_out(node)])
-    if not links:
-        return
     kind = MessageType.PUBLISHSHARD if is_sharded else MessageType.PUBLISH
     last = ctx.bus_effects[-1] if ctx.bus_effects else None
-    if isinstance(last, Send) and last.message.header.type is kind and last.links == links:
-        last.more.append(body)
-        state.messages_sent[kind] += len(links)
-    else:
+    run = last if isinstance(last, Send) and last.message.header.type is kind else None
+    # A new link is an effect too, so the last PUBLISH still has the links of all nodes.
+    links = run.links if run is not None and not is_sharded else _audience(ctx.state, is_sharded=is_sharded)
+    if run is not None and run.links == links:
+        run.message.more.append(body)
+        ctx.state.messages_sent[kind] += len(links)
+    elif links:
         send(ctx, links, build_header(ctx, kind), body)
     size = len(body.channel) + len(body.payload)
     for link in links:  # A transaction can queue many messages before the adapter sees the first.
         link.send_buffer_allocated_bytes += size
+
+
+def _audience(state: ClusterState, *, is_sharded: bool) -> tuple[Link, ...]:
+    """Return the links on which a publication leaves."""
+    nodes: Iterable[Node] = state.nodes.values()
+    if is_sharded:
+        master = state.myself.shard_master
+        nodes = () if master is None else (master, *master.replicas)
+    return tuple([link for node in nodes if (link := node.link) and link.is_open and not _is_left_out(node)])
 
 
 def _suspected(ctx: Context) -> list[GossipEntry]:

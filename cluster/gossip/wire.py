@@ -16,7 +16,7 @@ before the packet takes memory.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from functools import cache
 from struct import Struct
 from typing import Any, Final
@@ -67,6 +67,8 @@ FRAME_TYPE: Final = Struct(">12xH")
 
 HEADER_BYTES: Final = HEADER.size
 FRAME_HEAD_BYTES: Final = FRAME_HEAD.size
+PUBLISH_FRAME: Final = Struct(f">4sI{HEADER_BYTES - FRAME_HEAD_BYTES}xII")
+"""FRAME_HEAD and PUBLISH_HEAD of a packet."""
 HOSTNAME_EXTENSION: Final = 0
 FORGOTTEN_EXTENSION: Final = 2
 SHARD_ID_EXTENSION: Final = 3
@@ -115,8 +117,8 @@ class Discarded:
 # -- encoding -----------------------------------------------------------------------------------------------------
 
 
-def encode(message: Message, more: Sequence[Publish] = ()) -> bytes:
-    """Return the packet of ``message``, followed by a packet with the same header for each body in ``more``."""
+def encode(message: Message) -> bytes:
+    """Return the packet of ``message``, followed by a packet with the same header for each body in its ``more``."""
     header, body = message.header, message.body
     count = extensions = 0
     mflags = int(header.mflags)
@@ -169,7 +171,7 @@ def encode(message: Message, more: Sequence[Publish] = ()) -> bytes:
         mflags,
     )
     parts, after_length = [head, payload], head[FRAME_HEAD_BYTES:]
-    for payload in map(_encode_publish, more):
+    for payload in map(_encode_publish, message.more):
         parts += FRAME_HEAD.pack(SIGNATURE, HEADER_BYTES + len(payload)), after_length, payload
     return b"".join(parts)
 
@@ -454,7 +456,7 @@ class FrameDecoder:
     def __init__(self) -> None:
         self._buffer = bytearray()
         self.packet_bytes = 0
-        """The size of the packet that was decoded last."""
+        """The size of the packet or run of packets that was decoded last."""
 
     @property
     def buffered_bytes(self) -> int:
@@ -480,8 +482,6 @@ class FrameDecoder:
 
     def _packets(self) -> Iterator[Message | Discarded]:
         buffer = self._buffer
-        header: Header | None = None  # The header of the last publication. The next one often has the same bytes.
-        after_length = b""
         while len(buffer) >= FRAME_HEAD_BYTES:
             signature, length = FRAME_HEAD.unpack_from(buffer)
             if signature != SIGNATURE or not HEADER_BYTES <= length <= MAX_PACKET_BYTES:
@@ -494,11 +494,23 @@ class FrameDecoder:
             packet = bytes(memoryview(buffer)[:length])
             del buffer[:length]
             self.packet_bytes = length
-            if header is not None and packet.startswith(after_length, FRAME_HEAD_BYTES):
-                body = _decode_publish(packet, header.type)
-                yield body if isinstance(body, Discarded) else Message(header, body)
-                continue
             item = decode(packet)
             if isinstance(item, Message) and isinstance(item.body, Publish):
-                header, after_length = item.header, packet[FRAME_HEAD_BYTES:HEADER_BYTES]
+                self._cut_run(packet[FRAME_HEAD_BYTES:HEADER_BYTES], item.more)
             yield item
+
+    def _cut_run(self, after_length: bytes, run: list[Publish]) -> None:
+        """Move the next publications into ``run``, while they are complete and valid, and have this header."""
+        buffer, position = self._buffer, 0
+        while buffer.startswith(after_length, position + FRAME_HEAD_BYTES):
+            start = position + PUBLISH_FRAME.size
+            if start > len(buffer):
+                break
+            signature, length, channel_bytes, payload_bytes = PUBLISH_FRAME.unpack_from(buffer, position)
+            middle, end = start + channel_bytes, position + length
+            if signature != SIGNATURE or middle + payload_bytes != end or end > len(buffer):
+                break
+            run.append(Publish(bytes(buffer[start:middle]), bytes(buffer[middle:end])))
+            position = end
+        del buffer[:position]
+        self.packet_bytes += position

@@ -90,7 +90,8 @@ class ClusterAdapter(ReplicationFacts):
             match effect:
                 case local.PublishLocal():  # The most frequent effect comes first.
                     deliver = server.channels.publish_to_shard if effect.is_sharded else server.channels.publish
-                    deliver(effect.channel, effect.payload)
+                    for publication in effect.publications:
+                        deliver(publication.channel, publication.payload)
                 case local.Log(level, text):
                     self.log(level, text)
                 case local.StartReplication(host, port):

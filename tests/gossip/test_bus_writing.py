@@ -191,9 +191,9 @@ class TestWriting:
                 writes.append(connection.link.link_id)
                 real_write(connection)
 
-            def count(message: Message, more: list[Publish]) -> bytes:
+            def count(message: Message) -> bytes:
                 encoded.append(message)
-                return encode(message, more)
+                return encode(message)
 
             monkeypatch.setattr(bench.bus, "_write", write)
             monkeypatch.setattr(bus_module, "encode", count)

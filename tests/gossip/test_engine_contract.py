@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from cluster.gossip.effects import OpenLink, PublishLocal, SaveConfig, Send, StartReplication
-from cluster.gossip.messages import EMPTY, Fail, MessageFlags, MessageType, Module, Publish
+from cluster.gossip.links import open_link
+from cluster.gossip.messages import Message, EMPTY, Fail, MessageFlags, MessageType, Module, Publish
 from cluster.gossip.nodes import ClusterHealth, NodeFlags
 from tests.support.engines import MY_ID, EngineHarness, logged, node_id, of_kind, receivers, sent, stranger, third
 
@@ -116,11 +117,31 @@ def test_publications_in_a_row_share_a_header_until_the_receivers_or_the_type_ch
 
     sends = of_kind(bench.do([]), Send)
 
-    assert [(send.message.type, send.message.body, send.more) for send in sends] == [
+    assert [(send.message.type, send.message.body, send.message.more) for send in sends] == [
         (MessageType.PUBLISH, Publish(b"c", b"1"), [Publish(b"c", b"2")]),
         (MessageType.PUBLISHSHARD, Publish(b"c", b"3"), [Publish(b"c", b"4")]),
     ]
     assert bench.state.messages_sent[MessageType.PUBLISH] == 2
+
+
+def test_a_publication_reaches_a_link_that_was_opened_after_the_one_before() -> None:
+    bench = EngineHarness()
+    bench.peer("a")
+    late = bench.peer("b", linked=False)
+    bench.engine.publish(b"c", b"1", False, bench.now_ms)
+    open_link(bench.engine.context, late)
+    bench.engine.publish(b"c", b"2", False, bench.now_ms)
+
+    assert [len(send.links) for send in of_kind(bench.do([]), Send)] == [1, 2]
+
+
+def test_each_publication_of_a_run_is_delivered_and_counted() -> None:
+    bench = EngineHarness()
+    a, bodies = bench.peer("a"), [Publish(b"c", b"%d" % number) for number in range(3)]
+    run = Message(bench.header(a, MessageType.PUBLISH), bodies[0], bodies[1:])
+
+    assert bench.engine.on_message(bench.link_to(a), run, bench.now_ms) == [PublishLocal(tuple(bodies), False)]
+    assert bench.state.messages_received[MessageType.PUBLISH] == 3
 
 
 @pytest.mark.parametrize("i_am", ["master", "replica"])
@@ -146,7 +167,7 @@ def test_a_publish_of_a_known_node_is_delivered(message_type: MessageType) -> No
     a = bench.peer("a")
 
     assert of_kind(bench.hear(a, message_type, Publish(b"c", b"m")), PublishLocal) == [
-        PublishLocal(b"c", b"m", message_type is MessageType.PUBLISHSHARD)
+        PublishLocal((Publish(b"c", b"m"),), message_type is MessageType.PUBLISHSHARD)
     ]
     assert of_kind(bench.hear(stranger("x"), message_type, Publish(b"c", b"m")), PublishLocal) == []
 

@@ -241,6 +241,15 @@ def test_round_trip(original: Message) -> None:
     assert struct.unpack_from(">I", packet, 4) == (len(packet),)
 
 
+def one_by_one(items: list[Message | Discarded]) -> list[Message]:
+    """Return a message for each packet, also for those of a run of publications."""
+    found = []
+    for item in items:
+        assert isinstance(item, Message)
+        found += [Message(item.header, body) for body in (item.body, *item.more)]
+    return found
+
+
 @given(st.lists(messages(), max_size=4), st.data())
 def test_any_split_of_the_stream_gives_the_same_messages(originals: list[Message], data: st.DataObject) -> None:
     stream = b"".join(map(encode, originals))
@@ -253,7 +262,7 @@ def test_any_split_of_the_stream_gives_the_same_messages(originals: list[Message
         for item in decoder.feed(stream[start:end])
     ]
 
-    assert received == originals
+    assert one_by_one(received) == originals
     assert decoder.buffered_bytes == 0
 
 
@@ -406,7 +415,24 @@ def test_publications_with_one_header_are_packets_of_their_own() -> None:
     run = [message(body, MessageType.PUBLISH) for body in bodies]
     later = attrs.evolve(run[0], header=attrs.evolve(run[0].header, repl_offset=12345))
     others = [message(bodies[0], MessageType.PUBLISHSHARD), later]
-    packets = encode(run[0], bodies[1:])
+    together = attrs.evolve(run[0], more=bodies[1:])
+    packets = encode(together)
 
     assert packets == b"".join(map(encode, run))
-    assert list(FrameDecoder().feed(packets + b"".join(map(encode, others)))) == run + others
+    assert list(FrameDecoder().feed(packets + b"".join(map(encode, others)))) == [together, *others]
+    for cut in range(len(packets) - 100, len(packets)):
+        decoder = FrameDecoder()
+        assert one_by_one([*decoder.feed(packets[:cut]), *decoder.feed(packets[cut:])]) == run
+
+
+def test_a_damaged_packet_ends_a_run_of_publications() -> None:
+    good = encode(message(Publish(b"c", b"text"), MessageType.PUBLISH))
+    decoder = FrameDecoder()
+    items = decoder.feed(good * 2 + with_length(good[:-1]) + good + b"X" + good[1:])
+
+    assert len(one_by_one([next(items)])) == 2
+    assert decoder.packet_bytes == 2 * len(good)
+    assert isinstance(next(items), Discarded)
+    assert len(one_by_one([next(items)])) == 1
+    with pytest.raises(BusError):
+        next(items)

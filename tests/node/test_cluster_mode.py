@@ -11,6 +11,7 @@ import pytest
 from cluster import clock
 from cluster.errors import ConfigError
 from cluster.gossip.effects import EmptyDatabase, PauseClients, PublishLocal, UnpauseClients
+from cluster.gossip.messages import Publish
 from cluster.node.cluster_mode import ClusterAdapter, bind_listeners, bus_port
 from cluster.settings import Settings
 from tests.support.ports import lease_port
@@ -71,7 +72,7 @@ def test_the_adapter_performs_local_effects_in_order(bench: ServerHarness) -> No
     adapter.perform([UnpauseClients(), PauseClients(clock.monotonic_ms() + 60_000)])
     assert bench.server.pauses.holds_writes()
 
-    adapter.perform([UnpauseClients(), EmptyDatabase(), PublishLocal(b"news", b"hello", False)])
+    adapter.perform([UnpauseClients(), EmptyDatabase(), PublishLocal((Publish(b"news", b"hello"),), False)])
     assert not bench.server.pauses.holds_writes()
     assert b"hello" in b"".join(subscriber.session.out)
     assert client.ask("DBSIZE") == b":0\r\n"
