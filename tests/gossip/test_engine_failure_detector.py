@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.gossip.effects import CloseLink, OpenLink, SaveConfig
-from cluster.gossip.engine import YOUNG_VIEW_MS
+from cluster.gossip.heartbeats import YOUNG_VIEW_MS
 from cluster.gossip.messages import Fail, Gossip, MessageType
 from cluster.gossip.nodes import Node, NodeFlags
 from tests.support.engines import TIMEOUT_MS, EngineHarness, logged, node_id, of_kind, receivers, sent, stranger, third
