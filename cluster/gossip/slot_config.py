@@ -54,9 +54,13 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
 
 
 def _assign_at_once(ctx: Context, claimant: Node, config_epoch: int, slots: int) -> bool:
-    """Give the slots to ``claimant`` in one step if they have one owner with a smaller epoch. Return whether it did."""
+    """Give ``claimant`` the slots in one step if they have no owner, or one with a smaller epoch. Return True then."""
     state = ctx.state
     former = state.owners[lowest_slot(slots)]
+    if former is None and not state.importing and not state.migrating:
+        if not any(node.slot_count and node.slot_bits & slots for node in state.nodes.values()):
+            ctx.assign_slots(slots, claimant)  # A node joins a cluster.
+            return True
     if former is None or former.config_epoch >= config_epoch or slots & ~former.slot_bits:
         return False
     if former is state.myself and state.rules.commits_slots:

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 
 from cluster.admin.address import BUS_PORT_OFFSET, resolve_ip
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import Argument, raise_error
+from cluster.admin.connection import REPLY_TIMEOUT_S, Argument, raise_error
 from cluster.admin.errors import Refused, UsageError
 from cluster.admin.nodes.node_table import NodeRow, Ownership, ownership
 from cluster.admin.nodes.tokens import require_one_token
@@ -59,7 +59,7 @@ def wait_for_join(context: Context, nodes: Sequence[ClusterNode], must_agree: bo
 
         def has_joined() -> bool:
             nonlocal is_shut_out
-            tables = [read_nodes(node.link) for node in nodes]
+            tables = [read_nodes(node.link, REPLY_TIMEOUT_S) for node in nodes]  # Many joining nodes are busy.
             owners: set[Ownership] = {ownership(rows) for rows in tables}
             knowing = sum(ids <= _known_ids(rows) for rows in tables)
             bar.show(knowing)
@@ -97,7 +97,7 @@ def _warn_of_missing_links(context: Context, nodes: Sequence[ClusterNode]) -> No
     console = context.console
     missing: dict[tuple[str, int, int], list[ClusterNode]] = {}
     for node in nodes:
-        for row in read_nodes(node.link):
+        for row in read_nodes(node.link, REPLY_TIMEOUT_S):
             if not row.is_myself and (not row.is_connected or row.is_in_handshake):
                 missing.setdefault((row.host, row.port, row.bus_port), []).append(node)
     if not missing:

@@ -114,9 +114,9 @@ class ClusterView:
         return min(self.masters, key=lambda node: node.replica_count)
 
 
-def read_nodes(link: Link) -> list[NodeRow]:
+def read_nodes(link: Link, timeout_s: float = _LOOK_TIMEOUT_S) -> list[NodeRow]:
     """Ask a node for its view of the cluster."""
-    text = call_text(link, "CLUSTER", "NODES", timeout_s=_LOOK_TIMEOUT_S)
+    text = call_text(link, "CLUSTER", "NODES", timeout_s=timeout_s)
     try:
         return parse_nodes(text)
     except ValueError:

@@ -9,10 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from cluster.admin.connection import REPLY_TIMEOUT_S, Reply
 from cluster.admin.errors import Aborted, AdminError, CannotConnect, Refused, UsageError
 from cluster.admin.errors import ReplyError as RefusedByNode
 from cluster.admin.membership.create import create_cluster
-from tests.admin.cluster_model import ModelCluster, ModelNode
+from tests.admin.cluster_model import ModelCluster, ModelLink, ModelNode
 from tests.admin.people import Person, person_at
 
 TRANSCRIPTS = Path(__file__).parents[1] / "transcripts"
@@ -218,3 +219,19 @@ def test_zones_place_the_nodes_and_a_weak_plan_is_named(zones: str, warnings: li
     zone_of = {node.node_id: node.zone for node in cluster.nodes}
     assert sum(zone_of[node.master_id] == node.zone for node in cluster.nodes if node.master_id) == (zones == "aaaabc")
     assert all(text in line for text, line in zip(warnings, person.complaints.splitlines(), strict=True))
+
+
+def test_a_node_that_is_busy_with_joining_may_answer_slowly(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, addresses = given_nodes(3)
+    receive, waits_s = ModelLink.receive, []
+
+    def note(link: ModelLink, timeout_s: float = 1.0) -> Reply:
+        if person.seen.endswith("Waiting for the cluster to join\n"):
+            waits_s.append(timeout_s)
+        return receive(link, timeout_s)
+
+    person = person_at(cluster)
+    monkeypatch.setattr(ModelLink, "receive", note)
+
+    assert create(person, addresses, replicas=0, accept=True)
+    assert set(waits_s) == {REPLY_TIMEOUT_S}
