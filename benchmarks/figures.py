@@ -39,7 +39,7 @@ class Section:
 
 def ratio(row: Row) -> float | None:
     """Return our median as a share of redis-server's."""
-    return statistics.median(row.ours) / statistics.median(row.real) if row.real else None
+    return statistics.median(row.ours) / statistics.median(row.real) if row.real and row.ours else None
 
 
 def medians(ours: Samples, real: Samples) -> str:

@@ -9,8 +9,9 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
+from benchmarks import many_nodes
 from benchmarks.chart import chart
-from benchmarks.figures import FOLDER, Row, Samples, Section, ratio, saved_machine, saved_row
+from benchmarks.figures import FOLDER, Row, Samples, Section, ratio, saved, saved_machine, saved_row
 from tests.support.servers import OurNode
 
 COMPOUND: Final = "transactions, scripts, queues and PUBLISH"
@@ -28,6 +29,8 @@ SHOWN: Final = {
         ("a case for each command that can be repeated, pipelines of 16", "every-command", "all cases, -P 16"),
         ("of these, the worst case (`{case}`)", "every-command", "worst case, -P 16"),
         ("`SET` in cluster mode, pipelines of 16", "cluster-mode", "SET, -P 16"),
+        ("`PUBLISH` of 100 bytes among six nodes, time of the sender", "publishing", "sender, 6 nodes, 100 bytes"),
+        ("the same, processor time of a receiving node", "publishing", "receiver, 6 nodes, 100 bytes"),
         ("`SET` with TLS", "tls", "SET, -P 1"),
         ("wait for a `GET`, the slowest of 100 requests", "latency", "GET, -c 50, p99"),
         ("a script with 200,000 calls", "scripts", "read and write strings"),
@@ -143,6 +146,9 @@ def results() -> str:
                 cells = [text.format_map(row.notes), *_cells(row, section.unit), section.command]
                 parts.append(f"| {' | '.join(cells)} |\n")
                 names.append(name)
+    if (FOLDER / "many-nodes.json").exists():
+        parts.append(many_nodes.page(saved("many-nodes")))
+        names.append("many-nodes")
     return "".join([*parts, METHOD, *_machines(names)])
 
 

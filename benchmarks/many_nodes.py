@@ -1,0 +1,262 @@
+"""Clusters of 10, 30 and 100 real nodes on one machine: Hashslot, redis-server and Valkey, each with its own tool.
+
+Each step has a time limit. A step that reaches it or fails is shown as such, and never as a figure.
+"""
+
+from __future__ import annotations
+
+import re
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from typing import Any, Final, TypeAlias
+
+from benchmarks.everyday import processor_ns
+from benchmarks.figures import Progress, Row, Section
+from tests.support.real_servers import newer_program
+from tests.support.servers import REPOSITORY, Kind, OurNode, Server, make_server, parse_info
+from tests.support.wire import ReplyError
+
+SIZES: Final = (10, 30, 100)
+KINDS: Final[tuple[Kind, ...]] = ("ours", "real", "valkey-9.1")
+NODE_TIMEOUT_MS: Final = 15_000
+"""The default of all servers."""
+FAILOVER_TIMEOUT_MS: Final = 5000
+"""The node timeout while masters are killed. With the default, one repeated election of redis-server takes a minute."""
+SETTLE_S: Final = 3.5
+IDLE_S: Final = NODE_TIMEOUT_MS / 2000
+"""The time in which a node must hear of each other one."""
+LIMIT_S: Final = 90
+REPLY_S: Final = 10.0
+POLL_S: Final = 0.05
+MANY: Final = 10
+
+FORM: Final = "`create`, until all nodes serve, s"
+IDLE: Final = "processor time of an idle node, ms/s"
+BUS: Final = "sent on the bus by an idle node, kB/s"
+CHECK: Final = "`check`, s"
+REBALANCE: Final = "`rebalance` after a master gets the weight 1.25, no keys, s"
+FAILOVER: Final = "a master is killed, until all nodes serve with its successor, s"
+MANY_FAILOVERS: Final = "the same for ten masters at once, s"
+STEPS: Final = (FORM, IDLE, BUS, CHECK, REBALANCE, FAILOVER, MANY_FAILOVERS)
+CELL: Final = "Hashslot / Redis 7.0 / Valkey 9.1"
+
+Outcome: TypeAlias = float | str
+"""A figure, or the words that stand in its place."""
+_NOT_RUN: Final = "–"
+_ERRORS: Final = (OSError, ReplyError, AssertionError)
+
+
+class _TooLate(Exception):
+    """A step that has reached LIMIT_S."""
+
+
+class _ForkedNode(OurNode):
+    is_forked = True
+
+
+def measure(sizes: Sequence[int], progress: Progress) -> Section:
+    """Take one cluster of each size and kind through all steps."""
+    rows = []
+    for size in sizes:
+        found = [run(kind, size, progress) for kind in KINDS]
+        for step in STEPS:
+            outcomes = [each.get(step, _NOT_RUN) for each in found]
+            ours, real, _ = ([each] if isinstance(each, float) else [] for each in outcomes)
+            rows.append(Row(f"{size} nodes: {step}", ours, real, {CELL: " / ".join(map(_text, outcomes))}))
+    return Section(
+        command="one cluster of each size and server, all on one machine",
+        unit="",
+        rows=rows,
+        remark=(
+            "Half of the nodes are masters. Each server has its own tool, and `valkey-cli` moves slots atomically. "
+            f"`cluster-node-timeout` is {NODE_TIMEOUT_MS // 1000} s, and {FAILOVER_TIMEOUT_MS // 1000} s while masters "
+            "are killed. Ten lost masters leave a majority only in the largest cluster."
+        ),
+    )
+
+
+def page(section: Section) -> str:
+    """Return the part of RESULTS.md: a row for each step, and a column for each size."""
+    cells = {row.name: row.notes[CELL] for row in section.rows}
+    sizes = list(dict.fromkeys(name.partition(": ")[0] for name in cells))
+    lines = [[CELL, *sizes], ["---"] * (1 + len(sizes))]
+    lines += [[step, *(cells[f"{size}: {step}"] for size in sizes)] for step in STEPS]
+    table = "".join(f"| {' | '.join(line)} |\n" for line in lines).replace(" / ".join([_NOT_RUN] * 3), _NOT_RUN)
+    remark = section.remark.replace(". ", ".\n")
+    return f"\n## Many nodes\n\n{table}\nEach figure is of {section.command}.\n{remark}\n"
+
+
+def _text(outcome: Outcome) -> str:
+    if isinstance(outcome, str):
+        return outcome
+    return f"{outcome:.{0 if outcome >= 100 else 1 if outcome >= 10 else 2}f}"
+
+
+def run(kind: Kind, size: int, progress: Progress) -> dict[str, Outcome]:
+    """Return the outcome of each step for one cluster. A cluster that does not form takes no further step."""
+    found: dict[str, Outcome] = {}
+
+    def note(step: str, action: Callable[[], float]) -> bool:
+        try:
+            found[step] = round(action(), 3)
+        except (_TooLate, subprocess.TimeoutExpired):
+            found[step] = f"over {LIMIT_S}"
+        except _ERRORS as error:
+            found[step] = "failed"
+            progress(f"{kind}, {size} nodes: {error!r}")
+        progress(f"{kind}, {size} nodes: {step}: {_text(found[step])}")
+        return isinstance(found[step], float)
+
+    with _nodes(kind, size) as nodes:
+        if not note(FORM, lambda: _form(nodes)):
+            return found
+        time.sleep(SETTLE_S)
+        traffic: list[float] = []
+        note(IDLE, lambda: _idle(nodes, traffic))
+        if traffic:
+            note(BUS, lambda: traffic[0])
+        note(CHECK, lambda: _tool(nodes, "check", nodes[0].address))
+        note(REBALANCE, lambda: _rebalance(nodes))
+        if note(FAILOVER, lambda: _failover(nodes, 1)) and size // 2 > 2 * MANY:
+            note(MANY_FAILOVERS, lambda: _failover(nodes, MANY))
+    return found
+
+
+@contextmanager
+def _nodes(kind: Kind, size: int) -> Iterator[list[Server]]:
+    """Start empty nodes, and kill them at the end. An orderly stop of each would cause further failovers."""
+    options: dict[str, Any] = {"cluster": True, "cluster_node_timeout": NODE_TIMEOUT_MS}
+    with ExitStack() as stack:
+        nodes = [_ForkedNode(**options) if kind == "ours" else make_server(kind, **options) for _ in range(size)]
+        for node in nodes:
+            stack.callback(node.close)
+        stack.callback(_kill, nodes)
+        for node in nodes:
+            node.start()
+        yield nodes
+
+
+def _kill(nodes: Iterable[Server]) -> None:
+    for node in nodes:
+        if node.running:
+            node.signal(signal.SIGKILL)
+
+
+# -- the steps ----------------------------------------------------------------------------------------------------
+
+
+def _form(nodes: Sequence[Server]) -> float:
+    began = time.monotonic()
+    _tool(nodes, "create", *(node.address for node in nodes), "--replicas", "1", "--yes")
+    _wait_for_each(nodes, _serves, began)
+    return time.monotonic() - began
+
+
+def _idle(nodes: Sequence[Server], traffic: list[float]) -> float:
+    """Return a node's processor time in ms/s. Add its kB/s on the bus to ``traffic``, if the system tells them."""
+    sent_before, sent_began = _bus_bytes(nodes), time.monotonic()
+    spent_ns, began = sum(map(processor_ns, nodes)), time.monotonic()
+    time.sleep(IDLE_S)
+    spent_ns, seconds = sum(map(processor_ns, nodes)) - spent_ns, time.monotonic() - began
+    if sent := sum(count - sent_before.get(ends, 0) for ends, count in _bus_bytes(nodes).items()):
+        traffic.append(sent / 1000 / (time.monotonic() - sent_began) / len(nodes))
+    return spent_ns / 1e6 / seconds / len(nodes)
+
+
+def _bus_bytes(nodes: Sequence[Server]) -> Mapping[tuple[str, str], int]:
+    """Return the bytes that each socket of the bus has sent. Redis 7.0 does not count them, so `ss` asks the kernel."""
+    ports = {str(node.bus_port) for node in nodes}
+    try:
+        text = subprocess.run(["ss", "-tinOH"], capture_output=True, text=True, timeout=LIMIT_S, check=True).stdout
+    except (OSError, subprocess.CalledProcessError):
+        return {}
+    sockets = re.findall(r"^\S+ +\d+ +\d+ +\S+:(\d+) +\S+:(\d+) .*? bytes_sent:(\d+)", text, re.MULTILINE)
+    return {(own, peer): int(count) for own, peer, count in sockets if own in ports or peer in ports}
+
+
+def _rebalance(nodes: Sequence[Server]) -> float:
+    taker = next(iter(_owners(nodes[0])))
+    atomic = ["--use-atomic-slot-migration"] if nodes[0].kind == "valkey-9.1" else []
+    return _tool(nodes, "rebalance", nodes[0].address, "--weight", f"{taker}=1.25", *atomic)
+
+
+def _failover(nodes: list[Server], count: int) -> float:
+    """Kill masters that have a replica, and remove them from ``nodes``. Return the time until all nodes serve again."""
+    own_rows = {node: next(row for row in _table(node) if "myself" in row[2]) for node in nodes}
+    by_id = {row[0]: node for node, row in own_rows.items()}
+    shards = [(row[0], row[3]) for row in own_rows.values() if row[3] in by_id][:count]
+    assert len(shards) == count, "too few masters have a replica"
+    heirs = [by_id[replica_id] for replica_id, _ in shards]
+    victims = [by_id[master_id] for _, master_id in shards]
+    for node in nodes:
+        _ask(node, "CONFIG", "SET", "cluster-node-timeout", str(FAILOVER_TIMEOUT_MS))
+    _wait_for_each(heirs, lambda node: "master_link_status:up" in _ask(node, "INFO", "replication"), time.monotonic())
+    # A master of Redis 7.0 can hear of a replica's role a minute after `create`, and gives it no vote until then.
+    _wait_for_each(nodes, lambda node: _serves(node) and _replicas(node).issuperset(shards), time.monotonic())
+    time.sleep(FAILOVER_TIMEOUT_MS / 4000)
+    nodes[:] = [node for node in nodes if node not in victims]
+    began = time.monotonic()
+    _kill(victims)
+    _wait_for_each(heirs, lambda node: "role:master" in _ask(node, "INFO", "replication"), began)
+    heir_ids = {replica_id for replica_id, _ in shards}
+    _wait_for_each(nodes, lambda node: _serves(node) and heir_ids.issubset(_owners(node)), began)
+    return time.monotonic() - began
+
+
+# -- tools and questions ------------------------------------------------------------------------------------------
+
+
+def _tool(nodes: Sequence[Server], *words: str) -> float:
+    """Run a command, as our tool spells it, with the tool of the nodes' server. Return its time with the start."""
+    if nodes[0].kind == "ours":
+        command = [sys.executable, str(REPOSITORY / "tools" / "redis_cluster_cli.py"), *words]
+    else:
+        program = "redis-cli" if nodes[0].kind == "real" else newer_program("valkey-cli")
+        command = [program, "--cluster", *(re.sub("^--", "--cluster-", word) for word in words)]
+    began = time.monotonic()
+    done = subprocess.run(
+        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=LIMIT_S, check=False, cwd=REPOSITORY
+    )
+    assert done.returncode == 0, done.stdout[-500:] + done.stderr[-500:]
+    return time.monotonic() - began
+
+
+def _wait_for_each(nodes: Iterable[Server], condition: Callable[[Server], bool], began: float) -> None:
+    """Wait for one node after the other, so that the questions cost little. Raises _TooLate."""
+    for node in nodes:
+        while True:
+            if time.monotonic() > began + LIMIT_S:
+                raise _TooLate
+            try:
+                if condition(node):
+                    break
+            except (TimeoutError, ReplyError):
+                pass  # The node is busy, or loads its master's snapshot.
+            time.sleep(POLL_S)
+
+
+def _ask(node: Server, *words: str) -> str:
+    with node.raw(timeout=REPLY_S) as connection:
+        return str(connection.call(*words).decode())
+
+
+def _serves(node: Server) -> bool:
+    return parse_info(_ask(node, "CLUSTER", "INFO"))["cluster_state"] == "ok"
+
+
+def _table(node: Server) -> list[list[str]]:
+    return [line.split() for line in _ask(node, "CLUSTER", "NODES").splitlines()]
+
+
+def _owners(node: Server) -> list[str]:
+    """Return the ids of the masters with slots, as a node sees them."""
+    return [row[0] for row in _table(node) if row[8:]]
+
+
+def _replicas(node: Server) -> set[tuple[str, str]]:
+    """Return the id of each replica with that of its master, as a node sees them."""
+    return {(row[0], row[3]) for row in _table(node) if row[3] != "-"}
