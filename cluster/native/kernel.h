@@ -38,6 +38,8 @@ extern FastFunction pack_entries;
 extern Function unpack_entries;
 /* stream_nodes.c */
 extern Function id_text;
+/* rdb_cutting.c: it gets a tuple of its arguments. */
+extern Function cut_entries;
 
 /* requests.c: compute the tables that its functions need. */
 void prepare_requests(void);

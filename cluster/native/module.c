@@ -43,6 +43,7 @@ static PyMethodDef functions[] = {
     ONE(connect_lua),
     NONE(take_outcome),
     {"use_classes", use_classes, METH_VARARGS, "See kernel.py."},
+    {"cut_entries", cut_entries, METH_VARARGS, "See snapshots.py."},
     SEVERAL(compress),
     SEVERAL(decompress),
     SEVERAL(encode_strings),

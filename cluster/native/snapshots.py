@@ -45,6 +45,10 @@ def read_keys_in_python(data: bytes, position: int, most: int, _limits: Any) -> 
     return keys, position
 
 
+def _cut_nothing(_data: bytes, position: int, _most: int, _database: int, _version: int) -> tuple[list[Any], int, int]:
+    return [], position, 0
+
+
 def one_by_one(values: dict[bytes, Any], *_options: object) -> Iterator[Run]:
     """Leave each key to the caller."""
     for key, value in values.items():
@@ -95,6 +99,9 @@ def _unpack_nothing(_packed: PackedValue) -> list[Any]:
 
 
 read_keys: Final = chosen("read_keys", read_keys_in_python)
+cut_entries: Final = chosen("cut_entries", _cut_nothing)
+"""``cut_entries(data, position, most, database, version)`` returns the fields of the next usual keys as in
+rdb_entries.py, the position behind them, and the bytes that the following key is known to lack."""
 rdb_runs: Final = runs_of(chosen("encode_entries", None))
 """``rdb_runs(values, expires, chunk_bytes, compress_up_to, encoders, settings)`` encodes keys for an RDB file."""
 command_runs: Final = runs_of(chosen("encode_commands", None))

@@ -7,10 +7,13 @@ Invariants  Values of the usual types are skipped, not decoded, so only the file
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from itertools import groupby, repeat
+from operator import attrgetter
 from typing import BinaryIO, Final, NamedTuple
 
 from cluster.errors import RdbError
 from cluster.native.rdb_strings import StringEncoding, encode_length, encode_string
+from cluster.native.snapshots import cut_entries
 from cluster.persistence.hash_templates import TEMPLATE_TYPES, read_fields
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.persistence.rdb_format import RdbType
@@ -140,11 +143,29 @@ class EntryParser(RdbParser):
         self._entries: list[Entry] = []
 
     def portions(self, file: BinaryIO) -> Iterator[list[Entry]]:
-        """Yield the keys of the file in portions. Raises RdbError; a wrong checksum shows only at the end."""
+        """Yield the keys in portions of one database. Raises RdbError; a wrong checksum shows only at the end."""
         for _ in load_slices(self, file, _KEYS_AT_ONCE):
-            if self._entries:
-                portion, self._entries = self._entries, []
-                yield portion
+            entries, self._entries = self._entries, []
+            yield from (list(portion) for _, portion in groupby(entries, attrgetter("database")))
+
+    def _entry(self) -> bool:
+        """Let the kernel try first. Python would walk through a large collection again with each part that arrives."""
+        count, missing_bytes = self._cut(1)
+        if missing_bytes:
+            raise ShortRead(missing_bytes)
+        return count > 0 or super()._entry()
+
+    def _run_of_keys(self, limit: int) -> int:
+        return self._cut(limit)[0]
+
+    def _cut(self, most: int) -> tuple[int, int]:
+        """Take the next usual keys. Return their number, and the bytes that the following key is known to lack."""
+        if self._decodes or self.done or not (self._expire_ms is self._idle_s is self._frequency is None):
+            return 0, 0
+        cursor = self._cursor
+        rows, cursor.position, missing = cut_entries(cursor.data, cursor.position, most, self._database, self.version)
+        self._entries += map(tuple.__new__, repeat(Entry), rows)  # Entry(*row) would run Python for each key.
+        return len(rows), missing
 
     def _key(self, code: int) -> None:
         cursor = self._cursor
@@ -174,6 +195,3 @@ class EntryParser(RdbParser):
             read_value(code, cursor)
             cursor.position = start
         return skip(cursor)
-
-    def _run_of_keys(self, limit: int) -> int:
-        return 0  # The kernel would decode the values.

@@ -122,6 +122,9 @@ class ReplyReader:
         if self._arrays or self._string_bytes is not None:
             return replies
         buffer, position = self._buffer, self._position
+        if len(buffer) - position >= 5 * most and buffer.startswith(b"+OK\r\n" * most, position):
+            self._position += 5 * most
+            return [b"OK"] * most
         while len(replies) < most and (found := _match_usual(buffer, position)) is not None:
             end = found.end()
             if found.lastindex is None:

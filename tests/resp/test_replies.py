@@ -54,6 +54,14 @@ def test_the_quick_way_gives_the_same_replies(size: int) -> None:
     assert list(map(repr, replies)) == replies_to(DATA)
 
 
+def test_a_series_of_ok_ends_at_the_limit_or_at_another_reply() -> None:
+    reader = ReplyReader()
+    reader.feed(b"+OK\r\n" * 5 + b"-ERR no\r\n+OK\r\n")
+
+    assert (reader.gets_usual(3), reader.gets_usual(3)) == ([b"OK"] * 3, [b"OK"] * 2)
+    assert str(reader.gets()) == "ERR no"
+
+
 @pytest.mark.parametrize(
     "data",
     [

@@ -25,8 +25,8 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import Credentials, ErrorReply, Reply, call, call_text
 from cluster.admin.errors import Refused, ReplyError, UsageError
 from cluster.admin.interrupt import StopAtNextStep
-from cluster.admin.loading.key_loader import KeyLoader, Presence, bounded, key_name, key_text, require_loaded
-from cluster.admin.loading.key_router import Command, KeyRouter, Request
+from cluster.admin.loading.key_loader import KeyLoader, Presence, ReadAhead, bounded, key_name, key_text, require_loaded
+from cluster.admin.loading.key_router import Command, KeyRouter, Request, Work
 from cluster.admin.loading.libraries import compare_libraries, load_libraries, read_libraries
 from cluster.admin.loading.payloads import CannotHold, Entry, entry_of, shape_of
 from cluster.admin.loading.replicas import open_target
@@ -293,10 +293,12 @@ class _Import:
         self._console.warn(f"*** Importing {total} keys from DB {database}")
         done = 0
         with self._console.progress("Importing", total) as bar:
-            for keys in self._batches(database):
+            # Only names are read ahead. A value could be older than the one that the present batch writes.
+            batches = ReadAhead(self._batches(database))
+            for keys in batches:
                 if stop.is_requested:
                     raise Refused("[ERR] Interrupted. Repeat the command to import the other keys.")
-                self._move(database, keys)
+                self._move(database, keys, batches.fetch)
                 done += len(keys)
                 bar.show(min(done, total))
 
@@ -308,15 +310,15 @@ class _Import:
                 sizes = {
                     key: size if type(size) is int else _GUESSED_BYTES for key, size in zip(keys, replies, strict=True)
                 }
-                yield from bounded(sizes, sizes.__getitem__)
+                yield from bounded(list(sizes), sizes.values())
 
-    def _move(self, database: int, keys: list[bytes]) -> None:
+    def _move(self, database: int, keys: list[bytes], meanwhile: Work) -> None:
         """Import some keys. Raises Refused if the target has one of them with another value."""
         written: set[bytes] = set()  # The target's copies of these keys come from this run.
         conflicts: list[Entry] = []
         for _ in range(_TRIES):
             reads = self._read(database, keys, written)
-            conflicts += self._write([read.entry for read in reads], written)
+            conflicts += self._write([read.entry for read in reads], written, meanwhile)
             reads = [read for read in reads if read.entry.key in written]
             if self._loader.router.settle():
                 changed = [] if self._options.copy else self._delete(database, reads)
@@ -362,18 +364,19 @@ class _Import:
                 reads.append(_Read(entry, digest, time))
         return reads
 
-    def _write(self, entries: list[Entry], written: set[bytes]) -> list[Entry]:
+    def _write(self, entries: list[Entry], written: set[bytes], meanwhile: Work) -> list[Entry]:
         """Write keys, and add them to ``written``. Return those for which the target has another value."""
         loader, replace = self._loader, self._options.replace
         if self._evicts:
             self._require_room(entries)
         overwriting = [entry for entry in entries if replace or entry.key in written]
-        busy = loader.write([entry for entry in entries if not (replace or entry.key in written)], replace=False)
+        fresh = [entry for entry in entries if not (replace or entry.key in written)]
+        busy = loader.write(fresh, replace=False, meanwhile=meanwhile)
         conflicts: list[Entry] = []
         for entry, state in zip(busy, loader.compare(busy, 0 if self._has_exact_times else _TTL_ERROR_MS), strict=True):
             if state is not Presence.SAME:
                 (conflicts if state is Presence.DIFFERENT else overwriting).append(entry)
-        loader.write(overwriting, replace=True)
+        loader.write(overwriting, replace=True, meanwhile=meanwhile)
         written |= {entry.key for entry in entries} - {entry.key for entry in conflicts}
         return conflicts
 

@@ -6,21 +6,24 @@ Invariants  Expiry times are absolute. A value that arrives in pieces has the ex
 
 from __future__ import annotations
 
+import bisect
 import contextlib
 import enum
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Final, TypeVar
+import itertools
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final, Generic, TypeAlias, TypeVar
 
 from cluster.admin.address import Address
 from cluster.admin.connection import ErrorReply, Reply, call
-from cluster.admin.errors import Refused, ReplyError
-from cluster.admin.loading.key_router import Command, KeyRouter, Request
+from cluster.admin.errors import AdminError, Refused, ReplyError
+from cluster.admin.loading.key_router import Command, KeyRouter, Request, Work
 from cluster.admin.loading.payloads import (
     FOOTER_BYTES,
     CannotHold,
     Entry,
     Format,
     entry_of,
+    is_plain,
     is_same_value,
     module_of,
     sealed,
@@ -44,6 +47,8 @@ _LIMITS: Final = {"proto-max-bulk-len": 512 << 20, "client-query-buffer-limit": 
 """The defaults, for a target that refuses CONFIG."""
 _NAME_BYTES: Final = 100
 _EMPTY_STRING: Final = b"\0\0"
+_Batch: TypeAlias = tuple[list[Entry], list[Request], list[Entry]]
+"""The keys that fit into a RESTORE, those commands, and the larger keys."""
 
 
 class Presence(enum.Enum):
@@ -54,6 +59,31 @@ class Presence(enum.Enum):
     UNFINISHED = enum.auto()
     DIFFERENT = enum.auto()
     NOT_COMPARED = enum.auto()
+
+
+class ReadAhead(Generic[T]):
+    """An iterator whose next item can be made early, while the program would wait for replies."""
+
+    def __init__(self, items: Iterator[T]) -> None:
+        self._items = items
+        self._ready: list[T] = []
+        self._error: AdminError | None = None
+
+    def fetch(self) -> None:
+        """Make the next item. A failure waits for the item's turn, so that the work on the present item ends first."""
+        if not self._ready and self._error is None:
+            try:
+                self._ready += itertools.islice(self._items, 1)
+            except AdminError as error:
+                self._error = error
+
+    def __iter__(self) -> Iterator[T]:
+        self.fetch()
+        while self._ready:
+            yield self._ready.pop()
+            self.fetch()
+        if self._error is not None:
+            raise self._error
 
 
 class KeyLoader:
@@ -102,7 +132,7 @@ class KeyLoader:
 
     def check(self, entry: Entry) -> None:
         """Raise CannotHold unless the target can store a value. Warn once of each kind of change."""
-        if self.format.is_surely_held(entry):
+        if is_plain(entry) or self.format.is_surely_held(entry):
             return
         self.format.check(entry)
         for change in self.format.changes(entry):
@@ -172,23 +202,40 @@ class KeyLoader:
         """Send a value whose time has passed. A server decodes such a value, and stores nothing."""
         return self.router.run(0, [(key, (b"RESTORE", key, b"1", sealed(body), b"ABSTTL"))])[0]
 
-    def write(self, entries: Sequence[Entry], *, replace: bool) -> list[Entry]:
+    def write(self, entries: Sequence[Entry], *, replace: bool, meanwhile: Work | None = None) -> list[Entry]:
         """Write a batch of checked entries. Return those that were not written, because the target has their keys."""
-        options = (b"ABSTTL", b"REPLACE") if replace else (b"ABSTTL",)
-        small: list[Entry] = []
-        requests: list[Request] = []
-        busy: list[Entry] = []
+        return self._write(self._prepare(entries, replace), replace, meanwhile)
+
+    def overwrite(self, batches: Iterable[Sequence[Entry]]) -> None:
+        """Write batches of checked entries. The next one is prepared while the target stores the present one."""
+        prepared = ReadAhead(self._prepare(entries, True) for entries in batches)
+        for batch in prepared:
+            self._write(batch, True, prepared.fetch)
+
+    def _prepare(self, entries: Sequence[Entry], replace: bool) -> _Batch:
+        options = (b"REPLACE",) if replace else ()
+        small, requests, large = [], [], []
         for entry in entries:
-            payload = self.format.payload(entry)
-            if self.format.fits(entry.key, len(payload)):
-                time = b"0" if entry.expire_ms is None else b"%d" % max(entry.expire_ms, 1)
-                small.append(entry)
-                requests.append((entry.key, (b"RESTORE", entry.key, time, payload, *options)))
-            elif not replace and self._run_one(entry, (b"EXISTS", entry.key)):
+            key, expire_ms = entry.key, entry.expire_ms
+            if is_plain(entry):
+                payload = sealed(entry.body)
+            elif not self.format.fits(key, len(payload := self.format.payload(entry))):
+                large.append(entry)
+                continue
+            words = (b"0", payload) if expire_ms is None else (b"%d" % max(expire_ms, 1), payload, b"ABSTTL")
+            small.append(entry)
+            requests.append((key, (b"RESTORE", key) + words + options))  # noqa: RUF005 - Unpacking builds a list first.
+        return small, requests, large
+
+    def _write(self, batch: _Batch, replace: bool, meanwhile: Work | None) -> list[Entry]:
+        small, requests, large = batch
+        busy: list[Entry] = []
+        for entry in large:
+            if not replace and self._run_one(entry, (b"EXISTS", entry.key)):
                 busy.append(entry)
             else:
                 self._write_in_pieces(entry)
-        for entry, reply in zip(small, self._run(entries, requests), strict=True):
+        for entry, reply in zip(small, self._run(small, requests, meanwhile), strict=True):
             if reply != b"OK":
                 if not str(reply).startswith("BUSYKEY"):
                     raise self._refusal(entry, reply)
@@ -263,9 +310,9 @@ class KeyLoader:
             keys_s = int(self.infos.get(address, {}).get("used_memory", 0)) / _SLOWEST_BYTES_PER_S
             call(self.router.link(address), "FLUSHALL", "SYNC", timeout_s=self.router.timeout_s + keys_s)
 
-    def _run(self, entries: Sequence[Entry], requests: Sequence[Request]) -> list[Reply]:
-        slow_s = sum(entry.size for entry in entries) / _SLOWEST_BYTES_PER_S
-        return self.router.run(entries[0].database, requests, slow_s=slow_s) if requests else []
+    def _run(self, entries: Sequence[Entry], requests: Sequence[Request], meanwhile: Work | None = None) -> list[Reply]:
+        slow_s = sum([entry.size for entry in entries]) / _SLOWEST_BYTES_PER_S
+        return self.router.run(entries[0].database, requests, slow_s=slow_s, meanwhile=meanwhile) if requests else []
 
     def _run_one(self, entry: Entry, command: Command) -> Reply:
         (reply,) = self.router.run(entry.database, [(entry.key, command)])
@@ -307,15 +354,10 @@ def key_name(entry: Entry) -> str:
     return printable_name(entry.key) + (f" in database {entry.database}" if entry.database else "")
 
 
-def bounded(items: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
+def bounded(items: list[T], sizes: Iterable[int]) -> Iterator[list[T]]:
     """Yield lists of at most ``BATCH_KEYS`` items, each of which ends when it has ``BATCH_BYTES``."""
-    batch: list[T] = []
-    size = 0
-    for item in items:
-        batch.append(item)
-        size += size_of(item)
-        if len(batch) >= BATCH_KEYS or size >= BATCH_BYTES:
-            yield batch
-            batch, size = [], 0
-    if batch:
-        yield batch
+    totals, start = [0, *itertools.accumulate(sizes)], 0
+    while start < len(items):
+        end = min(bisect.bisect_left(totals, totals[start] + BATCH_BYTES), start + BATCH_KEYS)
+        yield items[start:end]
+        start = end

@@ -11,7 +11,7 @@ from __future__ import annotations
 import itertools
 import re
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
 
 from cluster.admin.address import Address, parse_port
@@ -36,6 +36,7 @@ from cluster.slots.hashing import SLOT_COUNT, key_slot
 Command: TypeAlias = tuple[bytes, ...]
 Request: TypeAlias = tuple[bytes, Command]
 """A key, and a command for the master of that key."""
+Work: TypeAlias = Callable[[], None]
 
 PATIENCE_MS: Final = 60_000
 _PAUSE_S: Final = 0.05
@@ -166,16 +167,19 @@ class KeyRouter:
 
     # Commands
 
-    def run(self, database: int, requests: Sequence[Request], *, slow_s: float = 0.0) -> list[Reply]:
+    def run(
+        self, database: int, requests: Sequence[Request], *, slow_s: float = 0.0, meanwhile: Work | None = None
+    ) -> list[Reply]:
         """Run the commands and return their replies, with errors as ErrorReply. Their order of running is open.
 
-        ``slow_s`` is the time that a reply may take in addition to the usual limit.
+        ``slow_s`` is the time that a reply may take in addition to the usual limit. ``meanwhile`` is called
+        after each sending, and must not use this router.
         """
         replies: list[Reply] = [None] * len(requests)
         waiting: dict[int, Address | None] = dict.fromkeys(range(len(requests)))  # With the node that ASK has named.
         tries, deadline_ms = 0, self.context.now_ms() + PATIENCE_MS
         while waiting:
-            waiting, cause = self._try(database, requests, waiting, replies, self.timeout_s + slow_s)
+            waiting, cause = self._try(database, requests, waiting, replies, self.timeout_s + slow_s, meanwhile)
             tries += 1
             if waiting and tries >= _QUICK_TRIES:
                 if self.context.now_ms() >= deadline_ms:
@@ -190,6 +194,7 @@ class KeyRouter:
         waiting: dict[int, Address | None],
         replies: list[Reply],
         timeout_s: float,
+        meanwhile: Work | None,
     ) -> tuple[dict[int, Address | None], str]:
         """Send each waiting command once. Return those to send again, and a cause."""
         groups: dict[Address | None, list[int]] = defaultdict(list)
@@ -218,6 +223,8 @@ class KeyRouter:
                 self._drop(address)
                 again.update(dict.fromkeys(indexes))
                 cause, is_stale = str(error), True
+        if meanwhile is not None:
+            meanwhile()
         for link, indexes in sent:
             try:
                 _receive(link, indexes, waiting, replies, timeout_s)

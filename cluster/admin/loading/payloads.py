@@ -49,6 +49,7 @@ __all__ = [
     "compile_glob",
     "entry_of",
     "has_exact_size",
+    "is_plain",
     "is_same_value",
     "module_of",
     "sealed",
@@ -65,6 +66,7 @@ _FIRST_VERSIONS: Final[dict[int, int]] = {
 }
 """The lowest version, from that of Redis 7.0 on, that has a type. Other types keep the version of their source."""
 _USUAL_TYPES: Final = frozenset(range(RdbType.SET_LISTPACK + 1)) - {RdbType.MODULE, RdbType.MODULE_2}
+_PLAIN_TYPES: Final = _USUAL_TYPES - {RdbType.SET_LISTPACK, RdbType.STREAM_LISTPACKS_2}
 _SMALL_BYTES: Final = 1 << 18
 """A size that fits the lowest limits of requests, also after a conversion."""
 _REDIS_VERSIONS: Final = {(7, 0): 10, (7, 2): 11, (7, 4): 12, (8, 6): 13, (8, 8): 14, (8, 10): 15}
@@ -186,6 +188,11 @@ class Format:
                 yield command
             else:
                 yield from ((*command[:2], *command[start : start + step]) for start in range(2, len(command), step))
+
+
+def is_plain(entry: Entry) -> bool:
+    """Return whether every target takes a value with one RESTORE of ``sealed(entry.body)``. Most values are plain."""
+    return entry.body[0] in _PLAIN_TYPES and len(entry.key) + len(entry.body) + entry.size < _SMALL_BYTES
 
 
 def _lowest_version(entry: Entry) -> int:

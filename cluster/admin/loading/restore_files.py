@@ -12,7 +12,7 @@ import os
 import sqlite3
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence, Set
-from typing import Final
+from typing import Final, TypeAlias
 
 import attrs
 
@@ -34,6 +34,10 @@ _NODES_NAME: Final = "nodes.json"
 _CHECKSUM_BYTES: Final = 8
 _IGNORED, _STRAY, _IMPORTING, _OWNED = range(4)
 """The ranks of a key in a file, by the state of its slot on the node that has written the file."""
+
+
+Portion: TypeAlias = list[tuple[int, Entry]]
+"""Some keys of one database, each with its slot."""
 
 
 class Unreadable(Refused):
@@ -142,14 +146,15 @@ class Files:
         if self._winners is not None:
             self._winners.close()
 
-    def survey(self, on_progress: Callable[[int], None]) -> Iterator[tuple[int, Entry]]:
-        """Check all files, and yield each key with its slot. This comes before ``entries``. Raises Refused."""
+    def survey(self, on_progress: Callable[[int], None]) -> Iterator[Portion]:
+        """Check all files, and yield their keys. This comes before ``entries``. Raises Refused."""
         strays, self.libraries, self.disputed_libraries, self.indexes = 0, {}, set(), {}
-        for index, slot, entry in self._read(on_progress, is_first=True):
+        for index, portion in self._read(on_progress, is_first=True):
             file = self.files[index]
-            file.slots.add(slot)
-            strays += file.ranks[slot] == _STRAY
-            yield slot, entry
+            file.slots.update([slot for slot, _ in portion])
+            if _STRAY in file.ranks:
+                strays += [file.ranks[slot] for slot, _ in portion].count(_STRAY)
+            yield portion
         if strays:
             self.warnings.append(f"Keys in slots that {_NODES_NAME} gives to another node are loaded too: {strays}.")
         if self.manifest is not None and (path := self._path_of(self.manifest.functions)):
@@ -171,7 +176,8 @@ class Files:
             "ON CONFLICT (key) DO UPDATE SET score = max(score, excluded.score), count = count + 1",
             (
                 (_full_name(entry), self._score(index, slot))
-                for index, slot, entry in self._read(on_progress)
+                for index, portion in self._read(on_progress)
+                for slot, entry in portion
                 if slot in self._shared_slots
             ),
         )
@@ -184,17 +190,19 @@ class Files:
     def _score(self, index: int, slot: int) -> int:
         return self.files[index].ranks[slot] * len(self.files) + index
 
-    def entries(self, on_progress: Callable[[int], None]) -> Iterator[tuple[int, Entry]]:
-        """Yield the keys that count, with their slots. ``on_progress`` gets the number of bytes that have been read."""
-        for index, slot, entry in self._read(on_progress):
-            if self._winners is not None and slot in self._shared_slots:
-                found = self._winners.execute("SELECT score FROM copies WHERE key = ?", (_full_name(entry),))
-                if found.fetchone() != (self._score(index, slot),):
-                    continue
-            yield slot, entry
+    def entries(self, on_progress: Callable[[int], None]) -> Iterator[Portion]:
+        """Yield the keys that count. ``on_progress`` gets the number of bytes that have been read."""
+        for index, portion in self._read(on_progress):
+            yield [pair for pair in portion if self._wins(index, *pair)] if self._shared_slots else portion
 
-    def _read(self, on_progress: Callable[[int], None], *, is_first: bool = False) -> Iterator[tuple[int, int, Entry]]:
-        """Yield the index of the file, the slot and the entry for all keys that are not ignored."""
+    def _wins(self, index: int, slot: int, entry: Entry) -> bool:
+        if self._winners is None or slot not in self._shared_slots:
+            return True
+        found = self._winners.execute("SELECT score FROM copies WHERE key = ?", (_full_name(entry),))
+        return bool(found.fetchone() == (self._score(index, slot),))
+
+    def _read(self, on_progress: Callable[[int], None], *, is_first: bool = False) -> Iterator[tuple[int, Portion]]:
+        """Yield the keys that are not ignored, with the index of their file."""
         done = 0
         for index, file in enumerate(self.files):
             with _reading(file.path), MACHINE.files.open_file(file.path, "rb") as stream:
@@ -207,10 +215,8 @@ class Files:
                 parser = EntryParser(size, decodes=is_first and not has_checksum)
                 for portion in parser.portions(stream):
                     on_progress(done + parser.offset)
-                    for entry in portion:
-                        slot = key_slot(entry.key)
-                        if file.ranks[slot] != _IGNORED:
-                            yield index, slot, entry
+                    ranks = file.ranks
+                    yield index, [(slot, one) for one in portion if ranks[slot := key_slot(one.key)] != _IGNORED]
                 if (parser.leftover() + stream.read(1)).startswith((b"*", b"#")):
                     raise Refused(f"[ERR] {file.path} is an append-only file: it has commands after its RDB part.")
             done += size

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Set
-from itertools import groupby
 from typing import Final
 
 import attrs
@@ -17,9 +16,9 @@ from cluster.admin.errors import Refused
 from cluster.admin.loading.key_loader import KeyLoader, Presence, bounded, key_name, key_text
 from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.loading.libraries import compare_libraries
-from cluster.admin.loading.payloads import CannotHold, Entry, shape_of
+from cluster.admin.loading.payloads import CannotHold, Entry, is_plain, shape_of
 from cluster.admin.loading.restore_cover import slots_to_spare, uncovered_slots
-from cluster.admin.loading.restore_files import Files, Unreadable
+from cluster.admin.loading.restore_files import Files, Portion, Unreadable
 from cluster.admin.loading.restore_room import Needs, SampledShapes, require_room
 from cluster.admin.loading.restore_users import UserPlan, plan_users
 from cluster.admin.loading.selection import Selection, selected_keys, short_slots_text
@@ -135,9 +134,7 @@ def _survey(console: Console, files: Files, loader: KeyLoader | None, options: R
     return plan
 
 
-def _count(
-    files: Files, entries: Iterable[tuple[int, Entry]], loader: KeyLoader | None, options: RestoreOptions
-) -> Plan:
+def _count(files: Files, portions: Iterable[Portion], loader: KeyLoader | None, options: RestoreOptions) -> Plan:
     slots = ALL_SLOTS if options.slots is None else options.slots
     selection = Selection(slots - files.skipped_slots, options.patterns)
     plan, now_ms = Plan(selection, Needs.at(loader)), unix_ms()
@@ -145,27 +142,38 @@ def _count(
     deletes = options.replace and loader is not None and any(map(total_keys, loader.infos.values()))
     decodes_all = options.only_checks or (deletes and not all(file.source for file in files.files))
     find_shape = shape_of if decodes_all else SampledShapes().of if plan.needs.has_limit else None
-    is_everything = selection.is_everything
-    for slot, entry in entries:
-        if not (is_everything or selection.has(entry.database, entry.key, slot)):
-            continue
-        if _has_expired(entry, now_ms):
-            plan.expired += 1
-            continue
+
+    def admit(slot: int, entry: Entry) -> bool:
         try:
             if loader is not None:
                 loader.check(entry)
-            plan.needs.add(slot, entry, find_shape(entry) if find_shape else None)
+            if find_shape is not None:
+                plan.needs.add(slot, entry, find_shape(entry))
         except CannotHold as kind:
             plan.misfits[str(kind)].append(entry._replace(body=b""))
-        else:
-            plan.keys += 1
-            plan.databases.add(entry.database)
+            return False
+        return True
+
+    for portion in portions:
+        chosen = _chosen(portion, selection)
+        alive = _alive(chosen, now_ms)
+        held = [pair for pair in alive if (find_shape is None and is_plain(pair[1])) or admit(*pair)]
+        if find_shape is None:
+            plan.needs.add_roughly(held)
+        plan.expired += len(chosen) - len(alive)
+        plan.keys += len(held)
+        plan.databases.update(entry.database for _, entry in held[:1])
     return plan
 
 
-def _has_expired(entry: Entry, now_ms: int) -> bool:
-    return entry.expire_ms is not None and entry.expire_ms < now_ms
+def _chosen(portion: Portion, selection: Selection) -> Portion:
+    if selection.is_everything:
+        return portion
+    return [(slot, entry) for slot, entry in portion if selection.has(entry.database, entry.key, slot)]
+
+
+def _alive(portion: Portion, now_ms: int) -> Portion:
+    return [pair for pair in portion if (expire_ms := pair[1].expire_ms) is None or expire_ms >= now_ms]
 
 
 def batches(
@@ -174,12 +182,10 @@ def batches(
     """Yield the selected keys in batches of one database, and show the progress."""
     now_ms = unix_ms()
     with console.progress(label, files.total_bytes // _KB) as bar:
-        pairs = files.entries(lambda done: bar.show(done // _KB))
-        is_everything = selection.is_everything
-        entries = (entry for slot, entry in pairs if is_everything or selection.has(entry.database, entry.key, slot))
-        for _, group in groupby(entries, lambda entry: entry.database):
-            alive = (entry for entry in group if with_expired or not _has_expired(entry, now_ms))
-            yield from bounded(alive, lambda entry: entry.size + len(entry.key))
+        for portion in files.entries(lambda done: bar.show(done // _KB)):
+            chosen = _chosen(portion, selection)
+            entries = [entry for _, entry in (chosen if with_expired else _alive(chosen, now_ms))]
+            yield from bounded(entries, [entry.size + len(entry.key) for entry in entries])
 
 
 def check_target(console: Console, files: Files, plan: Plan, loader: KeyLoader, options: RestoreOptions) -> None:
@@ -238,7 +244,10 @@ def _plan_additions(console: Console, files: Files, plan: Plan, loader: KeyLoade
     for batch in batches(console, "Comparing (KB)", files, plan.selection):
         for entry, state in zip(batch, loader.presence(batch) if only_missing else loader.compare(batch), strict=True):
             if state in (Presence.ABSENT, Presence.UNFINISHED):
-                plan.needs.add(key_slot(entry.key), entry, shape_of(entry) if plan.needs.has_limit else None)
+                if plan.needs.has_limit:
+                    plan.needs.add(key_slot(entry.key), entry, shape_of(entry))
+                else:
+                    plan.needs.add_roughly([(key_slot(entry.key), entry)])
             elif state is Presence.DIFFERENT:
                 raise Refused(f"[ERR] The target's key {key_text(entry)} differs from the backup.", _KEEP_HINT)
             else:

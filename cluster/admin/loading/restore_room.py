@@ -114,14 +114,16 @@ class Needs:
         infos = [{}] if loader is None else loader.all_infos.values()
         return cls({costs_of(info): [0] * SLOT_COUNT for info in infos}, any(map(_limit, infos)))
 
-    def add(self, slot: int, entry: Entry, shape: Shape | None) -> None:
-        """Count a key. Without a shape, the estimate is too rough for a decision."""
+    def add(self, slot: int, entry: Entry, shape: Shape) -> None:
         for costs, sizes in self.by_slot.items():
-            if shape is None:
-                for_key, for_element = costs.kinds["other"]
+            sizes[slot] += memory_of(entry, shape, costs)
+
+    def add_roughly(self, portion: Sequence[tuple[int, Entry]]) -> None:
+        """Count keys without their shapes. The estimate is too rough for a decision."""
+        for costs, sizes in self.by_slot.items():
+            for_key, for_element = costs.kinds["other"]
+            for slot, entry in portion:
                 sizes[slot] += len(entry.key) + for_key + entry.size + for_element * entry.members
-            else:
-                sizes[slot] += memory_of(entry, shape, costs)
 
     @property
     def total_bytes(self) -> int:
