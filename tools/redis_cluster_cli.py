@@ -11,6 +11,8 @@ Runs as     ``redis-cluster-cli`` (installed), ``python -m tools.redis_cluster_c
 from __future__ import annotations
 
 import argparse
+import atexit
+import gc
 import getpass
 import os
 import shlex
@@ -32,6 +34,8 @@ if TYPE_CHECKING:
     from cluster.admin.tls import TlsOptions
 
 _PASSWORD_WARNING = "Warning: Using a password with {} option on the command line interface may not be safe."
+_NEW_OBJECTS_MAX = 50_000
+"""The objects after which Python searches for cycles. The imports or a batch of keys need fewer."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -43,6 +47,9 @@ def main(argv: Sequence[str] | None = None) -> int:
         from cluster.admin.passwords import hide_arguments
 
         hide_arguments(words)
+    if argv is None:
+        gc.set_threshold(_NEW_OBJECTS_MAX)
+        atexit.register(gc.freeze)  # The exit need not search for cycles.
     _open_missing_streams()
     try:
         status = _run(words)

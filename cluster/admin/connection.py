@@ -16,14 +16,13 @@ import socket
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias
 
-import hiredis
-
 from cluster import system
 from cluster.admin.address import Address
 from cluster.admin.connection_state import ConnectionState
 from cluster.admin.errors import AdminError, CannotConnect, ConnectionLost, ReplyError, UnexpectedReply
 from cluster.clock import monotonic_ms
 from cluster.machine import MACHINE
+from cluster.native.kernel import bulk_array
 from cluster.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
 
 if TYPE_CHECKING:
@@ -120,8 +119,7 @@ class Connection:
         """Do the same as ``send_all`` for commands whose words are bytes."""
         if self._credentials is not None:
             commands = self._before_sending(commands, self._credentials)
-        # The stub describes a tuple of one element; it takes any number.
-        packed = b"".join(map(hiredis.pack_command, commands))  # type: ignore[arg-type]
+        packed = b"".join(map(bulk_array, commands))
         try:
             sock, view = self._open_socket(), memoryview(packed)
             for start in range(0, len(view), _SEND_BYTES):
@@ -332,10 +330,11 @@ def call_each(link: Link, commands: Sequence[Sequence[Argument]]) -> list[Reply]
         batch = commands[start : start + _PIPELINE]
         if isinstance(link, Connection):
             link.send_all(batch)
+            replies += link.receive_many(len(batch))
         else:
             for command in batch:
                 link.send(*command)
-        replies += [link.receive() for _ in batch]
+            replies += [link.receive() for _ in batch]
     return replies
 
 

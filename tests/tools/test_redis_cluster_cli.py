@@ -288,3 +288,11 @@ def test_without_its_standard_streams_it_does_what_it_can(closed: str, words: st
     assert done.returncode == (1 if closed == ">/dev/full" else status)
     assert "Traceback" not in done.stderr
     assert "Exception ignored" not in done.stderr
+
+
+def test_reshard_starts_without_the_modules_of_values_and_of_other_commands() -> None:
+    code = "import sys, cluster.admin.commands, cluster.admin.slots.reshard; print(*sys.modules)"
+    done = subprocess.run([sys.executable, "-c", code], cwd=REPOSITORY, capture_output=True, text=True, check=True)
+
+    unneeded = ("cluster.persistence", "cluster.settings", "cluster.admin.watch", "cluster.admin.inspection.doctor")
+    assert [name for name in done.stdout.split() if name.startswith(unneeded)] == []

@@ -5,14 +5,17 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from functools import partial
+from typing import TYPE_CHECKING
 
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import call, call_text, info_field
 from cluster.admin.errors import Refused, ReplyError
-from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity
 from cluster.admin.nodes.view import ClusterNode, ClusterView
 from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
+
+if TYPE_CHECKING:
+    from cluster.admin.inspection.doctor_facts import Facts, Finding
 
 _MEMBERS_TIMEOUT_MS = 60_000
 _REMOVAL_TIMEOUT_MS = 5000
@@ -89,6 +92,8 @@ def has_stopped(fact: Facts) -> bool:
 
 def findings(facts: Sequence[Facts]) -> Iterator[Finding]:
     """Examine the durable shards for ``doctor``."""
+    from cluster.admin.inspection.doctor_facts import Finding, Severity  # noqa: PLC0415 - Only doctor needs them.
+
     with_bad_disk = {fact.node.node_id for fact in facts if fact.text("durable_failing_files")}
     for fact in facts:
         if files := fact.text("durable_failing_files"):

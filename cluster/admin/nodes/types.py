@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from cluster.admin.connection import Link, call_text
 from cluster.admin.nodes.versions import is_hashslot, is_redis_from
-from cluster.persistence.added_types import AddedType
+
+if TYPE_CHECKING:
+    from cluster.persistence.added_types import AddedType
 
 _MODULE_NAME: Final = re.compile(r"^module:name=([^,]+)", re.MULTILINE)
 

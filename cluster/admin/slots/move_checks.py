@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from typing import TYPE_CHECKING
 
 from cluster.admin.connection import ErrorReply, call_each, read_info
 from cluster.admin.errors import Refused
@@ -13,8 +14,10 @@ from cluster.admin.nodes.versions import is_hashslot, is_redis_from, is_valkey, 
 from cluster.admin.nodes.view import ClusterNode
 from cluster.admin.printable import printable_name
 from cluster.admin.slots.slot_costs import keys_by_slot
-from cluster.persistence.added_types import ADDED_TYPES, AddedType
 from cluster.slots.hashing import key_slot
+
+if TYPE_CHECKING:
+    from cluster.persistence.added_types import AddedType
 
 _REDIS_7_FORMAT, _SHARED_FORMAT, _REDIS_8_FORMAT, _VALKEY_9_FORMAT = 10, 11, 12, 80
 """Versions of the RDB format. The shared one is the last that Redis and Valkey have in common."""
@@ -24,9 +27,7 @@ _FOOTER_BYTES = 10
 _REDIS_8_8_FORMAT = 14
 _USELESS_PAYLOAD_OF_8_8 = bytes.fromhex("000e002fc0843f5c4cb6ab")
 """A payload with the version 14 and a right checksum, which holds no function."""
-_KNOWN_TYPES = frozenset([*b"none string list set zset hash stream".split(), *(kind.name for kind in ADDED_TYPES)])
-_KNOWN_MODULES = frozenset([b"lua", b"search", *(name.encode() for kind in ADDED_TYPES for name in kind.modules)])
-"""The modules whose keys all have known types."""
+_BASIC_TYPES = b"none string list set zset hash stream".split()
 _EXPIRING_HASHES = re.compile(r"(?:subexpiry|keys_with_volatile_items)=(\d{1,20})")
 _SCAN_COUNT = 500
 
@@ -57,12 +58,19 @@ def require_known_types(master: ClusterNode, replica: ClusterNode, slots: Set[in
         _require_types(master, giver, slots, taker, _refusal(master, giver, replica, taker))
 
 
+def _added_types() -> Sequence[AddedType]:
+    """Return the added types. Their module is slow to import, and equal nodes do not need it."""
+    from cluster.persistence.added_types import ADDED_TYPES  # noqa: PLC0415
+
+    return ADDED_TYPES
+
+
 def _require_added_types(
     source: ClusterNode, giver: Mapping[str, str], target: ClusterNode, taker: Mapping[str, str], slots: Set[int]
 ) -> None:
     if is_hashslot(giver) and is_hashslot(taker) and giver.get("module") == taker.get("module"):
         return
-    for kind in ADDED_TYPES:
+    for kind in _added_types():
         is_readable = kind.is_portable or is_hashslot(taker) or not is_hashslot(giver)
         if has_type(source.link, giver, kind) and not (is_readable and has_type(target.link, taker, kind)):
             if (key := _key_of(source, slots, kind)) is not None:
@@ -103,14 +111,16 @@ def _key_of_unknown_type(node: ClusterNode, info: Mapping[str, str], slots: Set[
     """Return a key whose type Hashslot lacks, or None."""
     node.link.send("MODULE", "LIST")
     modules = node.link.receive()
-    if isinstance(modules, list) and any(module[1] not in _KNOWN_MODULES for module in modules):
+    known = {b"lua", b"search", *(name.encode() for kind in _added_types() for name in kind.modules)}
+    if isinstance(modules, list) and any(module[1] not in known for module in modules):
         return _find(node, slots, "", _with_unknown_type)
     return _find(node, slots, "array", _with_unknown_type) if is_redis_from(info, (8, 8)) else None
 
 
 def _with_unknown_type(node: ClusterNode, keys: Sequence[bytes]) -> bytes | None:
+    known = [*_BASIC_TYPES, *(kind.name for kind in _added_types())]
     for key, kind in zip(keys, call_each(node.link, [("TYPE", key) for key in keys]), strict=True):
-        if not isinstance(kind, ErrorReply) and kind not in _KNOWN_TYPES:
+        if not isinstance(kind, ErrorReply) and kind not in known:
             return key
     return None
 

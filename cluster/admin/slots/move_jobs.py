@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 import attrs
 
+from cluster.admin.amounts import short_bytes, short_count
 from cluster.admin.connection import Link, Reply
 from cluster.admin.nodes.view import ClusterNode
 from cluster.slots.ranges import parse_range
@@ -43,6 +44,21 @@ class Job:
     def share_done(self) -> float:
         """The copied share of the keys, from 0 to 1."""
         return min(max(self.keys_done, 0) / self.keys_total, 1.0) if self.keys_total > 0 else 0.0
+
+
+def progress_text(job: Job) -> str:
+    """Return the keys, the bytes and the time left of a whole move, or its state if the source tells no more."""
+    if job.keys_total < 0 or job.keys_done < 0:
+        return job.state
+    parts = [f"{short_count(job.keys_done)}/{short_count(job.keys_total)} keys"]
+    if job.bytes_done >= 0:
+        parts.append(short_bytes(job.bytes_done))
+    if job.remaining_ms > 0:
+        seconds = -(-job.remaining_ms // 1000)
+        parts.append(f"{seconds} s left" if seconds < 100 else f"{round(seconds / 60)} min left")
+    elif job.keys_done >= job.keys_total:
+        parts.append(job.state.removeprefix("failover-"))
+    return ", ".join(parts)
 
 
 def parse_jobs(reply: Reply) -> list[Job] | None:

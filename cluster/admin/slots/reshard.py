@@ -277,8 +277,8 @@ def show_plan(
     console.line(describe_node(target, indent=4))
     console.line("  Resharding plan:")
     if not console.is_terminal or len(plan.moves) <= _SLOTS_LISTED_ON_TERMINAL:
-        for move in plan.moves:
-            console.line(f"    Moving slot {move.slot} from {move.source_id}")
+        for source_id, slots in plan.by_source().items():
+            console.line("\n".join(f"    Moving slot {slot} from {source_id}" for slot in slots))
         return
     for source in sources:
         for first, last in slot_ranges(move.slot for move in plan.moves if move.source_id == source.node_id):

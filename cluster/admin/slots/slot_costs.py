@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
+from cluster.admin.amounts import short_bytes, short_count
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import ErrorReply, call_each, raise_error
 from cluster.admin.errors import Refused, UnexpectedReply
 from cluster.admin.nodes.databases import selected, used_databases
 from cluster.admin.nodes.view import ClusterNode
-from cluster.admin.watch.live_text import short_bytes, short_count
 from cluster.slots.hashing import SLOT_COUNT
 
 SAMPLED_KEYS: Final = 32

@@ -22,11 +22,10 @@ from cluster.admin.nodes.versions import is_hashslot, is_valkey, release
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself
 from cluster.admin.printable import printable_name
 from cluster.admin.slots.move_checks import require_readable
-from cluster.admin.slots.move_jobs import Job, read_jobs
+from cluster.admin.slots.move_jobs import Job, progress_text, read_jobs
 from cluster.admin.slots.slot_costs import keys_by_slot
 from cluster.admin.slots.slot_move import MoveOptions
 from cluster.admin.slots.whole_move import Obstacle, Shard, WholeMove, stray_keys
-from cluster.admin.watch.live_text import progress_text
 
 _CANCELLING = "Cancelling the move, unless its slots are changing hands"
 

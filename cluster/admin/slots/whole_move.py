@@ -26,6 +26,8 @@ PATIENCE_MS = 90_000
 _AGREEMENT_MS = 30_000
 _POLL_MS = 100
 _FIRST_POLL_MS = 5
+_POLL_SHARE = 0.03
+"""The pause between two looks grows by this share of the time so far, so that a short move ends without delay."""
 _SEARCH_EVERY_MS = 1000
 _STARTS_MAX = 3
 _SAVE_MS = 2000
@@ -99,7 +101,7 @@ class WholeMove:
         """Start the job unless it is open, and wait until all nodes name the new owner. Ctrl-C cancels the job."""
         context = self.context
         began_ms = well_ms = context.now_ms()
-        search_ms, pause_ms = began_ms + _SEARCH_EVERY_MS, _FIRST_POLL_MS
+        search_ms = began_ms + _SEARCH_EVERY_MS
         while True:
             try:
                 leaderless = []
@@ -120,8 +122,7 @@ class WholeMove:
                 self._is_waiting = True
                 if context.now_ms() - well_ms > PATIENCE_MS:
                     raise OutOfSight(f"[ERR] Gave up after {PATIENCE_MS // 1000} seconds. {error}") from None
-            context.sleep_s(pause_ms / 1000)
-            pause_ms = min(2 * pause_ms, _POLL_MS)
+            context.sleep_s(min(_FIRST_POLL_MS + (context.now_ms() - began_ms) * _POLL_SHARE, _POLL_MS) / 1000)
         self._wait_for_agreement()
         for node in self.view.nodes:
             node.slots -= self.slots
@@ -132,7 +133,7 @@ class WholeMove:
         source = self.source.master
         jobs = read_jobs(source.link)
         running = [job for job in jobs or () if job.is_open]
-        job = next((job for job in running if job.slots & self.slots), None)
+        job = next((job for job in running if job.name == self._name or job.slots & self.slots), None)
         if job is not None:
             self._name = job.name
             on_progress(job)

@@ -21,15 +21,16 @@ from textual.binding import BindingType
 from textual.containers import Container, VerticalScroll
 from textual.widgets import Footer, Static
 
+from cluster.admin.amounts import short_bytes, short_count
 from cluster.admin.watch import live_text
 from cluster.admin.watch.live_model import Report
 from cluster.admin.watch.live_text import Line
 
 _WIDE_COLUMNS, _TALL_ROWS = 130, 40
 _CURVES = {  # By field of Totals: the title, and the format of a value.
-    "requests_per_s": ("requests/s", live_text.short_count),
-    "client_count": ("clients", live_text.short_count),
-    "memory_bytes": ("memory", live_text.short_bytes),
+    "requests_per_s": ("requests/s", short_count),
+    "client_count": ("clients", short_count),
+    "memory_bytes": ("memory", short_bytes),
 }
 
 

@@ -11,7 +11,8 @@ from typing import TypeAlias
 
 import attrs
 
-from cluster.admin.slots.move_jobs import Job
+from cluster.admin.amounts import short_bytes, short_count
+from cluster.admin.slots.move_jobs import Job, progress_text
 from cluster.admin.watch.live_model import Event, NodeState, Picture, Severity, Shard
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -39,40 +40,6 @@ def colour_of(node: NodeState) -> str:
 
 
 # Numbers
-
-
-def short_count(number: int) -> str:
-    """Format a number as in ``999``, ``12.3k`` or ``4.5M``, with at most five characters up to 999 G."""
-    for unit in ("", "k", "M", "G"):
-        if abs(number) < 999.5 or unit == "G":
-            return f"{number:.0f}{unit}" if not unit or number >= 99.95 else f"{number:.1f}{unit}"
-        number /= 1000  # type: ignore[assignment]
-    raise AssertionError("unreachable")
-
-
-def short_bytes(count: int) -> str:
-    """Format a size as in ``512 B`` or ``1.5 MB``, with at most seven characters up to 999 GB."""
-    size = float(count)
-    for unit in ("B", "kB", "MB", "GB"):
-        if size < 999.5 or unit == "GB":
-            return f"{size:.0f} {unit}" if unit == "B" or size >= 99.95 else f"{size:.1f} {unit}"
-        size /= 1024
-    raise AssertionError("unreachable")
-
-
-def progress_text(job: Job) -> str:
-    """Return the keys, the bytes and the time left of a whole move, or its state if the source tells no more."""
-    if job.keys_total < 0 or job.keys_done < 0:
-        return job.state
-    parts = [f"{short_count(job.keys_done)}/{short_count(job.keys_total)} keys"]
-    if job.bytes_done >= 0:
-        parts.append(short_bytes(job.bytes_done))
-    if job.remaining_ms > 0:
-        seconds = -(-job.remaining_ms // 1000)
-        parts.append(f"{seconds} s left" if seconds < 100 else f"{round(seconds / 60)} min left")
-    elif job.keys_done >= job.keys_total:
-        parts.append(job.state.removeprefix("failover-"))
-    return ", ".join(parts)
 
 
 def _counted(count: int, noun: str) -> str:

@@ -374,4 +374,4 @@ def test_a_target_that_cannot_save_ends_the_wait(status: bytes, monkeypatch: pyt
 
 
 def _require_end(source: MovingNode) -> None:
-    assert source.jobs[-1]["looks"] < 100, "the tool waits without a limit"
+    assert source.jobs[-1]["looks"] < 300, "the tool waits without a limit"

@@ -8,6 +8,7 @@ import attrs
 import pytest
 
 from cluster.admin.address import Address
+from cluster.admin.amounts import short_bytes, short_count
 from cluster.admin.connection import Credentials
 from cluster.admin.slots.move_jobs import Job
 from cluster.admin.watch.live_answers import Answer
@@ -20,8 +21,6 @@ from cluster.admin.watch.live_text import (
     curve,
     headline,
     node_table,
-    short_bytes,
-    short_count,
     slot_map,
     timeline,
     verdict,

@@ -1,0 +1,20 @@
+"""Numbers and sizes as short texts."""
+
+
+def short_count(number: int) -> str:
+    """Format a number as in ``999``, ``12.3k`` or ``4.5M``, with at most five characters up to 999 G."""
+    for unit in ("", "k", "M", "G"):
+        if abs(number) < 999.5 or unit == "G":
+            return f"{number:.0f}{unit}" if not unit or number >= 99.95 else f"{number:.1f}{unit}"
+        number /= 1000  # type: ignore[assignment]
+    raise AssertionError("unreachable")
+
+
+def short_bytes(count: int) -> str:
+    """Format a size as in ``512 B`` or ``1.5 MB``, with at most seven characters up to 999 GB."""
+    size = float(count)
+    for unit in ("B", "kB", "MB", "GB"):
+        if size < 999.5 or unit == "GB":
+            return f"{size:.0f} {unit}" if unit == "B" or size >= 99.95 else f"{size:.1f} {unit}"
+        size /= 1024
+    raise AssertionError("unreachable")
