@@ -123,11 +123,13 @@ def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
         "sentinel": lambda progress: sentinel_outage.measure(1 if quick else 5, progress),
         "lost-machine": lambda progress: lost_machine.measure(1 if quick else 7, progress),
         "many-nodes": lambda progress: many_nodes.measure(many_nodes.SIZES[: 1 if quick else None], progress),
-        "resharding": lambda progress: resharding.measure(1 if quick else 3, scale, progress),
+        "resharding": lambda progress: resharding.measure(1, scale, progress),
+        "whole-reshard": lambda progress: resharding.measure_whole_reshard(few, scale, progress),
         "whole-moves": lambda progress: resharding.measure_whole_moves(1 if quick else 3, scale, progress),
         "setslot": lambda progress: setslot.measure(few, scale, progress),
-        "large-hash": lambda progress: resharding.measure_large_hash(1 if quick else 3, scale, progress),
+        "large-hash": lambda progress: resharding.measure_large_hash(1 if quick else 2, scale, progress),
         "backup-speed": lambda progress: backup_speed.measure(1 if quick else 3, scale, progress),
+        "restore-speed": lambda progress: backup_speed.measure_restore(few, scale, progress),
         "test-servers": lambda progress: servers_for_tests.measure(few, progress),
     }
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from benchmarks.figures import ratio, saved_row
+from benchmarks.figures import is_saved, ratio, saved_row
 
 BARS: Final = (
     ("failover after a crash", "outage", "SIGKILL"),
@@ -40,7 +40,7 @@ def _text(x: float, y: float, anchor: str, text: str) -> str:
 
 def chart() -> str:
     """Return the chart as SVG, on a logarithmic scale."""
-    shares = sorted((ratio(saved_row(name, row_name)[1]) or 1.0, text) for text, name, row_name in BARS)
+    shares = sorted((ratio(saved_row(*row)[1]) or 1.0, text) for text, *row in BARS if is_saved(*row))
     bottom = _TOP + _ROW_HEIGHT * len(shares)
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{_WIDTH}" height="{bottom + 34}"'

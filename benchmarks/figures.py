@@ -65,6 +65,11 @@ def saved_machine(name: str) -> str:
     return "{machine}, {system}, Python {python}".format_map(json.loads((FOLDER / f"{name}.json").read_text()))
 
 
+def is_saved(name: str, row_name: str) -> bool:
+    """Return whether a row was measured."""
+    return (FOLDER / f"{name}.json").exists() and any(row.name == row_name for row in saved(name).rows)
+
+
 def saved_row(name: str, row_name: str) -> tuple[Section, Row]:
     """Read a section from its file, and find one of its rows. Raises KeyError if the file lacks the row."""
     section = saved(name)

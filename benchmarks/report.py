@@ -11,7 +11,7 @@ from typing import Final
 
 from benchmarks import many_nodes
 from benchmarks.chart import chart
-from benchmarks.figures import FOLDER, Row, Samples, Section, ratio, saved, saved_machine, saved_row
+from benchmarks.figures import FOLDER, Row, Samples, Section, is_saved, ratio, saved, saved_machine, saved_row
 from tests.support.servers import OurNode
 
 COMPOUND: Final = "transactions, scripts, queues and PUBLISH"
@@ -82,6 +82,7 @@ SHOWN: Final = {
     ),
     "Moving slots": (
         ("keys moved by resharding", "resharding", "4,000 slots, 24,000 keys"),
+        ("`reshard` of 200,000 keys, beside valkey-cli with atomic migration", "whole-reshard", "200,000 keys"),
         ("whole move, processor time per million keys; longest wait {wait ms} ms", "whole-moves", "200,000 keys"),
         ("whole move of ten times the keys; longest wait {wait ms} ms", "whole-moves", "2,000,000 keys"),
         ("`CLUSTER SETSLOT`, processor time", "setslot", "2,000 empty slots"),
@@ -94,6 +95,8 @@ SHOWN: Final = {
         ("`restore` of ten times the keys; {peak MB} MB", "backup-speed", "restore, 1,000,000 keys"),
         ("`import` of 100,000 keys; {peak MB} MB", "backup-speed", "import, 100,000 keys"),
         ("`import` of ten times the keys; {peak MB} MB", "backup-speed", "import, 1,000,000 keys"),
+        ("`restore` of a million keys, beside their load; {peak MB} MB", "restore-speed", "restore, 1,000,000 keys"),
+        ("`import` of a million keys, beside their load; {peak MB} MB", "restore-speed", "import, 1,000,000 keys"),
     ),
     "Servers for tests": (
         ("six nodes for a test, the first time", "test-servers", "six nodes, the first of a process"),
@@ -141,7 +144,7 @@ def results() -> str:
     for heading, rows in SHOWN.items():
         parts.append(f"\n## {heading}\n\n{COLUMNS}")
         for text, name, row_name in rows:
-            if (FOLDER / f"{name}.json").exists():
+            if is_saved(name, row_name):
                 section, row = saved_row(name, row_name)
                 cells = [text.format_map(row.notes), *_cells(row, section.unit), section.command]
                 parts.append(f"| {' | '.join(cells)} |\n")

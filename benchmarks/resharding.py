@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import threading
 import time
 from collections import defaultdict
@@ -12,11 +13,14 @@ from pathlib import Path
 
 import attrs
 
+from benchmarks.backup_speed import OUR_CLI, run_tool
 from benchmarks.figures import Progress, Row, Section, medians
-from benchmarks.key_memory import batches
+from benchmarks.key_memory import store
 from benchmarks.throughput import TICKS_PER_SECOND
+from cluster.slots.hashing import SLOT_COUNT
 from tests.support.clusters import ClusterFixture, key_slot
-from tests.support.servers import Kind, ReplyError, Server, hashslot_cli, redis_cli
+from tests.support.real_servers import newer_program
+from tests.support.servers import Kind, ReplyError, Server, redis_cli
 from tests.support.waiting import PATIENCE, eventually
 from tests.support.wire import encode
 
@@ -76,16 +80,48 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
     )
 
 
+def measure_whole_reshard(repetitions: int, scale: float, progress: Progress) -> Section:
+    """Move slots with redis-cluster-cli, and between nodes of Valkey with valkey-cli's atomic migration."""
+    keys = int(WHOLE_KEYS * scale)
+    rates: dict[Kind, list[float]] = defaultdict(list)
+    for kind, tool in zip(_WHOLE_KINDS, (_by_our_cli, _by_valkey_cli), strict=True):
+        with ClusterFixture(masters=3, kind=kind) as cluster:
+            source, target = cluster.calm().nodes[:2]
+            giver, taker = cluster.node_id(source), cluster.node_id(target)
+            _fill(source, SLOTS, keys // SLOTS, b"x" * VALUE_BYTES)
+            for _ in range(repetitions):
+                eventually(lambda: _agree(cluster) and _is_idle(source) and _is_idle(target))  # noqa: B023
+                began = time.perf_counter()
+                tool(source, giver, taker, SLOTS)  # Both tools take the lowest slots, so the same ones move back.
+                rates[kind].append(keys / (time.perf_counter() - began))
+                assert (source.call("DBSIZE"), target.call("DBSIZE")) == (0, keys)
+                progress(f"{kind} {rates[kind][-1]:,.0f} keys/s")
+                source, target, giver, taker = target, source, taker, giver
+    return Section(
+        command="`redis-cluster-cli reshard`; Valkey 9.1 with `valkey-cli --cluster-use-atomic-slot-migration`",
+        unit="/s",
+        rows=[Row(f"{keys:,} keys", rates["ours"], rates["valkey-9.1"])],
+        remark=(
+            f"Keys of {VALUE_BYTES} bytes in {SLOTS:,} slots. Three masters without replicas. Each time includes the "
+            "start of the tool."
+        ),
+    )
+
+
+def _agree(cluster: ClusterFixture) -> bool:
+    return len(set(cluster.each(lambda node: repr(sorted(node.call("CLUSTER", "SLOTS")))))) == 1
+
+
 def measure_whole_moves(repetitions: int, scale: float, progress: Progress) -> Section:
     """Move slots with CLUSTER MIGRATESLOTS between our nodes, and between nodes of Valkey."""
     rows = []
-    for keys in (int(WHOLE_KEYS * scale), int(10 * WHOLE_KEYS * scale)):
+    for keys, count in ((int(WHOLE_KEYS * scale), repetitions), (int(10 * WHOLE_KEYS * scale), 1)):
         found: dict[Kind, list[tuple[float, float, float]]] = defaultdict(list)
         for kind in _WHOLE_KINDS:
             with ClusterFixture(masters=2, kind=kind) as cluster:
                 first, second = cluster.calm().nodes
                 _fill(first, SLOTS, keys // SLOTS, b"x" * VALUE_BYTES)
-                for _ in range(repetitions):
+                for _ in range(count):
                     found[kind].append(_there_and_back(first, second))
                     progress(
                         f"{kind}, {keys:,} keys: "
@@ -129,14 +165,15 @@ def _move_whole(source: Server, target: Server) -> float:
             assert b"failed" not in states and time.perf_counter() - began < TIMEOUT_SECONDS, states
             time.sleep(0.02)
         seconds = time.perf_counter() - began
-    # Valkey frees keys in a thread, and a child's time counts only after its end.
-    eventually(lambda: source.info("memory")["lazyfree_pending_objects"] == "0" and not _has_child(source))
+    eventually(lambda: _is_idle(source))
     assert source.call("DBSIZE") <= 1 and target.call("DBSIZE") >= expected
     return seconds
 
 
-def _has_child(server: Server) -> bool:
-    return bool(Path(f"/proc/{server.pid}/task/{server.pid}/children").read_text())
+def _is_idle(server: Server) -> bool:
+    """Return whether a move has left no work. Valkey frees keys in a thread, and a child's time counts at its end."""
+    has_child = Path(f"/proc/{server.pid}/task/{server.pid}/children").read_text()
+    return server.info("memory")["lazyfree_pending_objects"] == "0" and not has_child
 
 
 def _processor_seconds(server: Server) -> float:
@@ -217,23 +254,22 @@ def _move(cluster: ClusterFixture, tool: Callable[[Server, str, str, int], None]
 
 def _fill(server: Server, slots: int, per_slot: int = KEYS_PER_SLOT, value: bytes = b"") -> None:
     """Store the same number of keys in each of the first slots."""
-    missing = dict.fromkeys(range(slots), per_slot)
-    requests = []
+    requests = (encode("SET", key, value or b"value:" + key) for key in _keys(slots, per_slot))
+    store(server, requests)
+
+
+@functools.cache
+def _keys(slots: int, per_slot: int) -> list[bytes]:
+    missing = [per_slot] * slots + [0] * (SLOT_COUNT - slots)
+    keys: list[bytes] = []
     number = 0
-    while missing:
+    while len(keys) < slots * per_slot:
         key = b"key:%d" % number
         number += 1
-        slot = key_slot(key)
-        if slot in missing:
-            requests.append(encode("SET", key, value or b"value:%d" % number))
+        if missing[slot := key_slot(key)]:
             missing[slot] -= 1
-            if not missing[slot]:
-                del missing[slot]
-    with server.raw(timeout=60) as client:
-        for batch in batches(iter(requests)):
-            client.sendall(b"".join(batch))
-            for _ in batch:
-                assert client.reply() == b"OK"
+            keys.append(key)
+    return keys
 
 
 @contextmanager
@@ -265,11 +301,15 @@ def _timed(request: Callable[[], object]) -> Iterator[list[float]]:
 
 
 def _by_our_cli(source: Server, giver: str, taker: str, slots: int) -> None:
-    done = hashslot_cli(
-        "reshard", "--from", giver, "--to", taker, "--slots", str(slots), "--yes", source.address,
-        timeout=TIMEOUT_SECONDS,
+    run_tool(*OUR_CLI, "reshard", "--from", giver, "--to", taker, "--slots", str(slots), "--yes", source.address)
+
+
+def _by_valkey_cli(source: Server, giver: str, taker: str, slots: int) -> None:
+    run_tool(
+        str(newer_program("valkey-cli")), "--cluster", "reshard", source.address,
+        "--cluster-from", giver, "--cluster-to", taker, "--cluster-slots", str(slots), "--cluster-yes",
+        "--cluster-use-atomic-slot-migration",
     )  # fmt: skip
-    assert done.returncode == 0, done.stdout + done.stderr
 
 
 def _by_redis_cli(source: Server, giver: str, taker: str, slots: int) -> None:
