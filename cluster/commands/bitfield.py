@@ -8,7 +8,7 @@ from cluster import errors
 from cluster.commands.bitmaps import parse_offset
 from cluster.errors import CommandError
 from cluster.keyspace.bits import read_field, write_field
-from cluster.keyspace.strings import as_int64, content_of, parse_int64, string_length
+from cluster.keyspace.strings import as_int64, content_of, string_length
 from cluster.resp.encode import array, integer
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import Positions, command
@@ -17,6 +17,7 @@ from cluster.sessions.session import Session
 _BAD_TYPE: Final = b"ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is."
 _ARGUMENTS: Final = {b"GET": 2, b"SET": 3, b"INCRBY": 3}
 """Number of arguments of each operation."""
+_WIDTHS: Final = {b"%b%d" % (sign, width): width for sign in (b"i", b"u") for width in range(1, 64)} | {b"i64": 64}
 
 
 class _Operation:
@@ -76,11 +77,10 @@ class _Operation:
 
 def _parse_type(text: bytes) -> tuple[bool, int]:
     """Parse a type such as i16; return whether it is signed, and its width in bits. Raises CommandError."""
-    is_signed = text.startswith(b"i")
-    width = parse_int64(text[1 : text.index(0)] if 0 in text else text[1:])
-    if not (is_signed or text.startswith(b"u")) or width is None or not 1 <= width <= (64 if is_signed else 63):
+    width = _WIDTHS.get(text[: text.index(0)] if 0 in text else text)
+    if width is None:
         raise CommandError(_BAD_TYPE)
-    return is_signed, width
+    return text.startswith(b"i"), width
 
 
 def _parse_operations(client: Session, argv: list[bytes]) -> list[_Operation]:

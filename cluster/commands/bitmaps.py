@@ -118,7 +118,8 @@ def bitpos(client: Session, argv: list[bytes]) -> bytes:
     if value is None:
         return MINUS_ONE if wanted else ZERO
     content = content_of(value)
-    first, last = _range_of_bits(*_bitpos_range(argv), len(content))
+    start, end, unit = _bitpos_range(argv)
+    first, last = _range_of_bits(start, end, unit, len(content))
     if first > last:
         return MINUS_ONE
     place = bit_strings.find(content, wanted, first, last)

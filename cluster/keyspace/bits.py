@@ -1,21 +1,19 @@
 """Bit operations on strings: count, find and combine bits, and read or write integer fields.
 
-The functions work on large pieces with Python's C code, so strings of megabytes are fast too.
+The loops over long strings are in cluster/native/bit_loops.py.
 
 Bits are numbered as in Redis: bit 0 is the highest bit of byte 0. Ranges include both ends. Spec: bitops.c.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from operator import and_, or_, xor
 from typing import Final
 
-_CHUNK_BYTES: Final = 1 << 14
-"""The size of the pieces in which long strings are processed. A piece fits into the processor's cache."""
-_FILLERS: Final = (b"\xff" * _CHUNK_BYTES, b"\x00" * _CHUNK_BYTES)
-"""Two pieces to compare with: the first has only bits that are 1, the second only bits that are 0."""
-_INVERTED: Final = bytes(range(255, -1, -1))
+from cluster.native.bit_loops import COMBINE_INTO, COUNT_BITS, COUNT_FILLERS
+
+_count_bits: Final = COUNT_BITS  # Compiled code reads a constant faster than an imported name.
+_count_fillers: Final = COUNT_FILLERS
+_combine_into: Final = COMBINE_INTO
 
 Bytes = bytes | bytearray
 
@@ -23,86 +21,57 @@ Bytes = bytes | bytearray
 def count_ones(content: Bytes, first: int, last: int) -> int:
     """Return the number of bits that are 1 from bit ``first`` to bit ``last``. Both must exist."""
     start, end = first >> 3, last >> 3
-    total = 0
-    for place in range(start, end + 1, _CHUNK_BYTES):
-        total += int.from_bytes(content[place : min(place + _CHUNK_BYTES, end + 1)], "little").bit_count()
-    total -= (content[start] >> 8 - (first & 7)).bit_count()
-    return total - (content[end] & 0x7F >> (last & 7)).bit_count()
+    outside = content[start] >> 8 - (first & 7) << 8 | content[end] & 0x7F >> (last & 7)
+    return _count_bits(content, start, end + 1) - (outside.bit_count() if outside else 0)
 
 
 def find(content: Bytes, wanted: int, first: int, last: int) -> int | None:
     """Return the first bit with the value ``wanted`` from bit ``first`` to bit ``last``, or None. Both must exist."""
-    if wanted == 0:
-        hidden_before, hidden_after = 0xFF << 8 - (first & 7) & 0xFF, 0x7F >> (last & 7)
-    else:
-        hidden_before, hidden_after = 0xFF >> (first & 7), 0xFF << 7 - (last & 7) & 0xFF
-    start, end = first >> 3, last >> 3
-
-    def seen(place: int) -> int:
-        """Return a byte in which all bits outside of the range have the other value."""
-        byte = content[place]
-        if place == start:
-            byte = byte | hidden_before if wanted == 0 else byte & hidden_before
-        if place == end:
-            byte = byte | hidden_after if wanted == 0 else byte & hidden_after
-        return byte
-
-    if start < end and first & 7:
-        byte = seen(start)
-        if byte != _FILLERS[wanted][0]:
-            return _first_in_byte(start, byte, wanted)
-        start += 1
-        hidden_before = 0 if wanted == 0 else 0xFF
-    place = _skip(content, wanted, start, end)
-    byte = seen(place)
-    return None if byte == _FILLERS[wanted][0] else _first_in_byte(place, byte, wanted)
-
-
-def _skip(content: Bytes, wanted: int, start: int, end: int) -> int:
-    """Return the first place from ``start`` on whose byte has a wanted bit, or ``end``."""
-    filler = _FILLERS[wanted]
-    while start + _CHUNK_BYTES <= end and content.startswith(filler, start):
-        start += _CHUNK_BYTES
-    piece = content[start : min(start + _CHUNK_BYTES, end)]
-    return start + len(piece) - len(piece.lstrip(filler[:1]))
-
-
-def _first_in_byte(place: int, byte: int, wanted: int) -> int:
-    return place * 8 + 8 - (byte if wanted else ~byte & 0xFF).bit_length()
+    place, end, filler = first >> 3, last >> 3, 0 if wanted else 0xFF
+    matches = (content[place] ^ filler) & 0xFF >> (first & 7)
+    if not matches and place < end:
+        place += 1 + _count_fillers(content, place + 1, end, wanted == 0)
+        matches = content[place] ^ filler
+    found = place * 8 + 8 - matches.bit_length()
+    return found if found <= last else None
 
 
 def invert(content: Bytes) -> bytearray:
     """Return the string with every bit inverted (BITOP NOT)."""
-    return bytearray(content).translate(_INVERTED)
+    return _apply(bytearray(b"\xff") * len(content), b"^", content)
 
 
-COMBINATIONS: Final[dict[bytes, Callable[[int, int], int]]] = {b"AND": and_, b"OR": or_, b"XOR": xor}
-FIRST_AGAINST_OTHERS: Final[dict[bytes, Callable[[int, int], int]]] = {
-    b"DIFF": lambda first, others: first & ~others,
-    b"DIFF1": lambda first, others: others & ~first,
-    b"ANDOR": and_,
-}
+COMBINATIONS: Final = {b"AND": b"&", b"OR": b"|", b"XOR": b"^"}
+FIRST_AGAINST_OTHERS: Final = (b"DIFF", b"DIFF1", b"ANDOR")
 """The operations that combine the first string with the union of the others."""
 
 
 def combine(operation: bytes, contents: list[Bytes]) -> bytearray:
     """Combine at least one string with an operation of BITOP but NOT. Shorter strings are extended with zeros."""
-    size = max(map(len, contents))
-    result = int.from_bytes(contents[0], "little")
+    result = bytearray(contents[0])
     if operation == b"ONE":
-        repeated = 0
+        repeated = bytearray()
         for content in contents[1:]:
-            number = int.from_bytes(content, "little")
-            repeated |= result & number
-            result |= number
-        result ^= repeated
-    elif operation in FIRST_AGAINST_OTHERS:
-        result = FIRST_AGAINST_OTHERS[operation](result, int.from_bytes(combine(b"OR", contents[1:]), "little"))
-    else:
-        apply = COMBINATIONS[operation]
-        for content in contents[1:]:
-            result = apply(result, int.from_bytes(content, "little"))
-    return bytearray(result.to_bytes(size, "little"))
+            _apply(repeated, b"|", combine(b"AND", [result, content]))
+            _apply(result, b"|", content)
+        return _apply(result, b"^", repeated)
+    if operation in FIRST_AGAINST_OTHERS:
+        others = combine(b"OR", contents[1:])
+        _apply(result, b"&", others)
+        return (
+            result if operation == b"ANDOR" else _apply(result, b"^", contents[0] if operation == b"DIFF" else others)
+        )
+    for content in contents[1:]:
+        _apply(result, COMBINATIONS[operation], content)
+    return result
+
+
+def _apply(target: bytearray, operator: bytes, other: Bytes) -> bytearray:
+    """Combine a buffer with a string, and return the buffer. The shorter one is extended with zeros."""
+    if len(target) < len(other):
+        target.extend(bytes(len(other) - len(target)))
+    _combine_into(target, operator, other if len(other) == len(target) else other.ljust(len(target), b"\0"))
+    return target
 
 
 # Fields ---------------------------------------------------------------------------------------------------------------

@@ -17,6 +17,8 @@ extern Function share_names, bulk, bulk_array, integer, format_double, key_slot;
 /* numbers.c, registers.c */
 extern FastFunction add_decimals, find_run, merge_registers;
 extern Function parse_int64, simple_double, register_of, count_ranks;
+/* bit_loops.c */
+extern FastFunction count_bits, count_fillers, combine_into;
 /* sockets.c */
 extern FastFunction receive, send_reply, ready_sockets;
 /* script_calls.c */
@@ -68,6 +70,11 @@ static inline int read_buffer(PyObject *value, const char **text, size_t *length
     }
     return 0;
 }
+
+/* numbers.c: parse a number whose text ends with a zero byte, and print one with 17 significant digits. Both may set an
+ * exception. */
+double parse_double(const char *text);
+PyObject *double_text(double value);
 
 /* requests.c: the hash slot of a key. */
 #define SLOTS 16384

@@ -91,11 +91,9 @@ int append_score(Output *out, double score)
         out->size += entry + put_back_length(to + entry, entry);
         return 1;
     }
-    char *text = PyOS_double_to_string(score, 'g', 17, 0, NULL);
-    if (!text)
-        return 0;
-    int done = append_entry(out, (uint8_t *)text, strlen(text));
-    PyMem_Free(text);
+    PyObject *text = double_text(score);
+    int done = text && append_entry(out, (uint8_t *)PyBytes_AS_STRING(text), (size_t)PyBytes_GET_SIZE(text));
+    Py_XDECREF(text);
     return done;
 }
 

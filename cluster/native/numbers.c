@@ -2,6 +2,7 @@
 
 #include "snapshots.h"
 #include <float.h>
+#include <math.h>
 
 #define DECIMAL_MAX_BYTES 64
 
@@ -45,6 +46,59 @@ PyObject *add_decimals(PyObject *module, PyObject *const *args, Py_ssize_t nargs
     return PyBytes_FromStringAndSize(text + is_minus_zero, size - is_minus_zero);
 }
 
+/* Python's conversions of doubles calculate with numbers of any length. For usual scores, 128 bits give the same result. */
+
+double parse_double(const char *text)
+{
+#ifdef __SIZEOF_INT128__
+    uint64_t digits = 0, divisor = 0; /* The divisor is 0 before the point. */
+    const char *at = text + (*text == '-');
+    for (int count = 0; count < 19 && (Py_ISDIGIT(*at) || (*at == '.' && !divisor)); at++) { /* 19 digits fit. */
+        divisor = *at == '.' ? 1 : divisor * 10;
+        digits = *at == '.' ? digits : digits * 10 + (uint64_t)(*at - '0');
+        count += *at != '.';
+    }
+    if (!*at && digits) {
+        int shift = 64 + __builtin_clzll(digits);
+        __uint128_t scaled = (__uint128_t)digits << shift;
+        /* The quotient has at least 64 bits. Its last bit notes a remainder, so that it is rounded only once. */
+        double size = divisor ? ldexp((double)(scaled / divisor | (scaled % divisor != 0)), -shift) : (double)digits;
+        return *text == '-' ? -size : size;
+    }
+#endif
+    return PyOS_string_to_double(text, NULL, NULL);
+}
+
+PyObject *double_text(double value)
+{
+#ifdef __SIZEOF_INT128__
+    if (fabs(value) >= 1e-3 && fabs(value) < 1e15) {
+        int exponent, decimals = 0;
+        __uint128_t scaled = (uint64_t)(frexp(fabs(value), &exponent) * 0x1p53);
+        __uint128_t one = (__uint128_t)1 << (53 - exponent);
+        for (; scaled < one * 10000000000000000; decimals++)
+            scaled *= 10;
+        uint64_t digits = (uint64_t)(scaled >> (53 - exponent));
+        digits += (scaled & (one - 1)) + (digits & 1) > one / 2; /* A half is rounded to the even digit. */
+        for (; decimals && digits % 10 == 0; decimals--)
+            digits /= 10;
+        char text[32], *at = text + sizeof text;
+        for (; digits || decimals >= 0; digits /= 10) {
+            *--at = (char)('0' + digits % 10);
+            if (--decimals == 0)
+                *--at = '.';
+        }
+        if (value < 0)
+            *--at = '-';
+        return PyBytes_FromStringAndSize(at, text + sizeof text - at);
+    }
+#endif
+    char *printed = PyOS_double_to_string(value, 'g', 17, 0, NULL);
+    PyObject *text = printed ? PyBytes_FromString(printed) : NULL;
+    PyMem_Free(printed);
+    return text;
+}
+
 PyObject *simple_double(PyObject *module, PyObject *word)
 {
     char *text;
@@ -61,6 +115,6 @@ PyObject *simple_double(PyObject *module, PyObject *word)
         at += 3;
     if (at == number || at != text + length || length > DECIMAL_MAX_BYTES)
         Py_RETURN_NONE;
-    double value = PyOS_string_to_double(text, NULL, NULL);
+    double value = parse_double(text);
     return value == -1 && PyErr_Occurred() ? NULL : PyFloat_FromDouble(value);
 }

@@ -165,7 +165,7 @@ static double score_of(const Entry *entry)
     if (!entry->text)
         return (double)entry->number;
     memcpy(text, entry->text, entry->length < sizeof text ? entry->length : sizeof text - 1);
-    return PyOS_string_to_double(text, NULL, NULL);
+    return parse_double(text);
 }
 
 /* Return where an integer is in an intset, or where it belongs. */
@@ -237,9 +237,24 @@ static size_t skip(const Pack *pack, size_t position, size_t count)
     return position;
 }
 
+/* Return where a field or member begins. A listpack is walked from its nearer end, by the sizes behind its entries. */
+static size_t place_of(const Pack *pack, size_t index)
+{
+    size_t behind = pack->count - index * entries_each(pack), position = pack->last;
+    if (pack->width || has_strings(pack) || behind > pack->count / 2)
+        return skip(pack, pack->first, index);
+    for (; behind; behind--) {
+        size_t size = pack->data[--position];
+        if (size & 0x80) /* The entries of a packed value need at most two bytes for it. */
+            size = (size & 0x7F) | (size_t)pack->data[--position] << 7;
+        position -= size;
+    }
+    return position;
+}
+
 PyObject *packed_entries(const Pack *pack, size_t first, size_t count)
 {
-    size_t position = skip(pack, pack->first, first), each = entries_each(pack);
+    size_t position = place_of(pack, first), each = entries_each(pack);
     PyObject *entries = PyList_New((Py_ssize_t)(count * each));
     Entry entry;
     for (size_t index = 0; entries && index < count * each; index++) {
@@ -557,8 +572,7 @@ Py_ssize_t remove_members(Output *out, Pack *pack, PyObject *const *members, Py_
 
 void remove_span(Output *out, Pack *pack, size_t first, size_t count)
 {
-    size_t start = skip(pack, pack->first, first);
-    splice(out, pack, start, skip(pack, start, count), (uint8_t *)"", 0);
+    splice(out, pack, place_of(pack, first), place_of(pack, first + count), (uint8_t *)"", 0);
     pack->count -= count * entries_each(pack);
 }
 

@@ -59,20 +59,25 @@ PyObject *merge_registers(PyObject *module, PyObject *const *args, Py_ssize_t na
     size_t size;
     if (nargs != 2 || !ARE_REGISTERS(args[0]) || read_buffer(args[1], &content, &size) < 0)
         return PyErr_Format(PyExc_TypeError, "merge_registers() takes registers and a string");
-    uint8_t ranks[REGISTERS];
-    memcpy(ranks, PyBytes_AS_STRING(args[0]), REGISTERS);
+    uint8_t ranks[REGISTERS] = {0};
     int is_dense = size == HEADER_BYTES + REGISTERS * 6 / 8 && content[4] == 0;
     long index = 0;
-    for (const uint8_t *at = (const uint8_t *)content + HEADER_BYTES; is_dense && index < REGISTERS; at += 3)
-        for (uint32_t four = at[0] | at[1] << 8 | at[2] << 16, count = 0; count < 4; count++, index++, four >>= 6)
-            ranks[index] = Py_MAX(ranks[index], four & 63);
+    for (const uint8_t *at = (const uint8_t *)content + HEADER_BYTES; is_dense && index < REGISTERS; at += 3, index += 4) {
+        uint32_t four = at[0] | at[1] << 8 | at[2] << 16;
+#pragma GCC unroll 4
+        for (int place = 0; place < 4; place++)
+            ranks[index + place] = four >> 6 * place & 63;
+    }
     for (size_t next = HEADER_BYTES; !is_dense && next < size && index <= REGISTERS;) {
         uint8_t code = content[next];
         long end = index + next_run(content, &next);
         for (; code & 0x80 && index < end && end <= REGISTERS; index++)
-            ranks[index] = Py_MAX(ranks[index], (code >> 2 & 31) + 1);
+            ranks[index] = (code >> 2 & 31) + 1;
         index = end;
     }
+    const uint8_t *floor = (const uint8_t *)PyBytes_AS_STRING(args[0]);
+    for (int place = 0; place < REGISTERS; place++)
+        ranks[place] = Py_MAX(ranks[place], floor[place]);
     return index == REGISTERS ? PyBytes_FromStringAndSize((char *)ranks, REGISTERS) : Py_NewRef(Py_None);
 }
 
@@ -80,12 +85,15 @@ PyObject *count_ranks(PyObject *module, PyObject *registers)
 {
     if (!ARE_REGISTERS(registers))
         return PyErr_Format(PyExc_TypeError, "count_ranks() takes registers");
-    uint16_t counts[64] = {REGISTERS};
+    uint16_t counts[64] = {REGISTERS}, lanes[8][64] = {{0}}; /* Neighbours count apart, so that none waits for another. */
     for (const char *at = PyBytes_AS_STRING(registers), *end = at + REGISTERS; at < end; at += 8)
-        for (int index = memcmp(at, "\0\0\0\0\0\0\0", 8) ? 0 : 8; index < 8; index++)
-            counts[at[index] & 63] += at[index] != 0;
-    for (int rank = 1; rank < 64; rank++)
-        counts[0] -= counts[rank];
+        if (memcmp(at, "\0\0\0\0\0\0\0", 8))
+#pragma GCC unroll 8
+            for (int lane = 0; lane < 8; lane++)
+                lanes[lane][at[lane] & 63]++;
+    for (int rank = 1; rank < 64; counts[0] -= counts[rank++])
+        for (int lane = 0; lane < 8; lane++)
+            counts[rank] += lanes[lane][rank];
     PyObject *list = PyList_New(64);
     for (int rank = 0; list != NULL && rank < 64; rank++)
         if (PyList_SetItem(list, rank, PyLong_FromLong(counts[rank])) < 0 || PyErr_Occurred())

@@ -346,10 +346,7 @@ PyObject *format_double(PyObject *module, PyObject *number)
         while ((magnitude /= 10) != 0);
         return text;
     }
-    char *printed = PyOS_double_to_string(value, 'g', 17, 0, NULL);
-    PyObject *text = printed ? PyBytes_FromString(printed) : NULL;
-    PyMem_Free(printed);
-    return text;
+    return double_text(value);
 }
 
 /* crc_table[n][b] is the CRC of the byte b and n zero bytes. With it, four bytes need no wait for one another. */

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from operator import and_, or_, xor
+
 import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
@@ -53,7 +55,7 @@ def test_combining(parts: list[bytes]) -> None:
         for column in columns:
             value = column[0]
             for other in column[1:]:
-                value = bits.COMBINATIONS[name](value, other)
+                value = {b"AND": and_, b"OR": or_, b"XOR": xor}[name](value, other)
             results.append(value)
         return bytes(results)
 

@@ -1,7 +1,8 @@
-"""Tests of numbers.c and registers.c: each function does what its reference in Python does."""
+"""Tests of numbers.c, bit_loops.c and registers.c: each function does what its reference in Python does."""
 
 from __future__ import annotations
 
+import math
 import platform
 import random
 from types import ModuleType
@@ -11,7 +12,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from cluster.keyspace import hyperloglog, long_double
-from cluster.native import kernel, registers
+from cluster.native import bit_loops, kernel, registers
 from tests.support import c_modules
 
 _integers = st.integers(-(2**64), 2**64).map(lambda number: b"%d" % number)
@@ -44,6 +45,42 @@ def test_c_adds_usual_numbers_only_on_x86(compiled: ModuleType) -> None:
     """On other processors, ``long double`` has another format."""
     is_x86 = platform.machine() in ("x86_64", "i686")
     assert compiled.add_decimals(b"0.1", b"0.2") == (b"0.3" if is_x86 else None)
+
+
+def test_scores_are_printed_and_parsed_as_by_python(compiled: ModuleType) -> None:
+    rng = random.Random(1)
+    edges = [math.nextafter(10.0**power, side) for power in range(-5, 19) for side in (0, 10.0**power, math.inf)]
+    halves = [10**14 + number / 16 for number in range(32)]  # The 18th digit of some is a final 5.
+    for value in (*edges, *halves, *(rng.uniform(-1, 1) * 10 ** rng.uniform(-5, 19) for _ in range(5000))):
+        assert compiled.format_double(value) == b"%.17g" % value
+        text = b"%.*f" % (rng.randrange(21), value)
+        assert repr(compiled.simple_double(text)) == repr(float(text))
+    # Texts at and beside the middle between two doubles, and at the limit of digits.
+    for text in b"9007199254740993 9007199254740993.001 4503599627370497.5 9999999999999999999 -0.0 +1.5 7.".split():
+        assert repr(compiled.simple_double(text)) == repr(float(text))
+
+
+@given(st.sampled_from([b"\0", b"\xff"]), st.integers(0, 40), st.binary(max_size=40), st.data())
+def test_bit_loops(compiled: ModuleType, filler: bytes, run: int, rest: bytes, data: st.DataObject) -> None:
+    content = filler * run + rest
+    start = data.draw(st.integers(0, len(content)))
+    part = (content, start, data.draw(st.integers(start, len(content))))
+    assert compiled.count_bits(*part) == bit_loops.count_bits(*part)
+    for of_ones in (False, True):
+        assert compiled.count_fillers(*part, of_ones) == bit_loops.count_fillers(*part, of_ones)
+    for operator in (b"&", b"|", b"^"):
+        ours, reference = bytearray(content[::-1]), bytearray(content[::-1])
+        compiled.combine_into(ours, operator, content)
+        bit_loops.combine_into(reference, operator, content)
+        assert ours == reference
+
+
+def test_bit_loops_stay_inside_their_strings(compiled: ModuleType) -> None:
+    for start, stop in ((0, 3), (-1, 1), (2, 1), (0, -1)):
+        with pytest.raises(TypeError):
+            compiled.count_bits(b"ab", start, stop)
+    with pytest.raises(TypeError):
+        compiled.combine_into(bytearray(1), b"|", b"ab")
 
 
 @given(st.binary(max_size=40))

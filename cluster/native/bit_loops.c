@@ -1,0 +1,80 @@
+/* The loops over the bytes of a bitmap. bit_loops.py describes the functions. */
+
+#include "kernel.h"
+
+/* Read the arguments `content`, `start` and `stop`. Return the first byte, or NULL with an exception set. */
+static const char *read_part(PyObject *const *args, Py_ssize_t nargs, Py_ssize_t wanted, size_t *count)
+{
+    const char *content;
+    size_t size, start, stop;
+    if (nargs == wanted && read_buffer(args[0], &content, &size) == 0 && (stop = PyLong_AsSize_t(args[2])) <= size &&
+        (start = PyLong_AsSize_t(args[1])) <= stop) {
+        *count = stop - start;
+        return content + start;
+    }
+    PyErr_SetString(PyExc_TypeError, "a string and two places in it are needed");
+    return NULL;
+}
+
+static inline uint64_t word_at(const char *at)
+{
+    uint64_t word;
+    memcpy(&word, at, sizeof word);
+    return word;
+}
+
+#if defined __x86_64__ && defined __GLIBC__
+__attribute__((target_clones("popcnt", "default"))) /* The first processors of this kind lack the instruction. */
+#endif
+static size_t ones_in(const char *at, size_t left)
+{
+    size_t ones = 0;
+    for (; left >= 16; at += 16, left -= 16)
+        ones += __builtin_popcountll(word_at(at)) + __builtin_popcountll(word_at(at + 8));
+    while (left)
+        ones += __builtin_popcount((uint8_t)at[--left]);
+    return ones;
+}
+
+PyObject *count_bits(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
+{
+    size_t count;
+    const char *part = read_part(args, nargs, 3, &count);
+    return part ? PyLong_FromSize_t(ones_in(part, count)) : NULL;
+}
+
+PyObject *count_fillers(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
+{
+    size_t count, same = 0;
+    const char *part = read_part(args, nargs, 4, &count);
+    if (!part)
+        return NULL;
+    uint64_t filler = args[3] == Py_True ? UINT64_MAX : 0;
+    while (same + 8 <= count && word_at(part + same) == filler)
+        same += 8;
+    while (same < count && part[same] == (char)filler)
+        same++;
+    return PyLong_FromSize_t(same);
+}
+
+typedef uint64_t Block __attribute__((vector_size(16)));
+#define COMBINED(one, other) (operator == '&' ? (one) & (other) : operator == '|' ? (one) | (other) : (one) ^ (other))
+
+PyObject *combine_into(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
+{
+    const char *from;
+    size_t size, at = 0;
+    if (nargs != 3 || !PyByteArray_Check(args[0]) || !PyBytes_Check(args[1]) || read_buffer(args[2], &from, &size) < 0 ||
+        size != (size_t)PyByteArray_GET_SIZE(args[0]))
+        return PyErr_Format(PyExc_TypeError, "combine_into() takes a buffer, an operator and a string of the same size");
+    char *to = PyByteArray_AS_STRING(args[0]), operator = *PyBytes_AS_STRING(args[1]);
+    for (Block one, other; at + 16 <= size; at += 16) {
+        memcpy(&one, to + at, 16);
+        memcpy(&other, from + at, 16);
+        one = COMBINED(one, other);
+        memcpy(to + at, &one, 16);
+    }
+    for (; at < size; at++)
+        to[at] = COMBINED(to[at], from[at]);
+    Py_RETURN_NONE;
+}

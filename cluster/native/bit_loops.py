@@ -1,0 +1,42 @@
+"""The loops over the bytes of a bitmap (keyspace/bits.py). The compiled build has them in bit_loops.c.
+
+This module is the reference. It leaves long loops to Python's own C, in pieces that fit into the processor's cache.
+"""
+
+from __future__ import annotations
+
+from operator import and_, or_, xor
+from typing import Final
+
+from cluster.native.choice import chosen
+
+_PIECE_BYTES: Final = 1 << 14
+_FILLERS: Final = (b"\x00" * _PIECE_BYTES, b"\xff" * _PIECE_BYTES)
+_OPERATORS: Final = {b"&": and_, b"|": or_, b"^": xor}
+
+
+def count_bits(content: bytes | bytearray, start: int, stop: int) -> int:
+    """Return the number of bits that are 1 in the bytes from ``start`` up to ``stop``, which must exist."""
+    pieces = (content[place : min(place + _PIECE_BYTES, stop)] for place in range(start, stop, _PIECE_BYTES))
+    return sum(int.from_bytes(piece, "little").bit_count() for piece in pieces)
+
+
+def count_fillers(content: bytes | bytearray, start: int, stop: int, of_ones: bool) -> int:
+    """Return how many of these bytes in a row, from the first on, have only ones or only zeros."""
+    filler, place = _FILLERS[of_ones], start
+    while place + _PIECE_BYTES <= stop and content.startswith(filler, place):
+        place += _PIECE_BYTES
+    piece = content[place : min(place + _PIECE_BYTES, stop)]
+    return place - start + len(piece) - len(piece.lstrip(filler[:1]))
+
+
+def combine_into(target: bytearray, operator: bytes, other: bytes | bytearray) -> None:
+    """Combine a buffer with a string of the same size. The operator is ``&``, ``|`` or ``^``."""
+    number = _OPERATORS[operator](int.from_bytes(target, "little"), int.from_bytes(other, "little"))
+    target[:] = number.to_bytes(len(target), "little")
+
+
+COUNT_BITS: Final = chosen("count_bits", count_bits)
+COUNT_FILLERS: Final = chosen("count_fillers", count_fillers)
+COMBINE_INTO: Final = chosen("combine_into", combine_into)
+"""The functions of this build."""
