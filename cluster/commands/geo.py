@@ -61,9 +61,9 @@ def _parse_radius(radius: bytes, unit: bytes) -> tuple[float, float]:
 def _parse_box(width: bytes, height: bytes, unit: bytes) -> tuple[float, float, float]:
     """Parse width and height; return them and the size of their unit in metres. Raises CommandError."""
     lengths = parse_double(width, b"ERR need numeric width"), parse_double(height, b"ERR need numeric height")
-    if min(lengths) < 0:
+    if lengths[0] < 0 or lengths[1] < 0:
         raise CommandError(b"ERR height or width cannot be negative")
-    return (*lengths, _parse_unit(unit))
+    return lengths[0], lengths[1], _parse_unit(unit)
 
 
 def _parse_polygon(words: list[bytes]) -> Shape:
@@ -88,7 +88,8 @@ def _distance_text(distance: float) -> bytes:
     """
     scaled = distance * 10_000
     digits = round(scaled) if abs(scaled) < _TWO_TO_63 else INT64_MIN
-    return b"%b%d.%04d" % (b"-" if digits < 0 else b"", abs(digits) // 10_000, abs(digits) % 10_000)
+    decimals = (b"%d" % (10_000 + abs(digits) % 10_000))[1:]  # mypyc does not compile %04d.
+    return b"%b%d.%b" % (b"-" if digits < 0 else b"", abs(digits) // 10_000, decimals)
 
 
 def _place_reply(client: Session, score: float) -> bytes:
@@ -286,7 +287,7 @@ class Search:
         descending = self.descending
         if descending is None and self.count and not self.is_any:
             descending = False  # COUNT without ANY returns the nearest members.
-        if descending is None:
+        if descending is None or len(found) < 2:
             return found[: self.count] if self.count else found
         distances = [-point.distance_m if descending else point.distance_m for point in found]
         return [found[position] for position in first_of(distances, self.count or len(found))]
@@ -296,7 +297,10 @@ def _points(source: SortedSet, shape: Shape, limit: int) -> list[Point]:
     """Return the members inside the area, one geohash square after the other; at most ``limit`` unless it is 0."""
     found: list[Point] = []
     for low, high in geohash.scores_to_search(shape):
-        members, scores = source.window(source.below_score(low, False), source.below_score(high, False))
+        start, stop = source.below_score(low, False), source.below_score(high, False)
+        if start == stop:
+            continue
+        members, scores = source.window(start, stop)
         for index, score in enumerate(scores):
             longitude, latitude = geohash.place_of(score)
             distance_m = shape.distance_m(longitude, latitude)

@@ -128,7 +128,7 @@ def _check_may_look_up(client: Session, argv: list[bytes], option: bytes, patter
 
 def _c_string(text: bytes) -> bytes:
     """Return the text up to its first NUL byte, as C reads it."""
-    return text.split(b"\x00", 1)[0]
+    return text[: text.index(0)] if 0 in text else text
 
 
 # Weights ----------------------------------------------------------------------------------------------------------
@@ -203,7 +203,7 @@ def _sorted(client: Session, elements: list[bytes], options: _Options) -> list[b
         order = sorted(range(len(keys)), key=keys.__getitem__, reverse=descending)
     else:
         ranks = {each: rank for rank, each in enumerate(sorted(set(keys), reverse=descending))}
-        order = first_of([ranks[each] for each in keys], stop, all_is_partial=True)
+        order = first_of([float(ranks[each]) for each in keys], stop, all_is_partial=True)
     return [elements[position] for position in order[start:stop]]
 
 
@@ -267,14 +267,13 @@ def _sort(client: Session, argv: list[bytes], *, may_store: bool) -> bytes:
 def _sort_keys(argv: list[bytes]) -> Positions:
     """Find the keys of SORT key … [STORE destination]. BY and GET patterns are not keys; the last STORE counts."""
     positions: Positions = [(1, ["RO", "access"])]
-    skip = {b"LIMIT": 2, b"GET": 1, b"BY": 1}
     store: int | None = None
     index = 2
     while index < len(argv):
         word = argv[index].upper()
         if word == b"STORE" and index + 1 < len(argv):
             store = index + 1  # This argument is checked again, because it may be the word STORE.
-        index += 1 + skip.get(word, 0)
+        index += 1 if word == b"STORE" else 1 + _ARGUMENTS.get(word, 0)
     if store is not None:
         positions.append((store, ["OW", "update"]))
     return positions
@@ -285,6 +284,11 @@ def sort(client: Session, argv: list[bytes]) -> bytes:
     return _sort(client, argv, may_store=True)
 
 
-@command("sort_ro")
+def _sort_ro_keys(argv: list[bytes]) -> list[int]:
+    """Find the key of SORT_RO without a search through its key specs."""
+    return [1]
+
+
+@command("sort_ro", find_routing_keys=_sort_ro_keys)
 def sort_ro(client: Session, argv: list[bytes]) -> bytes:
     return _sort(client, argv, may_store=False)

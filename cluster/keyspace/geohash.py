@@ -56,12 +56,17 @@ class Shape:
         self.height = height
         self.vertices: list[tuple[float, float]] = []
         """Longitude and latitude of a polygon's corners."""
+        self._reach_degrees = math.inf if radius is None else (radius * unit_m + 1) / _EARTH_RADIUS_M / _RADIANS
+        """No place of a circle is farther north or south. The additional metre covers rounding."""
 
     def distance_m(self, longitude: float, latitude: float) -> float | None:
         """Return the distance of a place from the centre, or None if the place is outside of the area."""
-        if self.radius is not None:
+        if self._reach_degrees < abs(latitude - self.latitude) and abs(longitude - self.longitude) < 90:
+            return None  # This needs no trigonometry. Opposite places need it: their distance may be NaN.
+        radius = self.radius
+        if radius is not None:
             distance = distance_m(self.longitude, self.latitude, longitude, latitude)
-            return None if distance > self.radius * self.unit_m else distance
+            return None if distance > radius * self.unit_m else distance
         if self.vertices:
             is_inside = _encloses(self.vertices, longitude, latitude)
             return distance_m(self.longitude, self.latitude, longitude, latitude) if is_inside else None

@@ -8,16 +8,24 @@ Source      pqsort.c.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
 _INSERTION_BELOW: Final = 7
 _NINTHER_ABOVE: Final = 40
 
-_Pairs = list[tuple[float, int]]
+
+class _Pair:
+    """A key and its position. Compiled code would copy a tuple for each exchange."""
+
+    def __init__(self, key: float, position: int) -> None:
+        self.key = key
+        self.position = position
 
 
-def first_of(keys: Sequence[float], wanted: int, *, all_is_partial: bool = False) -> list[int]:
+_Pairs = list[_Pair]
+
+
+def first_of(keys: list[float], wanted: int, *, all_is_partial: bool = False) -> list[int]:
     """Return the positions of the ``wanted`` smallest keys in ascending order. ``wanted`` is at least 1.
 
     If all keys are wanted, equal ones keep their order. With ``all_is_partial`` they are sorted as in a partial sort.
@@ -25,9 +33,9 @@ def first_of(keys: Sequence[float], wanted: int, *, all_is_partial: bool = False
     order = sorted(range(len(keys)), key=keys.__getitem__)[: wanted + 1]
     if (wanted >= len(keys) and not all_is_partial) or len({keys[position] for position in order}) == len(order):
         return order[:wanted]
-    pairs = [(key, position) for position, key in enumerate(keys)]
+    pairs = [_Pair(key, position) for position, key in enumerate(keys)]
     _sort(pairs, wanted)
-    return [position for _key, position in pairs[:wanted]]
+    return [pair.position for pair in pairs[:wanted]]
 
 
 def _sort(pairs: _Pairs, wanted: int) -> None:
@@ -44,8 +52,8 @@ def _sort(pairs: _Pairs, wanted: int) -> None:
         parts += ((start, start + less), (stop - greater, stop))
 
 
-def _key(pair: tuple[float, int]) -> float:
-    return pair[0]
+def _key(pair: _Pair) -> float:
+    return pair.key
 
 
 def _partition(pairs: _Pairs, start: int, stop: int) -> tuple[int, int]:
@@ -55,17 +63,17 @@ def _partition(pairs: _Pairs, start: int, stop: int) -> tuple[int, int]:
     """
     pivot_at = _pivot(pairs, start, stop)
     pairs[start], pairs[pivot_at] = pairs[pivot_at], pairs[start]
-    pivot = pairs[start][0]
+    pivot = pairs[start].key
     equal_end = low = start + 1
     equal_begin = high = stop - 1
     while True:
-        while low <= high and pairs[low][0] <= pivot:
-            if pairs[low][0] == pivot:
+        while low <= high and pairs[low].key <= pivot:
+            if pairs[low].key == pivot:
                 pairs[equal_end], pairs[low] = pairs[low], pairs[equal_end]
                 equal_end += 1
             low += 1
-        while low <= high and pairs[high][0] >= pivot:
-            if pairs[high][0] == pivot:
+        while low <= high and pairs[high].key >= pivot:
+            if pairs[high].key == pivot:
                 pairs[equal_begin], pairs[high] = pairs[high], pairs[equal_begin]
                 equal_begin -= 1
             high -= 1
@@ -103,7 +111,7 @@ def _pivot(pairs: _Pairs, start: int, stop: int) -> int:
 
 def _median(pairs: _Pairs, a: int, b: int, c: int) -> int:
     """Return the position of the median of three, with the comparisons that Redis uses for equal elements."""
-    key_a, key_b, key_c = pairs[a][0], pairs[b][0], pairs[c][0]
+    key_a, key_b, key_c = pairs[a].key, pairs[b].key, pairs[c].key
     if key_a < key_b:
         return b if key_b < key_c else (c if key_a < key_c else a)
     return b if key_b > key_c else (a if key_a < key_c else c)
