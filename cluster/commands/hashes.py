@@ -5,19 +5,16 @@ from __future__ import annotations
 from typing import Final
 
 from cluster import errors
+from cluster.commands.strings import texts_reply
 from cluster.errors import CommandError
 from cluster.keyspace import long_double
-from cluster.keyspace.expiring_hashes import ExpiringHash
-from cluster.keyspace.field_expiry import is_expired
 from cluster.keyspace.strings import INT64_MAX, INT64_MIN, parse_int64
-from cluster.native.kernel import bulk_strings
-from cluster.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, array, bulk, bulk_array, integer
+from cluster.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, array, bulk, bulk_array, bulk_strings, integer
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import command
 from cluster.sessions.scanning import (
     EMPTY_SCAN,
     check_repeated_draws,
-    matching,
     parse_cursor,
     parse_draw_count,
     parse_scan_options,
@@ -116,8 +113,7 @@ def hget(client: Session, argv: list[bytes]) -> bytes:
 
 @command("hmget")
 def hmget(client: Session, argv: list[bytes]) -> bytes:
-    texts = client.db.hash_to_read(argv[1]).get_many(argv[2:])
-    return array([client.encoder.null if text is None else bulk(text) for text in texts])
+    return texts_reply(client, client.db.hash_to_read(argv[1]).get_many(argv[2:]))
 
 
 @command("hgetall")
@@ -157,16 +153,11 @@ def hstrlen(client: Session, argv: list[bytes]) -> bytes:
 @command("hscan")
 def hscan(client: Session, argv: list[bytes]) -> bytes:
     cursor = parse_cursor(client, argv[2])
-    value = client.db.hash_to_read(argv[1]).unpacked()
-    if value is None:
+    fields = client.db.hash_to_read(argv[1])
+    if not fields.size():
         return EMPTY_SCAN
-    options = parse_scan_options(client, b"HSCAN", argv[3:])
-    cursor, found = scan_step(value, cursor, options)
-    if isinstance(value, ExpiringHash):
-        found = [item for item in found if not is_expired(client.db.keyspace, value, item[0])]
-    if options.names_only:
-        return scan_reply(cursor, (field for field, _text in matching(found, options)))
-    return scan_reply(cursor, (text for item in matching(found, options) for text in item))
+    cursor, texts = scan_step(fields, cursor, parse_scan_options(client, b"HSCAN", argv[3:]), has_values=True)
+    return scan_reply(cursor, texts)
 
 
 # Random fields --------------------------------------------------------------------------------------------------
@@ -174,24 +165,17 @@ def hscan(client: Session, argv: list[bytes]) -> bytes:
 
 @command("hrandfield")
 def hrandfield(client: Session, argv: list[bytes]) -> bytes:
-    if len(argv) == 2:
-        value = client.db.hash_to_read(argv[1]).live()
-        return client.encoder.null if value is None else bulk(value.random_field(client.server.rng))
-    count = parse_draw_count(argv[2])
+    count = -1 if len(argv) == 2 else parse_draw_count(argv[2])
     with_values = len(argv) == 4 and argv[3].lower() == b"withvalues"
     if len(argv) > 3 and not with_values:
         raise CommandError(errors.SYNTAX)
     if with_values and not -(INT64_MAX // 2) <= count <= INT64_MAX // 2:
         raise CommandError(b"ERR value is out of range")
-    value = client.db.hash_to_read(argv[1]).live()
-    if value is None or count == 0:
-        return EMPTY_ARRAY
+    fields = client.db.hash_to_read(argv[1])
+    if not fields.live_size() or count == 0:
+        return client.encoder.null if len(argv) == 2 else EMPTY_ARRAY
     check_repeated_draws(client, count)
-    rng = client.server.rng
-    fields = value.distinct_fields(count, rng) if count > 0 else value.random_fields(-count, rng)
-    if not with_values:
-        return bulk_array(fields)
-    pairs = [(field, value.fields[field]) for field in fields]
-    if client.encoder.version == 3:
-        return array([bulk_array(pair) for pair in pairs])
-    return bulk_array([text for pair in pairs for text in pair])
+    texts = fields.draw(count, client.server.rng, with_values)
+    if with_values and client.encoder.version == 3:
+        return array([bulk_array(texts[index : index + 2]) for index in range(0, len(texts), 2)])
+    return bulk(texts[0]) if len(argv) == 2 else bulk_array(texts)

@@ -8,8 +8,7 @@ from cluster import errors
 from cluster.errors import CommandError
 from cluster.keyspace.lists import ListValue
 from cluster.keyspace.strings import INT64_MAX
-from cluster.native.kernel import bulk, bulk_array, bulk_strings, integer
-from cluster.resp.encode import EMPTY_ARRAY, MINUS_ONE, OK, ZERO, array
+from cluster.resp.encode import EMPTY_ARRAY, MINUS_ONE, OK, ZERO, array, bulk, bulk_array, bulk_strings, integer
 from cluster.sessions.arguments import parse_integer, parse_pop
 from cluster.sessions.blocking import Pop, pop_first
 from cluster.sessions.registry import command

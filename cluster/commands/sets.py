@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-from itertools import islice
-
 from cluster import errors
 from cluster.errors import CommandError
-from cluster.keyspace.sets import SetValue, difference, intersection, union
+from cluster.keyspace.sets import Distinct, SetValue, difference, intersection, union
 from cluster.resp.encode import EMPTY_ARRAY, ONE, ZERO, array, bulk, bulk_array, integer
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import command
 from cluster.sessions.scanning import (
     EMPTY_SCAN,
     check_repeated_draws,
-    matching,
     parse_cursor,
     parse_draw_count,
     parse_scan_options,
@@ -114,40 +111,36 @@ def srandmember(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 3:
         raise CommandError(errors.SYNTAX)
     if len(argv) == 2:
-        member = client.db.set_to_read(argv[1]).draw(client.server.rng)
-        return client.encoder.null if member is None else bulk(member)
+        drawn = client.db.set_to_read(argv[1]).draw(-1, client.server.rng)
+        return bulk(drawn[0]) if drawn else client.encoder.null
     count = parse_draw_count(argv[2])
-    value = client.db.set_to_read(argv[1]).unpacked()
-    if value is None or count == 0:
+    members = client.db.set_to_read(argv[1])
+    if not members.size():
         return EMPTY_ARRAY
     check_repeated_draws(client, count)
-    rng = client.server.rng
-    return bulk_array(value.distinct_members(count, rng) if count > 0 else value.random_members(-count, rng))
+    return bulk_array(members.draw(count, client.server.rng))
 
 
 @command("sscan")
 def sscan(client: Session, argv: list[bytes]) -> bytes:
     cursor = parse_cursor(client, argv[2])
-    value = client.db.set_to_read(argv[1]).unpacked()
-    if value is None:
+    members = client.db.set_to_read(argv[1])
+    if not members.size():
         return EMPTY_SCAN
-    options = parse_scan_options(client, b"SSCAN", argv[3:])
-    cursor, found = scan_step(value, cursor, options)
-    return scan_reply(cursor, (member for member, _nothing in matching(found, options)))
+    cursor, found = scan_step(members, cursor, parse_scan_options(client, b"SSCAN", argv[3:]), has_values=False)
+    return scan_reply(cursor, found)
 
 
 # Intersection, union, difference --------------------------------------------------------------------------------
 
 
-def _lookup_all_for_read(client: Session, keys: list[bytes]) -> list[SetValue | None]:
-    """Return the sets at several keys. Raises CommandError (WRONGTYPE)."""
-    return [client.db.set_to_read(key).unpacked() for key in keys]
+def _lookup_all_for_read(client: Session, keys: list[bytes]) -> list[Distinct]:
+    """Return the members at several keys. Raises CommandError (WRONGTYPE)."""
+    return [client.db.set_to_read(key).searchable() for key in keys]
 
 
-def _intersect(client: Session, keys: list[bytes], most: int | None = None) -> list[bytes]:
-    sets = _lookup_all_for_read(client, keys)
-    present = [value for value in sets if value is not None]
-    return list(islice(intersection(present), most)) if len(present) == len(sets) else []
+def _intersect(client: Session, keys: list[bytes], most: int = 0) -> list[bytes]:
+    return intersection(_lookup_all_for_read(client, keys), most)
 
 
 def _unite(client: Session, keys: list[bytes]) -> SetValue:
@@ -155,11 +148,9 @@ def _unite(client: Session, keys: list[bytes]) -> SetValue:
 
 
 def _subtract(client: Session, keys: list[bytes]) -> SetValue:
-    first, *others = _lookup_all_for_read(client, keys)
-    if first is None:
-        return SetValue()
-    present = [other for other in others if other is not None]
-    return difference(first, present, client.server.settings.set_max_intset_entries)
+    sets = _lookup_all_for_read(client, keys)
+    others = [other for other in sets[1:] if len(other)]
+    return difference(sets[0], others, client.server.settings.set_max_intset_entries)
 
 
 def _store(client: Session, key: bytes, result: SetValue, event: bytes) -> bytes:
@@ -201,15 +192,13 @@ def sintercard(client: Session, argv: list[bytes]) -> bytes:
     if count > len(argv) - 2:
         raise CommandError(b"ERR Number of keys can't be greater than number of args")
     limit = 0
-    words = iter(argv[2 + count :])
-    for word in words:
-        argument = next(words, None)
-        if word.upper() != b"LIMIT" or argument is None:
+    for index in range(2 + count, len(argv), 2):
+        if argv[index].upper() != b"LIMIT" or index + 1 == len(argv):
             raise CommandError(errors.SYNTAX)
-        limit = parse_integer(argument, b"ERR LIMIT can't be negative")
+        limit = parse_integer(argv[index + 1], b"ERR LIMIT can't be negative")
         if limit < 0:
             raise CommandError(b"ERR LIMIT can't be negative")
-    return integer(len(_intersect(client, argv[2 : 2 + count], limit or None)))
+    return integer(len(_intersect(client, argv[2 : 2 + count], limit)))
 
 
 @command("sunion")

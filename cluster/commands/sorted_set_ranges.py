@@ -262,7 +262,7 @@ def store_result(client: Session, key: bytes, scores: dict[bytes, float], event:
 def zrangestore(client: Session, argv: list[bytes]) -> bytes:
     selection = Selection(argv, 3, _OPEN, descending=False, storing=True)
     members, scores = selection.select(client.db.sorted_set_to_read(argv[2]))
-    return store_result(client, argv[1], dict(zip(members, scores, strict=True)), b"zrangestore")
+    return store_result(client, argv[1], {member: scores[at] for at, member in enumerate(members)}, b"zrangestore")
 
 
 # Counting and removing ------------------------------------------------------------------------------------------

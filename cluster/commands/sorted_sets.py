@@ -10,7 +10,7 @@ from typing import Final
 
 from cluster import errors
 from cluster.errors import CommandError
-from cluster.keyspace.members import distinct_places
+from cluster.keyspace.members import draw_places
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.strings import INT64_MAX
 from cluster.native.listpack_entries import compact_score_text
@@ -22,7 +22,6 @@ from cluster.sessions.registry import command
 from cluster.sessions.scanning import (
     EMPTY_SCAN,
     check_repeated_draws,
-    matching,
     parse_cursor,
     parse_draw_count,
     parse_scan_options,
@@ -185,13 +184,19 @@ def zscan(client: Session, argv: list[bytes]) -> bytes:
     if not members.exists():
         return EMPTY_SCAN
     options = parse_scan_options(client, b"ZSCAN", argv[3:])
-    cursor, found = scan_step(members, cursor, options)
-    if options.names_only:
-        return scan_reply(cursor, [member for member, _score in matching(found, options)])
-    # As in Redis, the text depends on how scores are stored: as text in a listpack, else as a double.
-    in_listpack = short_double if client.server.settings.dialect.has_short_doubles else compact_score_text
-    to_text = in_listpack if members.is_compact() else format_double
-    return scan_reply(cursor, [text for member, score in matching(found, options) for text in (member, to_text(score))])
+    cursor, found = scan_step(members, cursor, options, has_values=True)
+    if not options.names_only:
+        # As in Redis, the text depends on how scores are stored: as text in a listpack, else as a double.
+        in_listpack = short_double if client.server.settings.dialect.has_short_doubles else _listpack_score
+        to_text = in_listpack if members.is_compact() else format_double
+        for index in range(1, len(found), 2):
+            found[index] = to_text(found[index])
+    return scan_reply(cursor, found)
+
+
+def _listpack_score(score: float) -> bytes:
+    """Format a score as a listpack has it. Only integers of more than 17 digits differ from other doubles."""
+    return format_double(score) if abs(score) < 1e17 else compact_score_text(score)
 
 
 @command("zrandmember")
@@ -207,10 +212,8 @@ def zrandmember(client: Session, argv: list[bytes]) -> bytes:
     if not size or not count:
         return client.encoder.null if len(argv) == 2 else EMPTY_ARRAY
     check_repeated_draws(client, count)
-    if count <= 1:
-        drawn, scores = members.at_places([int(rng.random() * size) for _ in range(abs(count))])
-    elif count < size:
-        drawn, scores = members.at_places(distinct_places(size, count, rng))
+    if count < size:
+        drawn, scores = members.at_places(draw_places(size, count, rng))
     else:
         drawn, scores = members.window(0, size)
         drawn.reverse()  # In the same order as Redis.

@@ -5,7 +5,7 @@ They replicate results instead of requests: absolute expiry times and the final 
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 import xxhash
 
@@ -25,7 +25,7 @@ from cluster.keyspace.strings import (
     to_bytes,
 )
 from cluster.native.table import PlainText
-from cluster.resp.encode import EMPTY_BULK, OK, ONE, ZERO, array, bulk, integer
+from cluster.resp.encode import EMPTY_BULK, OK, ONE, ZERO, array, bulk, bulk_array, integer
 from cluster.sessions.arguments import INT32_MAX, expire_time_ms, parse_bounded, parse_integer
 from cluster.sessions.metadata import KEY_ARGUMENT, Metadata, key_range, option
 from cluster.sessions.registry import Positions, command
@@ -43,6 +43,13 @@ _TOO_LONG: Final = b"ERR string exceeds maximum allowed size (proto-max-bulk-len
 
 def _reply(client: Session, value: StringValue | None) -> bytes:
     return client.encoder.null if value is None else bulk(content_of(value))
+
+
+def texts_reply(client: Session, texts: list[Any]) -> bytes:
+    """Encode an array of texts, with null for None. Without nulls, each text is copied only once."""
+    if all(text is not None for text in texts):
+        return bulk_array(texts)
+    return array([client.encoder.null if text is None else bulk(text) for text in texts])
 
 
 # Reading --------------------------------------------------------------------------------------------------------
@@ -64,14 +71,14 @@ def get(client: Session, argv: list[bytes]) -> bytes | None:
 @command("mget")
 def mget(client: Session, argv: list[bytes]) -> bytes:
     db = client.db
-    parts = []
+    texts: list[Any] = []
     seen = 1
     for index in range(1, len(argv)):
         if index == seen:
             seen = db.look_ahead(argv, index)
         value = db.read(argv[index])
-        parts.append(_reply(client, value if is_string(value) else None))
-    return array(parts)
+        texts.append(content_of(value) if is_string(value) else None)
+    return texts_reply(client, texts)
 
 
 @command("strlen")

@@ -10,7 +10,6 @@ Units       Limits in bytes.
 
 from __future__ import annotations
 
-import random
 from collections.abc import Iterator
 from typing import ClassVar, Final
 
@@ -19,9 +18,7 @@ from cluster.keyspace.members import (
     SMALL_MEMBERS,
     AnyMembers,
     Members,
-    distinct_members,
     members_bytes,
-    random_members,
     scan,
     table_of,
 )
@@ -91,18 +88,6 @@ class HashValue:
     def scan(self, cursor: int, count: int) -> tuple[int, list[tuple[bytes, bytes]]]:
         """Return the next cursor and some fields with their values (HSCAN)."""
         return scan(self.fields, cursor, count)
-
-    def random_field(self, rng: random.Random) -> bytes:
-        """Return a random field."""
-        return random_members(self.fields, 1, rng)[0]
-
-    def random_fields(self, count: int, rng: random.Random) -> list[bytes]:
-        """Return ``count`` random fields; a field may occur more than once."""
-        return random_members(self.fields, count, rng)
-
-    def distinct_fields(self, count: int, rng: random.Random) -> list[bytes]:
-        """Return ``count`` different random fields, or all fields if there are fewer."""
-        return distinct_members(self.fields, count, rng)
 
     # As any value: see CollectionValue ----------------------------------------------------------------------
 

@@ -50,16 +50,15 @@ def scan(members: AnyMembers[V], cursor: int, count: int) -> tuple[int, list[tup
     return 0, list(members.items())
 
 
-def random_members(members: AnyMembers[V], count: int, rng: random.Random) -> list[bytes]:
-    """Return ``count`` random members; a member may occur more than once."""
-    size = len(members)
-    if isinstance(members, MEMBER_TABLE):
-        return [members.member_at(int(rng.random() * size)) for _ in range(count)]
-    return rng.choices(list(members), k=count)
+def draw_places(size: int, count: int, rng: random.Random) -> list[int]:
+    """Return ``count`` different random numbers below ``size``, or all in order if there are no more.
 
-
-def distinct_places(size: int, count: int, rng: random.Random) -> list[int]:
-    """Return ``count`` different random numbers below ``size``: the beginning of a shuffle, which stores its swaps."""
+    A negative count lets them repeat. Otherwise they are the beginning of a shuffle, which stores its swaps.
+    """
+    if count >= size:
+        return list(range(size))
+    if count <= 1:
+        return [int(rng.random() * size) for _ in range(abs(count))]
     places: list[int] = []
     swapped: dict[int, int] = {}
     for index in range(count):
@@ -69,10 +68,10 @@ def distinct_places(size: int, count: int, rng: random.Random) -> list[int]:
     return places
 
 
-def distinct_members(members: AnyMembers[V], count: int, rng: random.Random) -> list[bytes]:
-    """Return ``count`` different random members, or all members if there are fewer."""
-    if count >= len(members):
-        return list(members)
-    if isinstance(members, MEMBER_TABLE):
-        return [members.member_at(place) for place in rng.sample(range(len(members)), count)]
-    return rng.sample(list(members), count)
+def draw(members: AnyMembers[V], count: int, rng: random.Random) -> list[bytes]:
+    """Return random members, as :func:`draw_places` chooses them."""
+    size = len(members)
+    if isinstance(members, MEMBER_TABLE) and -size < count < size:
+        return [members.member_at(place) for place in draw_places(size, count, rng)]
+    names = list(members)
+    return names if count >= size else [names[place] for place in draw_places(size, count, rng)]

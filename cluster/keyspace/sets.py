@@ -25,9 +25,9 @@ from cluster.keyspace.members import (
     SMALL_MEMBERS,
     VALUE_BYTES,
     Members,
-    distinct_members,
+    draw,
+    draw_places,
     members_bytes,
-    random_members,
     scan,
     table_of,
 )
@@ -39,6 +39,9 @@ _SET_TYPE: Final = (2).to_bytes(4, "big")
 _WIDTHS: Final = (("h", 1 << 15), ("i", 1 << 31), ("q", 1 << 63))
 _NO_MEMBERS: Final[dict[bytes, None]] = {}
 """The mapping of every intset, which has no members in it. Never write to it."""
+
+Distinct = Collection[bytes] | MemberTable[None]
+"""The members of a set in any form."""
 
 
 @final
@@ -68,15 +71,19 @@ class SetValue:
         return value
 
     @classmethod
-    def of(cls, members: Collection[bytes] | MemberTable[None], most_integers: int) -> SetValue:
+    def of(cls, members: Distinct, most_integers: int) -> SetValue:
         """Create a set of these members, which must be distinct.
 
         It gets the encoding that adding the members one by one would give. A table is used, not copied.
         """
         value = cls()
         if len(members) <= most_integers:
-            numbers = [number for member in members if (number := parse_int64(member)) is not None]
-            if len(numbers) == len(members):
+            numbers: list[int] = []
+            for member in members:
+                if (number := parse_int64(member)) is None:
+                    break
+                numbers.append(number)
+            else:
                 numbers.sort()
                 value.integers = array(_typecode(numbers[0], numbers[-1]) if numbers else "h", numbers)
                 return value
@@ -212,29 +219,16 @@ class SetValue:
         members = self.members
         if not isinstance(members, dict):
             return members.pop_at(int(rng.random() * len(members)))
-        member = random_members(members, 1, rng)[0]
+        member = draw(members, -1, rng)[0]
         del members[member]
         return member
 
-    def random_member(self, rng: random.Random) -> bytes:
-        """Return a random member."""
-        if self.integers is None:
-            return random_members(self.members, 1, rng)[0]
-        return b"%d" % rng.choice(self.integers)
-
-    def random_members(self, count: int, rng: random.Random) -> list[bytes]:
-        """Return ``count`` random members; a member may occur more than once."""
-        if self.integers is None:
-            return random_members(self.members, count, rng)
-        return [b"%d" % number for number in rng.choices(self.integers, k=count)]
-
-    def distinct_members(self, count: int, rng: random.Random) -> list[bytes]:
-        """Return ``count`` different random members, or all members if there are fewer."""
-        if self.integers is None:
-            return distinct_members(self.members, count, rng)
-        if count >= len(self.integers):
-            return list(self)
-        return [b"%d" % number for number in rng.sample(self.integers, count)]
+    def draw(self, count: int, rng: random.Random) -> list[bytes]:
+        """Return ``count`` different random members, or all if there are fewer. A negative count lets them repeat."""
+        integers = self.integers
+        if integers is None:
+            return draw(self.members, count, rng)
+        return [b"%d" % integers[place] for place in draw_places(len(integers), count, rng)]
 
     # As any value: see CollectionValue ----------------------------------------------------------------------
 
@@ -272,36 +266,39 @@ def _typecode(low: int, high: int) -> str:
 # Algebra ----------------------------------------------------------------------------------------------------------
 
 
-def intersection(sets: Iterable[SetValue]) -> Iterator[bytes]:
-    """Return the members that all sets have, in the order of the smallest set. There must be at least one set."""
-    smallest, *others = sorted(sets, key=len)
-    members = iter(smallest)
-    for other in others:
-        if other is not smallest:
-            has = other.members.__contains__ if other.integers is None else other.__contains__
-            members = filter(has, members)
-    return members
+def intersection(sets: list[Distinct], most: int = 0) -> list[bytes]:
+    """Return the members that all sets have, in the order of the smallest set; at most ``most`` unless it is 0."""
+    others = sets.copy()
+    others.sort(key=len)
+    found: list[bytes] = []
+    for member in others.pop(0):
+        for other in others:
+            if member not in other:
+                break
+        else:
+            found.append(member)
+            if len(found) == most:
+                break
+    return found
 
 
-def union(sets: Iterable[SetValue | None], most_integers: int) -> SetValue:
-    """Return the members of all sets. None stands for an empty set."""
-    result: dict[bytes, None] = {}
-    for value in sets:
-        if value is not None:
-            result.update(dict.fromkeys(value))
-    return SetValue.of(result, most_integers)
+def union(sets: list[Distinct], most_integers: int) -> SetValue:
+    """Return the members of all sets."""
+    return SetValue.of({member: None for members in sets for member in members}, most_integers)
 
 
-def difference(first: SetValue, others: list[SetValue], most_integers: int) -> SetValue:
+def difference(first: Distinct, others: list[Distinct], most_integers: int) -> SetValue:
     """Return the members of ``first`` that no other set has."""
     if any(other is first for other in others):
         return SetValue()
+    kept = list(first)
     # Choose the cheaper way: look each member of the first set up in the others, or remove each member of the others
     # from a copy. The copy keeps the encoding of the whole set.
-    if len(first) * (len(others) + 1) // 2 <= len(first) + sum(map(len, others)):
-        by_size = sorted(others, key=len, reverse=True)
-        return SetValue.of([member for member in first if not any(member in other for other in by_size)], most_integers)
-    result = SetValue.of(list(first), most_integers)
+    if len(kept) * (len(others) + 1) // 2 <= len(kept) + sum(len(other) for other in others):
+        for other in others:
+            kept = [member for member in kept if member not in other]
+        return SetValue.of(kept, most_integers)
+    result = SetValue.of(kept, most_integers)
     for other in others:
         for member in other:
             result.remove(member)

@@ -43,10 +43,8 @@ class SortedSetValue:
 
         ``is_listpack``: the scores were read from a listpack, so that a compact set takes them as they are.
         """
-        is_compact = (
-            len(scores) <= settings.zset_max_listpack_entries
-            and max(map(len, scores), default=0) <= settings.zset_max_listpack_value
-        )
+        longest = settings.zset_max_listpack_value
+        is_compact = len(scores) <= settings.zset_max_listpack_entries and all(len(name) <= longest for name in scores)
         keeps_scores = is_listpack or not is_compact
         if keeps_scores and isinstance(scores, RANKED_TABLE):
             return cls(scores, is_compact)

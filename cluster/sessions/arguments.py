@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
 from typing import Final
 
 from cluster import errors
@@ -44,7 +43,7 @@ def parse_int32(text: bytes, message: bytes | None = None) -> int:
     return value
 
 
-def parse_pop(arguments: Sequence[bytes], one_end: bytes, other_end: bytes) -> tuple[list[bytes], bool, int]:
+def parse_pop(arguments: list[bytes], one_end: bytes, other_end: bytes) -> tuple[list[bytes], bool, int]:
     """Parse ``numkeys key … one_end|other_end [COUNT count]``, as in LMPOP and ZMPOP.
 
     Returns the keys, whether ``one_end`` was named, and how many elements to pop. Raises CommandError.
@@ -63,7 +62,7 @@ def parse_pop(arguments: Sequence[bytes], one_end: bytes, other_end: bytes) -> t
         count = parse_bounded(options[1], 1, INT64_MAX, b"ERR count should be greater than 0")
         if len(options) > 2:
             raise CommandError(errors.SYNTAX)
-    return list(arguments[1 : number + 1]), end == one_end, count
+    return arguments[1 : number + 1], end == one_end, count
 
 
 def parse_double(text: bytes, message: bytes = errors.NOT_A_FLOAT) -> float:

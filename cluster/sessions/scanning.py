@@ -12,6 +12,7 @@ from zlib import crc32
 
 from cluster import errors
 from cluster.errors import CommandError
+from cluster.keyspace.access.collection import Collection
 from cluster.keyspace.database import Database
 from cluster.keyspace.glob import Matcher, compile_glob
 from cluster.keyspace.strings import INT64_MIN, parse_int64
@@ -84,31 +85,45 @@ def parse_scan_options(client: Session, name: bytes, words: list[bytes]) -> Scan
     return options
 
 
-def scan_step(value: Any, cursor: int, options: ScanOptions) -> tuple[int, list[tuple[bytes, Any]]]:
-    """Return the next cursor and some items of a collection.
+def scan_step(value: Collection, cursor: int, options: ScanOptions, has_values: bool) -> tuple[int, list[Any]]:
+    """Return the next cursor and some matching members. Their values follow them, unless the options leave them out."""
+    checksum, position = _split_cursor(cursor) if cursor else (0, 0)
+    following, found = value.scan(position, options.count)
+    names: list[bytes] = found[::2] if has_values else found
+    is_paged = checksum > 0 or (options.is_paged and not cursor)
+    cursor, names = _page(names, checksum, position, following, options.count if is_paged else _MOST_PAGED)
+    if options.matches is not None:
+        names = list(filter(options.matches, names))
+    if not has_values or options.names_only:
+        return cursor, names
+    if 2 * len(names) < len(found):
+        kept = set(names)
+        found = [entry for at in range(0, len(found), 2) if found[at] in kept for entry in found[at : at + 2]]
+    return cursor, found
+
+
+def _page(names: list[bytes], checksum: int, position: int, following: int, most: int) -> tuple[int, list[bytes]]:
+    """Return the next cursor, and those members of a collection's step that belong to this page.
 
     A table is scanned by positions (native/scan_order.py). Redis returns a small collection at once, even with COUNT.
     Here it comes in pages then, because clients page with COUNT. These pages follow a checksum of the members, which
     is the same on every node. A collection can change its form between two steps, so each step skips the members that
     either order has passed.
     """
-    checksum, position = _split_cursor(cursor)
-    following, found = value.scan(position, options.count)
     if checksum:
-        found = [item for item in found if _checksum_of(item[0]) >= checksum]
+        names = [name for name in names if _checksum_of(name) >= checksum]
     if following:
-        return _join_cursor(checksum, following), found
+        return _join_cursor(checksum, following), names
     if position:
-        return 0, [item for item in found if position_of(item[0]) >= position]
-    is_paged = checksum or (options.is_paged and not cursor)
-    if not is_paged or not options.count < len(found) <= _MOST_PAGED:
-        return 0, found
-    checksums = [_checksum_of(member) for member, _value in found]
+        return 0, [name for name in names if position_of(name) >= position]
+    if not most < len(names) <= _MOST_PAGED:
+        return 0, names
+    checksums = [_checksum_of(name) for name in names]
     ahead = sorted(set(checksums))
-    if len(ahead) <= options.count:
-        return 0, found
-    end = ahead[options.count]
-    return _join_cursor(end, 0), [item for own, item in zip(checksums, found, strict=True) if own < end]
+    if len(ahead) <= most:
+        return 0, names
+    end = ahead[most]
+    return _join_cursor(end, 0), [name for index, name in enumerate(names) if checksums[index] < end]
 
 
 def _checksum_of(member: bytes) -> int:
@@ -126,12 +141,6 @@ def _split_cursor(cursor: int) -> tuple[int, int]:
         return (cursor - POSITIONS) // _CHECKSUM_STEP, 0
     checksum, position = divmod(cursor, 2 * POSITIONS)
     return (checksum, position) if checksum < _CHECKSUMS and position < POSITIONS else (0, 0)
-
-
-def matching(found: list[tuple[bytes, Any]], options: ScanOptions) -> list[tuple[bytes, Any]]:
-    """Return the items whose member matches MATCH."""
-    matches = options.matches
-    return found if matches is None else [item for item in found if matches(item[0])]
 
 
 def visible_keys(db: Database, keys: list[bytes], wanted_type: bytes | None) -> list[bytes]:

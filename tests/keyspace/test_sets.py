@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import random
 from array import array
+from typing import cast
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.keyspace.digest import EMPTY_DIGEST
-from cluster.keyspace.sets import SetValue, difference, intersection, union
+from cluster.keyspace.sets import Distinct, SetValue, difference, intersection, union
 from cluster.keyspace.strings import parse_int64
 from cluster.native.members import MEMBER_TABLE
 from cluster.persistence.dump_payload import dump, restore
@@ -54,11 +55,10 @@ def test_behaves_like_a_set_and_changes_its_encoding_once(steps: list[tuple[bool
     if model:
         assert members_of(restore(dump(value), Settings(set_max_intset_entries=MOST))) == model
         rng = random.Random(1)
-        assert value.random_member(rng) in model
         emptied = value.copy()
         assert {emptied.pop_random(rng) for _ in range(len(model))} == model and not emptied
-        assert set(value.random_members(10, rng)) <= model
-        drawn = value.distinct_members(len(model) - 1, rng)
+        assert set(value.draw(-10, rng)) <= model
+        drawn = value.draw(len(model) - 1, rng)
         assert set(drawn) < model and len(set(drawn)) == len(drawn) == len(model) - 1
         value.remove(next(iter(model)))
     assert members_of(copied) == model
@@ -89,12 +89,13 @@ several = st.lists(st.frozensets(members, max_size=12), min_size=1, max_size=4)
 
 @given(several=several)
 def test_algebra(several: list[frozenset[bytes]]) -> None:
-    values = [SetValue.of(list(each), MOST) for each in several]
+    values = [cast(Distinct, SetValue.of(list(each), MOST)) for each in several]
     assert set(intersection(values)) == frozenset.intersection(*several)
-    assert members_of(union([*values, None], MOST)) == frozenset.union(*several)
+    assert members_of(union([*values, {}], MOST)) == frozenset.union(*several)
     assert members_of(difference(values[0], values[1:], MOST)) == several[0].difference(*several[1:])
     assert len(difference(values[0], [values[0]], MOST)) == 0
     assert set(intersection([values[0], values[0]])) == several[0]
+    assert intersection(values, 1) == intersection(values)[:1]
 
 
 def test_memory_grows_with_what_is_held() -> None:

@@ -9,12 +9,15 @@ Invariants  An object serves one command, and only until another object changes 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from cluster.keyspace.packed import unpack
 
 if TYPE_CHECKING:
     from cluster.keyspace.database import Database
+
+_FEW_PLACES: Final = 8
+"""For more places, one reading of a whole packed collection is faster than a search for each."""
 
 
 class Collection:
@@ -31,6 +34,19 @@ class Collection:
         """Return the packed collection as an object. The table keeps the object if the command may change it."""
         self._is_packed = False
         return self.db.unpacked_value(self.key) if self._may_change else unpack(self.db.table.peek(self.key))
+
+    def _packed_at(self, kind: int, width: int, places: list[int]) -> list[Any]:
+        """Return the entries of the packed collection at some places. Each place has ``width`` entries."""
+        table = self.db.table
+        if len(places) <= _FEW_PLACES:
+            parts: list[list[Any]] = [table.entries(self.key, kind, place, place) for place in places]
+            return [entry for part in parts for entry in part]
+        entries: list[Any] = table.entries(self.key, kind, 0, -1)
+        return [entries[place * width + index] for place in places for index in range(width)]
+
+    def scan(self, cursor: int, count: int) -> tuple[int, list[Any]]:
+        """Return the next cursor and some members. Each is followed by its text or score, if it has one."""
+        raise NotImplementedError
 
     def changed(self, event: bytes, count: int = 1) -> None:
         """Count changes, call the observers of the key, and publish the keyspace event."""

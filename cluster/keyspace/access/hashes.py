@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, final
+import random
+from typing import TYPE_CHECKING, Final, cast, final
 
 from cluster import errors
 from cluster.errors import CommandError
 from cluster.keyspace.access.collection import Collection
 from cluster.keyspace.expiring_hashes import ExpiringHash
-from cluster.keyspace.field_expiry import delete_expired, live_fields, read_fields, without_expired
+from cluster.keyspace.field_expiry import delete_expired, is_expired, live_fields, read_fields, without_expired
 from cluster.keyspace.hashes import HashValue
+from cluster.keyspace.members import draw, draw_places
 from cluster.native.table import HASH
 
 if TYPE_CHECKING:
@@ -75,10 +77,30 @@ class Hash(Collection):
         fields = live_fields(self.db.keyspace, value) if isinstance(value, ExpiringHash) else value.fields
         return [text for item in fields.items() for text in item]
 
-    def live(self) -> HashValue | None:
-        """Return a hash to draw fields from, or None if no field is left."""
-        value = self.unpacked()
-        return without_expired(self.db, self.key, value) if isinstance(value, ExpiringHash) else value
+    def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
+        value = self._value
+        if value is None:
+            return 0, self.entries()
+        cursor, found = value.scan(cursor, count)
+        if isinstance(value, ExpiringHash):
+            found = [item for item in found if not is_expired(self.db.keyspace, value, item[0])]
+        return cursor, [text for item in found for text in item]
+
+    def live_size(self) -> int:
+        """Leave the expired fields out of a hash that was opened to read, and return the number of the others."""
+        value = self._value
+        if isinstance(value, ExpiringHash):
+            self._value = without_expired(self.db, self.key, value)
+        return self.size()
+
+    def draw(self, count: int, rng: random.Random, with_texts: bool) -> list[bytes]:
+        """Return random fields as ``draw_places`` chooses them. Call :meth:`live_size` first: it must not be 0."""
+        value = self._value
+        if value is None:
+            texts: list[bytes] = self._packed_at(_KIND, 2, draw_places(self.size(), count, rng))
+            return texts if with_texts else texts[::2]
+        fields = draw(value.fields, count, rng)
+        return [text for field in fields for text in (field, value.fields[field])] if with_texts else fields
 
     # Changing -----------------------------------------------------------------------------------------------
 
@@ -89,7 +111,7 @@ class Hash(Collection):
             created = db.table.set_fields(self.key, words, settings)
             if created is not NotImplemented:
                 self._is_packed = True
-                return int(created)
+                return cast(int, created)
         if self.has_times():
             self.drop_expired(words[::2])
         value = self.unpacked()

@@ -5,7 +5,7 @@ A list that outgrows its packed form stays unpacked. Otherwise a list near the l
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, Final, cast, final
 
 from cluster import errors
 from cluster.errors import CommandError
@@ -76,7 +76,7 @@ class List(Collection):
             length = db.table.push(self.key, elements, left, db.keyspace.settings.list_max_listpack_size)
             if length is not NotImplemented:
                 self._is_packed = True
-                return int(length)
+                return cast(int, length)
         is_new = not self.exists()
         value = ListValue() if is_new else self._unpacked()
         if left:

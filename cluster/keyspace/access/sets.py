@@ -5,12 +5,13 @@ from __future__ import annotations
 import random
 from collections.abc import Iterable
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, final
+from typing import TYPE_CHECKING, Any, Final, cast, final
 
 from cluster import errors
 from cluster.errors import CommandError
 from cluster.keyspace.access.collection import Collection
-from cluster.keyspace.sets import SetValue
+from cluster.keyspace.members import draw_places
+from cluster.keyspace.sets import Distinct, SetValue
 from cluster.native.table import SET
 
 if TYPE_CHECKING:
@@ -64,13 +65,24 @@ class Set(Collection):
         """Return a part of :meth:`members`, without listing the members behind it."""
         return self.members()[start:stop] if self._value is None else list(islice(self._value, start, stop))
 
-    def draw(self, rng: random.Random) -> bytes | None:
-        """Return a random member, or None."""
+    def searchable(self) -> Distinct:
+        """Return the members in a form that finds each one fast. The caller must not change it."""
+        value = self._value
+        if value is None:
+            return {member: None for member in self.members()}  # noqa: C420  # mypyc compiles this loop.
+        return value.members if value.integers is None else cast(Distinct, value)
+
+    def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
+        if self._value is None:
+            return 0, self.members()
+        cursor, found = self._value.scan(cursor, count)
+        return cursor, [member for member, _nothing in found]
+
+    def draw(self, count: int, rng: random.Random) -> list[bytes]:
+        """Return random members as ``draw_places`` chooses them, or none if there is no key."""
         if self._is_packed:
-            place = int(rng.random() * self.size())
-            member: bytes = self.db.table.entries(self.key, _KIND, place, place)[0]
-            return member
-        return None if self._value is None else self._value.random_member(rng)
+            return self._packed_at(_KIND, 1, draw_places(self.size(), count, rng))
+        return [] if self._value is None else self._value.draw(count, rng)
 
     # Changing. Each method signals its change. --------------------------------------------------------------
 
@@ -130,24 +142,22 @@ class Set(Collection):
             popped = self._value.pop_random(rng)
             self._removed(b"spop", 1)
             return popped
-        member = self.draw(rng)
-        if member is not None:
-            self.remove([member], b"spop")
-        return member
+        drawn = self.draw(-1, rng)
+        return drawn[0] if self.remove(drawn, b"spop") else None
 
     def pop_many(self, count: int, rng: random.Random) -> list[bytes]:
         """Remove and return ``count`` random members, or all if there are fewer. The set must exist."""
+        remaining = self.size() - count
+        if remaining * _REBUILD_FACTOR > count:
+            popped = self.draw(count, rng)
+            self.remove(popped, b"spop")
+            return popped
         value = self.unpacked()
         assert value is not None
-        remaining = len(value) - count
         if remaining <= 0:
             popped, self._value = list(value), SetValue()
-        elif remaining * _REBUILD_FACTOR > count:
-            popped = value.distinct_members(count, rng)
-            for member in popped:
-                value.remove(member)
         else:
-            kept = value.distinct_members(remaining, rng)
+            kept = value.draw(remaining, rng)
             for member in kept:
                 value.remove(member)
             popped = list(value)

@@ -86,12 +86,14 @@ class SortedSet(Collection):
         """Return all members with their scores, in no particular order."""
         if self._value is not None:
             return self._value.scores.items()
-        members, scores = self.window(0, self.size())
-        return zip(members, scores, strict=True)
+        entries = self.scan(0, 0)[1]
+        return [(entries[index], entries[index + 1]) for index in range(0, len(entries), 2)]
 
-    def scan(self, cursor: int, count: int) -> tuple[int, list[tuple[bytes, float]]]:
-        """Return the next cursor and some members with their scores."""
-        return (0, list(self.items())) if self._value is None else self._value.scan(cursor, count)
+    def scan(self, cursor: int, count: int) -> tuple[int, list[Any]]:
+        if self._value is None:
+            return 0, self.db.table.entries(self.key, _KIND, 0, -1) if self._is_packed else []
+        cursor, found = self._value.scan(cursor, count)
+        return cursor, [entry for item in found for entry in item]
 
     def at_places(self, places: list[int]) -> Window:
         """Return the members that random numbers choose. Each member has one place below :meth:`size`."""
@@ -99,9 +101,8 @@ class SortedSet(Collection):
             table = self._value.scores
             members = [table.member_at(place) for place in places]
             return members, [table[member] for member in members]
-        first = min(places)
-        members, scores = self.window(first, max(places) + 1)
-        return [members[place - first] for place in places], [scores[place - first] for place in places]
+        entries = self._packed_at(_KIND, 2, places)
+        return entries[::2], entries[1::2]
 
     # Changing -----------------------------------------------------------------------------------------------
 
