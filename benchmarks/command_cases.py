@@ -7,6 +7,7 @@ All cases run on the same small values. A command that would use them up comes w
 from __future__ import annotations
 
 import hashlib
+import json
 import re
 from typing import Final
 
@@ -89,6 +90,30 @@ _REQUESTS: Final = f"""
 """
 
 
+_DOCUMENT: Final = json.dumps({
+    "id": 12345, "name": "Ada Lovelace", "active": True, "score": 12.5, "tags": ["new", "paid"],
+    "address": {"street": "1 Main Street", "city": "London"},
+    "items": [{"sku": f"sku-{number}", "count": number, "price": 9.99} for number in range(5)],
+})  # fmt: skip
+_UPDATE: Final = (
+    "local d = cjson.decode(redis.call('get', KEYS[1])) d.score = d.score + 1 "
+    "redis.call('set', KEYS[1], cjson.encode(d)) return d.id"
+)
+_UNPACK: Final = "return cmsgpack.unpack(redis.call('get', KEYS[1])).id"
+_PACK: Final = "redis.call('set', KEYS[1], cmsgpack.pack(cjson.decode(ARGV[1])))"
+_BUCKET: Final = (
+    "local b = redis.call('hmget', KEYS[1], 'tokens', 'at') local left = math.min(10, (tonumber(b[1]) or 10) + 1) - 1 "
+    "redis.call('hset', KEYS[1], 'tokens', left, 'at', ARGV[1]) redis.call('pexpire', KEYS[1], 9000) return {1, left}"
+)
+_SCRIPT_CASES: Final = {
+    "a script that changes a document with cjson": Case(f'EVAL "{_UPDATE}" 1 d%', f"SET d% '{_DOCUMENT}'"),
+    "a script that reads a document with cmsgpack": Case(
+        f'EVAL "{_UNPACK}" 1 d%', f"EVAL \"{_PACK}\" 1 d% '{_DOCUMENT}'"
+    ),
+    "a token bucket in a script": Case(f'EVAL "{_BUCKET}" 1 b% #'),
+}
+
+
 def _with_keys(text: str) -> str:
     return re.sub("@(.)", r"\1{%}", text)
 
@@ -97,4 +122,4 @@ COMMAND_CASES: Final = {
     name: Case(_with_keys(name), _with_keys(_DATA), _GREETING)
     for part in _REQUESTS.replace("\n", "|").split("|")
     if (name := part.strip())
-}
+} | _SCRIPT_CASES

@@ -4,42 +4,13 @@
  * strings, integers, statuses and arrays. Everything else it leaves to the functions in engine.py, which also serve the
  * Python build: calls with other arguments, calls from coroutines, calls while memory is short, errors and other replies.
  *
- * lupa contains Lua 5.1 and exports its C API, but has no headers. The declarations below are those of lua.h.
- *
  * Lua reports errors by longjmp. While this module holds the GIL, it therefore calls only those functions of Lua that
  * cannot fail.
  */
 
-#include "kernel.h"
+#include "lua_api.h"
 
-typedef struct lua_State lua_State;
-enum { NUMBER = 3, STRING = 4, MEMORY_IN_KB = 3 };
-
-#define FUNCTIONS(X) \
-    X(void, call, (lua_State *, int, int)) \
-    X(void, createtable, (lua_State *, int, int)) \
-    X(int, gc, (lua_State *, int, int)) \
-    X(int, gettop, (lua_State *)) \
-    X(void, insert, (lua_State *, int)) \
-    X(void *, newuserdata, (lua_State *, size_t)) \
-    X(void, pushboolean, (lua_State *, int)) \
-    X(void, pushcclosure, (lua_State *, int (*)(lua_State *), int)) \
-    X(void, pushlstring, (lua_State *, const char *, size_t)) \
-    X(void, pushnumber, (lua_State *, double)) \
-    X(void, pushvalue, (lua_State *, int)) \
-    X(void, rawset, (lua_State *, int)) \
-    X(void, rawseti, (lua_State *, int, int)) \
-    X(void, replace, (lua_State *, int)) \
-    X(void, settop, (lua_State *, int)) \
-    X(const char *, tolstring, (lua_State *, int, size_t *)) \
-    X(double, tonumber, (lua_State *, int)) \
-    X(void *, touserdata, (lua_State *, int)) \
-    X(int, type, (lua_State *, int))
-
-#define DECLARE(result, name, parameters) result(*name) parameters;
-static struct {
-    FUNCTIONS(DECLARE)
-} lua;
+struct lua_functions lua;
 
 /* What every call needs. */
 struct context {
@@ -220,8 +191,8 @@ static int call(lua_State *L)
 }
 
 /* Return `call`. The arguments: the address of the Python function that runs commands, the limit of memory, the
- * upvalues from RUN_ANY on, and 1 for short doubles. script_calls.py loads this function through Lua's package.loadlib. */
-__attribute__((visibility("default"))) int quicken(lua_State *L)
+ * upvalues from RUN_ANY on, and 1 for short doubles. */
+FOR_LUA int quicken(lua_State *L)
 {
     struct context *context = lua.newuserdata(L, sizeof *context);
     context->main = L;

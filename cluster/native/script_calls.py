@@ -1,4 +1,4 @@
-"""``redis.call`` in C; see script_calls.c. Its reference is ``LuaEngine._call``, which also serves the rare calls."""
+"""Loads ``redis.call`` and ``cjson`` in C (script_calls.c, script_json.c). ``LuaEngine._call`` is the reference."""
 
 from __future__ import annotations
 
@@ -22,13 +22,14 @@ def _connect(connect_lua: Callable[..., None], lua_library: str) -> bool:
     return True
 
 
-def load_calls(lua_library: str, loadlib: Callable[[bytes, bytes], Any]) -> tuple[Any, Callable[[], bytes]] | None:
-    """Load the C into an interpreter with Lua's ``package.loadlib``. Return its ``quicken`` and ``take_outcome``.
+def load_functions(lua_library: str, loadlib: Callable[[bytes, bytes], Any]) -> dict[bytes, Any]:
+    """Load the C into an interpreter with Lua's ``package.loadlib``. Return its functions by name.
 
-    Return None if this build has no C, or if this lupa does not export Lua's functions.
+    Return none if this build has no C, or if this lupa does not export Lua's functions.
     """
     module: Any = kernel
     if not module.IS_COMPILED or not _connect(module.connect_lua, lua_library):
-        return None
-    quicken = loadlib(os.fsencode(module.__file__), b"quicken")
-    return None if type(quicken) is tuple else (quicken, module.take_outcome)  # A tuple has None and the reason.
+        return {}
+    loaded = {name: loadlib(os.fsencode(module.__file__), name) for name in (b"quicken", b"to_json", b"from_json")}
+    has_failed = type(loaded[b"quicken"]) is tuple  # A tuple has None and the reason.
+    return {} if has_failed else loaded | {b"take_outcome": module.take_outcome}

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 import attrs
 
 from cluster.dialects.wording import reworded
-from cluster.native.script_calls import load_calls
+from cluster.native.script_calls import load_functions
 from cluster.resp.doubles import short_double
 from cluster.scripting.adapter import FunctionRegistrar, ScriptAdapter
 from cluster.scripting.api import ScriptApi
@@ -68,7 +68,7 @@ class _Failure(Exception):
 _FAILURE: Final = _Failure()
 
 
-@attrs.frozen
+@attrs.define
 class Reply:
     """Result of a script that returned a table, as an encoded reply."""
 
@@ -168,7 +168,8 @@ class LuaEngine:
 
     def _install(self, registrar: FunctionRegistrar | None, lua_library: str) -> None:
         runtime = self._runtime
-        install(runtime)
+        in_c = load_functions(lua_library, runtime.eval(b"package.loadlib"))
+        install(runtime, in_c.get(b"to_json"), in_c.get(b"from_json"))
         api = ScriptApi(self._host, registrar, self._table, lambda: self.debugger)
         functions: dict[bytes, Callable[..., Any]] = {
             b"call": self._call,
@@ -184,7 +185,7 @@ class LuaEngine:
             b"overflowing_line": self._guarded(overflowing_line),
             **{name: self._guarded(function) for name, function in api.functions().items()},
         }
-        quick = self._quick_calls(lua_library)
+        quick = self._quick_calls(in_c) if in_c else {}
         is_for_functions = registrar is not None
         sandbox = runtime.execute(
             _SANDBOX[b"main"],
@@ -207,15 +208,12 @@ class LuaEngine:
         self._attach_debugger = sandbox[b"attach_debugger"]
         self._debugger_tools = sandbox[b"tools"]
 
-    def _quick_calls(self, lua_library: str) -> dict[bytes, Any]:
-        """Return what api.lua needs to let script_calls.c run commands; nothing if that is impossible."""
-        loaded = load_calls(lua_library, self._runtime.eval(b"package.loadlib"))
-        if loaded is None:
-            return {}
-        quicken, self._take_outcome = loaded
+    def _quick_calls(self, in_c: dict[bytes, Any]) -> dict[bytes, Any]:
+        """Return what api.lua needs to let script_calls.c run commands."""
+        self._take_outcome: Callable[[], bytes] = in_c[b"take_outcome"]
         run = self._host.call
         return {
-            b"quicken": quicken,
+            b"quicken": in_c[b"quicken"],
             b"run": run,
             b"run_address": float(id(run)),  # An address may exceed a C long, to which lupa converts an int.
             b"memory_max_kb": ((self._used() + MEMORY_MAX_BYTES) * 4 // 5 - _RESERVE_BYTES) // 1024,

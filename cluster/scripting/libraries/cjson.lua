@@ -2,11 +2,11 @@
 --
 -- Redis 7.0.15: deps/lua/src/lua_cjson.c (lua-cjson 2.1.0).
 
-local support, null = ...
+local support, null, to_json, from_json = ...
 local byte, char, find, format, gsub = string.byte, string.char, string.find, string.format, string.gsub
 local lower, match, sub = string.lower, string.match, string.sub
 local concat, floor, huge = table.concat, math.floor, math.huge
-local getmetatable, next, rawget, tonumber, type = getmetatable, next, rawget, tonumber, type
+local next, rawget, tonumber, type = next, rawget, tonumber, type
 local check_integer, check_string, guard = support.check_integer, support.check_string, support.guard
 local fail, fail_argument, to_int32 = support.fail, support.fail_argument, support.to_int32
 local MOST_SLOTS = support.MOST_SLOTS
@@ -14,6 +14,7 @@ local MOST_SLOTS = support.MOST_SLOTS
 setfenv(1, {})
 
 local INT_MAX = 2 ^ 31 - 1
+local DEPTH_IN_C = 32 -- to_json and from_json, which only the compiled build has, return nothing for deeper documents.
 
 -- Encoding -------------------------------------------------------------------------------------------------------
 
@@ -97,16 +98,9 @@ local function append(value, depth, slots)
         end
         local length = array_length(value)
         if length then
-            local is_plain = getmetatable(value) == nil
             for index = 1, length do
                 add(index == 1 and "[" or ",")
-                local element
-                if is_plain then
-                    element = value[index]
-                else
-                    element = rawget(value, index)
-                end
-                append(element, depth, slots + 1)
+                append(rawget(value, index), depth, slots + 1)
             end
             add("]")
         else
@@ -478,9 +472,14 @@ local function new_module()
             if count ~= 1 then
                 fail_argument(1, "expected 1 argument")
             end
+            local is_usual = to_json and own.encode_max_depth >= DEPTH_IN_C and own.encode_number_precision == 14
+            local result = is_usual and own.sparse_ratio <= 2 and to_json(value, null)
+            if result then
+                return result
+            end
             config, parts, part_count = own, {}, 0
             append(value, 0, 1)
-            local result = concat(parts, "", 1, part_count)
+            result = concat(parts, "", 1, part_count)
             parts = nil
             return result
         end),
@@ -490,12 +489,15 @@ local function new_module()
                 fail_argument(1, "expected 1 argument")
             end
             json = check_string(json, 1, count)
-            if #json >= 2 and (byte(json, 1) == 0 or byte(json, 2) == 0) then
+            local is_usual = from_json and own.decode_max_depth >= DEPTH_IN_C and own.decode_invalid_numbers
+            local result = is_usual and from_json(json, null)
+            if result then
+                return result
+            elseif #json >= 2 and (byte(json, 1) == 0 or byte(json, 2) == 0) then
                 fail("JSON parser does not support UTF-16 or UTF-32")
             end
             config, text = own, json .. "\0"
             local kind, value, position, place = lex(1)
-            local result
             result, position = build(kind, value, position, place, 0, 1)
             kind, value, position, place = lex(position)
             if kind ~= "T_END" then

@@ -1,0 +1,39 @@
+/* The declarations of lua.h that the C needs. lupa contains Lua 5.1 and exports its C API, but has no headers. */
+
+#include "kernel.h"
+
+#define FOR_LUA __attribute__((visibility("default"))) /* script_calls.py loads these through Lua's package.loadlib. */
+
+typedef struct lua_State lua_State;
+enum { BOOLEAN = 1, NUMBER = 3, STRING = 4, TABLE = 5, MEMORY_IN_KB = 3 };
+
+#define FUNCTIONS(X) \
+    X(void, call, (lua_State *, int, int)) \
+    X(int, checkstack, (lua_State *, int)) \
+    X(void, createtable, (lua_State *, int, int)) \
+    X(int, gc, (lua_State *, int, int)) \
+    X(int, gettop, (lua_State *)) \
+    X(void, insert, (lua_State *, int)) \
+    X(void *, newuserdata, (lua_State *, size_t)) \
+    X(int, next, (lua_State *, int)) \
+    X(void, pushboolean, (lua_State *, int)) \
+    X(void, pushcclosure, (lua_State *, int (*)(lua_State *), int)) \
+    X(void, pushlstring, (lua_State *, const char *, size_t)) \
+    X(void, pushnil, (lua_State *)) \
+    X(void, pushnumber, (lua_State *, double)) \
+    X(void, pushvalue, (lua_State *, int)) \
+    X(int, rawequal, (lua_State *, int, int)) \
+    X(void, rawset, (lua_State *, int)) \
+    X(void, rawseti, (lua_State *, int, int)) \
+    X(void, replace, (lua_State *, int)) \
+    X(void, settop, (lua_State *, int)) \
+    X(int, toboolean, (lua_State *, int)) \
+    X(const char *, tolstring, (lua_State *, int, size_t *)) \
+    X(double, tonumber, (lua_State *, int)) \
+    X(void *, touserdata, (lua_State *, int)) \
+    X(int, type, (lua_State *, int))
+
+#define DECLARE(result, name, parameters) result(*name) parameters;
+extern struct lua_functions {
+    FUNCTIONS(DECLARE)
+} lua;
