@@ -53,7 +53,7 @@ def _fcall(client: Session, argv: list[bytes], *, is_read_only: bool) -> bytes:
     server = client.server
     if server.monitors:
         server.monitors.feed(client, argv)  # MONITOR shows FCALL before the commands of the function.
-    function = server.scripting.functions.find(argv[1])
+    function = server.scripting.find_function(argv[1])
     if function is None:
         raise CommandError(b"ERR Function not found")
     key_count = key_count_of(argv, b"ERR Bad number of keys provided")

@@ -7,7 +7,6 @@ from typing import Final
 
 from cluster import errors
 from cluster.errors import CommandError
-from cluster.keyspace.strings import parse_int64
 from cluster.resp.encode import OK, array, bulk, integer
 from cluster.scripting.api import SHA_DIGITS
 from cluster.sessions.arguments import parse_integer
@@ -20,15 +19,9 @@ NO_SCRIPT: Final = b"NOSCRIPT No matching script. Please use EVAL."
 _SHOW_HELP = [b"SHOW <sha1>", b"    Show a script from the scripts cache."]
 
 
-def key_count_of(argv: list[bytes], message: bytes | None = None) -> int:
+def key_count_of(argv: list[bytes], message: bytes = errors.NOT_AN_INTEGER) -> int:
     """Return the number of key arguments. Raises CommandError; ``message`` is the text for an invalid number."""
-    if message is None:
-        count = parse_integer(argv[2])
-    else:
-        parsed = parse_int64(argv[2])
-        if parsed is None:
-            raise CommandError(message)
-        count = parsed
+    count = parse_integer(argv[2], message)
     if count > len(argv) - 3:
         raise CommandError(b"ERR Number of keys can't be greater than number of args")
     if count < 0:

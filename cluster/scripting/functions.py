@@ -141,10 +141,6 @@ class FunctionStore:
         """Return the code of all libraries, as snapshots store it."""
         return [library.code for library in self.current.libraries.values()]
 
-    def find(self, name: bytes) -> Function | None:
-        """Return the function with this name, in any case, or None."""
-        return self.current.functions.get(name.lower())
-
     def replace_all(self, collection: Collection) -> None:
         """Replace all libraries."""
         self.current = collection

@@ -129,6 +129,11 @@ class Scripting:
         script = self.cache.get(sha)
         return self.cache.get(sha.lower()) if script is None and len(sha) == SHA_DIGITS else script
 
+    def find_function(self, name: bytes) -> Function | None:
+        """Return the function with this name, in any case."""
+        functions = self.functions.current.functions
+        return functions.get(name) or functions.get(name.lower())
+
     def sweep(self) -> None:
         """Collect the garbage of both interpreters if that is quick, before their memory is reported."""
         if self.current is None and not self.functions.is_loading:
@@ -158,7 +163,7 @@ class Scripting:
     def _declared_flags(self, command: bytes, script: bytes) -> int:
         """Return the flags that a script declares. ``script`` is its source, its SHA1 or a function's name."""
         if command.startswith(b"fcall"):
-            function = self.functions.find(script)
+            function = self.find_function(script)
             return ScriptFlag.COMPATIBLE if function is None else function.flags
         is_sha = command.startswith(b"evalsha")
         cached = self.find(script) if is_sha else self._scripts.get(script)

@@ -213,11 +213,11 @@ end
 
 -- Returns the value at a position, and the position after it.
 function read(position, slots)
-    need(position, 1)
-    check_slots(slots, "too many return values at once; use unpack_one or unpack_limit instead.")
-    local code = byte(packed, position)
-    local after = position + 1
-    if code < 0x80 then
+    local code, after = byte(packed, position), position + 1
+    if not code or slots >= MOST_SLOTS then
+        need(position, 1)
+        check_slots(slots, "too many return values at once; use unpack_one or unpack_limit instead.")
+    elseif code < 0x80 then
         return code, after
     elseif code >= 0xe0 then
         return code - 0x100, after

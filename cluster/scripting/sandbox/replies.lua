@@ -3,7 +3,7 @@
 local sandbox = ...
 
 local concat, format, gsub, match, next, rawget, setmetatable, type = table.concat, string.format, string.gsub, string.match, next, rawget, setmetatable, type
-local as_function, hidden = python.as_function, sandbox.hidden
+local as_function, getmetatable, hidden = python.as_function, getmetatable, sandbox.hidden
 local count_error, protocols = as_function(sandbox.host.count_error), as_function(sandbox.host.protocols)
 local short_double = sandbox.dialect.has_short_doubles and as_function(sandbox.host.short_double)
 
@@ -128,9 +128,10 @@ end
 
 local function add_table(value, slots)
     value = hidden[value] or value
-    -- Tables that match none of the following cases are arrays.
-    if next(value) == nil then
-        return add("*0\r\n")
+    -- Tables that match none of the following cases are arrays. Without a metatable, that needs no calls of rawget.
+    if getmetatable(value) == nil and not (value.err or value.ok or value.double or value.big_number
+        or value.verbatim_string or value.map or value.set) then
+        return add_array(value, slots)
     end
     if type(rawget(value, "err")) == "string" then
         return add_error(value)
