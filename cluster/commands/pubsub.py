@@ -14,7 +14,7 @@ from cluster.acl.checks import ChannelArguments
 from cluster.errors import CommandError
 from cluster.keyspace.effects import ReplicasOnly
 from cluster.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, integer
-from cluster.sessions.channels import Kind, Subscribers, channel_matcher, confirmation
+from cluster.sessions.channels import SUBSCRIBED, UNSUBSCRIBED, Kind, Subscribers, channel_matcher, confirmation
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import ReplyMode, Session
@@ -64,7 +64,7 @@ def _subscribe(client: Session, kind: Kind, names: list[bytes]) -> bytes | None:
     confirmations = []
     for name in names:
         channels.add(client, kind, name, is_guest=is_guest)
-        confirmations.append(confirmation(client, kind.value, name, kind))
+        confirmations.append(confirmation(client, SUBSCRIBED[kind], name, kind))
     return _reply(client, confirmations)
 
 
@@ -79,8 +79,8 @@ def _unsubscribe(client: Session, kind: Kind, names: list[bytes]) -> bytes | Non
     confirmations = []
     for name in names or ([] if held is None else tuple(held.names[kind])):
         channels.remove(client, kind, name)
-        confirmations.append(confirmation(client, kind.unsubscribe_command, name, kind))
-    return _reply(client, confirmations or [confirmation(client, kind.unsubscribe_command, None, kind)])
+        confirmations.append(confirmation(client, UNSUBSCRIBED[kind], name, kind))
+    return _reply(client, confirmations or [confirmation(client, UNSUBSCRIBED[kind], None, kind)])
 
 
 def _reply(client: Session, confirmations: list[bytes]) -> bytes | None:

@@ -70,7 +70,7 @@ def text_within(pattern: bytes) -> bytes:
     place = 0
     while place < len(pattern):
         literal = _literal_at(pattern, place, ignore_case=False)
-        longest = max(longest, literal, key=len)
+        longest = literal if len(literal) > len(longest) else longest
         place += len(literal)
         if pattern[place : place + 1] == b"[":
             place = _read_class(pattern, place + 1, ignore_case=False)[2]

@@ -22,24 +22,16 @@ SWITCH_MASTER: Final = b"+switch-master"
 """On the plain port, only the node itself sends on this channel: its messages tell clients where to connect."""
 
 
-class Kind(enum.Enum):
-    """The kinds of subscription; the value is the command that subscribes."""
+class Kind(enum.IntEnum):
+    """The kinds of subscription. They are numbers, because other enums compute their hashes in Python."""
 
-    CHANNEL = b"subscribe"
-    PATTERN = b"psubscribe"
-    SHARD = b"ssubscribe"
-
-    @property
-    def unsubscribe_command(self) -> bytes:
-        """The command that unsubscribes."""
-        return _UNSUBSCRIBE_COMMANDS[self]
+    CHANNEL = 0
+    PATTERN = 1
+    SHARD = 2
 
 
-_UNSUBSCRIBE_COMMANDS: Final = {
-    Kind.CHANNEL: b"unsubscribe",
-    Kind.PATTERN: b"punsubscribe",
-    Kind.SHARD: b"sunsubscribe",
-}
+SUBSCRIBED: Final = {Kind.CHANNEL: b"subscribe", Kind.PATTERN: b"psubscribe", Kind.SHARD: b"ssubscribe"}
+UNSUBSCRIBED: Final = {Kind.CHANNEL: b"unsubscribe", Kind.PATTERN: b"punsubscribe", Kind.SHARD: b"sunsubscribe"}
 
 Subscribers = dict[Session, None]
 """Clients in the order in which they subscribed."""
@@ -51,14 +43,11 @@ class Subscriptions:
     __slots__ = ("is_of_guest", "names", "text_bytes")
 
     def __init__(self) -> None:
-        self.names: dict[Kind, dict[bytes, None]] = {kind: {} for kind in Kind}
+        self.names: dict[Kind, dict[bytes, None]] = {Kind.CHANNEL: {}, Kind.PATTERN: {}, Kind.SHARD: {}}
         self.text_bytes = 0
         """The memory of the texts of all names."""
         self.is_of_guest = False
         """True if the client has subscribed without a login, to hear a Sentinel. The table omits such a client."""
-
-    def __bool__(self) -> bool:
-        return any(self.names.values())
 
     def count(self, kind: Kind) -> int:
         """Return the number of subscriptions of a kind."""
@@ -147,7 +136,8 @@ class ChannelTable:
             del subscribers[client]
             if not subscribers:
                 self._forget(kind, name)
-        self._note_end(client)
+        if not (held.count(Kind.CHANNEL) or held.count(Kind.PATTERN) or held.count(Kind.SHARD)):
+            client.subscriptions = None
 
     def remove_all(self, client: Session) -> None:
         """Unsubscribe a client from everything without sending confirmations (disconnection, RESET)."""
@@ -169,11 +159,6 @@ class ChannelTable:
             if not self._slots[slot]:
                 del self._slots[slot]
 
-    @staticmethod
-    def _note_end(client: Session) -> None:
-        if not client.subscriptions:
-            client.subscriptions = None
-
     def close_slots(self, slots: Iterable[int]) -> None:
         """Unsubscribe all clients from the shard channels of slots that this shard no longer serves.
 
@@ -183,7 +168,7 @@ class ChannelTable:
             for name in sorted(self._slots.get(slot, ())):
                 for client in tuple(self._shard_channels[name]):
                     self.remove(client, Kind.SHARD, name)
-                    client.push(confirmation(client, Kind.SHARD.unsubscribe_command, name, Kind.SHARD))
+                    client.push(confirmation(client, UNSUBSCRIBED[Kind.SHARD], name, Kind.SHARD))
 
     # Delivering messages --------------------------------------------------------------------------------------
 
