@@ -9,7 +9,7 @@ from __future__ import annotations
 from cluster.commands.lists import PopMany, parse_side
 from cluster.keyspace.lists import ListValue
 from cluster.native.kernel import bulk, bulk_array
-from cluster.sessions.blocking import Pop, parse_deadline, pop_or_block
+from cluster.sessions.blocking import Pop, parse_seconds, pop_or_block
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
 
@@ -46,26 +46,26 @@ class _Move(Pop):
 
 @command("blpop")
 def blpop(client: Session, argv: list[bytes]) -> bytes | None:
-    return pop_or_block(client, _PopOne(argv[1:-1], left=True), parse_deadline(client, argv[-1]))
+    return pop_or_block(client, _PopOne(argv[1:-1], left=True), parse_seconds(client, argv[-1]))
 
 
 @command("brpop")
 def brpop(client: Session, argv: list[bytes]) -> bytes | None:
-    return pop_or_block(client, _PopOne(argv[1:-1], left=False), parse_deadline(client, argv[-1]))
+    return pop_or_block(client, _PopOne(argv[1:-1], left=False), parse_seconds(client, argv[-1]))
 
 
 @command("blmpop")
 def blmpop(client: Session, argv: list[bytes]) -> bytes | None:
-    return pop_or_block(client, PopMany(argv[2:]), parse_deadline(client, argv[1]))
+    return pop_or_block(client, PopMany(argv[2:]), parse_seconds(client, argv[1]))
 
 
 @command("blmove")
 def blmove(client: Session, argv: list[bytes]) -> bytes | None:
     move = _Move([b"LMOVE", *argv[1:5]], parse_side(argv[3]), parse_side(argv[4]))
-    return pop_or_block(client, move, parse_deadline(client, argv[5]))
+    return pop_or_block(client, move, parse_seconds(client, argv[5]))
 
 
 @command("brpoplpush")
 def brpoplpush(client: Session, argv: list[bytes]) -> bytes | None:
     move = _Move([b"RPOPLPUSH", argv[1], argv[2]], from_left=False, to_left=True)
-    return pop_or_block(client, move, parse_deadline(client, argv[3]))
+    return pop_or_block(client, move, parse_seconds(client, argv[3]))

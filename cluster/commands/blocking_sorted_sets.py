@@ -6,21 +6,21 @@ They are replicated as ZPOPMIN and ZPOPMAX.
 from __future__ import annotations
 
 from cluster.commands.sorted_sets import SortedSetPop, parse_multiple_pop
-from cluster.sessions.blocking import parse_deadline, pop_or_block
+from cluster.sessions.blocking import parse_seconds, pop_or_block
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
 
 
 @command("bzpopmin")
 def bzpopmin(client: Session, argv: list[bytes]) -> bytes | None:
-    return pop_or_block(client, SortedSetPop(argv[1:-1], greatest=False, count=None), parse_deadline(client, argv[-1]))
+    return pop_or_block(client, SortedSetPop(argv[1:-1], greatest=False, count=None), parse_seconds(client, argv[-1]))
 
 
 @command("bzpopmax")
 def bzpopmax(client: Session, argv: list[bytes]) -> bytes | None:
-    return pop_or_block(client, SortedSetPop(argv[1:-1], greatest=True, count=None), parse_deadline(client, argv[-1]))
+    return pop_or_block(client, SortedSetPop(argv[1:-1], greatest=True, count=None), parse_seconds(client, argv[-1]))
 
 
 @command("bzmpop")
 def bzmpop(client: Session, argv: list[bytes]) -> bytes | None:
-    return pop_or_block(client, parse_multiple_pop(argv[2:]), parse_deadline(client, argv[1]))
+    return pop_or_block(client, parse_multiple_pop(argv[2:]), parse_seconds(client, argv[1]))

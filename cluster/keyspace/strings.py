@@ -68,9 +68,7 @@ _BLANKS: Final = b" \t\n\v\f\r"
 
 def atoi(text: bytes) -> int:
     """Return the 32-bit number at the start of a text like C's ``atoi``, which keeps the lower half of 64 bits."""
-    if len(text) < _SHORT_DIGITS and text.isdigit():
-        return int(text)
-    number = atoll(text) & 0xFFFFFFFF
+    number = (parse_int64(text) or atoll(text)) & 0xFFFFFFFF
     return number - (1 << 32) if number >= 1 << 31 else number
 
 

@@ -360,14 +360,14 @@ def pop_first(client: Session, pop: Pop) -> bytes | None:
     return None
 
 
-def pop_or_block(client: Session, pop: Pop, deadline_ms: int | None) -> bytes | None:
-    """Do the same as :func:`pop_first`, but block the client if there are no elements."""
+def pop_or_block(client: Session, pop: Pop, timeout_ms: int) -> bytes | None:
+    """Do the same as :func:`pop_first`, but block the client if there are no elements. A timeout of 0 is none."""
     reply = pop_first(client, pop)
     if reply is not None:
         return reply
     if not may_block(client):
         return client.encoder.null_array if pop.destination is None else client.encoder.null
-    _block(client, pop, deadline_ms)
+    _block(client, pop, clock.monotonic_ms() + timeout_ms if timeout_ms else None)
     return None
 
 
@@ -400,13 +400,13 @@ def parse_timeout_ms(client: Session, text: bytes) -> int:
     return timeout_ms
 
 
-def parse_deadline(client: Session, text: bytes) -> int | None:
-    """Convert a timeout in seconds to a deadline in monotonic ms; None for 0 (no timeout). Raises CommandError."""
+def parse_seconds(client: Session, text: bytes) -> int:
+    """Parse a timeout in seconds, and return it in milliseconds. Raises CommandError."""
     timeout_ms = milliseconds(text)
     if timeout_ms is None:
         raise CommandError(_BAD_TIMEOUT)
     _check_end(client, timeout_ms)
     # Redis 7.0 converts a number that does not fit 64 bits to the smallest integer, whatever its sign.
-    if not 0 <= timeout_ms <= INT64_MAX:
+    if timeout_ms < 0 or timeout_ms.bit_length() > 63:
         raise CommandError(b"ERR timeout is negative")
-    return clock.monotonic_ms() + timeout_ms if timeout_ms else None
+    return timeout_ms

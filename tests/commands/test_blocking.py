@@ -310,7 +310,7 @@ def test_many_who_wait_are_counted_once(bench: ServerHarness, client: BenchClien
 )
 def test_bad_timeouts(client: BenchClient, text: bytes, message: bytes) -> None:
     with pytest.raises(CommandError) as refusal:
-        blocking.parse_deadline(client.session, text)
+        blocking.parse_seconds(client.session, text)
     assert refusal.value.message == message
 
 
@@ -319,9 +319,11 @@ def test_timeouts_are_rounded_up(
     client: BenchClient, monkeypatch: pytest.MonkeyPatch, text: bytes, length_ms: int
 ) -> None:
     monkeypatch.setattr(clock, "monotonic_ms", lambda: 5000)
-    assert blocking.parse_deadline(client.session, text) == 5000 + length_ms
+    client.ask("BLPOP", "k", text)
+    assert client.session.blocked is not None and client.session.blocked.deadline_ms == 5000 + length_ms
 
 
-def test_no_timeout(client: BenchClient) -> None:
-    assert blocking.parse_deadline(client.session, b"0") is None
-    assert blocking.parse_deadline(client.session, b"-0.0") is None
+@pytest.mark.parametrize("text", [b"0", b"-0.0"])
+def test_no_timeout(client: BenchClient, text: bytes) -> None:
+    client.ask("BLPOP", "k", text)
+    assert client.session.blocked is not None and client.session.blocked.deadline_ms is None

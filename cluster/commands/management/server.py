@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock, errors
 from cluster.errors import CommandError
 from cluster.keyspace.reclaim import RECLAIMER
-from cluster.resp.encode import OK, array, bulk
+from cluster.resp.encode import OK, bulk, bulk_array
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import BlockedState, Session
@@ -32,8 +32,7 @@ def time(client: Session, argv: list[bytes]) -> bytes:
     now_us, run = clock.unix_us(), client.server.scripting.current
     if run is not None and client.is_script and client.server.settings.dialect.time_stands_still_in_scripts:
         now_us = run.told_unix_us = run.told_unix_us or now_us
-    seconds, micros = divmod(now_us, 1_000_000)
-    return array([bulk(b"%d" % seconds), bulk(b"%d" % micros)])
+    return bulk_array([b"%d" % (now_us // 1_000_000), b"%d" % (now_us % 1_000_000)])
 
 
 @command("config|get")

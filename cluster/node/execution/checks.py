@@ -86,13 +86,20 @@ class CommandChecks:
         self._conditions: Final = server.conditions
         self._slots: Final = slots
         self._rows: Final = server.commands.by_spelling
+        self._subrows: Final = {
+            row: {word: each for name, each in row.subcommands.items() for word in (name, name.upper())}
+            for row in server.commands.by_name.values()
+            if row.subcommands is not None
+        }
         self._feed = server.replication.feed
         self._disk_error_logged_ms = -DISK_ERROR_LOG_INTERVAL_MS
 
     def look_up(self, client: Client, argv: list[bytes]) -> Command | None:
         """Return the row of a request's command, None if the client was disconnected. Raises CommandError."""
         row = self._rows.get(argv[0])
-        if row is None or row.subcommands is not None:
+        if row is not None and row.subcommands is not None and len(argv) > 1:
+            row = self._subrows[row].get(argv[1])
+        if row is None:
             row = self._find(client, argv)
             if row is None:
                 return None
@@ -281,7 +288,7 @@ class CommandChecks:
         return self._server.scripting.script_flags(row, argv) if row.runs_script else row.flags
 
     def _find(self, client: Client, argv: list[bytes]) -> Command | None:
-        """Continue :meth:`look_up` for a subcommand, an unusual spelling or an unknown command."""
+        """Continue :meth:`look_up` for an unusual spelling, a subcommand added later, or an unknown command."""
         server = self._server
         name = argv[0]
         client.last_command = b"NULL"
@@ -295,7 +302,7 @@ class CommandChecks:
             raise self._unknown(argv)
         if container.subcommands is None or len(argv) == 1:
             return container
-        row = container.subcommands.get(argv[1]) or container.subcommands.get(argv[1].lower())
+        row = container.subcommands.get(argv[1].lower())
         if row is None:
             raise errors.unknown_subcommand(container.name, argv[1])
         return row

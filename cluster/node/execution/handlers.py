@@ -3,6 +3,7 @@
 Role        Commands of clients, transactions, scripts, the master and the AOF run in :meth:`Handlers.call`.
 Timing      Reading the clock takes a tenth of a quick command's time. Therefore consecutive calls of the same quick
             command form a series, which is timed as a whole. Each call counts with the average.
+            In a pipeline of other short requests, the end of one call is also the beginning of the next.
 Invariants  An exception other than CommandError is a bug in this program: the log shows its traceback, and the
             caller gets INTERNAL_ERROR.
 """
@@ -46,6 +47,8 @@ class Handlers:
         self._clock_ns = clock.SOURCE.monotonic_ns
         self._now_ns = 0
         """The last reading of the clock. A series began at that time."""
+        self._has_just_read = False
+        """True between a short request that was timed by itself and the next one of its pipeline."""
         self.spent_ns = 0
         """The duration of the commands that ran since the time of the keyspace was set."""
         self._series_row: Command | None = None
@@ -61,10 +64,12 @@ class Handlers:
         Errors are returned encoded, with ``session.has_failed`` set. ``is_counted`` is False for commands of the AOF,
         which the statistics leave out. A caller that passes ``in_series`` calls :meth:`end_series` before other work.
         """
-        in_series = in_series and row.is_quick and len(argv) <= _SERIES_WORDS_MAX
-        in_series = in_series and not self._conditions.times_each_call
+        shares_time = in_series and len(argv) <= _SERIES_WORDS_MAX and not self._conditions.times_each_call
+        in_series = shares_time and row.is_quick
         if is_counted and not (in_series and row is self._series_row):
-            self._read_clock()
+            if not (shares_time and self._has_just_read):
+                self._read_clock()
+            self._has_just_read = False
             self.renew_time(session)  # The duration of a series is known only now.
             if in_series:
                 self._series_row, self._series_session = row, session
@@ -96,6 +101,8 @@ class Handlers:
         if is_counted:
             self._read_clock()
             self._record(session, row, argv, self._now_ns - began_ns)
+        # A slow command may have large effects. The time to hand them over must not count for the next command.
+        self._has_just_read = shares_time and self._now_ns - began_ns < _CLOCK_AGE_NS
         return reply
 
     def renew_time(self, session: Session) -> None:
@@ -105,7 +112,8 @@ class Handlers:
             self._keyspace.now_ms = clock.unix_ms()
 
     def end_series(self) -> None:
-        """Record the calls that are timed together, if there are any."""
+        """Record the calls that are timed together, if there are any. The next call reads the clock."""
+        self._has_just_read = False
         if self._series_row is not None:
             self._read_clock()
 

@@ -13,13 +13,14 @@ import attrs
 
 from cluster.errors import CommandError
 from cluster.replication.replica import ReplicaState
-from cluster.resp.encode import array, error, integer
+from cluster.resp.encode import error
 from cluster.sessions.session import BlockedState, Session
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
 _NO_FILE: Final = b"ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled."
+_REPLY: Final = b"*2\r\n:%d\r\n:%d\r\n"
 _UNSYNCED_MAX: Final = 1024
 
 
@@ -46,11 +47,13 @@ class AofWaits:
 
     def wait(self, client: Session, local: int, replicas: int, deadline_ms: int | None) -> bytes | None:
         """Return the reply, or block the client and return None. Raises CommandError."""
-        server, waiter = self._server, AofWaiter(client, local, replicas)
-        if waiter.local and not server.settings.appendonly:
+        server = self._server
+        if local and not server.settings.appendonly:
             raise CommandError(_NO_FILE)
-        if client.in_exec or self._is_satisfied(waiter):
-            return self._reply(client)
+        has_local, has_replicas = self._count_files(client)
+        if client.in_exec or (has_local >= local and has_replicas >= replicas):
+            return _REPLY % (has_local, has_replicas)
+        waiter = AofWaiter(client, local, replicas)
         self.waiters[waiter] = None
         blocked = BlockedState("wait", deadline_ms, lambda: self._reply(client), lambda: self.waiters.pop(waiter, None))
         server.sessions.block(client, blocked)
@@ -87,7 +90,7 @@ class AofWaits:
         return local >= waiter.local and replicas >= waiter.replicas
 
     def _reply(self, client: Session) -> bytes:
-        return array([integer(count) for count in self._count_files(client)])
+        return _REPLY % self._count_files(client)
 
     def synced_offset(self, applied_offset: int) -> int | None:
         """Return the offset up to which the master's stream is on this node's disk; None without a file."""

@@ -134,6 +134,28 @@ def test_a_replica_knows_how_long_its_masters_commands_took(bench: ServerHarness
     assert int(usec) > 0
 
 
+def test_a_call_is_charged_neither_with_the_call_nor_with_the_pause_before_it(
+    still_time: StillTime, bench: ServerHarness, client: BenchClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rows = bench.server.commands.by_name
+
+    def slow(_client: object, _argv: list[bytes]) -> bytes:
+        still_time.pass_ms(20)
+        return b"+OK\r\n"
+
+    monkeypatch.setattr(rows[b"ltrim"], "handler", slow)
+    trim, length, read = ("LTRIM", "k", "0", "1"), ("LLEN", "k"), ("LRANGE", "k", "0", "1")
+    for requests in ([trim, read, trim, length, length, trim, trim], [read, length, read], [length, read]):
+        client.pipeline(*requests)
+        still_time.pass_ms(500)
+    assert [rows[name].usec for name in (b"ltrim", b"llen", b"lrange")] == [80_000, 0, 0]
+
+    monkeypatch.setattr(bench.server.tracking, "remember", lambda *_arguments: still_time.pass_ms(20))
+    client.ask("CLIENT", "TRACKING", "ON")
+    client.pipeline(trim, read)  # The work between them follows a slow command.
+    assert rows[b"lrange"].usec == 0
+
+
 @pytest.mark.usefixtures("exceptions_in_bench")
 def test_an_exception_in_a_handler_is_our_bug_and_nobody_elses(bench: ServerHarness, client: BenchClient) -> None:
     row = bench.server.commands.by_name[b"get"]
