@@ -40,7 +40,9 @@ from cluster.replication.unit_encoding import (
     NO_DATABASE,
     encode_requests,
     encode_unit,
+    has_large_word,
     joined_unless_large,
+    large_pieces,
 )
 from cluster.replication.waits import Waits
 from cluster.settings import Settings
@@ -108,18 +110,28 @@ class ReplicationFeed:
         """
         if not self.active or not commands:
             return
+        if len(commands) == 1 and type(commands[0][1]) is list and has_large_word(commands[0][1]):
+            self._feed_large(*commands[0])
+            return
         data = encode_unit(commands, self.selected_database, self._selects_after_multi)
         self.selected_database = commands[-1][0]
         self.notes.note_unit(self.state.master_repl_offset + 1, commands, data)
         self._unsettled.append(data)
         self.state.master_repl_offset += len(data)
 
+    def _feed_large(self, database: int, argv: list[bytes]) -> None:
+        pieces = large_pieces(database, argv, self.selected_database)
+        self.selected_database = database
+        self.notes.note_database(self.state.master_repl_offset + 1, database)
+        self._unsettled += pieces
+        self.state.master_repl_offset += sum(map(len, pieces))
+
     def feed_requests(self, requests: Sequence[tuple[int, list[bytes]]], encoded: bytes | None = None) -> None:
         """Replicate requests that are units of their own. ``encoded``: see :func:`encode_requests`."""
         if not self.active:
             return
         database = requests[0][0]
-        if encoded is None and len(requests) > 1 and any(other != database for other, _ in requests):
+        if encoded is None and (has_large_word(requests[0][1]) or any(other != database for other, _ in requests)):
             for request in requests:
                 self.feed([request])
             return
@@ -142,10 +154,10 @@ class ReplicationFeed:
             self._unsettled.append(data)
             self.state.master_repl_offset += len(data)
 
-    def proxy(self, data: bytes) -> None:
+    def proxy(self, data: bytes, is_whole: bool = True) -> None:
         """Pass on the bytes from the master that were executed here, unchanged. Does nothing without a backlog."""
         if self.backlog is not None and data:
-            if self.state.rules.counts_positions and WITHOUT_WRITES.fullmatch(data):
+            if is_whole and self.state.rules.counts_positions and WITHOUT_WRITES.fullmatch(data):
                 self.state.places.note_idle(self.state.replid, self.state.master_repl_offset, len(data))
             self._unsettled.append(data)
             self.state.master_repl_offset += len(data)
@@ -161,13 +173,13 @@ class ReplicationFeed:
         unsettled = self._unsettled
         backlog = self.backlog
         if backlog is not None:
-            if len(unsettled) == 1:
-                backlog.append(unsettled[0])
-            elif self.state.master_repl_offset - backlog.next_offset < LARGE_BYTES:
-                backlog.append(b"".join(unsettled))
+            if self.state.master_repl_offset - backlog.next_offset < LARGE_BYTES:
+                backlog.append(unsettled[0] if len(unsettled) == 1 else b"".join(unsettled))
             else:
                 for piece in joined_unless_large(unsettled):
-                    backlog.append(piece)
+                    for start in range(0, len(piece), LARGE_BYTES):
+                        backlog.append(piece[start : start + LARGE_BYTES])
+                        backlog.trim(self._first_needed())  # The next part can use the freed memory.
             if self.notes.is_crowded:
                 self.notes.drop_before(backlog.first_byte_offset)
         unsettled.clear()

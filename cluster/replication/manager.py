@@ -139,10 +139,10 @@ class Replication:
             master.last_interaction_ms = now_ms
             master.read_offset += size_bytes
 
-    def applied(self, data: bytes, database: int = 0) -> None:
+    def applied(self, data: bytes, database: int = 0, is_whole: bool = True) -> None:
         """Note executed bytes of the master's stream, and add them to this server's own stream.
 
-        ``database`` is the one that the stream has selected behind them.
+        ``database`` is the one that the stream has selected behind them. ``is_whole``: they are whole commands.
         """
         master = self.state.master
         if not data or master is None:
@@ -150,7 +150,7 @@ class Replication:
         if master.acknowledges:
             master.applied_offset += len(data)
         master.database = database
-        self.feed.proxy(data)
+        self.feed.proxy(data, is_whole)
 
     def send_ack(self) -> list[Effect]:
         """Send the applied offset to the master."""

@@ -8,12 +8,17 @@ Invariants  The commands do not depend on how the stream is divided into chunks.
 Method      A master spells its commands in only one way. A window of the stream is therefore split at its line ends,
             and each piece is compared with its expected header. Commands that do not match are read step by step: a
             value with a line end, an incomplete command, or anything unusual.
+            A large value is gathered while it arrives. No later step copies it, because that would stall the node.
 Source      Redis 7.0 networking.c (processMultibulkBuffer, processInlineBuffer, for a client that is the master).
 """
 
 from __future__ import annotations
 
+from collections import deque
+from io import BytesIO
+
 from cluster.native.kernel import scan
+from cluster.replication.unit_encoding import joined_unless_large
 
 WORDS_MAX = 0x7FFFFFFF
 BULK_MAX_BYTES = (1 << 32) - 1
@@ -46,9 +51,9 @@ class StreamParser:
         "_end",
         "_ends",
         "_ends_base",
+        "_gathered",
         "_last_start",
-        "_parts",
-        "_parts_bytes",
+        "_parsed",
         "_pause",
         "_pause_left",
         "_position",
@@ -60,12 +65,16 @@ class StreamParser:
 
     def __init__(self) -> None:
         self._buffer = b""
+        self._base = 0
+        """The offset of the buffer. Offsets count from the beginning of the stream, positions from there."""
+        self._parsed: deque[bytes] = deque()
+        """The bytes before the buffer that are not released."""
         self._released = 0
-        """The position up to which :meth:`release` has returned the bytes."""
+        """The offset up to which :meth:`release` has returned the bytes."""
         self._end = 0
-        """The position behind the last complete command."""
+        """The offset behind the last complete command."""
         self._last_start = 0
-        """The beginning of the last taken command."""
+        """The offset of the last taken command."""
         # The command that is being read: its position, and what is known about it.
         self._position = 0
         self._words = 0
@@ -74,41 +83,32 @@ class StreamParser:
         self.ahead: list[list[bytes]] = []
         """The commands that were read ahead. Those before ``next_ahead`` are taken."""
         self.next_ahead = 0
-        # The end of each command in ``ahead``, counted from _ends_base. That offset counts from the beginning of the
-        # stream, and so does _base, the offset of the buffer.
+        # The end of each command in ``ahead``, counted from the offset _ends_base.
         self._ends: list[int] = []
         self._ends_base = 0
-        self._base = 0
         self._pause = 0
         self._pause_left = 0
-        # Pieces of a value that has not arrived completely. They are joined once, at its end.
-        self._parts: list[bytes] = []
-        self._parts_bytes = 0
+        self._gathered = BytesIO()
+        """The received part of a large value. The buffer has only the bytes behind that value."""
 
     def feed(self, data: bytes) -> None:
         """Add received data."""
-        released = self._released
-        if self._bulk_length != _BETWEEN:
-            self._parts.append(data)
-            self._parts_bytes += len(data)
-            if len(self._buffer) + self._parts_bytes < self._position + self._bulk_length + 2:
-                return
-            self._buffer = b"".join([self._buffer[released:], *self._parts])
-            self._parts.clear()
-            self._parts_bytes = 0
-        else:
-            self._buffer = self._buffer[released:] + data if released < len(self._buffer) else data
-        self._position -= released
-        self._end -= released
-        self._last_start -= released
-        self._base += released
-        self._released = 0
+        buffer, position = self._buffer, self._position
+        if position and self._released < self._base + position:
+            self._parsed.append(buffer[max(self._released - self._base, 0) : position])
+        if position < len(buffer):
+            data = buffer[position:] + data
+        if self._bulk_length > _WINDOW_BYTES:
+            data = data[self._gathered.write(memoryview(data)[: self._bulk_length - self._gathered.tell()]) :]
+        self._buffer = data
+        self._base += position
+        self._position = 0
 
     def missing_bytes(self) -> int:
         """Return the number of bytes that the value being read still lacks; 0 between values."""
         if self._bulk_length == _BETWEEN:
             return 0
-        return max(self._position + self._bulk_length + 2 - len(self._buffer) - self._parts_bytes, 0)
+        return max(self._position + self._bulk_length + 2 - len(self._buffer) - self._gathered.tell(), 0)
 
     def take(self) -> list[bytes] | None:
         """Return the next complete command, or None if more bytes are needed. Raises StreamError."""
@@ -122,10 +122,10 @@ class StreamParser:
         """Take the commands of ``ahead`` before ``index``."""
         if index == self.next_ahead:
             return
-        shift = self._ends_base - self._base
         # Empty lines before a command belong to it, so it starts where the one before it ends.
-        self._last_start = self._end if index == self.next_ahead + 1 else self._ends[index - 2] + shift
-        self._end = self._position = self._ends[index - 1] + shift
+        self._last_start = self._end if index == self.next_ahead + 1 else self._ends[index - 2] + self._ends_base
+        self._end = self._ends[index - 1] + self._ends_base
+        self._position = self._end - self._base
         self.next_ahead = index
 
     def read_ahead(self) -> None:
@@ -156,19 +156,21 @@ class StreamParser:
         words = self._words
         length = self._bulk_length
         argv = self._argv
+        gathered = self._gathered.tell() if length > _WINDOW_BYTES else 0
         while position < size:
             if length != _BETWEEN:
-                after = position + length
+                after = position + length - gathered
                 if after + 2 > size:
                     break
-                argv.append(buffer[position:after])
+                argv.append(self._take_gathered() if gathered else buffer[position:after])
+                gathered = 0
                 position = after + 2
                 length = _BETWEEN
                 words -= 1
                 if words:
                     continue
                 self._last_start = self._end
-                self._position = self._end = position
+                self._position, self._end = position, self._base + position
                 self._words = 0
                 self._bulk_length = _BETWEEN
                 self._argv = []
@@ -198,19 +200,38 @@ class StreamParser:
         self._bulk_length = length
         return None
 
-    def release(self) -> bytes:
-        """Return the bytes of the commands taken since the last call, with the empty lines before and between them."""
-        data = self._buffer[self._released : self._end]
-        self._released = self._end
-        if _WINDOW_BYTES < self._released == len(self._buffer):
-            self.feed(b"")  # Free the buffer: the master may be silent for a long time.
-        return data
+    def _take_gathered(self) -> bytes:
+        value, self._gathered = self._gathered.getvalue(), BytesIO()
+        self._parsed.append(value)
+        self._base += len(value)
+        return value
 
-    def release_before_last(self) -> bytes:
+    def release(self) -> list[bytes]:
+        """Return the bytes of the commands taken since the last call, with the empty lines before and between them.
+
+        They are in one piece, unless a piece has more than LARGE_BYTES.
+        """
+        pieces = self._release_up_to(self._end)
+        if _WINDOW_BYTES < self._position == len(self._buffer):
+            self.feed(b"")  # Free the buffer: the master may be silent for a long time.
+        return pieces
+
+    def release_before_last(self) -> list[bytes]:
         """Return the same bytes as :meth:`release`, but without the last taken command."""
-        data = self._buffer[self._released : self._last_start]
-        self._released = max(self._released, self._last_start)
-        return data
+        return self._release_up_to(self._last_start)
+
+    def _release_up_to(self, end: int) -> list[bytes]:
+        pieces: list[bytes] = []
+        while self._released < end:
+            wanted = end - self._released
+            if not self._parsed:
+                piece = self._buffer[self._released - self._base : end - self._base]
+            elif len(piece := self._parsed.popleft()) > wanted:
+                self._parsed.appendleft(piece[wanted:])
+                piece = piece[:wanted]
+            pieces.append(piece)
+            self._released += len(piece)
+        return joined_unless_large(pieces) if len(pieces) > 1 else pieces
 
     def _after_line_end(self, position: int) -> int:
         """Skip an empty line, which masters send to keep the link alive. Other text means that the position is lost."""

@@ -101,7 +101,7 @@ def test_the_stream_says_what_was_fed(units: list[list[tuple[int, list[bytes]]]]
         elif argv not in ([b"MULTI"], [b"EXEC"]):
             read.append((database, argv))
     assert read == [effect for unit in units for effect in unit]
-    assert parser.release() == stream_of(world)
+    assert b"".join(parser.release()) == stream_of(world)
 
 
 def test_a_replica_passes_on_its_masters_bytes_and_adds_none() -> None:

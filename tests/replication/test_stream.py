@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cluster.replication import stream as module
 from cluster.replication.stream import StreamError, StreamParser
 from tests.replication.fakes import command
 
@@ -61,15 +62,15 @@ def test_any_cut_gives_the_same_commands_and_the_same_bytes(commands: list[list[
             taken += argvs
             argv = argvs[-1]
             if data.draw(st.booleans()):
-                released += parser.release_before_last()
+                released += b"".join(parser.release_before_last())
                 assert stream[len(released) :].lstrip(b"\r\n").startswith((command(*argv), b"*0", b"*-"))
         if data.draw(st.booleans()):
-            released += parser.release()
-    released += parser.release()
+            released += b"".join(parser.release())
+    released += b"".join(parser.release())
 
     assert taken == commands
     assert released == stream
-    assert parser.release() == b""
+    assert b"".join(parser.release()) == b""
 
 
 @given(data=st.data(), noise=st.binary(max_size=200))
@@ -139,7 +140,7 @@ def test_a_big_value_in_small_pieces_is_joined_once() -> None:
         parser.feed(stream[start : start + 4096])
         taken = parser.take()
     assert taken == [b"SET", b"k", value]
-    assert parser.release() == stream
+    assert b"".join(parser.release()) == stream
 
 
 @given(data=st.data(), words=st.lists(WORDS, min_size=1, max_size=4))
@@ -157,8 +158,8 @@ def test_a_long_stream_in_chunks_like_a_sockets(data: st.DataObject, words: list
         while (argv := parser.take()) is not None:
             taken.append(argv)
             if len(taken) % 1000 == 0:
-                released += parser.release_before_last()
-        released += parser.release()
+                released += b"".join(parser.release_before_last())
+        released += b"".join(parser.release())
     assert taken == commands
     assert released == stream
 
@@ -167,17 +168,17 @@ def test_commands_that_were_read_ahead_survive_more_input() -> None:
     parser = StreamParser()
     parser.feed(command(b"A") + command(b"B") + command(b"C")[:5])
     assert parser.take() == [b"A"]
-    assert parser.release() == command(b"A")
+    assert b"".join(parser.release()) == command(b"A")
     parser.feed(command(b"C")[5:] + command(b"D"))
     assert [parser.take(), parser.take(), parser.take(), parser.take()] == [[b"B"], [b"C"], [b"D"], None]
-    assert parser.release() == command(b"B") + command(b"C") + command(b"D")
+    assert b"".join(parser.release()) == command(b"B") + command(b"C") + command(b"D")
 
 
 def test_a_count_of_words_allocates_nothing() -> None:
     parser = StreamParser()
     parser.feed(b"*2000000000\r\n$3\r\nSET\r\n")
     assert parser.take() is None
-    assert parser.release() == b""
+    assert b"".join(parser.release()) == b""
 
 
 def test_a_big_value_is_not_kept_once_its_bytes_are_given_out() -> None:
@@ -187,9 +188,27 @@ def test_a_big_value_is_not_kept_once_its_bytes_are_given_out() -> None:
     for start in range(0, len(stream), 65_536):
         parser.feed(stream[start : start + 65_536])
     assert parser.take() == [b"SET", b"k", value]
-    assert parser.release() == stream
+    assert b"".join(parser.release()) == stream
 
     assert parser._buffer == b""
     parser.feed(command(b"PING"))
     assert parser.take() == [b"PING"]
-    assert parser.release() == command(b"PING")
+    assert b"".join(parser.release()) == command(b"PING")
+
+
+@given(commands=COMMANDS, data=st.data())
+def test_gathered_values_keep_their_place_in_the_bytes(commands: list[list[bytes]], data: st.DataObject) -> None:
+    stream = b"".join(command(*words) for words in commands)
+    parser, released = StreamParser(), b""
+    taken: list[list[bytes]] = []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(module, "_WINDOW_BYTES", 3)
+        for piece in cuts(data, stream):
+            parser.feed(piece)
+            while data.draw(st.integers(0, 3)) and (argv := parser.take()) is not None:
+                taken.append(argv)
+            if data.draw(st.booleans()):
+                released += b"".join(parser.release())
+                assert released == b"".join(command(*words) for words in taken)
+        taken += iter(parser.take, None)
+    assert (taken, released + b"".join(parser.release())) == (commands, stream)

@@ -93,7 +93,7 @@ class ImportStream:
                 argv = parser.take()
                 if argv is None:
                     return False
-                self._take(argv, len(parser.release()))
+                self._take(argv, sum([len(piece) for piece in parser.release()]))
             if clock.monotonic_ns() > deadline_ns:
                 return True
         return False
@@ -127,7 +127,7 @@ class ImportStream:
             return False
         batch = ahead[first:end]
         parser.take_up_to(end)
-        encoded = parser.release()
+        encoded = b"".join(parser.release())
         if self._make_room(len(encoded), words):
             keys = len(session.db.table)
             is_exact = encoded.startswith(b"*%d\r\n" % len(batch[0]))  # Empty requests may stand before the first.

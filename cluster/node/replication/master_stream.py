@@ -144,8 +144,9 @@ class MasterStream:
         row = self._server.commands.resolve_replicated(argv)
         return self._server.pauses.holds(may_replicate=row is not None and row.is_may_replicate)
 
-    def _applied(self, data: bytes) -> None:
-        self._server.replication.engine.applied(data, self._session.db.index)
+    def _applied(self, pieces: list[bytes]) -> None:
+        for data in pieces:
+            self._server.replication.engine.applied(data, self._session.db.index, len(pieces) == 1)
 
     def _run(self, argv: list[bytes]) -> None:
         server = self._server
