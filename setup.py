@@ -71,6 +71,7 @@ COMPILED = {
         # Saves and loads spend most of their time in these and in the kernel.
         "cluster/native/rdb_strings.py",
         "cluster/node/persistence/aof_commands.py",
+        "cluster/persistence/dump_payload.py",
         "cluster/persistence/rdb_cursor.py",
         "cluster/persistence/rdb_writer.py",
     ],

@@ -20,7 +20,7 @@ from cluster.keyspace.strings import INT64_MAX
 from cluster.persistence.added_types import AddedType, added_type_of
 from cluster.persistence.aof_base_writer import commands_of, field_time_commands
 from cluster.persistence.dump_payload import dump as dump_value
-from cluster.persistence.dump_payload import only_reader, restore_short_text
+from cluster.persistence.dump_payload import only_reader
 from cluster.persistence.dump_payload import restore as restore_value
 from cluster.resp.encode import OK, bulk
 from cluster.sessions.arguments import parse_integer
@@ -32,7 +32,7 @@ from cluster.sessions.session import Session
 @command("dump")
 def dump(client: Session, argv: list[bytes]) -> bytes:
     """Handle DUMP key."""
-    value = client.db.lookup_for_read(argv[1])
+    value = client.db.read(argv[1])
     if value is None:
         return client.encoder.null
     return bulk(dump_value(value, client.server.settings))
@@ -117,12 +117,12 @@ def _restore(client: Session, argv: list[bytes], assembled: object = None) -> by
     ttl_ms = 0 if argv[2] == b"0" else parse_integer(argv[2])
     if ttl_ms < 0:
         raise CommandError(b"ERR Invalid TTL value, must be >= 0")
-    value: object = restore_short_text(argv[3]) if assembled is None else assembled
+    value = assembled
     family: Family | None = None
     kind: AddedType | None = None
     if value is None:
         value, family = _restored(client, key, argv[3]), only_reader(argv[3])
-        kind = added_type_of(value)
+        kind = None if isinstance(value, bytes) else added_type_of(value)
     if kind is not None:
         if client.server.replication.types.postpones_write(client):
             return None
@@ -145,7 +145,8 @@ def _restore(client: Session, argv: list[bytes], assembled: object = None) -> by
         return OK
 
     db.put(key, value)
-    db.set_use(key, options.idle_seconds, options.frequency)
+    if options.idle_seconds is not None or options.frequency is not None:
+        db.set_use(key, options.idle_seconds, options.frequency)
     if expire_at_ms:
         db.set_expiry(key, expire_at_ms)
         if not options.absolute_ttl:

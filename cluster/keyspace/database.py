@@ -372,7 +372,10 @@ class Database:
 
     def load_all(self, keys: list[tuple[bytes, Value, int | None]], replaces: bool) -> bytes | None:
         """Do the same for several keys. Unless ``replaces``, stop at a key that exists, and return that key."""
-        for key, value, at_ms in keys:
+        names, seen = [entry[0] for entry in keys], 0
+        for index, (key, value, at_ms) in enumerate(keys):
+            if index == seen:
+                seen = self.look_ahead(names, index)
             if not replaces and key in self.table:
                 return key
             self.load(key, value, at_ms)
@@ -469,7 +472,12 @@ class Database:
 
     def set_use(self, key: bytes, idle_s: int | None, frequency: int | None) -> None:
         """Set the last use of a key as RESTORE or a file gives it."""
-        self.table.set_use(key, None if idle_s is None else idle_s * 1000, frequency)
+        self.table.set_use(key, None if idle_s is None else min(idle_s, 1 << 32) * 1000, frequency)
+
+    def set_uses(self, uses: list[tuple[bytes, int | None, int | None]]) -> None:
+        """Do the same for several keys."""
+        for key, idle_s, frequency in uses:
+            self.set_use(key, idle_s, frequency)
 
     def notify(self, event_class: str, event: bytes, key: bytes) -> None:
         """Publish a keyspace event, if notifications are on. Its class is a letter of ``g $ l s h z x e t m d n``."""

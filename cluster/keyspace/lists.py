@@ -152,6 +152,16 @@ class ListValue:
         if len(self._tail) > _MOST_AT_END:
             self._shed_tail()
 
+    def push_nodes(self, packed: list[tuple[bytes, int]]) -> None:
+        """Append packed nodes, each with the number of its elements."""
+        nodes, sizes = self._inner()
+        tail, self._tail, self._ends_at = self._tail, [], None
+        self._text_bytes += sum([_node_length(node, size) for node, size in packed])
+        for node, size in [(_pack(tail), len(tail)), *packed] if tail else packed:
+            nodes.append(node)
+            sizes.append(size)
+            self._inner_count += size
+
     def pop_left(self) -> bytes:
         """Remove and return the first element. The list must not be empty."""
         head = self._head

@@ -76,6 +76,11 @@ static inline void add_bucket(Index *index)
     if (added > index->mask)
         index->mask = index->mask * 2 + 1;
     Item **to = BUCKETS(index) + added;
+    if (added > AT_ONCE) { /* Let the processor load the first two entries of buckets that are split soon. */
+        __builtin_prefetch(BUCKETS(index)[(added + 16) & index->mask >> 1]);
+        const Item *first = BUCKETS(index)[(added + 8) & index->mask >> 1];
+        __builtin_prefetch(first ? first->next : NULL);
+    }
     for (Item **from = added ? BUCKETS(index) + (added & index->mask >> 1) : to; from != to && *from;) {
         if (((*from)->hash & index->mask) == added) {
             *to = *from;

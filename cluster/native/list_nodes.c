@@ -1,11 +1,13 @@
-/* The nodes of long lists in files, written without an object for each element. See list_layout() in
- * persistence/rdb_layouts.py. Both functions take what ListValue.pieces() returns.
+/* The nodes of long lists in files, written and read without an object for each element. See list_layout() in
+ * persistence/rdb_layouts.py. The functions that write take what ListValue.pieces() returns.
  */
 
 #include "snapshots.h"
 
 #define ENTRY_OVERHEAD 8 /* as in snapshots.py */
 #define TAG_BYTES 5      /* marshal writes a tag and four bytes of length before a list and before each text */
+#define NODE_ELEMENTS 128 /* as in lists.py */
+#define NODE_BYTES 8192
 
 /* Return 0 with an exception set to end the walk. */
 typedef int Visitor(void *state, const uint8_t *text, size_t size);
@@ -119,4 +121,46 @@ PyObject *list_node(PyObject *module, PyObject *pieces)
         node = PyBytes_FromStringAndSize((char *)packing.out.bytes, (Py_ssize_t)packing.out.size);
     end(&packing.out);
     return node;
+}
+
+static inline int append_tag(Output *out, uint8_t tag, size_t size)
+{
+    uint8_t bytes[TAG_BYTES] = {tag, (uint8_t)size, (uint8_t)(size >> 8), (uint8_t)(size >> 16), (uint8_t)(size >> 24)};
+    return append_bytes(out, bytes, TAG_BYTES);
+}
+
+/* packed_nodes(listpack): see snapshots.py. The nodes get equal shares of the elements. */
+PyObject *packed_nodes(PyObject *module, PyObject *listpack)
+{
+    if (!PyBytes_Check(listpack))
+        return refuse(), NULL;
+    const uint8_t *data = (uint8_t *)PyBytes_AS_STRING(listpack);
+    size_t size = (size_t)PyBytes_GET_SIZE(listpack), position = LISTPACK_HEADER_BYTES;
+    size_t left = size > position ? data[4] | (size_t)data[5] << 8 : 0;
+    if (left < NODE_ELEMENTS / 2 || size > left * (NODE_BYTES / NODE_ELEMENTS) ||
+        read_little_endian(data, 4) != (int64_t)size || data[size - 1] != LISTPACK_END)
+        Py_RETURN_NONE;
+    PyObject *nodes = PyList_New(0), *node;
+    int suits = nodes != NULL;
+    Output out;
+    begin(&out);
+    for (size_t count; suits && left; left -= count, out.size = 0) {
+        count = left / ((left + NODE_ELEMENTS - 1) / NODE_ELEMENTS);
+        suits = append_tag(&out, '[', count);
+        for (size_t index = 0; suits && index < count; index++) {
+            Entry entry;
+            uint8_t digits[INT64_TEXT_MAX_BYTES];
+            if ((suits = next_entry(data, size - 1, &position, &entry)))
+                spell(&entry, digits);
+            suits = suits && append_tag(&out, 's', entry.length) && append_bytes(&out, entry.text, entry.length);
+        }
+        node = suits ? Py_BuildValue("(y#n)", out.bytes, (Py_ssize_t)out.size, (Py_ssize_t)count) : NULL;
+        suits = node && !PyList_Append(nodes, node);
+        Py_XDECREF(node);
+    }
+    end(&out);
+    if (suits && position == size - 1)
+        return nodes;
+    Py_XDECREF(nodes);
+    return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
 }

@@ -145,21 +145,13 @@ PyObject *encode_listpack(PyObject *Py_UNUSED(module), PyObject *entries)
     return result;
 }
 
-/* Read the entry at the start of `data`. Return 0 if its first byte is invalid or if it has more than `room` bytes. */
+/* Read an entry whose first byte is at least 0xC0. Return 0 if it is invalid or if it has more than `room` bytes. */
 static int scan_entry(const uint8_t *data, size_t room, Entry *entry)
 {
     unsigned first = data[0];
     size_t header;
     *entry = (Entry){0};
-    if (first < 0x80) {
-        entry->number = first;
-        entry->size = 1;
-        return 1;
-    }
-    if (first < 0xC0) {
-        header = 1;
-        entry->length = first & 0x3F;
-    } else if (first < 0xE0) {
+    if (first < 0xE0) {
         if (room < 2)
             return 0;
         int number = (int)((first & 0x1F) << 8 | data[1]);
@@ -191,7 +183,7 @@ static int scan_entry(const uint8_t *data, size_t room, Entry *entry)
     return entry->length <= room - header;
 }
 
-int next_entry(const uint8_t *data, size_t last, size_t *position, Entry *entry)
+int next_wide_entry(const uint8_t *data, size_t last, size_t *position, Entry *entry)
 {
     uint8_t back_length[BACK_LENGTH_MAX_BYTES];
     if (!scan_entry(data + *position, last - *position, entry))

@@ -9,6 +9,7 @@
 #define STEP_SHIFT 6
 #define TRUSTED_BYTES 65536 /* A longer result is only allocated when the input is known to have it. */
 #define PLACES 4096
+#define WORD_BYTES 8
 
 /* The last position of each sequence of three bytes, by its hash. `used` is added to every position. Each call uses
  * higher positions than the one before, so old entries are before the beginning, and the table needs no clearing. */
@@ -120,7 +121,10 @@ static const char *decompress_into(uint8_t *out, size_t length, const uint8_t *i
             size_t run = control + 1;
             if (run > size - position || run > length - filled)
                 return "literal run leaves the buffer";
-            memcpy(out + filled, in + position, run);
+            if (size - position >= MAX_LITERALS && length - filled >= MAX_LITERALS)
+                memcpy(out + filled, in + position, MAX_LITERALS); /* A fixed size needs no call. */
+            else
+                memcpy(out + filled, in + position, run);
             position += run;
             filled += run;
             continue;
@@ -135,9 +139,10 @@ static const char *decompress_into(uint8_t *out, size_t length, const uint8_t *i
             return "copy from before the beginning";
         if (count > length - filled)
             return "copy leaves the buffer";
-        if (distance >= count)
-            memcpy(out + filled, out + filled - distance, count);
-        else /* The copy overlaps its own output, so the last bytes repeat. */
+        if (distance >= WORD_BYTES && length - filled >= count + WORD_BYTES)
+            for (size_t index = 0; index < count; index += WORD_BYTES)
+                memcpy(out + filled + index, out + filled + index - distance, WORD_BYTES);
+        else /* The copy may overlap its own output, so that the last bytes repeat. */
             for (size_t index = 0; index < count; index++)
                 out[filled + index] = out[filled + index - distance];
         filled += count;

@@ -56,6 +56,7 @@ static PyMethodDef functions[] = {
     ONE(encode_listpack),
     SEVERAL(list_bounds),
     ONE(list_node),
+    ONE(packed_nodes),
     SEVERAL(read_entries),
     SEVERAL(read_keys),
     SEVERAL(crc64),

@@ -2,7 +2,6 @@
 
 #include "snapshots.h"
 
-enum { IDLE = 248, FREQ = 249 };
 #define SCORE_BYTES 8
 #define LENGTH_MAX_BYTES 9
 

@@ -6,19 +6,33 @@ PyObject *integer_text(int64_t number)
 {
     if (number >= 0 && number < SHARED_NUMBERS && shared_numbers[number] != NULL)
         return Py_NewRef(shared_numbers[number]);
-    uint8_t text[INT64_TEXT_MAX_BYTES + 1] = "-";
-    size_t sign = number < 0, digits = put_digits(text + sign, sign ? 0 - (uint64_t)number : (uint64_t)number);
-    return new_text((char *)text, (Py_ssize_t)(sign + digits));
+    uint8_t text[INT64_TEXT_MAX_BYTES];
+    return new_text((char *)text, (Py_ssize_t)put_signed(text, number));
 }
 
-/* The checksum takes eight bytes a step. `steps[n][byte]` is the checksum of a byte with n zeros behind it. */
+#define LANES 4
+static uint64_t steps[8 * LANES][256]; /* `steps[n][byte]` is the checksum of a byte with n zeros behind it. */
+
+/* Return the checksum of eight bytes with some zeros behind them. */
+static inline uint64_t crc_step(uint64_t crc, const uint8_t *at, int zeros)
+{
+    uint64_t next = 0;
+#pragma GCC unroll 8
+    for (int place = 0; place < 8; place++)
+        crc ^= (uint64_t)at[place] << 8 * place;
+#pragma GCC unroll 8
+    for (int place = 0; place < 8; place++)
+        next ^= steps[zeros + 7 - place][(uint8_t)(crc >> 8 * place)];
+    return next;
+}
+
+/* Each lane takes every fourth word, so that the processor computes the lanes at the same time. */
 PyObject *crc64(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
-    static uint64_t steps[8][256];
     if (!steps[0][1])
         for (int byte = 0; byte < 256; byte++) {
             uint64_t crc = (uint64_t)byte;
-            for (int bit = 0; bit < 64; bit++)
+            for (int bit = 0; bit < 64 * LANES; bit++)
                 steps[bit / 8][byte] = crc = crc >> 1 ^ (crc & 1 ? 0x95AC9329AC4BC9B5 : 0); /* reflected polynomial */
         }
     if (count != 2)
@@ -28,13 +42,14 @@ PyObject *crc64(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssiz
     if (PyErr_Occurred() || PyObject_GetBuffer(arguments[0], &data, PyBUF_SIMPLE) < 0)
         return NULL;
     const uint8_t *at = data.buf, *last = at + data.len;
-    for (; last - at >= 8; at += 8) {
-        uint64_t next = 0;
-#pragma GCC unroll 8
-        for (int place = 0; place < 8; place++)
-            next ^= steps[7 - place][(uint8_t)(crc >> 8 * place) ^ at[place]];
-        crc = next;
-    }
+    uint64_t lanes[LANES] = {0};
+    if (last - at >= 16 * LANES)
+        for (lanes[0] = crc, crc = 0; last - at >= 16 * LANES; at += 8 * LANES)
+#pragma GCC unroll 4
+            for (int lane = 0; lane < LANES; lane++)
+                lanes[lane] = crc_step(lanes[lane], at + 8 * lane, 8 * (LANES - 1));
+    for (int lane = 0; last - at >= 8; at += 8, lane++) /* The next words join the lanes. */
+        crc = crc_step(lane < LANES ? crc ^ lanes[lane] : crc, at, 0);
     while (at < last)
         crc = crc >> 8 ^ steps[0][(uint8_t)crc ^ *at++];
     PyBuffer_Release(&data);
@@ -82,10 +97,8 @@ PyObject *read_string(Input *in)
     int width = first <= 0xC2 ? 1 << (first & 3) : 0;
     if (!width || in->end - in->at < width)
         return NULL;
-    uint32_t number = 0;
-    for (int place = 0; place < width; place++)
-        number |= (uint32_t)*in->at++ << 8 * place;
-    return integer_text(width == 1 ? (int8_t)number : width == 2 ? (int16_t)number : (int32_t)number);
+    in->at += width;
+    return integer_text(read_little_endian(in->at - width, (size_t)width));
 }
 
 /* Conditions for a collection to stay as it is in the file; see packing_limits in packed.py. */
@@ -102,6 +115,7 @@ static int content_of(int code)
 {
     switch (code) {
     case LIST_QUICKLIST_2: return ELEMENTS;
+    case HASH:
     case HASH_LISTPACK: return FIELDS;
     case ZSET_LISTPACK: return SCORES;
     case SET_INTSET: return INTEGERS;
@@ -145,12 +159,10 @@ static int measure_members(Input *in, long long most_integers, size_t *count, si
             return 0;
         if (*in->at >= 0xC0 && *in->at <= 0xC2) {
             int width = 1 << (*in->at++ & 3);
-            uint32_t bits = 0;
             if (in->end - in->at < width)
                 return 0;
-            for (int place = 0; place < width; place++)
-                bits |= (uint32_t)*in->at++ << 8 * place;
-            member.number = width == 1 ? (int8_t)bits : width == 2 ? (int16_t)bits : (int32_t)bits;
+            member.number = read_little_endian(in->at, (size_t)width);
+            in->at += width;
             integers++;
         } else {
             if (!read_length(in, &length) || length > (uint64_t)(in->end - in->at))
@@ -226,10 +238,9 @@ static PyObject *read_set_listpack(Input *in, const Limits *limits)
     int suits = size <= MOST_PACKED_BYTES && measure_listpack(data, size, ELEMENTS, &count, &longest) &&
                 append_length(&out, count);
     for (Entry member; suits && position < size - 1 && next_entry(data, size - 1, &position, &member);) {
-        char digits[INT64_TEXT_MAX_BYTES + 2];
-        if (!member.text)
-            member.length = (size_t)snprintf(digits, sizeof digits, "%lld", (long long)member.number);
-        suits = append_string(&out, member.text ? member.text : (uint8_t *)digits, member.length, 0);
+        uint8_t digits[INT64_TEXT_MAX_BYTES];
+        spell(&member, digits);
+        suits = append_string(&out, member.text, member.length, 0);
     }
     if (suits)
         result = read_packed(&(Input){out.bytes, out.bytes + out.size}, MEMBERS, limits);
@@ -238,25 +249,60 @@ static PyObject *read_set_listpack(Input *in, const Limits *limits)
     return result;
 }
 
-/* Read one key as (key, value, expiry or None). Return NULL if it needs another reader. */
-static PyObject *read_key(Input *in, const Limits *limits)
+/* Do the same for a hash with few fields that is too large for the compact encoding. */
+static PyObject *read_hash(Input *in, const Limits *compact)
+{
+    uint64_t count;
+    if (!read_length(in, &count) || !count || count > MOST_SEARCHED)
+        return NULL;
+    Names names;
+    clear_names(&names);
+    PyObject *head = PyLong_FromLong(HASH), *texts = PyList_New((Py_ssize_t)(2 * count)), *text;
+    int suits = head && texts, is_compact = (long long)count <= compact->most;
+    for (size_t index = 0; suits && index < 2 * count && (suits = (text = read_string(in)) != NULL); index++) {
+        PyList_SET_ITEM(texts, (Py_ssize_t)index, text);
+        Entry entry = {.text = (uint8_t *)PyBytes_AS_STRING(text), .length = (size_t)PyBytes_GET_SIZE(text)};
+        is_compact &= (long long)entry.length <= compact->most_bytes;
+        suits = entry.length <= MOST_PACKED_BYTES && (index % 2 || add_name(&names, &entry));
+    }
+    PyObject *packed = suits && !is_compact ? pack_entries(NULL, (PyObject *[]){head, texts}, 2) : NULL;
+    if (packed == Py_None)
+        Py_CLEAR(packed);
+    Py_XDECREF(head);
+    Py_XDECREF(texts);
+    return packed;
+}
+
+/* Read one key as (key, value, expiry or None), and add its last use to `uses`. Return NULL if it needs another reader. */
+static PyObject *read_key(Input *in, const Limits *limits, PyObject *uses)
 {
     PyObject *key = NULL, *value = NULL, *entry = NULL;
-    uint64_t expire_ms = UINT64_MAX; /* For Redis, -1 means that the key does not expire. */
+    long long expire_ms = -1; /* For Redis, -1 means that the key does not expire. */
     if (in->end - in->at > 9 && *in->at == EXPIRETIME_MS) {
-        expire_ms = 0;
-        for (int place = 0; place < 8; place++)
-            expire_ms |= (uint64_t)in->at[1 + place] << 8 * place;
+        expire_ms = read_little_endian(in->at + 1, 8);
         in->at += 9;
     }
+    uint64_t use = 0;
+    int usage = uses && in->end - in->at > 2 && (*in->at == IDLE || *in->at == FREQ) ? *in->at++ : 0;
+    if (usage == FREQ)
+        use = *in->at++;
+    else if (usage == IDLE && !read_length(in, &use))
+        return NULL;
     int code = in->at < in->end ? *in->at++ : -1;
     int content = limits ? content_of(code) : -1, is_packed = content >= 0;
     if ((code == STRING || is_packed) && (key = read_string(in)) &&
         (value = !is_packed             ? read_string(in)
+                 : code == HASH         ? read_hash(in, &limits[FIELDS])
                  : code == SET_LISTPACK ? read_set_listpack(in, limits)
                                         : read_packed(in, content, limits)))
-        entry = expire_ms == UINT64_MAX ? PyTuple_Pack(3, key, value, Py_None)
-                                        : Py_BuildValue("(OOL)", key, value, (long long)expire_ms);
+        entry = expire_ms == -1 ? PyTuple_Pack(3, key, value, Py_None) : Py_BuildValue("(OOL)", key, value, expire_ms);
+    if (entry && usage) {
+        PyObject *row = usage == IDLE ? Py_BuildValue("(OKO)", key, (unsigned long long)use, Py_None)
+                                      : Py_BuildValue("(OOi)", key, Py_None, (int)use);
+        if (!row || PyList_Append(uses, row) < 0)
+            Py_CLEAR(entry);
+        Py_XDECREF(row);
+    }
     Py_XDECREF(key);
     Py_XDECREF(value);
     return entry;
@@ -266,10 +312,9 @@ PyObject *read_keys(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_
 {
     Py_ssize_t position, most;
     Limits limits[CONTENTS], *l = limits;
-    if (count != 4 || !PyBytes_Check(arguments[0])) {
-        PyErr_SetString(PyExc_TypeError, "read_keys(data: bytes, position: int, most: int, limits: tuple | None)");
-        return NULL;
-    }
+    if (count < 4 || count > 5 || !PyBytes_Check(arguments[0]))
+        return PyErr_Format(PyExc_TypeError, "read_keys(data: bytes, position, most, limits: tuple | None, uses=None)");
+    PyObject *uses = count == 5 && PyList_Check(arguments[4]) ? arguments[4] : NULL;
     position = PyLong_AsSsize_t(arguments[1]);
     most = PyLong_AsSsize_t(arguments[2]);
     if (PyErr_Occurred() ||
@@ -286,7 +331,7 @@ PyObject *read_keys(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_
         return NULL;
     Input in = {data + (position < 0 || position > size ? size : position), data + size};
     const uint8_t *behind = in.at;
-    while (PyList_GET_SIZE(entries) < most && (entry = read_key(&in, arguments[3] == Py_None ? NULL : limits))) {
+    while (PyList_GET_SIZE(entries) < most && (entry = read_key(&in, arguments[3] == Py_None ? NULL : limits, uses))) {
         int appended = PyList_Append(entries, entry);
         Py_DECREF(entry);
         if (appended < 0)

@@ -49,9 +49,19 @@ int add_name(Names *names, const Entry *name);
 enum { ELEMENTS, FIELDS, SCORES, INTEGERS, MEMBERS };
 int measure_listpack(const uint8_t *data, size_t size, int content, size_t *count, size_t *longest);
 
-/* listpack.c: read the entry at `*position` and move behind it. Return 0 if it is damaged. `last` is the place of the end
- * mark. */
-int next_entry(const uint8_t *data, size_t last, size_t *position, Entry *entry);
+/* listpack.c: the part of next_entry() for all but small integers and short texts. */
+int next_wide_entry(const uint8_t *data, size_t last, size_t *position, Entry *entry);
+
+/* Read the entry at `*position` and move behind it. Return 0 if it is damaged. `last` is the place of the end mark. */
+static inline int next_entry(const uint8_t *data, size_t last, size_t *position, Entry *entry)
+{
+    const uint8_t *at = data + *position;
+    if (*at >= 0xC0)
+        return next_wide_entry(data, last, position, entry);
+    *entry = *at < 0x80 ? (Entry){NULL, 0, *at, 1} : (Entry){at + 1, *at & 0x3Fu, 0, 1 + (*at & 0x3Fu)};
+    *position += entry->size + 1;
+    return *position <= last && at[entry->size] == entry->size;
+}
 
 /* reading.c: return the text of an integer. Small integers share their texts. */
 PyObject *integer_text(int64_t number);
@@ -152,7 +162,7 @@ enum {
     LIST_QUICKLIST_2 = 18,
     SET_LISTPACK = 20
 };
-enum { EXPIRETIME_MS = 252 };
+enum { IDLE = 248, FREQ = 249, EXPIRETIME_MS = 252 };
 
 #define COMPRESSED 0xC3 /* the first byte of a string */
 #define COMPRESS_MIN_BYTES 21
@@ -181,6 +191,21 @@ static inline size_t put_digits(uint8_t *to, uint64_t number)
     while (count)
         to[size++] = digits[--count];
     return size;
+}
+
+static inline size_t put_signed(uint8_t *to, int64_t number)
+{
+    *to = '-';
+    return number < 0 ? 1 + put_digits(to + 1, 0 - (uint64_t)number) : put_digits(to, (uint64_t)number);
+}
+
+/* Give an integer entry its text, which `digits` then holds. */
+static inline void spell(Entry *entry, uint8_t digits[INT64_TEXT_MAX_BYTES])
+{
+    if (!entry->text) {
+        entry->length = put_signed(digits, entry->number);
+        entry->text = digits;
+    }
 }
 
 /* Read a text that is exactly how an integer of 64 bits is printed. Return 0 for all other texts, such as "007". */

@@ -24,10 +24,13 @@ _STRING_TYPE: Final = 0
 _ENTRY_OVERHEAD_BYTES: Final = 8
 
 
-def read_keys_in_python(data: bytes, position: int, most: int, _limits: Any) -> tuple[list[Any], int]:
+def read_keys_in_python(
+    data: bytes, position: int, most: int, _limits: Any, _uses: Any = None
+) -> tuple[list[Any], int]:
     """Return up to ``most`` keys, each with its value and expiry time, and the position behind them.
 
     Reading stops at a key that is incomplete, damaged or rare. The C packs the collections within the limits.
+    If ``uses`` is a list, the C also reads keys with an idle time or a frequency, and adds both with the key to it.
     """
     keys: list[Any] = []
     size = len(data)
@@ -90,6 +93,10 @@ def list_node_in_python(pieces: list[Piece]) -> bytes:
     return encode_in_python(_elements(pieces))
 
 
+def _no_nodes(_listpack: bytes) -> list[tuple[bytes, int]] | None:
+    return None
+
+
 def _pack_nothing(_code: int, _entries: Any) -> PackedValue | None:
     return None
 
@@ -108,6 +115,9 @@ command_runs: Final = runs_of(chosen("encode_commands", None))
 """``command_runs(values, expires, chunk_bytes)`` encodes keys as commands."""
 list_bounds: Final = chosen("list_bounds", list_bounds_in_python)
 list_node: Final = chosen("list_node", list_node_in_python)
+packed_nodes: Final = chosen("packed_nodes", _no_nodes)
+"""``packed_nodes(listpack)`` returns the elements as packed nodes of a list, each with its size. It returns None if the
+listpack is damaged, or if its elements are few or long."""
 pack_entries: Final = chosen("pack_entries", _pack_nothing)
 """``pack_entries(code, entries)`` returns a collection as keyspace/packed.py lays it out; None if it stays unpacked."""
 unpack_entries: Final = chosen("unpack_entries", _unpack_nothing)

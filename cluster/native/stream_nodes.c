@@ -94,12 +94,12 @@ PyObject *id_text(PyObject *Py_UNUSED(module), PyObject *number)
 
 /* Reading ------------------------------------------------------------------------------------------------------------ */
 
-static int next_item(const Node *node, size_t *place, Entry *item)
+static inline int next_item(const Node *node, size_t *place, Entry *item)
 {
     return *place < node->size && next_entry(node->bytes, node->size, place, item);
 }
 
-static int next_number(const Node *node, size_t *place, int64_t *number)
+static inline int next_number(const Node *node, size_t *place, int64_t *number)
 {
     Entry item;
     if (!next_item(node, place, &item) || item.text)
@@ -244,15 +244,9 @@ static void put_header(Output *out, char kind, uint64_t number)
 static int add_bulk(void *to, const Entry *entry)
 {
     Output *out = to;
-    uint8_t digits[DIGITS_MAX + 1];
-    const uint8_t *text = entry->text;
-    size_t length = entry->length;
-    if (!text) {
-        int negative = entry->number < 0;
-        digits[0] = '-';
-        length = put_digits(digits + 1, negative ? 0 - (uint64_t)entry->number : (uint64_t)entry->number) + (size_t)negative;
-        text = digits + !negative;
-    }
+    uint8_t digits[DIGITS_MAX];
+    const uint8_t *text = entry->text ? entry->text : digits;
+    size_t length = entry->text ? entry->length : put_signed(digits, entry->number);
     if (!reserve(out, HEADER_MAX + length + 2))
         return 0;
     put_header(out, '$', length);

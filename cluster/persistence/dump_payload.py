@@ -15,10 +15,11 @@ from cluster.errors import RdbError
 from cluster.keyspace.expiring_hashes import has_times
 from cluster.keyspace.packed import MOST_BYTES, packing_limits
 from cluster.native.rdb_strings import COMPRESS_MIN_BYTES, encode_string
-from cluster.native.snapshots import read_keys
+from cluster.native.snapshots import rdb_runs, read_keys
+from cluster.native.table import PackedValue
 from cluster.persistence.added_types import added_type_in, module_id_in, shown_id
-from cluster.persistence.collection_types import encode_value
-from cluster.persistence.crc64 import crc64, short_crc64
+from cluster.persistence.collection_types import ENCODERS, encode_value
+from cluster.persistence.crc64 import crc64
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.persistence.rdb_format import (
     RDB_VERSION,
@@ -28,7 +29,7 @@ from cluster.persistence.rdb_format import (
     VERSION_WITH_EXPIRING_FIELDS,
     lacking_feature,
 )
-from cluster.persistence.rdb_values import DEFAULTS, EmptyValue
+from cluster.persistence.rdb_values import DECODERS, DEFAULTS, EmptyValue
 from cluster.persistence.value_reader import is_value_type, read_value
 from cluster.settings import Settings
 
@@ -39,21 +40,24 @@ FOOTER_BYTES: Final = 10
 COMPRESS_MAX_BYTES: Final = 4096
 """Longer strings are not compressed, because that would block other clients. Any Redis reads both forms."""
 _VERSION: Final = RDB_VERSION.to_bytes(2, "little")
-_SHORT_BYTES: Final = 64
-"""The size from which a text has a length of more than one byte."""
 
 
 def dump(value: Any, settings: Settings = DEFAULTS, family: Family | None = None) -> bytes:
     """Return the payload of ``value`` for DUMP and MIGRATE. Expiring fields are for ``family``, or the node's own."""
     if type(value) is bytes and len(value) < COMPRESS_MIN_BYTES:
         # Most values are short texts, and resharding sends very many of them.
-        body = b"\0%b%b" % (encode_string(value, compress=False), _VERSION)
-        return body + short_crc64(body, 0).to_bytes(8, "little")
-    family = family or settings.dialect.family
+        return _sealed(b"\0%b%b" % (encode_string(value, compress=False), _VERSION))
     compress_up_to = COMPRESS_MAX_BYTES if settings.rdbcompression else 0
+    if type(value) is PackedValue and len(value) <= COMPRESS_MAX_BYTES:
+        ((entry, _count, _key, _value),) = rdb_runs({b"": value}, {}, MOST_BYTES, compress_up_to, ENCODERS, settings)
+        return _sealed(entry[:1] + entry[2:] + _VERSION)  # Without the empty key.
+    family = family or settings.dialect.family
     code, pieces = encode_value(value, settings, compress_up_to=compress_up_to, family=family)
     version = VERSION_WITH_EXPIRING_FIELDS[family].to_bytes(2, "little") if has_times(value) else _VERSION
-    body = b"".join((bytes((code,)), *pieces, version))
+    return _sealed(b"".join((bytes((code,)), *pieces, version)))
+
+
+def _sealed(body: bytes) -> bytes:
     return body + checksum(body).to_bytes(8, "little")
 
 
@@ -64,7 +68,7 @@ def checksum(body: bytes | memoryview) -> int:
 
 def version_of(payload: bytes) -> int:
     """Return the RDB version in the footer."""
-    return int.from_bytes(payload[-10:-8], "little")
+    return payload[-10] | payload[-9] << 8 if len(payload) >= FOOTER_BYTES else 0
 
 
 def only_reader(payload: bytes) -> Family | None:
@@ -79,20 +83,8 @@ def verify(payload: bytes, *, check_crc: bool = True) -> None:
         raise RdbError(WRONG_VERSION_OR_CHECKSUM)
     if REDIS_8_10_VERSION < version_of(payload) != VALKEY_9_VERSION:
         raise RdbError(WRONG_VERSION_OR_CHECKSUM)
-    if check_crc:
-        with memoryview(payload) as view:
-            if checksum(view[:-8]) != int.from_bytes(payload[-8:], "little"):
-                raise RdbError(WRONG_VERSION_OR_CHECKSUM)
-
-
-def restore_short_text(payload: bytes) -> bytes | None:
-    """Return the value of an intact payload that holds a short text; None for any other payload."""
-    size = len(payload) - FOOTER_BYTES - 2
-    if not 0 <= size < _SHORT_BYTES or payload[0] or payload[1] != size or payload[-10:-8] != _VERSION:
-        return None
-    if short_crc64(payload[:-8], 0) != int.from_bytes(payload[-8:], "little"):
-        return None
-    return payload[2:-FOOTER_BYTES]
+    if check_crc and crc64(payload):  # Bytes that end with their checksum have the checksum 0.
+        raise RdbError(WRONG_VERSION_OR_CHECKSUM)
 
 
 def restore(
@@ -110,6 +102,11 @@ def restore(
     called with the description of each repair. ``may_pack``: a small collection may stay packed, as it does in a file.
     """
     verify(payload, check_crc=check_crc)
+    if may_pack and len(payload) <= MOST_BYTES and payload[0] in DECODERS:
+        entry = payload[:1] + b"\0" + payload[1:-FOOTER_BYTES]  # An entry of a file, with an empty key.
+        keys, end = read_keys(entry, 0, 1, packing_limits(settings) if payload[0] else None)
+        if end == len(entry):
+            return keys[0][1]
     if lacking := lacking_feature(payload[0], version_of(payload)):
         raise RdbError(f"{BAD_DATA_FORMAT}: Hashslot does not support {lacking} of Redis 8")
     cursor = Cursor(payload, 0, 0, accepts_damage)
@@ -117,11 +114,6 @@ def restore(
         code = cursor.byte()
         if not is_value_type(code, version_of(payload)):
             raise RdbError(BAD_DATA_FORMAT)
-        if may_pack and len(payload) <= MOST_BYTES:
-            entry = b"%c\0%b" % (code, payload[1:-FOOTER_BYTES])  # An entry of a file, with an empty key.
-            keys, end = read_keys(entry, 0, 1, packing_limits(settings))
-            if end == len(entry):
-                return keys[0][1]
         value = read_value(code, cursor, settings)
         if cursor.position > len(payload) - FOOTER_BYTES:  # Cutting the footer off would copy the payload.
             raise ShortRead(cursor.position - len(payload) + FOOTER_BYTES)

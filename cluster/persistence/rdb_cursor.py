@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import struct
+from collections.abc import Callable
 from typing import Final
 
 from cluster.errors import RdbError
@@ -140,6 +141,11 @@ class Cursor:
         if encoding == _LZF:
             return self._compressed_string()
         raise self.error(f"Unknown RDB string encoding type {encoding}")
+
+    def read_members(self, put: Callable[[bytes, bytes | None], object], count: int, has_texts: bool) -> None:
+        """Give ``count`` strings to ``put``, each with the string behind it or with None."""
+        for _ in range(count):
+            put(self.string(), self.string() if has_texts else None)
 
     def _integer(self, width: int) -> int:
         """Return a signed integer of a few bytes, the lowest byte first."""

@@ -4,12 +4,12 @@ Role        :class:`RdbParser` gets bytes in chunks of any size and passes keys 
             that the event loop loads between two passes, snapshots from a replica's socket, and files with an AOF
             behind the RDB part.
 Invariants  Any input leads to keys, a request for more bytes, or an RdbError with the offset and Redis's text.
-            Besides what the sink keeps, the parser needs memory only for the current entry and one chunk.
+            Besides what the sink keeps, the parser needs memory only for twice the current entry, or 32 MiB.
             Keys are passed on before the checksum at the end is known. A caller that cannot use partial data must
             discard it after an RdbError.
 Method      Entries are decoded directly from the buffer. If the buffer ends inside an entry, the parser waits for more
-            bytes and decodes it again. It waits for twice as many, or for as many as the entry is known to need. The
-            total time therefore stays linear.
+            bytes and decodes it again. It waits for at least twice as many, and for as many as the entry is known to
+            need. The total time therefore stays linear.
 Spec        rdbLoadRioWithLoadingCtx in rdb.c.
 Units       ``*_ms`` Unix milliseconds, ``idle_s`` seconds, offsets bytes.
 """
@@ -54,6 +54,7 @@ _VERSIONS: Final = {MAGIC: range(1, REDIS_8_10_VERSION + 1), VALKEY_MAGIC: (VALK
 _EMPTY_KEYS_LOGGED: Final = 10
 _SHOWN_KEY_BYTES: Final = 100
 _KEYS_AT_ONCE: Final = 256
+_AHEAD_BYTES: Final = 32 << 20
 _REPAIRED_KEYS_LOGGED: Final = 5
 _INDEXES_OF_REDIS: Final = "ft_index0"
 _INDEX_NAMES_LOGGED: Final = 100
@@ -73,6 +74,8 @@ class RdbSink:
 
     packing_limits: tuple[tuple[int, int, int], ...] | None = None
     """When the kernel may pack collections (keyspace.packed). None: never."""
+    uses: list[tuple[bytes, int | None, int | None]] | None = None
+    """The idle times and frequencies of the keys that :meth:`keys` gets next. None: such keys come one by one."""
     settings: Settings = DEFAULTS
     """The settings that decide on the encodings of collections."""
 
@@ -222,8 +225,9 @@ class RdbParser:
         if total is not None and cursor.offset + needed > total:
             raise self._end_of_file()
         self._wanted_bytes = max(needed, 2 * available)
-        if total is not None:
-            self._wanted_bytes = min(self._wanted_bytes, total - cursor.offset)
+        if total is not None:  # These bytes surely come. More of them save attempts at a large collection.
+            wanted = max(self._wanted_bytes, min(16 * available, _AHEAD_BYTES))
+            self._wanted_bytes = min(wanted, total - cursor.offset)
         if self._refill():
             return True
         if self._ended:
@@ -312,12 +316,12 @@ class RdbParser:
         """
         if self.done or not (self._expire_ms is self._idle_s is self._frequency is None):
             return 0
-        cursor = self._cursor
+        cursor, sink = self._cursor, self.sink
         count = 0
         while count != limit:
             most = _KEYS_AT_ONCE if limit < 0 else min(limit - count, _KEYS_AT_ONCE)
-            keys, cursor.position = read_keys(cursor.data, cursor.position, most, self.sink.packing_limits)
-            self.sink.keys(self._database, self._without_expired(keys))
+            keys, cursor.position = read_keys(cursor.data, cursor.position, most, sink.packing_limits, sink.uses)
+            sink.keys(self._database, self._without_expired(keys))
             count += len(keys)
             if len(keys) < most:
                 break

@@ -32,6 +32,7 @@ from cluster.keyspace.members import table_of
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.native.members import MEMBER_TABLE, MemberTable, RankedTable, ranked
+from cluster.native.snapshots import packed_nodes
 from cluster.persistence import intset, listpack, stream_layout, ziplist, zipmap
 from cluster.persistence.added_types import read_added
 from cluster.persistence.rdb_cursor import UNREADABLE, Cursor, ShortRead, parse_double
@@ -117,6 +118,9 @@ def _append(elements: ListValue, cursor: Cursor, portions: _Portions, complaint:
 
 
 def _append_blob(elements: ListValue, blob: bytes, cursor: Cursor, portions: _Portions, complaint: str) -> None:
+    if portions is listpack.portions and (nodes := packed_nodes(blob)):
+        elements.push_nodes(nodes)
+        return
     try:
         for portion in portions(blob):
             elements.push_right(portion)
@@ -200,8 +204,7 @@ def _table(count: int, cursor: Cursor, *, has_texts: bool) -> MemberTable[Any]:
     """Read ``count`` members or fields directly into a table, without another copy of them."""
     _check_claim(count, cursor)
     table = MEMBER_TABLE(has_texts)
-    for _ in range(count):
-        table.set(cursor.string(), cursor.string() if has_texts else None)
+    cursor.read_members(table.set, count, has_texts)
     if len(table) != count:
         raise cursor.error("Duplicate hash fields detected" if has_texts else "Duplicate set members detected")
     return table

@@ -299,6 +299,7 @@ class KeyspaceSink(RdbSink):
         if settings is not None:
             self.packing_limits = packing_limits(settings)
             self.settings = settings
+        self.uses = []
         self.databases = keyspace.databases
         self.allow_duplicates = allow_duplicates
         """True if keys in the file may replace existing ones (DEBUG RELOAD NOFLUSH)."""
@@ -324,6 +325,9 @@ class KeyspaceSink(RdbSink):
         if duplicate is not None:
             name = duplicate.decode("utf-8", "backslashreplace")
             raise RdbError(f"RDB has duplicated key '{name}' in DB {database}")
+        if self.uses:
+            self.databases[database].set_uses(self.uses)
+            self.uses = []
 
     def expired(self, database: int, key: bytes) -> None:
         if self._on_expired is not None:

@@ -1,14 +1,18 @@
-"""Tests of list_nodes.c: it writes a stored list as the reference in snapshots.py does."""
+"""Tests of list_nodes.c: it writes and reads a stored list as the Python build does."""
 
 from __future__ import annotations
 
 import marshal
 import random
+from itertools import islice
 from typing import Any
 
 import pytest
 
 from cluster.keyspace.lists import ListValue
+from cluster.native.listpack_entries import encode_listpack
+from cluster.persistence import listpack
+from cluster.persistence.dump_payload import dump, restore
 from cluster.persistence.rdb_layouts import list_layout
 from tests.persistence.kernel import compiled_kernel, with_kernel
 
@@ -34,3 +38,34 @@ def test_wrong_pieces_are_refused(piece: Any) -> None:
         compiled_kernel().list_node([piece])
     with pytest.raises(TypeError):
         compiled_kernel().list_bounds([piece], 4096, 0)
+
+
+TEXTS = [b"", b"7", b"-70000", b"007", b"text", b"%d" % -(2**63), bytes(64), bytes(130)]
+
+
+@pytest.mark.parametrize("count", [64, 128, 129, 1000])
+def test_a_listpack_becomes_the_nodes_that_marshal_writes(count: int) -> None:
+    texts = random.Random(count).choices(TEXTS, k=count)
+    nodes = compiled_kernel().packed_nodes(encode_listpack(texts))
+    remaining = iter(texts)
+    assert nodes == [(marshal.dumps(list(islice(remaining, size)), 2), size) for _node, size in nodes]
+    assert next(remaining, None) is None and all(64 <= size <= 128 for _node, size in nodes)
+
+
+def test_a_damaged_listpack_gives_no_nodes() -> None:
+    intact = encode_listpack(TEXTS * 9)
+    for place in range(len(intact)):
+        assert compiled_kernel().packed_nodes(intact[:place]) is None
+        for byte in (0, 0xBF, 0xEF, 0xF0, 0xFF):
+            damaged = intact[:place] + bytes((byte,)) + intact[place + 1 :]
+            if nodes := compiled_kernel().packed_nodes(damaged):
+                assert marshal.loads(nodes[0][0]) == listpack.decode(damaged)
+
+
+def test_a_restored_list_has_packed_nodes_between_other_ones() -> None:
+    texts = [*TEXTS * 90, *[bytes(3000)] * 7, *TEXTS * 90, b"last"]
+    with with_kernel():
+        value = restore(dump(ListValue.of(texts)))
+    assert (list(value), value.slice(700, 800)) == (texts, texts[700:800])
+    assert [value.pop_right() for _ in range(len(value))] == texts[::-1]
+    assert value.memory_bytes(0) == ListValue().memory_bytes(0)

@@ -35,7 +35,15 @@ CHOSEN = {
     lzf: ("compress", "decompress"),
     listpack_entries: ("encode_listpack", "read_entries"),
     rdb_strings: ("encode_strings", "encode_members"),
-    snapshots: ("read_keys", "cut_entries", "list_bounds", "list_node", "pack_entries", "unpack_entries"),
+    snapshots: (
+        "read_keys",
+        "cut_entries",
+        "list_bounds",
+        "list_node",
+        "packed_nodes",
+        "pack_entries",
+        "unpack_entries",
+    ),
 }
 """The functions that are chosen at import, by their module."""
 

@@ -10,9 +10,13 @@ from hiredis import Reader
 
 from cluster.keyspace import values
 from cluster.keyspace.keyspace import Keyspace
+from cluster.keyspace.packed import packing_limits, unpack
 from cluster.native import snapshots
 from cluster.native.listpack_entries import encode_listpack
+from cluster.native.rdb_strings import encode_length, encode_strings
+from cluster.native.table import PackedValue
 from cluster.persistence import aof_base_writer, rdb_reader, rdb_writer
+from cluster.persistence.dump_payload import dump
 from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy, Progress, RdbParser
 from cluster.persistence.snapshot import KeyspaceSink, SnapshotOptions, write_snapshot
@@ -74,6 +78,44 @@ def test_it_loads_the_same_values(keyspace: Keyspace, compress: bool) -> None:
                 assert other.expire_at(key) == database.expire_at(key)
         assert found.digest() == expected.digest()
         assert snapshot(found, plain) == written
+
+
+@pytest.mark.parametrize("idle_s", [7, 70_000, 2**64 - 1])
+def test_it_reads_the_last_use_of_keys_in_a_run(idle_s: int) -> None:
+    idle = b"\xf8" + encode_length(idle_s) + b"\0" + stored(b"idle") + stored(b"v")
+    counted = b"\xfc" + (2**50).to_bytes(8, "little") + b"\xf9\xc8\0" + stored(b"counted") + stored(b"v")
+    uses: list[object] = []
+    keys, _end = compiled_kernel().read_keys(idle + counted + idle[:-1], 0, 9, None, uses)
+    assert keys == [(b"idle", b"v", None), (b"counted", b"v", 2**50)]
+    assert uses == [(b"idle", idle_s, None), (b"counted", None, 200)]
+    assert compiled_kernel().read_keys(idle, 0, 9, None) == ([], 0)
+    with with_kernel():
+        database = loaded(rdb(b"\0" + stored(b"first") + stored(b"v") + idle + counted)).databases[0]
+    assert database.idle_ms(b"idle") == min(idle_s * 1000, (2**31 - 1) * 100) and not database.idle_ms(b"counted")
+
+
+@pytest.mark.parametrize(
+    ("texts", "is_packed"),
+    [
+        ([b"a", bytes(65), b"7", b"8"], True),
+        ([b"a", bytes(64)], False),
+        ([b"a", bytes(65), b"a", b"again"], False),
+        ([b"a", bytes(5000), b"b", bytes(5000)], False),
+    ],
+)
+def test_it_packs_a_small_hash_with_a_long_text(texts: list[bytes], is_packed: bool) -> None:
+    entry = b"\4\1k%c%b" % (len(texts) // 2, encode_strings(texts, True))
+    read, limits = compiled_kernel().read_keys, packing_limits(Settings())
+    found = [compiled_kernel().unpack_entries(value) for _key, value, _at_ms in read(entry, 0, 1, limits)[0]]
+    assert found == ([texts] if is_packed else [])
+    assert not any(read(entry[:end], 0, 1, limits)[0] for end in range(len(entry)))
+
+
+def test_a_packed_value_has_the_payload_of_the_unpacked_one(keyspace: Keyspace) -> None:
+    with with_kernel():
+        stored_values = [value for _key, value in loaded(snapshot(keyspace, SnapshotOptions())).databases[0].items()]
+        packed = [value for value in stored_values if type(value) is PackedValue]
+        assert packed and [dump(value) for value in packed] == [dump(unpack(value)) for value in packed]
 
 
 def contents(keyspace: Keyspace) -> list[list[bytes]]:
