@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable
 
@@ -32,6 +33,7 @@ def measure(scale: float, progress: Progress) -> Section:
     """Fill one server of each kind, and run all operations on it."""
     keys = int(KEYS * scale)
     costs: dict[tuple[str, Kind], Cost] = {}
+    logged: dict[Kind, float] = {}
     for kind in ORDER:
         with KINDS[kind]() as server:
             fill(server, keys)
@@ -39,10 +41,14 @@ def measure(scale: float, progress: Progress) -> Section:
             for name, run in OPERATIONS.items():
                 cost = costs[name, kind] = run(server)
                 progress(f"{kind}: {name}: {cost.seconds:.2f} s, {cost.peak_bytes / MEGABYTE:.0f} MB")
+            logged[kind] = float(re.findall(r"DB loaded from disk: ([\d.]+)", server.log_text())[-1])
     return Section(
         command="a node without other clients",
         unit="s",
-        rows=[row(name, costs[name, "ours"], costs[name, "real"]) for name in OPERATIONS],
+        rows=[
+            *(row(name, costs[name, "ours"], costs[name, "real"]) for name in OPERATIONS),
+            Row("load without the start of the process", [logged["ours"]], [logged["real"]]),
+        ],
         remark=(
             f"{keys:,} mixed keys: half are strings, the others hashes, lists, sets, sorted sets and streams. Memory "
             "is the server's peak minus its memory at the beginning, plus the peak of the child's own pages. For a "

@@ -64,6 +64,15 @@ SHOWN: Final = {
         ("loading them at the start", "persistence", "load at start"),
         ("copying them to a new replica", "persistence", "full synchronisation, diskless"),
     ),
+    "Large values": (
+        ("`RESTORE` of a list of {elements} elements; Valkey {Valkey} ms", "large-values", "RESTORE, list"),
+        ("the same for a stream; Valkey {Valkey} ms", "large-values", "RESTORE, stream"),
+        ("the same for a hash; Valkey {Valkey} ms", "large-values", "RESTORE, hash"),
+        ("longest wait during a `SET` of 100 MB, beside Valkey", "large-values", "wait, SET"),
+        ("the same during `RESTORE`", "large-values", "wait, RESTORE"),
+        ("the same at a replica", "large-values", "wait, replica"),
+        ("the same at the target of a whole move, with large collections", "large-values", "wait, whole move"),
+    ),
     "Failovers": (
         ("time without writes after a master is killed, cluster", "outage", "SIGKILL"),
         ("time without writes after a master shuts down (SIGTERM), cluster", "outage", "SIGTERM"),
