@@ -9,7 +9,6 @@ from cluster.commands.strings import expire_by_command
 from cluster.errors import CommandError
 from cluster.keyspace import values
 from cluster.keyspace.database import Database, Value
-from cluster.keyspace.glob import compile_glob
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.resp.encode import (
     MINUS_ONE,
@@ -26,7 +25,7 @@ from cluster.sessions.arguments import expire_time_ms, parse_int32, parse_intege
 from cluster.sessions.blocking import may_block
 from cluster.sessions.help import help_reply
 from cluster.sessions.registry import Flag, command
-from cluster.sessions.scanning import parse_cursor, parse_scan_options, scan_reply, visible_keys
+from cluster.sessions.scanning import matching_keys, parse_cursor, parse_scan_options, scan_reply, visible_keys
 from cluster.sessions.session import Session
 
 # Types and random keys ------------------------------------------------------------------------------------------------
@@ -254,10 +253,7 @@ def move(client: Session, argv: list[bytes]) -> bytes:
 
 @command("keys")
 def keys(client: Session, argv: list[bytes]) -> bytes:
-    db = client.db
-    matches = compile_glob(argv[1])
-    found = [key for key, _value in db.items() if matches(key) and not db.is_expired(key)]
-    return bulk_array(db.keyspace.hidden.visible(found))
+    return bulk_array(matching_keys(client.db, argv[1]))
 
 
 @command("scan", Flag.TOUCHES_ARBITRARY_KEYS)

@@ -5,7 +5,7 @@ literally, also when case is ignored. An unterminated class ends with the patter
 pattern and ``*``.
 
 A literal text, with or without a star at its end, is compared directly. Other patterns are compiled to a regular
-expression once.
+expression once, which sees only the names that contain the pattern's literal start and longest text.
 
 Each star becomes an atomic, lazy group, so that no pattern takes exponential time. The time is at most proportional to
 the length of the pattern multiplied by that of the name. A regular expression needs a hundred times the memory of its
@@ -37,6 +37,7 @@ class Glob:
         self._prefix = b"" if ignore_case or is_long else _literal_at(pattern, 0, ignore_case=False)
         rest = pattern[len(self._prefix) :]
         self._is_prefix = rest == b"*"
+        self._within = b"" if ignore_case or is_long else text_within(rest)
         self._match: Callable[[bytes], object] | None = None
         """The test of the whole name, if the prefix does not decide."""
         if is_long and pattern.count(b"*") > STARS_MAX and _has_too_many_stars(pattern):
@@ -51,7 +52,7 @@ class Glob:
         if not name.startswith(self._prefix):
             return False
         if self._match is not None:
-            return bool(self._match(name))
+            return self._within in name and bool(self._match(name))
         return self._is_prefix or len(name) == len(self._prefix)
 
 
@@ -81,7 +82,7 @@ def text_within(pattern: bytes) -> bytes:
 
 def is_pattern(name: bytes) -> bool:
     """Return True if CONFIG GET treats ``name`` as a pattern, not as the name of a directive."""
-    return any(special in name for special in (b"*", b"?", b"["))
+    return b"*" in name or b"?" in name or b"[" in name
 
 
 def _translate(pattern: bytes, ignore_case: bool) -> bytes:

@@ -1132,6 +1132,24 @@ static PyObject *part(Table *table, PyObject *const *args, Py_ssize_t nargs)
     return result;
 }
 
+static PyObject *keys_with(Table *table, PyObject *args)
+{
+    PyObject *text;
+    Py_ssize_t first = 0, count = 0;
+    PyObject *keys = PyArg_ParseTuple(args, "Snn", &text, &first, &count) ? PyList_New(0) : NULL;
+    for (size_t place = (size_t)first; keys && count > 0 && place < table->index.count; count--, place++) {
+        const Item *entry = ENTRIES(&table->index)[place];
+        size_t size = (size_t)PyBytes_GET_SIZE(text);
+        if (size && !memmem(entry->bytes, entry->key_size, PyBytes_AS_STRING(text), size))
+            continue;
+        PyObject *key = key_of(entry);
+        if (!key || PyList_Append(keys, key) < 0)
+            Py_CLEAR(keys);
+        Py_XDECREF(key);
+    }
+    return keys;
+}
+
 static int read_slot(const Table *table, PyObject *number)
 {
     long slot = PyLong_AsLong(number);
@@ -1340,6 +1358,7 @@ static PyMethodDef table_methods[] = {
     METHOD("part", part, METH_FASTCALL),
     METHOD("slot_size", slot_size, METH_O),
     METHOD("slot_sizes", slot_sizes, METH_O),
+    METHOD("keys_with", keys_with, METH_VARARGS),
     METHOD("slots_part", slots_part, METH_O),
     METHOD("slot_keys", slot_keys, METH_FASTCALL),
     METHOD("drain_slot", drain_slot, METH_FASTCALL),

@@ -542,6 +542,10 @@ class Table:
         """Return the values and the expiry times of ``count`` keys from a place on; fewer at the end."""
         return self._part_of(self._all_keys()[first : first + count])
 
+    def keys_with(self, text: bytes, first: int, count: int) -> list[bytes]:
+        """Return those of ``count`` keys from a place on that contain ``text``."""
+        return [key for key in self._all_keys()[first : first + count] if text in key]
+
     def slots_part(self, slots: list[int]) -> tuple[dict[bytes, Any], dict[bytes, int]]:
         """Return the values and the expiry times of all keys in these hash slots, in the order of :meth:`slot_keys`."""
         return self._part_of([key for slot in slots for key in self.slot_keys(slot, -1)])

@@ -14,7 +14,7 @@ from cluster import errors
 from cluster.errors import CommandError
 from cluster.keyspace.access.collection import Collection
 from cluster.keyspace.database import Database
-from cluster.keyspace.glob import Matcher, compile_glob
+from cluster.keyspace.glob import COMPILED_BYTES_MAX, Matcher, compile_glob, text_within
 from cluster.keyspace.strings import INT64_MIN, parse_int64
 from cluster.keyspace.values import type_name
 from cluster.native.scan_order import POSITIONS, position_of
@@ -28,6 +28,7 @@ EMPTY_SCAN: Final = array([bulk(b"0"), EMPTY_ARRAY])
 
 MOST_REPEATED_DRAWS: Final = 10_000_000
 """Limit for members that may repeat. Redis accepts up to 2**63 and runs out of memory."""
+_KEYS_AT_ONCE: Final = 4096
 _CHECKSUMS: Final = 1 << 22
 _CHECKSUM_STEP: Final = POSITIONS // _CHECKSUMS
 _MOST_PAGED: Final = 4096
@@ -149,6 +150,15 @@ def visible_keys(db: Database, keys: list[bytes], wanted_type: bytes | None) -> 
         return [key for key in keys if db.exists(key)] if db.count_expiring() else keys
     found = [(key, db.lookup_without_touch(key)) for key in keys]
     return [key for key, value in found if value is not None and type_name(value).lower() == wanted_type]
+
+
+def matching_keys(db: Database, pattern: bytes) -> list[bytes]:
+    """Return all keys that match a pattern, except expired and hidden ones."""
+    matches, text = compile_glob(pattern), text_within(pattern[:COMPILED_BYTES_MAX])
+    found: list[bytes] = []
+    for first in range(0, len(db), _KEYS_AT_ONCE):
+        found.extend(filter(matches, db.table.keys_with(text, first, _KEYS_AT_ONCE)))
+    return db.keyspace.hidden.visible([key for key in found if not db.is_expired(key)] if db.table.expiring else found)
 
 
 def scan_reply(cursor: int, texts: Iterable[bytes]) -> bytes:

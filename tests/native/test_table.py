@@ -45,6 +45,9 @@ calls = st.one_of(
     st.just(("scan", (2**64 - 1, 2**63 - 1))),
     st.tuples(st.just("scan"), st.tuples(st.integers(0, 16).map(lambda part: part << 26), st.integers(1, 20))),
     st.tuples(st.just("part"), places),
+    st.tuples(
+        st.just("keys_with"), st.tuples(st.sampled_from([b"", b"\0", b"1", b"}3", b"xx"]), *[st.integers(0, 9)] * 2)
+    ),
     st.tuples(st.just("now_ms"), times),
 )
 
