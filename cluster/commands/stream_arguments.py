@@ -12,7 +12,7 @@ from cluster import errors
 from cluster.errors import CommandError
 from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId, make_id
 from cluster.keyspace.streams import StreamValue, Trim
-from cluster.native.kernel import id_text
+from cluster.native.kernel import id_text, simple_id
 from cluster.resp.encode import bulk
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.metadata import KEY_ARGUMENT, Metadata, key_range, option
@@ -93,11 +93,10 @@ def parse_id(text: bytes, missing_sequence: int = 0) -> StreamId:
 
 def read_id(text: bytes, missing_sequence: int = 0) -> StreamId | None:
     """Parse an id as :func:`parse_id` does; return None if it is invalid."""
-    if len(text) > _ID_TEXT_BYTES_MAX:
-        return None
-    milliseconds_text, dash, sequence_text = text.partition(b"-")
-    if 0 in text:
-        milliseconds_text, dash, sequence_text = errors.quoted(text).partition(b"-")
+    entry_id = simple_id(text)
+    if entry_id is not None or len(text) > _ID_TEXT_BYTES_MAX:
+        return entry_id
+    milliseconds_text, dash, sequence_text = (errors.quoted(text) if 0 in text else text).partition(b"-")
     milliseconds = _parse_part(milliseconds_text)
     sequence = _parse_part(sequence_text) if dash else missing_sequence
     if milliseconds is None or sequence is None:

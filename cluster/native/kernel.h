@@ -39,7 +39,7 @@ extern FastFunction encode_commands;
 extern FastFunction pack_entries;
 extern Function unpack_entries;
 /* stream_nodes.c */
-extern Function id_text;
+extern Function id_text, simple_id;
 /* rdb_cutting.c: it gets a tuple of its arguments. */
 extern Function cut_entries;
 

@@ -39,6 +39,7 @@ _LENGTH_MAX: Final = 32 * 1024 - 1
 _SIMPLE_DOUBLE: Final = re.compile(rb"[+-]?(\d+\.?\d*|inf)")
 _SIMPLE_DOUBLE_MAX: Final = 64
 """The length of the longest text that ``simple_double`` accepts. No such number is too large or small for a double."""
+_SIMPLE_ID: Final = re.compile(rb"(\d{1,19})-(\d{1,19})")
 _BULK_HEADS: Final = tuple(b"$%d\r\n" % n for n in range(1024))
 crc64: Final[Callable[[bytes | bytearray | memoryview, int], int]] = crcmod.mkCrcFun(0x1AD93D23594C935A9, initCrc=0)
 """``crc64(data, crc_so_far)`` returns the checksum of RDB files; see persistence/crc64.py."""
@@ -135,6 +136,12 @@ def integer(number: int) -> bytes:
 def id_text(entry_id: int) -> bytes:
     """Format the id of a stream's entry for clients: ``ms-seq``."""
     return b"%d-%d" % (entry_id >> 64, entry_id & (1 << 64) - 1)
+
+
+def simple_id(text: bytes) -> int | None:
+    """Parse the id ``ms-seq`` with up to 19 digits in each part. Return None for other texts."""
+    found = _SIMPLE_ID.fullmatch(text)
+    return None if found is None else int(found[1]) << 64 | int(found[2])
 
 
 def format_double(value: float) -> bytes:

@@ -63,6 +63,7 @@ static PyMethodDef functions[] = {
     SEVERAL(pack_entries),
     ONE(unpack_entries),
     ONE(id_text),
+    ONE(simple_id),
     {NULL, NULL, 0, NULL},
 };
 

@@ -92,6 +92,24 @@ PyObject *id_text(PyObject *Py_UNUSED(module), PyObject *number)
     return PyBytes_FromStringAndSize((char *)text, (Py_ssize_t)put_id(text, id));
 }
 
+PyObject *simple_id(PyObject *Py_UNUSED(module), PyObject *value)
+{
+    const char *text;
+    size_t size, part = 0, digits = 0;
+    uint64_t parts[2] = {0, 0};
+    if (read_buffer(value, &text, &size) < 0)
+        return NULL;
+    for (; size; size--, text++) {
+        if (*text == '-' && digits && !part)
+            part = 1, digits = 0;
+        else if (*text >= '0' && *text <= '9' && ++digits < DIGITS_MAX)
+            parts[part] = parts[part] * 10 + (uint64_t)(*text - '0');
+        else
+            Py_RETURN_NONE;
+    }
+    return part && digits ? new_id((Id){parts[0], parts[1]}) : Py_NewRef(Py_None);
+}
+
 /* Reading ------------------------------------------------------------------------------------------------------------ */
 
 static inline int next_item(const Node *node, size_t *place, Entry *item)

@@ -109,6 +109,16 @@ def test_key_slot(compiled: ModuleType, key: bytes) -> None:
     assert compiled.key_slot(key) == kernel.key_slot(key)
 
 
+@given(st.lists(st.sampled_from([b"-", b"0", b"7", b"9" * 18, b" ", b"\0", b"\n", b"+"]), max_size=6).map(b"".join))
+@example(b"9" * 19 + b"-" + b"9" * 19)
+@example(b"9" * 20 + b"-1")
+@example(b"1-" + b"9" * 20)
+@example(b"1-2-3")
+@example(b"1-")
+def test_simple_id(compiled: ModuleType, text: bytes) -> None:
+    assert compiled.simple_id(text) == kernel.simple_id(text)
+
+
 def test_names_of_commands_are_shared(compiled: ModuleType) -> None:
     names = [b"GET", b"SET"]
     for shared in (names, [b"XADD"], names):
