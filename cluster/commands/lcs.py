@@ -12,9 +12,7 @@ Units: bytes; ranges are inclusive, from 0.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
-import attrs
+from typing import Final
 
 from cluster import errors
 from cluster.errors import CommandError
@@ -24,21 +22,22 @@ from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
 
-_CELL_BYTES = 4
+_CELL_BYTES: Final = 4
 """Cell size of Redis's table. Requests whose table would be too large are refused."""
-_UINT32_MAX = 2**32 - 1
+_UINT32_MAX: Final = 2**32 - 1
+_SHORT_BYTES: Final = 256
+"""The masks of a string up to this length are built bit by bit. That takes quadratic time."""
 
 
-@attrs.frozen
 class Match:
     """A range of equal bytes in both strings."""
 
-    first_start: int
-    second_start: int
-    length: int
+    def __init__(self, first_start: int, second_start: int, length: int) -> None:
+        self.first_start = first_start
+        self.second_start = second_start
+        self.length = length
 
 
-@attrs.define
 class _Options:
     index: bool = False
     only_length: bool = False
@@ -57,11 +56,10 @@ def lcs(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(b"ERR String too long for LCS")
     if (len(first) + 1) * (len(second) + 1) * _CELL_BYTES > client.server.settings.proto_max_bulk_len:
         raise CommandError(b"ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
+    rows = _rows(first, second)
     if options.only_length:
-        *_, last_row = _rows(first, second)
-        return integer(last_row.bit_count())
-    rows = list(_rows(first, second))
-    matches = list(_walk_back(first, second, rows))
+        return integer(rows[-1].bit_count())
+    matches = _walk_back(first, second, rows)
     if not options.index:
         return bulk(b"".join(first[m.first_start : m.first_start + m.length] for m in reversed(matches)))
     shown = [_encode_match(match, options) for match in matches if match.length >= options.least_length]
@@ -97,20 +95,26 @@ def _parse_options(words: list[bytes]) -> _Options:
     return options
 
 
-def _rows(first: bytes, second: bytes) -> Iterator[int]:
+def _rows(first: bytes, second: bytes) -> list[int]:
     """Compute a row of the table for each prefix of ``first``, beginning with the empty one.
 
     Bit j of a row is set if the longest common subsequence with the first j + 1 bytes of ``second`` is longer than with
     the first j bytes. The number of set bits is therefore the length of the whole subsequence.
     """
     every = (1 << len(second)) - 1
-    places = {byte: _places(byte, second) for byte in set(first) & set(second)}
+    places: dict[int, int] = {}
+    if len(second) > _SHORT_BYTES:
+        places = {byte: _places(byte, second) for byte in set(first) & set(second)}
+    else:
+        for column in range(len(second)):
+            places[second[column]] = places.get(second[column], 0) | 1 << column
     flat = every  # Columns in which the length does not grow.
-    yield 0
+    rows = [0]
     for byte in first:
         here = flat & places.get(byte, 0)
         flat = ((flat + here) | (flat - here)) & every
-        yield every ^ flat
+        rows.append(every ^ flat)
+    return rows
 
 
 def _places(byte: int, text: bytes) -> int:
@@ -120,10 +124,11 @@ def _places(byte: int, text: bytes) -> int:
     return int(text[::-1].translate(marks), 2)
 
 
-def _walk_back(first: bytes, second: bytes, rows: list[int]) -> Iterator[Match]:
+def _walk_back(first: bytes, second: bytes, rows: list[int]) -> list[Match]:
     """Find the matching ranges, the last one first."""
     i, j = len(first), len(second)
     length = 0
+    matches = []
     while i > 0 and j > 0:
         if first[i - 1] == second[j - 1]:
             i -= 1
@@ -131,7 +136,7 @@ def _walk_back(first: bytes, second: bytes, rows: list[int]) -> Iterator[Match]:
             length += 1
             continue
         if length:
-            yield Match(i, j, length)
+            matches.append(Match(i, j, length))
             length = 0
         # If the length grows in this column, only the row above has the same length here.
         if rows[i] >> (j - 1) & 1:
@@ -139,7 +144,8 @@ def _walk_back(first: bytes, second: bytes, rows: list[int]) -> Iterator[Match]:
         else:
             j -= 1
     if length:
-        yield Match(i, j, length)
+        matches.append(Match(i, j, length))
+    return matches
 
 
 def _encode_match(match: Match, options: _Options) -> bytes:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
-from cluster.commands.lcs import Match, _rows, _walk_back
+from cluster.commands.lcs import _SHORT_BYTES, Match, _rows, _walk_back
 from tests.support.servers import OurNode
 from tests.support.wire import ReplyError
 
@@ -49,6 +49,7 @@ def matches_by_table(first: bytes, second: bytes) -> list[Match]:
 
 
 @given(TEXTS, TEXTS)
+@example(b"abcab", b"c" * _SHORT_BYTES + b"ab")
 def test_rows_count_as_the_table_does(first: bytes, second: bytes) -> None:
     table = table_of(first, second)
     for row, bits in zip(table, _rows(first, second), strict=True):
@@ -57,7 +58,8 @@ def test_rows_count_as_the_table_does(first: bytes, second: bytes) -> None:
 
 @given(TEXTS, TEXTS)
 def test_the_way_back_is_the_one_through_the_table(first: bytes, second: bytes) -> None:
-    assert list(_walk_back(first, second, list(_rows(first, second)))) == matches_by_table(first, second)
+    found = _walk_back(first, second, _rows(first, second))
+    assert list(map(vars, found)) == list(map(vars, matches_by_table(first, second)))
 
 
 @pytest.mark.parametrize(
