@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
+from itertools import filterfalse
 from typing import Final
 
 from cluster import errors
@@ -147,15 +148,14 @@ def _select(client: Session, arguments: list[bytes]) -> list[Session]:
             tests[name] = parse(client, name, words.popleft())
         else:
             raise CommandError(errors.SYNTAX)
-    return [
-        session
-        for session in client.server.sessions.by_id.values()
-        if all(test(session) != name.startswith(_NOT) for name, test in tests.items())
-    ]
+    sessions: list[Session] = list(client.server.sessions.by_id.values())
+    for name, test in tests.items():
+        sessions = list((filterfalse if name.startswith(_NOT) else filter)(test, sessions))
+    return sessions
 
 
 def _describe_all(client: Session, sessions: Iterable[Session]) -> bytes:
-    lines = "".join(client.server.sessions.describe(session) + "\n" for session in sessions)
+    lines = "\n".join([*map(client.server.sessions.describe, sessions), ""])
     return client.encoder.verbatim(encode_text(lines))
 
 

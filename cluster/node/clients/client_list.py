@@ -9,47 +9,42 @@ Units: bytes, whole seconds.
 
 from __future__ import annotations
 
-import socket
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from cluster.node.memory.client_eviction import ClientUsage
 from cluster.sessions.channels import Kind
-from cluster.settings import decode_text
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
 
-_REPLY_CHUNK_BYTES = 16 * 1024
+_REPLY_CHUNK_BYTES: Final = 16 * 1024
 """The size of the static reply buffer in Redis; output beyond it goes to the reply list (PROTO_REPLY_CHUNK_BYTES)."""
-_REPLY_CHUNK_BYTES_MIN = 1024
-_QUERY_BUFFER_BYTES = 16 * 1024
-_BUFFER_KEPT_MS = 2000
+_REPLY_CHUNK_BYTES_MIN: Final = 1024
+_QUERY_BUFFER_BYTES: Final = 16 * 1024
+_BUFFER_KEPT_MS: Final = 2000
 
 
 def flags_of(client: Client) -> str:
     """Return the letters of the ``flags`` field, N for none."""
-    letters = "".join(
-        letter
-        for letter, holds in (
-            ("O", client.is_monitor),
-            ("S", client.replica is not None and not client.is_monitor),
-            ("M", client.is_master_link),
-            ("P", client.subscriptions is not None),
-            ("x", client.transaction is not None or client.executing is not None),
-            ("b", client.is_blocked()),
-            ("t", client.tracking is not None),
-            ("R", client.tracking is not None and client.tracking.is_broken),
-            ("B", client.tracking is not None and client.tracking.is_broadcast),
-            ("d", client.watch_broken),
-            ("c", client.close_after_reply),
-            ("u", client.blocked is not None and not client.is_blocked()),
-            ("U", client.sock.family == socket.AF_UNIX),
-            ("r", client.readonly),
-            ("e", client.no_evict),
-            ("T", client.no_touch and client.server.settings.dialect.has_client_fields_of_7_4),
-            ("I", client.is_import_source),
-        )
-        if holds
+    tracking, is_blocked = client.tracking, client.is_blocked()
+    letters = (
+        f"{'O' if client.is_monitor else ''}"
+        f"{'S' if client.replica is not None and not client.is_monitor else ''}"
+        f"{'M' if client.is_master_link else ''}"
+        f"{'P' if client.subscriptions is not None else ''}"
+        f"{'x' if client.transaction is not None or client.executing is not None else ''}"
+        f"{'b' if is_blocked else ''}"
+        f"{'t' if tracking is not None else ''}"
+        f"{'R' if tracking is not None and tracking.is_broken else ''}"
+        f"{'B' if tracking is not None and tracking.is_broadcast else ''}"
+        f"{'d' if client.watch_broken else ''}"
+        f"{'c' if client.close_after_reply else ''}"
+        f"{'u' if client.blocked is not None and not is_blocked else ''}"
+        f"{'U' if client.is_unix else ''}"
+        f"{'r' if client.readonly else ''}"
+        f"{'e' if client.no_evict else ''}"
+        f"{'T' if client.no_touch and client.server.settings.dialect.has_client_fields_of_7_4 else ''}"
+        f"{'I' if client.is_import_source else ''}"
     )
     return letters or "N"
 
@@ -61,9 +56,9 @@ def describe(client: Client, now_ms: int) -> str:
     usage = ClientUsage(client)
     idle_ms = now_ms - client.last_active_ms
     free_bytes = max(_QUERY_BUFFER_BYTES, client.large_value_bytes) if idle_ms <= _BUFFER_KEPT_MS else 0
-    settings = client.server.settings
-    capabilities = f" capa={'r' if client.follows_redirects else ''}" if settings.dialect.has_client_capa else ""
-    watched = f" watch={len(client.watching)}" if settings.dialect.has_client_fields_of_7_4 else ""
+    dialect = client.server.settings.dialect
+    capabilities = f" capa={'r' if client.follows_redirects else ''}" if dialect.has_client_capa else ""
+    watched = f" watch={len(client.watching)}" if dialect.has_client_fields_of_7_4 else ""
     line = (
         f"id={client.id} addr={client.address} laddr={client.local_address} fd={client.fd}"
         f" name={client.name.decode('latin-1')} age={(now_ms - client.created_ms) // 1000}"
@@ -74,11 +69,11 @@ def describe(client: Client, now_ms: int) -> str:
         f" oll={len(client.unsent) + bool(usage.stream)} omem={client.unsent_bytes + usage.stream}"
         f" tot-mem={usage.total}"
         f" events={'rw' if client.wants_write else 'r'} cmd={client.last_command.decode('latin-1')}"
-        f" user={decode_text(client.user.name)} redir={redirect_id} resp={client.encoder.version}"
+        f" user={client.user.name.decode('utf-8', 'surrogateescape')} redir={redirect_id} resp={client.encoder.version}"
     )
-    if client.lib_name or client.lib_version or settings.dialect.has_client_fields_of_7_4:
+    if client.lib_name or client.lib_version or dialect.has_client_fields_of_7_4:
         line += f" lib-name={client.lib_name.decode('latin-1')} lib-ver={client.lib_version.decode('latin-1')}"
-    return line + settings.dialect.last_client_fields.format(client)
+    return line + dialect.last_client_fields.format(client) if dialect.last_client_fields else line
 
 
 def _reply_buffer_bytes(client: Client, idle_ms: int) -> int:
@@ -88,5 +83,6 @@ def _reply_buffer_bytes(client: Client, idle_ms: int) -> int:
 
 def _subscription_counts(client: Client) -> str:
     held = client.subscriptions
-    counts = [0 if held is None else held.count(kind) for kind in (Kind.CHANNEL, Kind.PATTERN, Kind.SHARD)]
-    return " sub={} psub={} ssub={}".format(*counts)
+    if held is None:
+        return " sub=0 psub=0 ssub=0"
+    return f" sub={held.count(Kind.CHANNEL)} psub={held.count(Kind.PATTERN)} ssub={held.count(Kind.SHARD)}"

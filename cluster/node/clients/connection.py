@@ -32,6 +32,7 @@ class Client(Session):
         "held_bytes",
         "is_passed_on",
         "is_set_aside",
+        "is_unix",
         "large_value_bytes",
         "parser",
         "passing_node_id",
@@ -50,6 +51,7 @@ class Client(Session):
         super().__init__(server, session_id)
         self.sock = sock
         self.fd = sock.fileno()
+        self.is_unix = sock.family == socket.AF_UNIX
         self.encryption: TlsStream | None = sock.stream if isinstance(sock, TlsSocket) else None
         self.uses_tls = self.must_queue_output = self.encryption is not None
         self.parser: FastParser = FastParser(limits)
@@ -80,7 +82,7 @@ class Client(Session):
     def is_local(self) -> bool:
         if self.is_passed_on:
             return False
-        return self.sock.family == socket.AF_UNIX or self.address.startswith(("127.", "[::1]"))
+        return self.is_unix or self.address.startswith(("127.", "[::1]"))
 
     def is_shown_replica(self) -> bool:
         return self.is_passed_on and self.server.settings.cluster_plain_replica_role == "replica"
