@@ -49,13 +49,16 @@ def config_set(client: Session, argv: list[bytes]) -> bytes | None:
     if len(argv) % 2:
         client.redact_after(argv, *(word.lower() for word in argv[2:] if server.config.is_sensitive(word)))
         raise CommandError(errors.SYNTAX)
-    client.redact(argv, *(index + 1 for index in range(2, len(argv), 2) if server.config.is_sensitive(argv[index])))
+    pairs: list[tuple[bytes, bytes]] = []
+    for index in range(2, len(argv), 2):
+        pairs.append((argv[index], argv[index + 1]))
+        if server.config.is_sensitive(argv[index]):
+            client.redact(argv, index + 1)
     client.redact_after(argv, b"cluster-token")  # Without quotes, further tokens stand in the place of names.
-    pairs = list(zip(argv[2::2], argv[3::2], strict=True))
     loading = server.loader.progress is not None  # True also while the old data set is served.
     old_password = server.settings.requirepass
-    server.config.set(pairs, is_local_client=client.is_local(), loading=loading)
-    server.conditions.refresh()
+    if server.config.set(pairs, is_local_client=client.is_local(), loading=loading):
+        server.conditions.refresh()
     server.shard.config_was_set(client, argv)
     if server.access.are_shared and any(name.lower() == b"requirepass" for name, _value in pairs):
         default = server.acl.default_with_password(os.fsencode(server.settings.requirepass))

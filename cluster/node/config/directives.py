@@ -46,19 +46,22 @@ from cluster.node.config.value_types import (
 )
 
 
-class Flag(enum.IntFlag):
-    """The restrictions on a directive. Without a flag, CONFIG SET may change it at any time."""
+class Flag:
+    """The restrictions on a directive. Without a flag, CONFIG SET may change it at any time.
 
-    NONE = 0
-    IMMUTABLE = 1  # Can only be set at the start.
-    SENSITIVE = 2  # Its value is not shown in logs, MONITOR and SLOWLOG.
-    HIDDEN = 4  # CONFIG GET shows it only by its full name.
-    PROTECTED = 8  # CONFIG SET needs enable-protected-configs.
-    DENY_LOADING = 16  # CONFIG SET refuses it while a data set is being loaded.
-    VOLATILE = 32  # Setting the same value again counts as a change: the file it names may have changed.
-    OWN = 64  # Unknown to Redis. CONFIG REWRITE leaves it out at its default, so that Redis can read the file.
-    ASKED_BY_TOOLS = 128  # CONFIG GET shows it by its full name in every dialect.
-    SET_FOR_TOOLS = 256  # CONFIG SET takes it in every dialect, except with strict-compatibility.
+    They are bare numbers, because testing a member of an enum is slow.
+    """
+
+    NONE: Final = 0
+    IMMUTABLE: Final = 1  # Can only be set at the start.
+    SENSITIVE: Final = 2  # Its value is not shown in logs, MONITOR and SLOWLOG.
+    HIDDEN: Final = 4  # CONFIG GET shows it only by its full name.
+    PROTECTED: Final = 8  # CONFIG SET needs enable-protected-configs.
+    DENY_LOADING: Final = 16  # CONFIG SET refuses it while a data set is being loaded.
+    VOLATILE: Final = 32  # Setting the same value again counts as a change: the file it names may have changed.
+    OWN: Final = 64  # Unknown to Redis. CONFIG REWRITE leaves it out at its default, so that Redis can read the file.
+    ASKED_BY_TOOLS: Final = 128  # CONFIG GET shows it by its full name in every dialect.
+    SET_FOR_TOOLS: Final = 256  # CONFIG SET takes it in every dialect, except with strict-compatibility.
 
 
 class Effect(enum.Enum):
@@ -75,7 +78,7 @@ class Directive:
 
     name: str
     kind: Kind
-    flags: Flag
+    flags: int
     effect: Effect
     alias: str
     """The old name, or "". CONFIG GET lists both names."""
@@ -101,7 +104,7 @@ _NO_DEFRAG = (
 def _row(
     name: str,
     kind: Kind,
-    flags: Flag = NONE,
+    flags: int = NONE,
     effect: Effect = WORKS,
     alias: str = "",
     *,

@@ -12,8 +12,10 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Sequence
+from functools import cache
 from typing import Any, Final
 
+from cluster.dialects.table import DIALECTS
 from cluster.errors import LOADING, CommandError, ConfigError, reason_of
 from cluster.keyspace.glob import compile_glob, is_pattern
 from cluster.machine import MACHINE
@@ -242,14 +244,6 @@ class Config:
 
     # --- One value ----------------------------------------------------------------------------------------------------
 
-    def _known(self, name: bytes) -> Directive | None:
-        """Return the row of a name in lower case, if the dialect has it."""
-        row = BY_NAME.get(name)
-        if row is None:
-            return None
-        known = LATER_NAMES[name][1] if name in LATER_NAMES else row.known
-        return row if self.settings.compatible_with in known else None
-
     def _offered(self, name: bytes) -> Directive | None:
         """Return the row of a name in lower case that CONFIG SET takes although the dialect lacks it."""
         row = BY_NAME.get(name)
@@ -293,21 +287,21 @@ class Config:
 
     def get(self, patterns: Sequence[bytes]) -> list[tuple[bytes, bytes]]:
         """Return name and value of each directive whose name, or old name, matches one of the patterns."""
-        found: dict[bytes, tuple[bytes, Directive]] = {}
+        dialect = self.settings.compatible_with
+        found: dict[bytes, tuple[bytes, bytes]] = {}
         for pattern in patterns:
+            lower = pattern.lower()
             if not is_pattern(pattern):
-                row = BY_NAME.get(pattern.lower())
-                if row is not None and (row.flags & Flag.ASKED_BY_TOOLS or self._known(pattern.lower())):
-                    # The reply repeats the client's spelling.
-                    found.setdefault(pattern.lower(), (pattern, row))
+                row = BY_NAME.get(lower)
+                if row is not None and (row.flags & Flag.ASKED_BY_TOOLS or lower in _known(dialect)):
+                    found.setdefault(lower, (pattern, self._shown(row)))  # The reply repeats the client's spelling.
                 continue
-            matches = compile_glob(pattern, ignore_case=True)
-            for name, row in BY_NAME.items():
-                is_hidden = row.flags & Flag.HIDDEN or row.name == self.settings.dialect.hidden_directive
-                if not is_hidden and name not in found and self._known(name) and matches(name):
-                    found[name] = name, row
-        pairs = [(name, self._shown(row)) for name, row in found.values()]
-        return sorted(pairs) if self.settings.dialect.config_get_sorts else pairs
+            # The names are in lower case. Only a class needs the slower match that ignores case.
+            matches = compile_glob(pattern, ignore_case=True) if b"[" in pattern else compile_glob(lower)
+            for name in filter(matches, _listed(dialect)):
+                if name not in found:
+                    found[name] = name, self._shown(BY_NAME[name])
+        return sorted(found.values()) if self.settings.dialect.config_get_sorts else list(found.values())
 
     def _shown(self, row: Directive) -> bytes:
         """Return a value for CONFIG GET. Tools ask cluster-databases for the databases in which to look for keys."""
@@ -331,22 +325,24 @@ class Config:
         row = BY_NAME.get(name.lower())
         return is_secret(name) if row is None else bool(row.flags & Flag.SENSITIVE)
 
-    def set(self, pairs: Sequence[tuple[bytes, bytes]], *, is_local_client: bool = True, loading: bool = False) -> None:
-        """Change directives, all or none. Raises CommandError with the reply."""
-        rows = self._settable(pairs, is_local_client, loading)
-        before = {row: getattr(self.settings, row.attribute) for row in rows}
+    def set(self, pairs: Sequence[tuple[bytes, bytes]], *, is_local_client: bool = True, loading: bool = False) -> bool:
+        """Change directives, all or none; return False if all had these values. Raises CommandError with the reply."""
+        before: dict[Directive, Any] = {}
         changed: list[tuple[bytes, Directive]] = []
-        for (name, value), row in zip(pairs, rows, strict=True):
+        for name, (row, value) in self._settable(pairs, is_local_client, loading).items():
             old = getattr(self.settings, row.attribute)
+            before.setdefault(row, old)
             try:
                 self._assign(row, _split_value(value) if row.kind.takes_many else [value])
             except ConfigError as refusal:
                 self._put_back(before)
-                raise _refused(name.lower(), str(refusal)) from None
+                raise _refused(name, str(refusal)) from None
             if row.flags & Flag.VOLATILE or getattr(self.settings, row.attribute) != old:
-                changed.append((name.lower(), row))
-        self._tell(changed, before)
+                changed.append((name, row))
+        if changed:
+            self._tell(changed, before)
         self._at_next_start = before | self._at_next_start
+        return bool(changed)
 
     def note(self, name: str, value: object) -> None:
         """Set a directive to a value that an engine has chosen. No listener is called."""
@@ -370,14 +366,16 @@ class Config:
         last = next((words for words in reversed(lines) if words[0] in (b"appendonly", b"include")), [b""])
         return last[-1].lower() == b"yes" if last[0] == b"appendonly" else None
 
-    def _settable(self, pairs: Sequence[tuple[bytes, bytes]], is_local_client: bool, loading: bool) -> list[Directive]:
-        """Return the rows of the pairs, in order. Raises CommandError for the first that may not be set."""
+    def _settable(
+        self, pairs: Sequence[tuple[bytes, bytes]], is_local_client: bool, loading: bool
+    ) -> dict[bytes, tuple[Directive, bytes]]:
+        """Return row and value by the name in lower case. Raises CommandError for the first that may not be set."""
         permission = self.settings.enable_protected_configs
         may_set_protected = permission == "yes" or (permission == "local" and is_local_client)
-        rows = []
-        seen: set[bytes] = set()
-        for name, _ in pairs:
-            row = self._known(name.lower()) or self._offered(name.lower())
+        seen: dict[bytes, tuple[Directive, bytes]] = {}
+        for name, value in pairs:
+            lower = name.lower()
+            row = _known(self.settings.compatible_with).get(lower) or self._offered(lower)
             if row is None:
                 if b"cluster-token" in seen:  # The name may be a token, which no reply shows.
                     raise _refused(b"cluster-token", 'an unknown option follows. Two tokens need quotes: "NEW OLD"')
@@ -389,11 +387,10 @@ class Config:
                 raise _refused(name, "can't set protected config")
             if loading and row.flags & Flag.DENY_LOADING:
                 raise CommandError(LOADING)
-            if name.lower() in seen:
+            if lower in seen:
                 raise _refused(name, "duplicate parameter")
-            seen.add(name.lower())
-            rows.append(row)
-        return rows
+            seen[lower] = row, value
+        return seen
 
     def _tell(self, changed: Sequence[tuple[bytes, Directive]], before: dict[Directive, Any]) -> None:
         """Call the listeners of the changed directives; undo all changes if one refuses."""
@@ -483,6 +480,20 @@ _FILE_DIRECTIVES: Final[dict[bytes, tuple[range, Callable[[Config, list[bytes]],
     b"loadmodule": (range(1, 1 << 31), Config._queue_module),
 }
 """Directives that are valid in files only: the possible numbers of arguments, and the method that applies them."""
+
+
+@cache
+def _known(dialect: str) -> dict[bytes, Directive]:
+    """Return the rows by the names that a dialect has."""
+    later = {name: known for name, (_former, known) in LATER_NAMES.items()}
+    return {name: row for name, row in BY_NAME.items() if dialect in later.get(name, row.known)}
+
+
+@cache
+def _listed(dialect: str) -> list[bytes]:
+    """Return the names that a pattern of CONFIG GET can find in a dialect."""
+    hidden = DIALECTS[dialect].hidden_directive
+    return [name for name, row in _known(dialect).items() if not row.flags & Flag.HIDDEN and row.name != hidden]
 
 
 def _working_directory() -> str:

@@ -186,10 +186,10 @@ class Number(Kind):
                 value, expected = lenient_integer(text, 8), "argument couldn't be parsed as an octal number"
         if value is None:
             raise ConfigError(expected)
-        return value & ULONG_MAX if self.unsigned else signed(value)
+        return value if 0 <= value <= LONG_MAX else value & ULONG_MAX if self.unsigned else signed(value)
 
     def _check_bounds(self, value: int) -> None:
-        if self.notation is Notation.MEMORY_OR_PERCENT and value < 0:
+        if value < 0 and self.notation is Notation.MEMORY_OR_PERCENT:
             if value < self.lower:
                 raise ConfigError(f"percentage argument must be less or equal to {-self.lower}")
         elif not self.lower <= value <= self.upper:
@@ -199,7 +199,7 @@ class Number(Kind):
     def show(self, value: int) -> bytes:
         if self.notation is Notation.OCTAL:
             return b"%o" % value
-        if self.notation is Notation.MEMORY_OR_PERCENT and value < 0:
+        if value < 0 and self.notation is Notation.MEMORY_OR_PERCENT:
             return b"%d%%" % -value
         return b"%d" % value
 
