@@ -15,6 +15,7 @@ Rules for the compiled modules:
 * ``cached_property`` caches nothing there.
 * Two ``except`` clauses of a function bind one name only if they catch the same class.
 * No constant expression gives a number of thousands of digits, because mypyc writes it out.
+* The annotations of an attrs class name no import under ``TYPE_CHECKING``.
 * Fields hold what their annotations say. attrs' ``field`` therefore stays out of these modules.
 * mypyc takes a field for None after ``x.field = None``, although a call in between may have set it. Reading the field
   then raises TypeError ("None object expected"), in the compiled build only. Put such a reset into a method of its own,
@@ -53,7 +54,14 @@ COMPILED = {
         "cluster/node/monitoring/info.py",
         "cluster/replication/info.py",
     ],
-    "commands": ["cluster/commands/*.py"],
+    "commands": [
+        "cluster/commands/*.py",
+        # Monitors and client libraries send these all the time.
+        "cluster/commands/management/cluster_reports.py",
+        "cluster/commands/management/introspection.py",
+        "cluster/commands/management/memory.py",
+        "cluster/commands/management/server.py",
+    ],
     "values": ["cluster/keyspace/*.py", "cluster/keyspace/access/*.py"],
     "sessions": ["cluster/acl/*.py", "cluster/resp/*.py", "cluster/sessions/*.py"],
     "streams": [

@@ -9,7 +9,8 @@ Units       Unix ms.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, NamedTuple, TypeVar
+from dataclasses import dataclass
+from typing import Final, TypeVar
 
 from cluster.commands.field_arguments import UNITS, FieldRequest, Grammar, ValkeyGrammar, with_fields_last
 from cluster.commands.keys import expire_condition_holds
@@ -26,7 +27,8 @@ from cluster.sessions.session import Session
 T = TypeVar("T")
 
 
-class _Rules(NamedTuple):
+@dataclass
+class _Rules:
     """The differences between Redis and Valkey."""
 
     grammar: Grammar
@@ -130,7 +132,7 @@ def _set_times(client: Session, value: Hash, fields: list[bytes], at_ms: int, co
         client.propagated_commands = [[b"HDEL", value.key, field] for field in changed]
     elif changed:
         value.changed(b"hexpire", len(changed))
-        condition = sorted(conditions)[:1]  # Redis accepts only one.
+        condition = [min(conditions)] if conditions else []  # Redis accepts only one.
         client.propagated_commands = [[b"HPEXPIREAT", value.key, b"%d" % at_ms, *condition, *_counted(changed)]]
     return replies
 

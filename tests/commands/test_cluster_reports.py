@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-import attrs
 import hiredis
 import pytest
 
-from cluster.commands.management.cluster_reports import Reporter, info_lines
+from cluster.commands.management.cluster_reports import Reporter, info_lines, links
 from cluster.dialects.table import DIALECTS, REDIS_7_0
 from cluster.gossip.messages import MessageType
 from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags
@@ -39,8 +38,9 @@ def state() -> ClusterState:
 
 
 def reporter(state: ClusterState, **changes: Any) -> Reporter:
-    base = Reporter(state, DIALECTS[REDIS_7_0], RESP3, EndpointType.IP, is_tls=False, my_offset=70, my_replica_offset=0)
-    return attrs.evolve(base, **changes)
+    made = Reporter(state, DIALECTS[REDIS_7_0], RESP3)
+    vars(made).update({"my_offset": 70, **changes})
+    return made
 
 
 def parse(reply: bytes) -> Any:
@@ -159,7 +159,7 @@ def test_links(state: ClusterState) -> None:
     other.inbound_link = Link(2, inbound=True, node=other, created_ms=6, send_buffer_bytes=7, has_write_handler=True)
     other.inbound_link.send_buffer_allocated_bytes = 8
 
-    assert parse(reporter(state).links()) == [
+    assert parse(links(state, RESP3)) == [
         {
             "direction": "to",
             "node": OTHER,
@@ -219,10 +219,6 @@ class TestInfo:
             "cluster_stats_messages_received:2",
             "total_cluster_links_buffer_limit_exceeded:0",
         ]
-
-    def test_it_is_verbatim_in_resp3(self, state: ClusterState) -> None:
-        assert reporter(state).info().startswith(b"=")
-        assert b"\r\ntxt:cluster_state:fail\r\ncluster_slots_assigned:21\r\n" in reporter(state).info()
 
 
 def test_what_a_peer_announced_cannot_break_a_reply(state: ClusterState) -> None:

@@ -161,7 +161,7 @@ def _describe_all(client: Session, sessions: Iterable[Session]) -> bytes:
 
 @command("client|info")
 def client_info(client: Session, argv: list[bytes]) -> bytes:
-    return _describe_all(client, [client])
+    return client.encoder.verbatim(encode_text(client.server.sessions.describe(client) + "\n"))
 
 
 @command("client|list")

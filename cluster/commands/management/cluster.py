@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
 from cluster.causes import Cause, Motive
-from cluster.commands.management.cluster_reports import Reporter, replicas_of, topology
+from cluster.commands.management.cluster_reports import info_lines, links, replicas_of, topology
 from cluster.commands.management.cluster_shared import (
     carry_out,
     cluster_operations,
@@ -83,11 +83,11 @@ def asking(client: Session, argv: list[bytes]) -> bytes:
 
 @command("cluster|info")
 def cluster_info(client: Session, argv: list[bytes]) -> bytes:
-    token_lines = client.server.bus.token_info() if client.server.bus is not None else ""
-    forming = client.server.forming
-    return _reporter(client).info(
-        client.server.shard.info() + ("" if forming is None else forming.info()) + token_lines
-    )
+    server = client.server
+    text = "\r\n".join(info_lines(cluster_state(client), server.settings.dialect)) + "\r\n" + server.shard.info()
+    text += "" if server.forming is None else server.forming.info()
+    text += "" if server.bus is None else server.bus.token_info()
+    return client.encoder.verbatim(text.encode())
 
 
 @command("cluster|nodes")
@@ -114,7 +114,7 @@ def cluster_shards(client: Session, argv: list[bytes]) -> bytes:
 
 @command("cluster|links")
 def cluster_links(client: Session, argv: list[bytes]) -> bytes:
-    return _reporter(client).links()
+    return links(cluster_state(client), client.encoder)
 
 
 @command("cluster|myid")
@@ -409,10 +409,6 @@ def cluster_saveconfig(client: Session, argv: list[bytes]) -> bytes:
 
 
 # --- shared helpers --------------------------------------------------------------------------------------------------
-
-
-def _reporter(client: Session) -> Reporter:
-    return Reporter.of(client, cluster_state(client))
 
 
 def _names_several(text: bytes) -> bool:

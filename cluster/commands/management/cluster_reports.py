@@ -7,12 +7,9 @@ clusterReplyShards, addReplyClusterLinksDescription and CLUSTER INFO in cluster.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from functools import partial
+from collections.abc import Iterator
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
-
-import attrs
 
 from cluster.dialects.table import Dialect
 from cluster.gossip.messages import MESSAGE_NAMES, MessageType
@@ -27,7 +24,7 @@ if TYPE_CHECKING:
     from cluster.gossip.nodes import Link, Node
     from cluster.gossip.state import ClusterState
 
-_BYTE_COUNTS: Final = {
+_BYTE_COUNTS: Final[dict[str, tuple[MessageType, ...]]] = {
     "bytes": tuple(MessageType),
     "pubsub_bytes": (MessageType.PUBLISH, MessageType.PUBLISHSHARD),
     "module_bytes": (MessageType.MODULE,),
@@ -38,42 +35,41 @@ _SHOWN_OF_NODE: Final = attrgetter(
 """The fields of a node that CLUSTER SLOTS and SHARDS read, besides its offset, its slots and its replicas."""
 
 
-@attrs.frozen
 class Reporter:
-    """The cluster's state together with the settings that a reply depends on."""
+    """The cluster's state together with the settings that CLUSTER SLOTS and SHARDS depend on."""
 
-    state: ClusterState
-    dialect: Dialect
-    proto: Encoder
-    endpoint_type: EndpointType
-    is_tls: bool
-    """True if the nodes use TLS among themselves (tls-cluster)."""
-    my_offset: int
-    """This node's replication offset, which the cluster's state does not contain."""
-    my_replica_offset: int
-    """This node's replication offset if it is a replica; 0 for a master."""
-    uses_second_port: bool = False
-    """True if the client and the bus differ in their use of TLS."""
-    as_told: Callable[[Node], Node] = lambda node: node
-    """The function that returns a node with the addresses for this client."""
+    def __init__(self, state: ClusterState, dialect: Dialect, proto: Encoder) -> None:
+        self.state = state
+        self.dialect = dialect
+        self.proto = proto
+        self.endpoint_type = EndpointType.IP
+        self.is_tls = False
+        """True if the nodes use TLS among themselves (tls-cluster)."""
+        self.my_offset = 0
+        """This node's replication offset, which the cluster's state does not contain."""
+        self.my_replica_offset = 0
+        """This node's replication offset if it is a replica; 0 for a master."""
+        self.uses_second_port = False
+        """True if the client and the bus differ in their use of TLS."""
+        self.client: Session | None = None
+        """The client for which nodes may announce other addresses."""
 
     @classmethod
     def of(cls, client: Session, state: ClusterState) -> Reporter:
         """Create a reporter for one client."""
         server = client.server
         replication = server.replication.state
-        replica_offset = 0 if has_foreign_data(server) else replication.replica_offset
-        return cls(
-            state,
-            server.settings.dialect,
-            client.encoder,
-            EndpointType(server.settings.cluster_preferred_endpoint_type),
-            server.settings.tls_cluster,
-            replica_offset if state.myself.is_replica else replication.master_repl_offset,
-            replica_offset,
-            client.uses_second_port(),
-            partial(as_told_to, client),
-        )
+        reporter = cls(state, server.settings.dialect, client.encoder)
+        reporter.endpoint_type = EndpointType(server.settings.cluster_preferred_endpoint_type)
+        reporter.is_tls = server.settings.tls_cluster
+        reporter.my_replica_offset = 0 if has_foreign_data(server) else replication.replica_offset
+        reporter.my_offset = reporter.my_replica_offset if state.myself.is_replica else replication.master_repl_offset
+        reporter.uses_second_port = client.uses_second_port()
+        reporter.client = client
+        return reporter
+
+    def _as_told(self, node: Node) -> Node:
+        return node if self.client is None else as_told_to(self.client, node)
 
     # -- SLOTS ----------------------------------------------------------------------------------------------------
 
@@ -104,7 +100,7 @@ class Reporter:
 
     def _endpoint(self, node: Node) -> bytes:
         """Encode the address of a node: preferred name, port, id and other names."""
-        node = self.as_told(node)
+        node = self._as_told(node)
         if self.endpoint_type is EndpointType.UNKNOWN:
             name = self.proto.null
         else:
@@ -143,7 +139,7 @@ class Reporter:
     def _shard(self, masters: list[Node], members: list[Node]) -> bytes:
         # Every second edge is the slot after a range.
         bounds = [integer(edge - place % 2) for place, edge in enumerate(sorted(masters[0].slot_edges))]
-        nodes = [self._details(self.as_told(node)) for node in members]
+        nodes = [self._details(self._as_told(node)) for node in members]
         shard_id = [bulk(b"id"), _text(masters[0].shard_id)] if self.dialect.shows_shard_id else []
         return self.proto.map([bulk(b"slots"), array(bounds), bulk(b"nodes"), array(nodes), *shard_id])
 
@@ -170,61 +166,25 @@ class Reporter:
         fields += [bulk(b"health"), bulk(health)]
         return self.proto.map(fields + self._zone(node))
 
-    # -- LINKS ----------------------------------------------------------------------------------------------------
-
-    def links(self) -> bytes:
-        """Return the reply of CLUSTER LINKS: the connections to and from each known node."""
-        found = [
-            self._link(link, node)
-            for node in self.state.nodes.values()
-            for link in (node.link, node.inbound_link)
-            if link is not None
-        ]
-        return array(found)
-
-    def _link(self, link: Link, node: Node) -> bytes:
-        return self.proto.map(
-            [
-                bulk(b"direction"),
-                bulk(b"from" if link.inbound else b"to"),
-                bulk(b"node"),
-                _text(node.node_id),
-                bulk(b"create-time"),
-                integer(self.state.to_unix_ms(link.created_ms)),
-                bulk(b"events"),
-                bulk(b"rw" if link.has_write_handler else b"r"),
-                bulk(b"send-buffer-allocated"),
-                integer(link.send_buffer_allocated_bytes),
-                bulk(b"send-buffer-used"),
-                integer(link.send_buffer_bytes),
-            ]
-        )
-
-    # -- INFO -----------------------------------------------------------------------------------------------------
-
-    def info(self, more_lines: str = "") -> bytes:
-        """Return the reply of CLUSTER INFO."""
-        text = "".join(f"{line}\r\n" for line in info_lines(self.state, self.dialect))
-        return self.proto.verbatim((text + more_lines).encode())
-
 
 def topology(client: Session, state: ClusterState, *, as_shards: bool) -> bytes:
     """Return the reply of CLUSTER SLOTS or SHARDS. It is kept for as long as the facts that it shows are the same.
 
     ``routing_version`` stands for the slots and the replicas of all nodes.
     """
-    server, nodes = client.server, state.nodes.values()
+    server = client.server
     settings, replication = server.settings, server.replication.state
-    offsets = [node.repl_offset for node in nodes]
-    offsets.append(0 if has_foreign_data(server) else replication.replica_offset)
-    facts = (
+    offset = 0 if has_foreign_data(server) else replication.replica_offset
+    facts: list[object] = [
         state.routing_version,
         state.durable_members,
         settings.cluster_preferred_endpoint_type,
         settings.tls_cluster,
-        list(map(_SHOWN_OF_NODE, nodes)),
-        [*offsets, replication.master_repl_offset] if as_shards else list(map(bool, offsets)),
-    )
+        (offset, replication.master_repl_offset) if as_shards else offset != 0,
+    ]
+    for node in state.nodes.values():
+        facts.append(_SHOWN_OF_NODE(node))
+        facts.append(node.repl_offset if as_shards else node.repl_offset != 0)
     variant = (as_shards, client.encoder.version, client.uses_tls, client.address.startswith("["))
     kept = server.topologies.get(variant)
     if kept is None or kept[0] != facts:
@@ -238,37 +198,74 @@ def replicas_of(master: Node, dialect: Dialect) -> list[Node]:
     return sorted(master.replicas, key=lambda node: node.node_id) if dialect.sorts_replicas else master.replicas
 
 
-def info_lines(state: ClusterState, dialect: Dialect) -> Iterator[str]:
+def links(state: ClusterState, proto: Encoder) -> bytes:
+    """Return the reply of CLUSTER LINKS: the connections to and from each known node."""
+    found = [
+        _link(state, proto, link, node)
+        for node in state.nodes.values()
+        for link in (node.link, node.inbound_link)
+        if link is not None
+    ]
+    return array(found)
+
+
+def _link(state: ClusterState, proto: Encoder, link: Link, node: Node) -> bytes:
+    return proto.map(
+        [
+            bulk(b"direction"),
+            bulk(b"from" if link.inbound else b"to"),
+            bulk(b"node"),
+            _text(node.node_id),
+            bulk(b"create-time"),
+            integer(state.to_unix_ms(link.created_ms)),
+            bulk(b"events"),
+            bulk(b"rw" if link.has_write_handler else b"r"),
+            bulk(b"send-buffer-allocated"),
+            integer(link.send_buffer_allocated_bytes),
+            bulk(b"send-buffer-used"),
+            integer(link.send_buffer_bytes),
+        ]
+    )
+
+
+def info_lines(state: ClusterState, dialect: Dialect) -> list[str]:
     """Return the lines of CLUSTER INFO, in order."""
-    nodes = state.nodes.values()
-    slots_fail = sum(node.slot_count for node in nodes if node.is_fail)
-    slots_pfail = sum(node.slot_count for node in nodes if node.is_pfail and not node.is_fail)
-    assigned = sum(node.slot_count for node in nodes)
+    nodes = list(state.nodes.values())
+    owners = [node for node in nodes if node.slot_count]
+    assigned = slots_fail = slots_pfail = 0
+    for node in owners:
+        assigned += node.slot_count
+        if node.is_suspected:
+            slots_fail += node.slot_count if node.is_fail else 0
+            slots_pfail += 0 if node.is_fail else node.slot_count
     myself = state.myself
-    speaks_for = myself.master if myself.is_replica and myself.master is not None else myself
-    yield f"cluster_state:{'ok' if state.health is ClusterHealth.OK else 'fail'}"
-    yield f"cluster_slots_assigned:{assigned}"
-    yield f"cluster_slots_ok:{assigned - slots_pfail - slots_fail}"
-    yield f"cluster_slots_pfail:{slots_pfail}"
-    yield f"cluster_slots_fail:{slots_fail}"
+    speaks_for = myself.master if myself.master is not None and myself.is_replica else myself
+    lines = [
+        f"cluster_state:{'ok' if state.health is ClusterHealth.OK else 'fail'}",
+        f"cluster_slots_assigned:{assigned}",
+        f"cluster_slots_ok:{assigned - slots_pfail - slots_fail}",
+        f"cluster_slots_pfail:{slots_pfail}",
+        f"cluster_slots_fail:{slots_fail}",
+    ]
     if dialect.counts_failed_nodes:
-        for name, group in (("nodes", list(nodes)), ("voting_nodes", [node for node in nodes if node.slot_count])):
-            yield f"cluster_{name}_pfail:{sum(node.is_pfail for node in group)}"
-            yield f"cluster_{name}_fail:{sum(node.is_fail for node in group)}"
-    yield f"cluster_known_nodes:{len(nodes)}"
-    yield f"cluster_size:{state.size}"
-    yield f"cluster_current_epoch:{state.current_epoch}"
-    yield f"cluster_my_epoch:{speaks_for.config_epoch}"
+        for name, group in (("nodes", nodes), ("voting_nodes", owners)):
+            lines.append(f"cluster_{name}_pfail:{sum(node.is_pfail for node in group)}")
+            lines.append(f"cluster_{name}_fail:{sum(node.is_fail for node in group)}")
+    lines.append(f"cluster_known_nodes:{len(nodes)}")
+    lines.append(f"cluster_size:{state.size}")
+    lines.append(f"cluster_current_epoch:{state.current_epoch}")
+    lines.append(f"cluster_my_epoch:{speaks_for.config_epoch}")
     for direction, counts in (("sent", state.messages_sent), ("received", state.messages_received)):
         for kind, name in MESSAGE_NAMES.items():
             if counts[kind]:
-                yield f"cluster_stats_messages_{name}_{direction}:{counts[kind]}"
-        yield f"cluster_stats_messages_{direction}:{sum(counts)}"
+                lines.append(f"cluster_stats_messages_{name}_{direction}:{counts[kind]}")
+        lines.append(f"cluster_stats_messages_{direction}:{sum(counts)}")
     if dialect.counts_bus_bytes:
         for name, kinds in _BYTE_COUNTS.items():
             for direction, sizes in (("sent", state.bytes_sent), ("received", state.bytes_received)):
-                yield f"cluster_stats_{name}_{direction}:{sum(sizes.get(kind, 0) for kind in kinds)}"
-    yield f"total_cluster_links_buffer_limit_exceeded:{state.links_over_buffer_limit}"
+                lines.append(f"cluster_stats_{name}_{direction}:{sum(sizes.get(kind, 0) for kind in kinds)}")
+    lines.append(f"total_cluster_links_buffer_limit_exceeded:{state.links_over_buffer_limit}")
+    return lines
 
 
 def _text(text: str) -> bytes:

@@ -5,9 +5,11 @@ Only subcommands that have a handler here are listed, so that clients see the co
 
 from __future__ import annotations
 
-from typing import Any
+from functools import lru_cache
+from typing import Any, Final
 
 from cluster import errors
+from cluster.dialects.table import DIALECTS
 from cluster.errors import CommandError
 from cluster.keyspace.glob import compile_glob
 from cluster.resp.encode import Encoder, array, bulk, bulk_array, integer, simple
@@ -17,6 +19,9 @@ from cluster.sessions.key_positions import InvalidKeys, key_positions
 from cluster.sessions.modules import MODULES
 from cluster.sessions.registry import Command, command
 from cluster.sessions.session import Session
+
+_KEPT_REPLIES: Final = 2048
+"""Room for the replies about all commands in both protocols. The metadata of a row never changes."""
 
 
 def _statuses(proto: Encoder, words: list[str]) -> bytes:
@@ -40,12 +45,19 @@ def _encode(proto: Encoder, value: Any, *, field: str = "") -> bytes:
     return bulk(value.encode())
 
 
+def _subrows(row: Command) -> tuple[Command, ...]:
+    return tuple(row.subcommands.values()) if row.subcommands else ()
+
+
 def _info(client: Session, row: Command) -> bytes:
-    proto = client.encoder
+    return _encode_info(row, _subrows(row), client.encoder, client.server.settings.compatible_with)
+
+
+@lru_cache(maxsize=_KEPT_REPLIES)
+def _encode_info(row: Command, subrows: tuple[Command, ...], proto: Encoder, dialect: str) -> bytes:
     name, arity, flags, first, last, step, categories, tips, specs, _subcommands = row.record
-    subrows = row.subcommands.values() if row.subcommands else ()
-    is_set = not subrows and client.server.settings.dialect.has_empty_set_of_subcommands
-    empty_or_array = proto.set([]) if is_set else array([_info(client, subrow) for subrow in subrows])
+    is_set = not subrows and DIALECTS[dialect].has_empty_set_of_subcommands
+    empty_or_array = proto.set([]) if is_set else array([_encode_info(each, (), proto, dialect) for each in subrows])
     return array(
         [
             bulk(name.encode()),
@@ -111,20 +123,23 @@ def command_list(client: Session, argv: list[bytes]) -> bytes:
 
 @command("command|docs")
 def command_docs(client: Session, argv: list[bytes]) -> bytes:
-    docs = docs_of(client.server.settings.compatible_with)
+    proto, dialect = client.encoder, client.server.settings.compatible_with
     if len(argv) == 2:
         rows: list[Command] = list(client.server.commands.by_name.values())
     else:
         rows = [row for name in argv[2:] if (row := _find(client, name)) is not None]
-    parts = []
-    for row in rows:
-        record = _doc_of(row, docs)
-        if record is not None:
-            parts += [bulk(row.record[0].encode()), _encode(client.encoder, record)]
-    return client.encoder.map(parts)
+    pairs = [pair for row in rows if (pair := _encode_docs(row, _subrows(row), proto, dialect))]
+    return proto.map_header(len(pairs)) + b"".join(pairs)
 
 
-def _doc_of(row: Command, docs: dict[str, Any]) -> Any | None:
+@lru_cache(maxsize=_KEPT_REPLIES)
+def _encode_docs(row: Command, subrows: tuple[Command, ...], proto: Encoder, dialect: str) -> bytes:
+    """Encode the name and the documentation of a row; nothing if it has none."""
+    record = _doc_of(row, subrows, docs_of(dialect))
+    return b"" if record is None else bulk(row.record[0].encode()) + _encode(proto, record)
+
+
+def _doc_of(row: Command, subrows: tuple[Command, ...], docs: dict[str, Any]) -> Any | None:
     """Return the documentation of a row: recorded, or given where its handler is declared."""
     declaration = row.declaration
     record = declaration.docs or docs.get(row.name.decode())
@@ -134,7 +149,7 @@ def _doc_of(row: Command, docs: dict[str, Any]) -> Any | None:
         record = {**record, "arguments": [*record.get("arguments", ()), *declaration.arguments]}
     if row.subcommands is None:
         return record
-    subdocs = {subrow.name.decode(): _doc_of(subrow, docs) for subrow in row.subcommands.values()}
+    subdocs = {subrow.name.decode(): _doc_of(subrow, (), docs) for subrow in subrows}
     return {**record, "subcommands": {subname: doc for subname, doc in subdocs.items() if doc is not None}}
 
 
@@ -145,7 +160,7 @@ def _positions(client: Session, argv: list[bytes]) -> list[tuple[int, list[str]]
     if row is None:
         raise CommandError(b"ERR Invalid command specified")
     # A shard channel has a key spec, but is not a key.
-    if all("not_key" in spec["flags"] for spec in row.record[8]):
+    if not [spec for spec in row.record[8] if "not_key" not in spec["flags"]]:
         raise CommandError(b"ERR The command has no key arguments")
     if not row.accepts(len(request)):
         raise CommandError(b"ERR Invalid number of arguments specified for command")
@@ -154,7 +169,7 @@ def _positions(client: Session, argv: list[bytes]) -> list[tuple[int, list[str]]
     except InvalidKeys:
         raise CommandError(b"ERR Invalid arguments specified for command") from None
     # PFMERGE with one key has a second key spec that finds nothing. COMMAND GETKEYS refuses it, routing does not.
-    is_cut = any(spec["begin_search"]["spec"].get("index", 0) >= len(request) for spec in row.record[8])
+    is_cut = [spec for spec in row.record[8] if spec["begin_search"]["spec"].get("index", 0) >= len(request)]
     if is_cut or (not positions and "no_mandatory_keys" not in row.record[2]):
         raise CommandError(b"ERR Invalid arguments specified for command")
     return positions

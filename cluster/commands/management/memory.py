@@ -6,10 +6,10 @@ Units: bytes.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from cluster import errors
-from cluster.dialects.table import IN_ALL, IN_NEWER, IN_REDIS_7, IN_REDIS_8, IN_VALKEY
+from cluster.dialects.table import IN_NEWER, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, Dialects
 from cluster.errors import CommandError
 from cluster.keyspace.database import ENTRY_BYTES
 from cluster.keyspace.values import memory_bytes
@@ -23,7 +23,7 @@ _DEFAULT_SAMPLES = 5  # OBJ_COMPUTE_SIZE_DEF_SAMPLES
 _ALMOST_EMPTY_BYTES = 5 << 20
 _BIG_CLIENT_BYTES = 200 << 10
 _BIG_REPLICA_BYTES = 10 << 20
-_SHOWN: Final = {
+_SHOWN: Final[dict[bytes, Dialects]] = {
     b"overhead.hashtable.slot-to-keys": IN_REDIS_7,
     b"allocator.muzzy": IN_NEWER,
     **dict.fromkeys((b"replica.fullsync.buffer", b"script.VMs"), IN_REDIS_8),
@@ -51,15 +51,25 @@ def memory_usage(client: Session, argv: list[bytes]) -> bytes:
     return integer(len(key) + ENTRY_BYTES + memory_bytes(value, samples))
 
 
-def _shown(client: Session, fields: dict[bytes, Any]) -> list[tuple[bytes, Any]]:
-    return [pair for pair in fields.items() if client.server.settings.compatible_with in _SHOWN.get(pair[0], IN_ALL)]
+def _map(client: Session, fields: dict[bytes, int | float | bytes]) -> bytes:
+    """Encode the fields that the dialect has. Bytes are encoded already."""
+    proto = client.encoder
+    parts: list[bytes] = []
+    for name, value in fields.items():
+        if name in _SHOWN and client.server.settings.compatible_with not in _SHOWN[name]:
+            continue
+        parts.append(bulk(name))
+        if isinstance(value, int):
+            parts.append(integer(value))
+        else:
+            parts.append(value if isinstance(value, bytes) else proto.double(value))
+    return proto.map(parts)
 
 
 @command("memory|stats")
 def memory_stats(client: Session, argv: list[bytes]) -> bytes:
     memory = client.server.memory_overview()
     allocator = memory.allocator
-    proto = client.encoder
     fields: dict[bytes, int | float | bytes] = {
         b"peak.allocated": memory.peak,
         b"total.allocated": memory.used,
@@ -80,13 +90,12 @@ def memory_stats(client: Session, argv: list[bytes]) -> bytes:
     if memory.indexes:
         fields[b"search.indexes"] = memory.indexes
     for database in memory.databases:
-        tables = {
+        tables: dict[bytes, int | float | bytes] = {
             b"overhead.hashtable.main": database.main_bytes,
             b"overhead.hashtable.expires": database.expires_bytes,
             b"overhead.hashtable.slot-to-keys": 0,
         }
-        parts = [part for name, size in _shown(client, tables) for part in (bulk(name), integer(size))]
-        fields[b"db.%d" % database.index] = proto.map(parts)
+        fields[b"db.%d" % database.index] = _map(client, tables)
     fields |= {
         b"overhead.total": memory.overhead,
         b"keys.count": memory.keys,
@@ -107,14 +116,7 @@ def memory_stats(client: Session, argv: list[bytes]) -> bytes:
         b"fragmentation": allocator.fragmentation_ratio,
         b"fragmentation.bytes": allocator.fragmentation_bytes,
     }
-    encoded = []
-    for name, value in _shown(client, fields):
-        encoded.append(bulk(name))
-        if isinstance(value, float):
-            encoded.append(proto.double(value))
-        else:
-            encoded.append(value if isinstance(value, bytes) else integer(value))
-    return proto.map(encoded)
+    return _map(client, fields)
 
 
 _EMPTY_REPORT = (

@@ -567,8 +567,8 @@ SECTIONS: dict[bytes, tuple[str, Section]] = {
     b"debug": ("Debug", _debug),
     b"unsaved": ("Unsaved", _unsaved),
 }
-_NOT_DEFAULT = frozenset({b"commandstats", b"latencystats", b"cluster_info"})
-_ONLY_BY_NAME = frozenset({b"debug", b"unsaved"})
+_NOT_DEFAULT: Final = frozenset({b"commandstats", b"latencystats", b"cluster_info"})
+_ONLY_BY_NAME: Final = frozenset({b"debug", b"unsaved"})
 
 
 def info_text(server: Server, wanted: set[bytes], plain: Callable[[str, object], object] | None = None) -> bytes:

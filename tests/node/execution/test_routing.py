@@ -115,6 +115,22 @@ def test_no_client_is_sent_to_a_node_without_an_address(state: ClusterState, cli
         assert [node for node in state.nodes.values() if node.node_id.encode() in reply] == [state.myself]
 
 
+def test_cluster_info_is_verbatim_in_resp3(state: ClusterState, client: BenchClient) -> None:
+    client.ask("HELLO", 3)
+    reply = client.ask("CLUSTER", "INFO")
+    assert reply.startswith(b"=") and b"\r\ntxt:cluster_state:" in reply and reply.endswith(b":0\r\n\r\n")
+
+
+def test_command_shows_a_subcommand_that_is_offered_later(bench: ServerHarness, client: BenchClient) -> None:
+    subcommands = bench.server.commands.by_name[b"cluster"].subcommands
+    assert subcommands is not None
+    row = subcommands.pop(b"myid")
+    assert b"cluster|myid" not in client.ask("COMMAND", "INFO", "cluster") + client.ask("COMMAND", "DOCS", "cluster")
+    subcommands[b"myid"] = row
+    assert b"cluster|myid" in client.ask("COMMAND", "INFO", "cluster")
+    assert b"cluster|myid" in client.ask("COMMAND", "DOCS", "cluster")
+
+
 def test_the_kept_topology_follows_every_change_that_it_shows(
     bench: ServerHarness, state: ClusterState, client: BenchClient
 ) -> None:
