@@ -39,7 +39,7 @@ from cluster.gossip.messages import (
     Publish,
     Update,
 )
-from cluster.gossip.nodes import ClusterHealth, Condition, Link, Node, NodeFlags
+from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags
 from cluster.gossip.pong_table import FUTURE_TOLERANCE_MS
 from cluster.gossip.state import NOTHING_TO_DO, Backup, Todo
 from cluster.housekeeping import attempt
@@ -50,8 +50,7 @@ LATE_TICK_MS_MIN: Final = 300
 EPOCH_LIMIT: Final = 1 << 63
 
 _NOT_SAVED: Final = ~(SAVE_UPDATE | SAVE_FSYNC)
-# Bare numbers, because an operation of NodeFlags calls Python code.
-_IS_DURABLE: Final = int(Condition.IS_DURABLE)
+# A bare number, because an operation of NodeFlags calls Python code.
 _NOFAILOVER: Final = int(NodeFlags.NOFAILOVER)
 
 
@@ -264,7 +263,6 @@ class GossipEngine:
             slot_config.correct_stale_claims(ctx, sender, header.config_epoch, header.slots)
             links.renew_if_behind(ctx, sender)
             return
-        sender.durable_claims = header.slots if int.__and__(header.condition, _IS_DURABLE) else b""
         slot_config.learn_role(ctx, sender, header)
         master = sender.shard_master
         if master is sender and ctx.state.not_claimed:

@@ -12,14 +12,19 @@ Spec        Redis Cluster specification, "Hash slots configuration propagation" 
 
 from __future__ import annotations
 
+from typing import Final
+
 from cluster.gossip import open_slots
 from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.messages import Header
-from cluster.gossip.nodes import Extensions, Node
+from cluster.gossip.nodes import Condition, Extensions, Node
 from cluster.gossip.outgoing import broadcast_pong, send_update
 from cluster.gossip.state import Backup, Todo
 from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_slots, lowest_slot
+
+_IS_DURABLE: Final = int(Condition.IS_DURABLE)
+"""A bare number, because an operation of Condition calls Python code."""
 
 
 def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots: bytes) -> None:
@@ -324,6 +329,7 @@ def learn_role(ctx: Context, node: Node, header: Header) -> None:
     leaves the slots without an owner until the successor is heard, and the cluster is down for that time.
     """
     state = ctx.state
+    node.durable_claims = header.slots if int.__and__(header.condition, _IS_DURABLE) else b""
     if header.master_id is None:
         if state.turn_into_master(node):
             ctx.todo(SAVE_UPDATE)
