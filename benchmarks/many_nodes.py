@@ -29,7 +29,7 @@ FAILOVER_TIMEOUT_MS: Final = 5000
 SETTLE_S: Final = 3.5
 IDLE_S: Final = NODE_TIMEOUT_MS / 2000
 """The time in which a node must hear of each other one."""
-LIMIT_S: Final = 90
+LIMIT_S: Final = 120
 REPLY_S: Final = 10.0
 POLL_S: Final = 0.05
 MANY: Final = 10
