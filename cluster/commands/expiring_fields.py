@@ -9,8 +9,7 @@ Units       Unix ms.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from cluster.commands.field_arguments import UNITS, FieldRequest, Grammar, ValkeyGrammar, with_fields_last
 from cluster.commands.keys import expire_condition_holds
@@ -27,8 +26,7 @@ from cluster.sessions.session import Session
 T = TypeVar("T")
 
 
-@dataclass
-class _Rules:
+class _Rules(NamedTuple):
     """The differences between Redis and Valkey."""
 
     grammar: Grammar
@@ -132,7 +130,7 @@ def _set_times(client: Session, value: Hash, fields: list[bytes], at_ms: int, co
         client.propagated_commands = [[b"HDEL", value.key, field] for field in changed]
     elif changed:
         value.changed(b"hexpire", len(changed))
-        condition = [min(conditions)] if conditions else []  # Redis accepts only one.
+        condition = sorted(conditions)[:1]  # Redis accepts only one.
         client.propagated_commands = [[b"HPEXPIREAT", value.key, b"%d" % at_ms, *condition, *_counted(changed)]]
     return replies
 
