@@ -133,15 +133,14 @@ def bitpos(client: Session, argv: list[bytes]) -> bytes:
 def bitop(client: Session, argv: list[bytes]) -> bytes:
     db, operation, target = client.db, argv[1].upper(), argv[2]
     is_later = (operation == b"ONE" or operation in bit_strings.FIRST_AGAINST_OTHERS) and client.may_use_redis_8_8()
-    if operation != b"NOT" and operation not in bit_strings.COMBINATIONS and not is_later:
+    if operation not in bit_strings.OPERATORS and not is_later:
         raise CommandError(errors.SYNTAX)
     if operation in bit_strings.FIRST_AGAINST_OTHERS and len(argv) < 5:
         raise CommandError(b"ERR BITOP %b must be called with at least two source keys." % operation)
     if operation == b"NOT" and len(argv) != 4:
         raise CommandError(b"ERR BITOP NOT must be called with a single source key.")
     found = [db.string_to_read(key) for key in argv[3:]]
-    sources = [b"" if value is None else content_of(value) for value in found]
-    result = bit_strings.invert(sources[0]) if operation == b"NOT" else bit_strings.combine(operation, sources)
+    result = bit_strings.combine(operation, [b"" if value is None else content_of(value) for value in found])
     if is_later:
         client.server.replication.note_command_of_redis_8_8(client)
         if db.keyspace.collects_effects:

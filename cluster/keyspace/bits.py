@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.native.bit_loops import COMBINE_INTO, COUNT_BITS, COUNT_FILLERS
+from cluster.native.bit_loops import COMBINE_BITS, COUNT_BITS, COUNT_FILLERS
 
 _count_bits: Final = COUNT_BITS  # Compiled code reads a constant faster than an imported name.
 _count_fillers: Final = COUNT_FILLERS
-_combine_into: Final = COMBINE_INTO
+_combine_bits: Final = COMBINE_BITS
 
 Bytes = bytes | bytearray
 
@@ -36,42 +36,24 @@ def find(content: Bytes, wanted: int, first: int, last: int) -> int | None:
     return found if found <= last else None
 
 
-def invert(content: Bytes) -> bytearray:
-    """Return the string with every bit inverted (BITOP NOT)."""
-    return _apply(bytearray(b"\xff") * len(content), b"^", content)
-
-
-COMBINATIONS: Final = {b"AND": b"&", b"OR": b"|", b"XOR": b"^"}
+OPERATORS: Final = {b"AND": b"&", b"OR": b"|", b"XOR": b"^", b"NOT": b"~"}
 FIRST_AGAINST_OTHERS: Final = (b"DIFF", b"DIFF1", b"ANDOR")
 """The operations that combine the first string with the union of the others."""
 
 
 def combine(operation: bytes, contents: list[Bytes]) -> bytearray:
-    """Combine at least one string with an operation of BITOP but NOT. Shorter strings are extended with zeros."""
-    result = bytearray(contents[0])
+    """Combine at least one string with an operation of BITOP. Shorter strings are extended with zeros."""
+    if operation in OPERATORS:
+        return _combine_bits(OPERATORS[operation], contents)
     if operation == b"ONE":
-        repeated = bytearray()
+        seen, repeated = contents[0], bytearray()
         for content in contents[1:]:
-            _apply(repeated, b"|", combine(b"AND", [result, content]))
-            _apply(result, b"|", content)
-        return _apply(result, b"^", repeated)
-    if operation in FIRST_AGAINST_OTHERS:
-        others = combine(b"OR", contents[1:])
-        _apply(result, b"&", others)
-        return (
-            result if operation == b"ANDOR" else _apply(result, b"^", contents[0] if operation == b"DIFF" else others)
-        )
-    for content in contents[1:]:
-        _apply(result, COMBINATIONS[operation], content)
-    return result
-
-
-def _apply(target: bytearray, operator: bytes, other: Bytes) -> bytearray:
-    """Combine a buffer with a string, and return the buffer. The shorter one is extended with zeros."""
-    if len(target) < len(other):
-        target.extend(bytes(len(other) - len(target)))
-    _combine_into(target, operator, other if len(other) == len(target) else other.ljust(len(target), b"\0"))
-    return target
+            repeated = _combine_bits(b"|", [repeated, _combine_bits(b"&", [seen, content])])
+            seen = _combine_bits(b"|", [seen, content])
+        return _combine_bits(b"^", [seen, repeated])
+    first, others = contents[0], _combine_bits(b"|", contents[1:])
+    both = _combine_bits(b"&", [first, others])
+    return both if operation == b"ANDOR" else _combine_bits(b"^", [both, first if operation == b"DIFF" else others])
 
 
 # Fields ---------------------------------------------------------------------------------------------------------------

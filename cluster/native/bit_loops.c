@@ -60,21 +60,33 @@ PyObject *count_fillers(PyObject *module, PyObject *const *args, Py_ssize_t narg
 typedef uint64_t Block __attribute__((vector_size(16)));
 #define COMBINED(one, other) (operator == '&' ? (one) & (other) : operator == '|' ? (one) | (other) : (one) ^ (other))
 
-PyObject *combine_into(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
+PyObject *combine_bits(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
-    const char *from;
-    size_t size, at = 0;
-    if (nargs != 3 || !PyByteArray_Check(args[0]) || !PyBytes_Check(args[1]) || read_buffer(args[2], &from, &size) < 0 ||
-        size != (size_t)PyByteArray_GET_SIZE(args[0]))
-        return PyErr_Format(PyExc_TypeError, "combine_into() takes a buffer, an operator and a string of the same size");
-    char *to = PyByteArray_AS_STRING(args[0]), operator = *PyBytes_AS_STRING(args[1]);
-    for (Block one, other; at + 16 <= size; at += 16) {
-        memcpy(&one, to + at, 16);
-        memcpy(&other, from + at, 16);
-        one = COMBINED(one, other);
-        memcpy(to + at, &one, 16);
+    const char *from = NULL;
+    size_t length = 0, size = 0;
+    if (nargs != 2 || !PyBytes_Check(args[0]) || !PyList_Check(args[1]))
+        return PyErr_Format(PyExc_TypeError, "combine_bits() takes an operator and a list of strings");
+    for (Py_ssize_t index = 0; index < PyList_GET_SIZE(args[1]); index++, size = Py_MAX(size, length))
+        if (read_buffer(PyList_GET_ITEM(args[1], index), &from, &length) < 0)
+            return NULL;
+    PyObject *result = PyByteArray_FromStringAndSize(NULL, (Py_ssize_t)size);
+    if (!result)
+        return NULL;
+    char *to = PyByteArray_AS_STRING(result), operator = *PyBytes_AS_STRING(args[0]);
+    memset(to, operator == '&' || operator == '~' ? 0xFF : 0, size); /* An inversion is an XOR with ones. */
+    for (Py_ssize_t index = 0; index < PyList_GET_SIZE(args[1]); index++) {
+        size_t at = 0;
+        read_buffer(PyList_GET_ITEM(args[1], index), &from, &length);
+        for (Block one, other; at + 16 <= length; at += 16) {
+            memcpy(&one, to + at, 16);
+            memcpy(&other, from + at, 16);
+            one = COMBINED(one, other);
+            memcpy(to + at, &one, 16);
+        }
+        for (; at < length; at++)
+            to[at] = COMBINED(to[at], from[at]);
+        if (operator == '&')
+            memset(to + length, 0, size - length);
     }
-    for (; at < size; at++)
-        to[at] = COMBINED(to[at], from[at]);
-    Py_RETURN_NONE;
+    return result;
 }

@@ -1,10 +1,11 @@
 """The loops over the bytes of a bitmap (keyspace/bits.py). The compiled build has them in bit_loops.c.
 
-This module is the reference. It leaves long loops to Python's own C, in pieces that fit into the processor's cache.
+This module is the reference. It leaves long loops to Python's own C, and counts in pieces that fit into the cache.
 """
 
 from __future__ import annotations
 
+from functools import reduce
 from operator import and_, or_, xor
 from typing import Final
 
@@ -12,6 +13,7 @@ from cluster.native.choice import chosen
 
 _PIECE_BYTES: Final = 1 << 14
 _FILLERS: Final = (b"\x00" * _PIECE_BYTES, b"\xff" * _PIECE_BYTES)
+_INVERTED: Final = bytes(range(255, -1, -1))
 _OPERATORS: Final = {b"&": and_, b"|": or_, b"^": xor}
 
 
@@ -30,13 +32,15 @@ def count_fillers(content: bytes | bytearray, start: int, stop: int, of_ones: bo
     return place - start + len(piece) - len(piece.lstrip(filler[:1]))
 
 
-def combine_into(target: bytearray, operator: bytes, other: bytes | bytearray) -> None:
-    """Combine a buffer with a string of the same size. The operator is ``&``, ``|`` or ``^``."""
-    number = _OPERATORS[operator](int.from_bytes(target, "little"), int.from_bytes(other, "little"))
-    target[:] = number.to_bytes(len(target), "little")
+def combine_bits(operator: bytes, contents: list[bytes | bytearray]) -> bytearray:
+    """Combine strings with ``&``, ``|`` or ``^``, or invert one with ``~``. Shorter ones are extended with zeros."""
+    if operator == b"~":
+        return bytearray(contents[0]).translate(_INVERTED)
+    number = reduce(_OPERATORS[operator], (int.from_bytes(content, "little") for content in contents))
+    return bytearray(number.to_bytes(max(map(len, contents)), "little"))
 
 
 COUNT_BITS: Final = chosen("count_bits", count_bits)
 COUNT_FILLERS: Final = chosen("count_fillers", count_fillers)
-COMBINE_INTO: Final = chosen("combine_into", combine_into)
+COMBINE_BITS: Final = chosen("combine_bits", combine_bits)
 """The functions of this build."""

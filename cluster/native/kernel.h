@@ -18,7 +18,7 @@ extern Function share_names, bulk, bulk_array, integer, format_double, key_slot;
 extern FastFunction add_decimals, find_run, merge_registers;
 extern Function parse_int64, simple_double, register_of, count_ranks;
 /* bit_loops.c */
-extern FastFunction count_bits, count_fillers, combine_into;
+extern FastFunction count_bits, count_fillers, combine_bits;
 /* sockets.c */
 extern FastFunction receive, send_reply, ready_sockets;
 /* script_calls.c */

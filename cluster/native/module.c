@@ -39,7 +39,7 @@ static PyMethodDef functions[] = {
     ONE(count_ranks),
     SEVERAL(count_bits),
     SEVERAL(count_fillers),
-    SEVERAL(combine_into),
+    SEVERAL(combine_bits),
     SEVERAL(receive),
     SEVERAL(send_reply),
     SEVERAL(ready_sockets),

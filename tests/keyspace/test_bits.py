@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from operator import and_, or_, xor
+from collections.abc import Callable
+from itertools import zip_longest
 
 import pytest
 from hypothesis import assume, given
@@ -44,24 +45,25 @@ def test_long_strings(size: int, wanted: int) -> None:
         content[place] ^= 0x10
 
 
-@given(parts=st.lists(contents, min_size=1, max_size=4))
+RULES: dict[bytes, Callable[[list[bool]], bool]] = {
+    b"AND": all,
+    b"OR": any,
+    b"XOR": lambda column: sum(column) % 2 == 1,
+    b"ONE": lambda column: sum(column) == 1,
+    b"DIFF": lambda column: column[0] and not any(column[1:]),
+    b"DIFF1": lambda column: not column[0] and any(column[1:]),
+    b"ANDOR": lambda column: column[0] and any(column[1:]),
+}
+
+
+@given(parts=st.lists(contents | st.just(b""), min_size=1, max_size=4))
 def test_combining(parts: list[bytes]) -> None:
-    size = max(map(len, parts))
-    padded = [part.ljust(size, b"\x00") for part in parts]
-    columns = list(zip(*padded, strict=True))
-
-    def fold(name: bytes) -> bytes:
-        results = []
-        for column in columns:
-            value = column[0]
-            for other in column[1:]:
-                value = {b"AND": and_, b"OR": or_, b"XOR": xor}[name](value, other)
-            results.append(value)
-        return bytes(results)
-
-    for name in bits.COMBINATIONS:
-        assert bits.combine(name, list(parts)) == fold(name)
-    assert bits.invert(parts[0]) == bytes(255 - byte for byte in parts[0])
+    columns = [[digit == "1" for digit in column] for column in zip_longest(*map(digits, parts))]
+    for name, rule in RULES.items():
+        if len(parts) > 1 or name not in bits.FIRST_AGAINST_OTHERS:
+            result = bytes(bits.combine(name, list(parts)))
+            assert digits(result) == "".join("01"[rule(column)] for column in columns), name
+    assert bits.combine(b"NOT", [parts[0]]) == bytes(255 - byte for byte in parts[0])
 
 
 @given(content=contents, offset=st.integers(0, 90), width=st.integers(1, 64), value=st.integers(-(2**63), 2**64))

@@ -223,6 +223,16 @@ def test_the_kernel_packs_a_set_in_a_listpack_unless_a_member_is_repeated(member
     assert found == ([members] if len(set(members)) == len(members) else [])
 
 
+@pytest.mark.parametrize(("size", "place"), [(1, -2), (200, -2), (200, -3)])
+def test_the_kernel_packs_no_listpack_with_a_wrong_backward_length(size: int, place: int) -> None:
+    """The last entries of a packed value are found by these lengths."""
+    listpack = bytearray(encode_listpack([b"first", b"x" * size]))
+    for count in (1, 0):
+        entry = bytes((RdbType.LIST_QUICKLIST_2, 1)) + b"k\x01\x02" + encode_string(bytes(listpack), compress=False)
+        assert len(compiled_kernel().read_keys(entry, 0, 10, packing_limits(SETTINGS))[0]) == count
+        listpack[place] += 1
+
+
 @pytest.mark.parametrize(("count", "is_read"), [(1, True), (0x20000001, False)])
 def test_the_size_of_an_intset_is_no_32_bit_number(count: int, is_read: bool) -> None:
     """On a 32-bit machine, 0x20000001 members of 8 bytes would seem to need 8 bytes."""

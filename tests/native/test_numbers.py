@@ -68,11 +68,10 @@ def test_bit_loops(compiled: ModuleType, filler: bytes, run: int, rest: bytes, d
     assert compiled.count_bits(*part) == bit_loops.count_bits(*part)
     for of_ones in (False, True):
         assert compiled.count_fillers(*part, of_ones) == bit_loops.count_fillers(*part, of_ones)
+    assert compiled.combine_bits(b"~", [content]) == bit_loops.combine_bits(b"~", [content])
+    sources: list[bytes | bytearray] = [rest, bytearray(content[::-1]), content[start:]]
     for operator in (b"&", b"|", b"^"):
-        ours, reference = bytearray(content[::-1]), bytearray(content[::-1])
-        compiled.combine_into(ours, operator, content)
-        bit_loops.combine_into(reference, operator, content)
-        assert ours == reference
+        assert compiled.combine_bits(operator, sources) == bit_loops.combine_bits(operator, sources)
 
 
 def test_bit_loops_stay_inside_their_strings(compiled: ModuleType) -> None:
@@ -80,7 +79,7 @@ def test_bit_loops_stay_inside_their_strings(compiled: ModuleType) -> None:
         with pytest.raises(TypeError):
             compiled.count_bits(b"ab", start, stop)
     with pytest.raises(TypeError):
-        compiled.combine_into(bytearray(1), b"|", b"ab")
+        compiled.combine_bits(b"|", [b"ab", None])
 
 
 @given(st.binary(max_size=40))
