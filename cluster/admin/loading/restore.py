@@ -130,12 +130,12 @@ def _load(console: Console, files: Files, plan: Plan, loader: KeyLoader, options
         refusals = _load_libraries(plan, loader)
         lacking = list(create_indexes(router.link(router.masters[0]), indexes))
         console.info(f">>> Restoring to {len(router.masters)} masters")
-        chosen = batches(console, "Restoring (KB)", files, plan.selection)
-        if options.is_partial and not options.replace:
-            for batch in chosen:
-                loader.add(batch)
-        else:
-            loader.overwrite(chosen)
+        with contextlib.closing(batches(console, "Restoring (KB)", files, plan.selection)) as chosen:
+            if options.is_partial and not options.replace:
+                for batch in chosen:
+                    loader.add(batch)
+            else:
+                loader.overwrite(chosen)
         if router.settle():
             break
         console.warn("*** WARNING: A master has failed or was replaced, and may have lost keys. Beginning again.")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Set
+from collections.abc import Generator, Iterable, Set
 from typing import Final
 
 import attrs
@@ -178,7 +178,7 @@ def _alive(portion: Portion, now_ms: int) -> Portion:
 
 def batches(
     console: Console, label: str, files: Files, selection: Selection, *, with_expired: bool = False
-) -> Iterator[list[Entry]]:
+) -> Generator[list[Entry], None, None]:
     """Yield the selected keys in batches of one database, and show the progress."""
     now_ms = unix_ms()
     with console.progress(label, files.total_bytes // _KB) as bar:

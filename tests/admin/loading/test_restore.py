@@ -15,6 +15,7 @@ import pytest
 from cluster.admin.backups.manifest import File, Manifest, ShardFile, manifest_text
 from cluster.admin.command_line import parse
 from cluster.admin.connection import Credentials
+from cluster.admin.console import ProgressBar
 from cluster.admin.errors import AdminError, Refused
 from cluster.admin.loading import importing, key_router
 from cluster.admin.tls import TlsOptions
@@ -82,6 +83,14 @@ def test_an_interrupted_restore_can_be_repeated(servers: Servers, file: Path) ->
     assert "of these keys already" in tool("restore", target.address, file)
     assert target.call("DEBUG", "DIGEST") == servers.source.call("DEBUG", "DIGEST")
     assert target.call("PEXPIRETIME", "c") == FAR_MS
+
+
+def test_an_interrupted_restore_removes_its_bar(servers: Servers, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    ended: list[str] = []
+    monkeypatch.setattr(ProgressBar, "__exit__", lambda bar, *_: ended.append(bar.label))
+    with pytest.raises(KeyboardInterrupt) as _kept:  # The CLI also has the traceback while it prints its message.
+        tool("restore", servers.target.address, file, before=Before(b"RESTORE", b"REPLACE", interrupt))
+    assert "Restoring (KB)" in ended
 
 
 @pytest.mark.parametrize(
