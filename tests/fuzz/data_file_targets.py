@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import struct
 from collections.abc import Callable, Iterable
 from io import BytesIO
@@ -19,6 +20,7 @@ from cluster.persistence import aof_reader, intset, rdb_values
 from cluster.persistence.aof_manifest import ManifestError, parse_manifest
 from cluster.persistence.collection_types import encode_value
 from cluster.persistence.dump_payload import restore
+from cluster.persistence.rdb_entries import EntryParser
 from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy, Progress, RdbParser, RdbSink
 from tests.fuzz.target import MANY, Target, halves
@@ -78,13 +80,16 @@ def _written(value: Any) -> bytes:
 
 def rdb_target() -> Target:
     policy = LoadPolicy(verify_checksum=False)
-    loading_sink = _LoadingSink()
 
     def whole(data: bytes) -> bytes:
         return data if data.startswith(b"REDIS") else b"REDIS0010%b\xff%b" % (data, bytes(8))
 
     def parse(data: bytes) -> object:
-        parser = RdbParser(loading_sink, policy)
+        with contextlib.suppress(RdbError):
+            list(EntryParser(len(whole(data))).portions(BytesIO(whole(data))))  # The reader of `restore`.
+        sink = _LoadingSink()
+        sink.uses = []
+        parser = RdbParser(sink, policy)
         parser.feed(whole(data))
         parser.feed_end()
         parser.parse()
@@ -172,11 +177,12 @@ def _blobs() -> list[tuple[int, bytes]]:
 
 
 def _long_values() -> list[tuple[int, bytes]]:
-    """Return samples with so many elements that the reader puts them directly into a table."""
+    """Return samples with so many elements that the reader puts them directly into a table or into nodes."""
     names = [stored(b"%d" % number) for number in range(rdb_values.MANY + 1)]
     count = encode_length(len(names))
     numbers = encode_listpack([b"%d" % number for number in range(2 * len(names))])
     return [
+        (RdbType.LIST_QUICKLIST_2, encode_listpack([b"a", b"-70000", b"5", _TEXT] * 40)),
         (RdbType.SET, count + b"".join(names)),
         (RdbType.HASH, count + b"".join(name + b"\0" for name in names)),
         (RdbType.ZSET_2, count + b"".join(name + bytes(8) for name in names)),
