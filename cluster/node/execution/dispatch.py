@@ -288,6 +288,7 @@ class Dispatcher:
 
     def _end_batch(self, encoded: bytes | None = None) -> None:
         """Hand over the writes of the batch, each a unit of its own. ``encoded`` is their encoding, if it is known."""
+        self._handlers.has_just_read = False  # Handing over large values must not count for the next command.
         writer = self._batch_writer
         if writer is not None:
             batch, self._batch, self._batch_writer = self._batch, [], None

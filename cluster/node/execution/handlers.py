@@ -47,8 +47,8 @@ class Handlers:
         self._clock_ns = clock.SOURCE.monotonic_ns
         self._now_ns = 0
         """The last reading of the clock. A series began at that time."""
-        self._has_just_read = False
-        """True between a short request that was timed by itself and the next one of its pipeline."""
+        self.has_just_read = False
+        """True if the next call of a pipeline may begin at the last reading. Other work in between resets it."""
         self.spent_ns = 0
         """The duration of the commands that ran since the time of the keyspace was set."""
         self._series_row: Command | None = None
@@ -67,9 +67,9 @@ class Handlers:
         shares_time = in_series and len(argv) <= _SERIES_WORDS_MAX and not self._conditions.times_each_call
         in_series = shares_time and row.is_quick
         if is_counted and not (in_series and row is self._series_row):
-            if not (shares_time and self._has_just_read):
+            if not (shares_time and self.has_just_read):
                 self._read_clock()
-            self._has_just_read = False
+            self.has_just_read = False
             self.renew_time(session)  # The duration of a series is known only now.
             if in_series:
                 self._series_row, self._series_session = row, session
@@ -101,8 +101,7 @@ class Handlers:
         if is_counted:
             self._read_clock()
             self._record(session, row, argv, self._now_ns - began_ns)
-        # A slow command may have large effects. The time to hand them over must not count for the next command.
-        self._has_just_read = shares_time and self._now_ns - began_ns < _CLOCK_AGE_NS
+        self.has_just_read = shares_time
         return reply
 
     def renew_time(self, session: Session) -> None:
@@ -113,7 +112,7 @@ class Handlers:
 
     def end_series(self) -> None:
         """Record the calls that are timed together, if there are any. The next call reads the clock."""
-        self._has_just_read = False
+        self.has_just_read = False
         if self._series_row is not None:
             self._read_clock()
 

@@ -150,10 +150,17 @@ def test_a_call_is_charged_neither_with_the_call_nor_with_the_pause_before_it(
         still_time.pass_ms(500)
     assert [rows[name].usec for name in (b"ltrim", b"llen", b"lrange")] == [80_000, 0, 0]
 
-    monkeypatch.setattr(bench.server.tracking, "remember", lambda *_arguments: still_time.pass_ms(20))
-    client.ask("CLIENT", "TRACKING", "ON")
-    client.pipeline(trim, read)  # The work between them follows a slow command.
-    assert rows[b"lrange"].usec == 0
+
+def test_a_call_is_not_charged_with_handing_over_the_write_before_it(
+    still_time: StillTime, bench: ServerHarness, client: BenchClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bench.server.keyspace, "collects_effects", True)
+    for name in ("replicate", "replicate_requests"):
+        monkeypatch.setattr(bench.server.passes, name, lambda *_arguments: still_time.pass_ms(20))
+    began_ms = clock.monotonic_ms()
+    client.pipeline(("SETEX", "k", "100", "v"), ("LRANGE", "l", "0", "1"), ("MSET", "k", "v"), ("PING",))
+    assert clock.monotonic_ms() - began_ms == 40
+    assert [(row.calls, row.usec) for row in bench.server.commands.used_rows()] == [(1, 0)] * 4
 
 
 @pytest.mark.usefixtures("exceptions_in_bench")
