@@ -1,7 +1,7 @@
 /* cjson.encode and cjson.decode in C, for usual documents and the default options.
  *
  * The reference is scripting/libraries/cjson.lua. It also does what these functions refuse by returning nothing: errors,
- * deep nesting, sparse arrays, keys of other types, and \u in the input. They take the value or the text, and cjson.null.
+ * deep nesting, sparse arrays, and keys of other types. Their arguments are the value or the text, and cjson.null.
  *
  * They run without the GIL. Lua owns all their memory, so its errors may jump over them.
  */
@@ -14,7 +14,7 @@
 #define OUTPUT_MAX (16 << 20) /* Tables that share parts can have an endless text. The hook can interrupt the reference. */
 #define JSON_NULL 2 /* its place on the stack */
 
-static const char ESCAPED[8] = "\"\\/\b\t\n\f\r", LETTERS[8] = "\"\\/btnfr";
+static const char ESCAPED[] = "\"\\/\b\t\n\f\r", LETTERS[] = "\"\\/btnfr";
 
 /* A text that is being written. `size` also counts the bytes for which there is no room. */
 typedef struct {
@@ -40,7 +40,7 @@ static int add_quoted(lua_State *L, Text *text, int index)
     for (const char *end = at + length; at < end; at++) {
         if ((unsigned char)*at >= ' ' && *at != '"' && *at != '\\' && *at != '/' && *at != 127)
             add(text, at, 1);
-        else if ((known = memchr(ESCAPED, *at, sizeof ESCAPED)) != NULL)
+        else if ((known = memchr(ESCAPED, *at, sizeof ESCAPED - 1)) != NULL)
             add(text, (char[]){'\\', LETTERS[known - ESCAPED]}, 2);
         else
             add(text, code, sprintf(code, "\\u%04x", (unsigned char)*at));
@@ -97,15 +97,39 @@ static inline const char *skip_blanks(const char *at)
     return at;
 }
 
+/* Return the number in an escape such as \u00e9, or -1. */
+static long code_at(const char *at)
+{
+    char digits[5] = "";
+    if (at[0] != '\\' || at[1] != 'u' || strspn(at + 2, "0123456789abcdefABCDEF") < 4)
+        return -1;
+    return strtol(memcpy(digits, at + 2, 4), NULL, 16);
+}
+
+/* Append the character of such an escape, or of a pair of surrogates, in UTF-8. */
+static const char *add_unicode(Text *text, const char *at)
+{
+    long code = code_at(at), low;
+    if (code >= 0xD800 && code < 0xDC00 && (low = code_at(at += 6)) >= 0xDC00 && low < 0xE000)
+        code = 0x10000 + (code - 0xD800) * 1024 + (low - 0xDC00);
+    if (code < 0 || (code >= 0xD800 && code < 0xE000))
+        return NULL;
+    int more = (code >= 0x80) + (code >= 0x800) + (code >= 0x10000);
+    add(text, (char[]){"\0\xC0\xE0\xF0"[more] | code >> 6 * more}, 1);
+    while (more-- > 0)
+        add(text, (char[]){0x80 | (code >> 6 * more & 63)}, 1);
+    return at + 6;
+}
+
 static const char *push_string(lua_State *L, const char *at, Text *text)
 {
     const char *known;
     for (text->size = 0; *at != '"';) {
         if (*at != '\\' && *at != 0)
             add(text, at++, 1);
-        else if (*at == '\\' && (known = memchr(LETTERS, at[1], sizeof LETTERS)) != NULL)
+        else if (*at == '\\' && (known = memchr(LETTERS, at[1], sizeof LETTERS - 1)) != NULL)
             add(text, &ESCAPED[known - LETTERS], 1), at += 2;
-        else
+        else if ((at = add_unicode(text, at)) == NULL)
             return NULL;
     }
     lua.pushlstring(L, text->start, text->size);

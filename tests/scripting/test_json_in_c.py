@@ -30,11 +30,12 @@ _TOKENS = (
     *b'{ } [ ] , : " "a" "" "\\n\\/\\\\" "\\u00e9" "\\x" "\\ 1 -0 01 1.5e3 1e - -.5 -inf -nan 0x1F +1 1e400'.split(),
     *(b"true", b"false", b"null", b"nul", b"fals", b"trux", b"nan", b" ", b"\t\r\n", b"\0", b'"\0"', b'"\xff\n"'),
 )
-_DOCUMENTS = st.recursive(
+_VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(),
     lambda inner: st.lists(inner) | st.dictionaries(st.text(max_size=4), inner),
     max_leaves=15,
-).map(lambda value: json.dumps(value, ensure_ascii=False).encode())
+)
+_DOCUMENTS = st.builds(lambda value, escapes: json.dumps(value, ensure_ascii=escapes).encode(), _VALUES, st.booleans())
 _TEXTS = st.one_of(
     _DOCUMENTS,
     st.lists(st.sampled_from(_TOKENS), max_size=7).map(b"".join),
@@ -93,6 +94,37 @@ def test_the_c_takes_usual_documents(runners: list[Any]) -> None:
     assert runners[1](code, text) == b"{1=boolean:true,2=string:%b}" % text
 
 
+def test_the_c_takes_unicode_escapes(runners: list[Any]) -> None:
+    text = "\0\x7f\x80\u07ff\u0800\ud7ff\ue000\uffff\U00010000\U0001f600\U0010ffffabc"
+    shown = runners[1](b"return from_json(text, cjson.null)", json.dumps(text).encode())
+    assert shown == b"{1=boolean:true,2=string:%b}" % text.encode()
+
+
+def test_invalid_unicode_escapes(runners: list[Any]) -> None:
+    halves = rb"\ud800 \udbff \udc00 \uDFFF \ue000 \u0041 \u12 \u+123 \u0x12 \U0041 \u \ x".split()
+    for text in [b'"' + first + second + end for first in halves for second in halves for end in (b'"', b"")]:
+        plain, quick = (run(b"return (cjson.decode(text))", text) for run in runners)
+        assert quick == plain, text
+
+
 def test_the_c_refuses_an_endless_text(runners: list[Any]) -> None:
     code = b"local t = {text} for _ = 1, 30 do t = {t, t} end return to_json(t, cjson.null)"
     assert runners[1](code, b"x" * 1000) == b"{1=boolean:true}"
+
+
+def test_a_lack_of_memory_in_the_c_is_an_error_of_lua(monkeypatch: pytest.MonkeyPatch) -> None:
+    runtime = lua51.LuaRuntime(encoding=None, max_memory=0)
+    monkeypatch.setattr(script_calls, "kernel", c_modules.compiled_kernel())
+    in_c = script_calls.load_functions(lua51.__file__, runtime.eval(b"package.loadlib"))
+    text = json.dumps([{"a": [str(number)]} for number in range(900)], separators=(",", ":")).encode()
+    code = b"""local to_json, from_json, text = ...
+    local function both() return to_json(from_json(text, 0), 0) == text end
+    return function() return (select(2, pcall(both))) end"""
+    run = runtime.execute(code, in_c[b"to_json"], in_c[b"from_json"], text)
+    outcomes = set()
+    for spare_bytes in range(4000, 500_000, 8000):
+        runtime.set_max_memory(0)
+        runtime.gccollect()
+        runtime.set_max_memory(runtime.get_memory_used() + spare_bytes)
+        outcomes.add(run())
+    assert outcomes == {b"not enough memory", True}

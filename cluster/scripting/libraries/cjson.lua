@@ -377,13 +377,6 @@ end
 local ON_OFF = { on = true, off = true }
 local ON_OFF_NULL = { on = true, off = true, null = true }
 
-local function shown(choice)
-    if choice == "null" then
-        return choice
-    end
-    return choice == "on"
-end
-
 local function read_bounded(value, position, low, high)
     local number = to_int32(check_integer(value, position, position))
     if number < low or number > high then
@@ -450,7 +443,7 @@ local function new_module()
         encode_invalid_numbers = guard("encode_invalid_numbers", function(count, value)
             check_count(count, 1)
             own.encode_invalid_numbers = read_choice(value, 1, ON_OFF_NULL) or own.encode_invalid_numbers
-            return shown(own.encode_invalid_numbers)
+            return own.encode_invalid_numbers == "null" and "null" or own.encode_invalid_numbers == "on"
         end),
 
         encode_sparse_array = guard("encode_sparse_array", function(count, convert, ratio, safe)
