@@ -28,14 +28,8 @@ _UINT32_MAX: Final = 2**32 - 1
 _SHORT_BYTES: Final = 256
 """The masks of a string up to this length are built bit by bit. That takes quadratic time."""
 
-
-class Match:
-    """A range of equal bytes in both strings."""
-
-    def __init__(self, first_start: int, second_start: int, length: int) -> None:
-        self.first_start = first_start
-        self.second_start = second_start
-        self.length = length
+Match = tuple[int, int, int]
+"""A range of equal bytes: its start in the first string, its start in the second, and its length."""
 
 
 class _Options:
@@ -61,8 +55,8 @@ def lcs(client: Session, argv: list[bytes]) -> bytes:
         return integer(rows[-1].bit_count())
     matches = _walk_back(first, second, rows)
     if not options.index:
-        return bulk(b"".join(first[m.first_start : m.first_start + m.length] for m in reversed(matches)))
-    shown = [_encode_match(match, options) for match in matches if match.length >= options.least_length]
+        return bulk(b"".join([first[start : start + length] for start, _, length in reversed(matches)]))
+    shown = [_encode_match(match, options) for match in matches if match[2] >= options.least_length]
     return client.encoder.map([bulk(b"matches"), array(shown), bulk(b"len"), integer(rows[-1].bit_count())])
 
 
@@ -136,7 +130,7 @@ def _walk_back(first: bytes, second: bytes, rows: list[int]) -> list[Match]:
             length += 1
             continue
         if length:
-            matches.append(Match(i, j, length))
+            matches.append((i, j, length))
             length = 0
         # If the length grows in this column, only the row above has the same length here.
         if rows[i] >> (j - 1) & 1:
@@ -144,16 +138,13 @@ def _walk_back(first: bytes, second: bytes, rows: list[int]) -> list[Match]:
         else:
             j -= 1
     if length:
-        matches.append(Match(i, j, length))
+        matches.append((i, j, length))
     return matches
 
 
 def _encode_match(match: Match, options: _Options) -> bytes:
-    last = match.length - 1
-    parts = [
-        array([integer(match.first_start), integer(match.first_start + last)]),
-        array([integer(match.second_start), integer(match.second_start + last)]),
-    ]
+    first_start, second_start, length = match
+    parts = [array([integer(start), integer(start + length - 1)]) for start in (first_start, second_start)]
     if options.with_length:
-        parts.append(integer(match.length))
+        parts.append(integer(length))
     return array(parts)

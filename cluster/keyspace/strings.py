@@ -61,21 +61,19 @@ def string_length(value: StringValue) -> int:
     return len(b"%d" % value) if type(value) is int else len(value)  # type: ignore[arg-type]
 
 
-_SHORT_DIGITS: Final = 10
-"""Numbers with fewer digits fit into 31 bits."""
 _BLANKS: Final = b" \t\n\v\f\r"
 
 
 def atoi(text: bytes) -> int:
     """Return the 32-bit number at the start of a text like C's ``atoi``, which keeps the lower half of 64 bits."""
-    number = (parse_int64(text) or atoll(text)) & 0xFFFFFFFF
+    number = atoll(text) & 0xFFFFFFFF
     return number - (1 << 32) if number >= 1 << 31 else number
 
 
 def atoll(text: bytes) -> int:
     """Return the 64-bit number at the start of a text like C's ``atoll`` and ``strtoll``, or 0 if there is none."""
-    if len(text) < _SHORT_DIGITS and text.isdigit():
-        return int(text)
+    if (usual := parse_int64(text)) is not None:
+        return usual
     text = text.lstrip(_BLANKS)
     sign = -1 if text.startswith(b"-") else 1
     digits = text[1:] if text[:1] in (b"-", b"+") else text

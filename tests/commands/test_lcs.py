@@ -41,10 +41,10 @@ def matches_by_table(first: bytes, second: bytes) -> list[Match]:
     matches: list[Match] = []
     for i, j in pairs:
         last = matches[-1] if matches else None
-        if last is not None and (i + 1, j + 1) == (last.first_start, last.second_start):
-            matches[-1] = Match(i, j, last.length + 1)
+        if last is not None and (i + 1, j + 1) == last[:2]:
+            matches[-1] = (i, j, last[2] + 1)
         else:
-            matches.append(Match(i, j, 1))
+            matches.append((i, j, 1))
     return matches
 
 
@@ -58,8 +58,7 @@ def test_rows_count_as_the_table_does(first: bytes, second: bytes) -> None:
 
 @given(TEXTS, TEXTS)
 def test_the_way_back_is_the_one_through_the_table(first: bytes, second: bytes) -> None:
-    found = _walk_back(first, second, _rows(first, second))
-    assert list(map(vars, found)) == list(map(vars, matches_by_table(first, second)))
+    assert _walk_back(first, second, _rows(first, second)) == matches_by_table(first, second)
 
 
 @pytest.mark.parametrize(

@@ -84,13 +84,9 @@ def _find(client: Session, name: bytes) -> Command | None:
 
 
 @command("command")
-def command_(client: Session, argv: list[bytes]) -> bytes:
-    return array([_info(client, row) for row in client.server.commands.by_name.values()])
-
-
 @command("command|info")
 def command_info(client: Session, argv: list[bytes]) -> bytes:
-    if len(argv) == 2:
+    if len(argv) <= 2:
         return array([_info(client, row) for row in client.server.commands.by_name.values()])
     rows = [_find(client, name) for name in argv[2:]]
     return array([client.encoder.null if row is None else _info(client, row) for row in rows])
@@ -182,12 +178,8 @@ def command_getkeys(client: Session, argv: list[bytes]) -> bytes:
 
 @command("command|getkeysandflags")
 def command_getkeysandflags(client: Session, argv: list[bytes]) -> bytes:
-    return array(
-        [
-            array([bulk(argv[2 + position]), _statuses(client.encoder, flags)])
-            for position, flags in _positions(client, argv)
-        ]
-    )
+    keys = _positions(client, argv)
+    return array([array([bulk(argv[2 + position]), _statuses(client.encoder, flags)]) for position, flags in keys])
 
 
 @command("command|help")

@@ -64,11 +64,12 @@ class AofWaits:
         """Unblock the clients whose writes are on enough disks."""
         server = self._server
         for waiter in tuple(self.waiters):
+            has_local, has_replicas = self._count_files(waiter.client)
             if waiter.local and not server.settings.appendonly:
                 server.statistics.count_error(_NO_FILE)
                 reply = error(_NO_FILE)
-            elif self._is_satisfied(waiter):
-                reply = self._reply(waiter.client)
+            elif has_local >= waiter.local and has_replicas >= waiter.replicas:
+                reply = _REPLY % (has_local, has_replicas)
             else:
                 continue
             del self.waiters[waiter]
@@ -84,10 +85,6 @@ class AofWaits:
             for replica in self._server.replication.feed.replicas
         )
         return int(self._server.aof.has_synced(client.aof_position)), replicas
-
-    def _is_satisfied(self, waiter: AofWaiter) -> bool:
-        local, replicas = self._count_files(waiter.client)
-        return local >= waiter.local and replicas >= waiter.replicas
 
     def _reply(self, client: Session) -> bytes:
         return _REPLY % self._count_files(client)
