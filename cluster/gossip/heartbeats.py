@@ -215,7 +215,7 @@ class Heartbeats:
         if number != self._round:
             self._round = number
             ids = state.pongs.members.ids
-            places = 1 + zlib.crc32(b"%d" % number) % (len(ids) - 1)
+            places = 1 + zlib.crc32(b"%d" % number) % max(len(ids) - 1, 1)  # All others can be in a handshake.
             node = state.nodes[ids[(state.pongs.members.positions[state.myself.node_id] + places) % len(ids)]]
             if node.link is not None and not node.ping_sent_ms:
                 outgoing.send_ping(ctx, node.link, MessageType.PING)

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from cluster.gossip.effects import OpenLink
+from cluster.gossip.effects import OpenLink, Send
+from cluster.gossip.membership import start_handshake
 from cluster.gossip.messages import Gossip, MessageType
 from cluster.gossip.nodes import Node, NodeFlags
-from cluster.gossip.outgoing import PONG_TABLE_NODES_MIN, REPORT_TARGETS
+from cluster.gossip.outgoing import PONG_TABLE_NODES_MIN, REPORT_TARGETS, broadcast_pong
 from cluster.gossip.pong_table import PongTimes
 from tests.support.engines import TIMEOUT_MS, EngineHarness, of_kind, receivers, sent
 
@@ -173,3 +174,24 @@ def test_a_node_that_returns_is_connected_at_once() -> None:
     (opened,) = of_kind(bench.hear(peer, MessageType.PING), OpenLink)
 
     assert opened.link is peer.link is not None
+
+
+def test_a_node_that_all_others_meet_at_once_goes_on_ticking() -> None:
+    bench = EngineHarness()
+    for index in range(PONG_TABLE_NODES_MIN):
+        start_handshake(bench.engine.context, f"10.1.0.{index}", 7000, 17000, with_meet=False)
+
+    assert len(of_kind(bench.tick(), OpenLink)) == PONG_TABLE_NODES_MIN
+
+
+def test_one_pong_serves_all_nodes_but_those_of_redis() -> None:
+    bench, (of_redis, *peers) = given_crowd()
+    for peer in peers:
+        peer.members = digest_of(bench)
+
+    broadcast_pong(bench.engine.context)
+
+    alone, shared = of_kind(bench.do([]), Send)
+    assert (alone.links, shared.links) == ((of_redis.link,), tuple(peer.link for peer in peers))
+    assert isinstance(alone.message.body, Gossip)
+    assert len(alone.message.body.entries) == NODES // 10
