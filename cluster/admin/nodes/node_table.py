@@ -9,7 +9,7 @@ Units       ping_sent_ms, pong_received_ms: unix milliseconds, 0 when not waitin
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import TypeAlias
 
 import attrs
@@ -60,9 +60,10 @@ class NodeRow:
         return "handshake" in self.flags
 
 
-def parse_nodes(text: str) -> list[NodeRow]:
-    """Parse the reply of CLUSTER NODES. Raises ValueError for any other text."""
-    rows = [_parse_row(line) for line in text.splitlines() if line.strip()]
+def parse_nodes(text: str, only: Container[str] | None = None) -> list[NodeRow]:
+    """Parse the reply of CLUSTER NODES, or ``only`` some ids and ``myself``. Raises ValueError for any other text."""
+    lines = [line for line in text.splitlines() if only is None or "myself" in line or line.partition(" ")[0] in only]
+    rows = [_parse_row(line) for line in lines if line.strip()]
     if sum(row.is_myself for row in rows) != 1:
         raise ValueError("not exactly one node is 'myself'")
     return rows

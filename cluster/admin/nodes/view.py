@@ -7,7 +7,7 @@ Source      clusterManagerLoadInfoFromNode and clusterManagerNodeInfo in redis-c
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 
 import attrs
 
@@ -114,18 +114,18 @@ class ClusterView:
         return min(self.masters, key=lambda node: node.replica_count)
 
 
-def read_nodes(link: Link, timeout_s: float = _LOOK_TIMEOUT_S) -> list[NodeRow]:
-    """Ask a node for its view of the cluster."""
+def read_nodes(link: Link, timeout_s: float = _LOOK_TIMEOUT_S, only: Container[str] | None = None) -> list[NodeRow]:
+    """Ask a node for its view of the cluster. With ``only``, return the rows of these ids and its own."""
     text = call_text(link, "CLUSTER", "NODES", timeout_s=timeout_s)
     try:
-        return parse_nodes(text)
+        return parse_nodes(text, only)
     except ValueError:
         raise UnexpectedReply(link.address, "CLUSTER NODES") from None
 
 
 def read_myself(link: Link) -> ClusterNode:
     """Ask a node about itself."""
-    return ClusterNode.from_row(link, next(row for row in read_nodes(link) if row.is_myself))
+    return ClusterNode.from_row(link, next(row for row in read_nodes(link, only=()) if row.is_myself))
 
 
 def require_cluster_mode(link: Link) -> str:

@@ -274,7 +274,7 @@ class WholeMove:
 
     def _names_old_owner(self, node: ClusterNode) -> bool:
         try:
-            rows = read_nodes(node.link)
+            rows = read_nodes(node.link, only={member.node_id for member in self.target.members})
         except NodeError:
             return False  # Gossip tells it when it is back.
         return not self.slots <= {slot for row in rows if self.target.has(row.node_id) for slot in row.slots}

@@ -110,3 +110,14 @@ def test_nodes_disagree_over_a_single_slot() -> None:
     other = parse_nodes(f"{ID_A} 10.0.0.1:7000@17000 myself,master - 0 0 1 connected 0-6\n")
 
     assert ownership(one) != ownership(other)
+
+
+def test_only_some_rows_and_the_own_one() -> None:
+    text = (
+        f"{ID_A} 10.0.0.1:7000@17000 master - 0 0 1 connected 0\n"
+        f"{ID_B} 10.0.0.2:7000@17000 slave {ID_A} 0 0 1 connected\n"
+        f"{ID_C} 10.0.0.3:7000@17000 myself,master - 0 0 2 connected 1\n"
+    )
+
+    assert [row.node_id for row in parse_nodes(text, only={ID_A})] == [ID_A, ID_C]
+    assert [row.node_id for row in parse_nodes(text, only=())] == [ID_C]
