@@ -11,6 +11,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from typing import Any, Final, TypeAlias
 
@@ -30,6 +31,10 @@ SETTLE_S: Final = 3.5
 IDLE_S: Final = NODE_TIMEOUT_MS / 2000
 """The time in which a node must hear of each other one."""
 LIMIT_S: Final = 120
+FAILOVER_LIMIT_S: Final = 50
+"""Enough for two repeated elections of redis-server."""
+SMALL: Final = 30
+"""Clusters up to this size run side by side, because their idle nodes leave the processors nearly free."""
 REPLY_S: Final = 10.0
 POLL_S: Final = 0.05
 MANY: Final = 10
@@ -47,11 +52,13 @@ CELL: Final = "Hashslot / Redis 7.0 / Valkey 9.1"
 Outcome: TypeAlias = float | str
 """A figure, or the words that stand in its place."""
 _NOT_RUN: Final = "–"
-_ERRORS: Final = (OSError, ReplyError, AssertionError)
 
 
 class _TooLate(Exception):
-    """A step that has reached LIMIT_S."""
+    """A step that has reached its limit."""
+
+    def __init__(self, timeout: float) -> None:
+        self.timeout = timeout
 
 
 class _ForkedNode(OurNode):
@@ -60,9 +67,14 @@ class _ForkedNode(OurNode):
 
 def measure(sizes: Sequence[int], progress: Progress) -> Section:
     """Take one cluster of each size and kind through all steps."""
+    trials = [_Trial(kind, size, progress) for size in sizes for kind in KINDS]
+    _run([trial for trial in trials if trial.size <= SMALL])
+    for trial in trials:
+        if trial.size > SMALL:
+            _run([trial])
     rows = []
     for size in sizes:
-        found = [run(kind, size, progress) for kind in KINDS]
+        found = [trial.found for trial in trials if trial.size == size]
         for step in STEPS:
             outcomes = [each.get(step, _NOT_RUN) for each in found]
             ours, real, _ = ([each] if isinstance(each, float) else [] for each in outcomes)
@@ -74,7 +86,8 @@ def measure(sizes: Sequence[int], progress: Progress) -> Section:
         remark=(
             "Half of the nodes are masters. Each server has its own tool, and `valkey-cli` moves slots atomically. "
             f"`cluster-node-timeout` is {NODE_TIMEOUT_MS // 1000} s, and {FAILOVER_TIMEOUT_MS // 1000} s while masters "
-            "are killed. Ten lost masters leave a majority only in the largest cluster."
+            "are killed. Ten lost masters leave a majority only in the largest cluster. "
+            f"The clusters of up to {SMALL} nodes run side by side, but only one tool works at a time."
         ),
     )
 
@@ -96,34 +109,63 @@ def _text(outcome: Outcome) -> str:
     return f"{outcome:.{0 if outcome >= 100 else 1 if outcome >= 10 else 2}f}"
 
 
-def run(kind: Kind, size: int, progress: Progress) -> dict[str, Outcome]:
-    """Return the outcome of each step for one cluster. A cluster that does not form takes no further step."""
-    found: dict[str, Outcome] = {}
+class _Trial:
+    """One cluster, and the outcomes of its steps."""
 
-    def note(step: str, action: Callable[[], float]) -> bool:
+    def __init__(self, kind: Kind, size: int, progress: Progress) -> None:
+        self.kind, self.size, self._progress = kind, size, progress
+        self.nodes: list[Server] = []
+        self.found: dict[str, Outcome] = {}
+
+    def note(self, step: str, action: Callable[[], float]) -> bool:
+        """Take a step, and return whether it has a figure. No error of one cluster costs the figures of the others."""
+        name = f"{self.kind}, {self.size} nodes"
         try:
-            found[step] = round(action(), 3)
-        except (_TooLate, subprocess.TimeoutExpired):
-            found[step] = f"over {LIMIT_S}"
-        except _ERRORS as error:
-            found[step] = "failed"
-            progress(f"{kind}, {size} nodes: {error!r}")
-        progress(f"{kind}, {size} nodes: {step}: {_text(found[step])}")
-        return isinstance(found[step], float)
+            self.found[step] = round(action(), 3)
+        except (_TooLate, subprocess.TimeoutExpired) as error:
+            self.found[step] = f"over {error.timeout:.0f}"
+        except Exception as error:
+            self.found[step] = "failed"
+            self._progress(f"{name}: {error!r}")
+        self._progress(f"{name}: {step}: {_text(self.found[step])}")
+        return isinstance(self.found[step], float)
 
-    with _nodes(kind, size) as nodes:
-        if not note(FORM, lambda: _form(nodes)):
-            return found
+    def form(self, stack: ExitStack) -> bool:
+        """Start the nodes and make a cluster of them. Return whether that worked; if not, they are gone."""
+
+        def start_and_form() -> float:
+            self.nodes = stack.enter_context(_nodes(self.kind, self.size))
+            return _form(self.nodes)
+
+        if self.note(FORM, start_and_form):
+            return True
+        _kill(self.nodes)
+        return False
+
+    def rest(self) -> None:
         time.sleep(SETTLE_S)
         traffic: list[float] = []
-        note(IDLE, lambda: _idle(nodes, traffic))
+        self.note(IDLE, lambda: _idle(self.nodes, traffic))
         if traffic:
-            note(BUS, lambda: traffic[0])
-        note(CHECK, lambda: _tool(nodes, "check", nodes[0].address))
-        note(REBALANCE, lambda: _rebalance(nodes))
-        if note(FAILOVER, lambda: _failover(nodes, 1)) and size // 2 > 2 * MANY:
-            note(MANY_FAILOVERS, lambda: _failover(nodes, MANY))
-    return found
+            self.note(BUS, lambda: traffic[0])
+
+    def use_tool(self) -> None:
+        self.note(CHECK, lambda: _tool(self.nodes, "check", self.nodes[0].address))
+        self.note(REBALANCE, lambda: _rebalance(self.nodes))
+
+    def lose_masters(self) -> None:
+        if self.note(FAILOVER, lambda: _failover(self.nodes, 1)) and self.size // 2 > 2 * MANY:
+            self.note(MANY_FAILOVERS, lambda: _failover(self.nodes, MANY))
+
+
+def _run(trials: Sequence[_Trial]) -> None:
+    """Take some clusters through all steps: together where they mostly wait, and in turn where a tool works."""
+    with ExitStack() as stack, ThreadPoolExecutor(len(trials) or 1) as threads:
+        formed = [trial for trial in trials if trial.form(stack)]
+        list(threads.map(_Trial.rest, formed))
+        for trial in formed:
+            trial.use_tool()
+        list(threads.map(_Trial.lose_masters, formed))
 
 
 @contextmanager
@@ -152,7 +194,7 @@ def _kill(nodes: Iterable[Server]) -> None:
 def _form(nodes: Sequence[Server]) -> float:
     began = time.monotonic()
     _tool(nodes, "create", *(node.address for node in nodes), "--replicas", "1", "--yes")
-    _wait_for_each(nodes, _serves, began)
+    _wait_for_each(nodes, _serves, began, LIMIT_S)
     return time.monotonic() - began
 
 
@@ -194,10 +236,14 @@ def _failover(nodes: list[Server], count: int) -> float:
     victims = [by_id[master_id] for _, master_id in shards]
     for node in nodes:
         _ask(node, "CONFIG", "SET", "cluster-node-timeout", str(FAILOVER_TIMEOUT_MS))
-    _wait_for_each(heirs, lambda node: "master_link_status:up" in _ask(node, "INFO", "replication"), time.monotonic())
-    # A master of Redis 7.0 can hear of a replica's role a minute after `create`, and gives it no vote until then.
-    _wait_for_each(nodes, lambda node: _serves(node) and _replicas(node).issuperset(shards), time.monotonic())
-    time.sleep(FAILOVER_TIMEOUT_MS / 4000)
+    began = time.monotonic()
+    try:
+        _wait_for_each(heirs, lambda node: "master_link_status:up" in _ask(node, "INFO", "replication"), began)
+        # A master of Redis 7.0 can hear of a replica's role long after `create`, and gives it no vote until then.
+        _wait_for_each(nodes, lambda node: _serves(node) and _replicas(node).issuperset(shards), began)
+    except _TooLate:
+        raise AssertionError("the cluster is not ready, so no master was killed") from None
+    time.sleep(FAILOVER_TIMEOUT_MS / 4000)  # The shorter timeout makes many pings due at once.
     nodes[:] = [node for node in nodes if node not in victims]
     began = time.monotonic()
     _kill(victims)
@@ -225,12 +271,14 @@ def _tool(nodes: Sequence[Server], *words: str) -> float:
     return time.monotonic() - began
 
 
-def _wait_for_each(nodes: Iterable[Server], condition: Callable[[Server], bool], began: float) -> None:
+def _wait_for_each(
+    nodes: Iterable[Server], condition: Callable[[Server], bool], began: float, limit_s: float = FAILOVER_LIMIT_S
+) -> None:
     """Wait for one node after the other, so that the questions cost little. Raises _TooLate."""
     for node in nodes:
         while True:
-            if time.monotonic() > began + LIMIT_S:
-                raise _TooLate
+            if time.monotonic() > began + limit_s:
+                raise _TooLate(limit_s)
             try:
                 if condition(node):
                     break
