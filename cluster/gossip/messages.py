@@ -183,24 +183,10 @@ EMPTY: Final = Empty()
 
 Body: TypeAlias = Gossip | Fail | Publish | Update | Module | Empty
 
-BODY_CLASSES: Final[dict[MessageType, type[Body]]] = {
-    MessageType.PING: Gossip,
-    MessageType.PONG: Gossip,
-    MessageType.MEET: Gossip,
-    MessageType.FAIL: Fail,
-    MessageType.PUBLISH: Publish,
-    MessageType.FAILOVER_AUTH_REQUEST: Empty,
-    MessageType.FAILOVER_AUTH_ACK: Empty,
-    MessageType.UPDATE: Update,
-    MessageType.MFSTART: Empty,
-    MessageType.MODULE: Module,
-    MessageType.PUBLISHSHARD: Publish,
-}
-
 
 @attrs.frozen
 class Message:
-    """One packet of the bus, or a run of publications. ``body`` is an instance of ``BODY_CLASSES[header.type]``."""
+    """One packet of the bus, or a run of publications. ``header.type`` decides the class of ``body``."""
 
     header: Header
     body: Body

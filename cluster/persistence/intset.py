@@ -12,7 +12,6 @@ import operator
 import struct
 import sys
 from array import array
-from collections.abc import Sequence
 from typing import Final
 
 from cluster.errors import DeepDamage, RdbError
@@ -42,17 +41,6 @@ def members_as_stored(data: bytes) -> array[int]:
     if sys.byteorder == "big":
         members.byteswap()
     return members
-
-
-def encode(members: Sequence[int]) -> bytes:
-    """Encode ``members``, at least one, which must be in ascending order."""
-    low, high = members[0], members[-1]
-    width = 8
-    if low >= -0x8000 and high <= 0x7FFF:
-        width = 2
-    elif low >= -0x80000000 and high <= 0x7FFFFFFF:
-        width = 4
-    return _HEADER.pack(width, len(members)) + struct.pack(f"<{len(members)}{_FORMATS[width]}", *members)
 
 
 def encode_array(members: array[int]) -> bytes:

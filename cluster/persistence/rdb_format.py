@@ -123,11 +123,3 @@ def module_type_name(module_id: int) -> str:
 def lacking_feature(code: int, version: int) -> str:
     """Return the name of what a code of Redis 8 holds, if a node cannot hold that; otherwise nothing."""
     return _LACKING.get(code, "") if REDIS_8_VERSION < version <= REDIS_8_10_VERSION else ""
-
-
-def type_name(code: int) -> str:
-    """Return a readable name for a type code, such as ``HASH_LISTPACK (16)``."""
-    try:
-        return f"{RdbType(code).name} ({code})"
-    except ValueError:
-        return f"unknown ({code})"

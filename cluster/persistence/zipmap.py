@@ -3,27 +3,19 @@
 Layout      A count byte (254: unknown). Then for each field: its length, the field, the value's length, the number of
             unused bytes behind the value, the value, the unused bytes. 0xFF at the end. A length is one byte, or 0xFE
             and four bytes. Redis: zipmap.c.
-Invariants  :func:`decode` accepts what Redis's deep check accepts, and otherwise raises RdbError.
+Invariants  :func:`portions` accepts what Redis's deep check accepts, and otherwise raises RdbError.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import chain
 from typing import Final
 
 from cluster.errors import RdbError
 
 _END: Final = 0xFF
 _BIG: Final = 0xFE
-
-
 PORTION: Final = 1024
-
-
-def decode(data: bytes) -> list[bytes]:
-    """Return fields and values, alternating. There is at least one field."""
-    return list(chain.from_iterable(portions(data)))
 
 
 def portions(data: bytes) -> Iterator[list[bytes]]:

@@ -23,7 +23,6 @@ class PartialResync:
 
     reply: bytes
     offset: int
-    backlog_bytes: int
     log: tuple[Log, ...]
 
 
@@ -78,7 +77,6 @@ def decide_psync(
     return PartialResync(
         reply=b"+CONTINUE %b\r\n" % state.replid.encode() if psync2 else b"+CONTINUE\r\n",
         offset=offset,
-        backlog_bytes=length,
         log=_notice(
             f"Partial resynchronization request from {replica_name} accepted. "
             f"Sending {length} bytes of backlog starting from offset {offset}."

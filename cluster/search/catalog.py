@@ -122,12 +122,6 @@ class Catalog:
         follower.waiters[client] = resume
         return True
 
-    def when_built(self, name: bytes, callback: Callable[[], None]) -> None:
-        """Call a function when an index that is being built is complete, dropped or replaced."""
-        follower = self._named(name)
-        assert follower is not None
-        follower.waiters[callback] = callback
-
     # Definitions --------------------------------------------------------------------------------------------
 
     def define(self, definition: Definition, *, scans: bool = True) -> Follower:

@@ -26,12 +26,11 @@ def key_range(*flags: str, first: int = 1, last: int = 0, step: int = 1) -> KeyS
 
     ``last`` counts from ``first`` or, if negative, from the end of the request.
     """
-    return _spec(flags, first, {"type": "range", "spec": {"lastkey": last, "keystep": step, "limit": 0}})
-
-
-def counted_keys(*flags: str, count_at: int = 1) -> KeySpec:
-    """Describe keys that follow their number, which is argument ``count_at``."""
-    return _spec(flags, count_at, {"type": "keynum", "spec": {"keynumidx": 0, "firstkey": 1, "keystep": 1}})
+    return {
+        "flags": list(flags),
+        "begin_search": {"type": "index", "spec": {"index": first}},
+        "find_keys": {"type": "range", "spec": {"lastkey": last, "keystep": step, "limit": 0}},
+    }
 
 
 KEY_ARGUMENT: Final = {"name": "key", "type": "key", "key_spec_index": 0}
@@ -43,14 +42,6 @@ def option(name: str, **types: str) -> dict[str, Any]:
     choices = [{"name": word.lower(), "type": kind, "token": word} for word, kind in types.items()]
     described = choices[0] if len(choices) == 1 else {"name": name, "type": "oneof", "arguments": choices}
     return {**described, "name": name, "flags": ["optional"]}
-
-
-def _spec(flags: Sequence[str], begin: int, find: dict[str, Any]) -> KeySpec:
-    return {
-        "flags": list(flags),
-        "begin_search": {"type": "index", "spec": {"index": begin}},
-        "find_keys": find,
-    }
 
 
 class Metadata:

@@ -16,7 +16,7 @@ from cluster.keyspace import packed
 from cluster.native import lzf
 from cluster.native.listpack_entries import encode_listpack
 from cluster.native.rdb_strings import encode_length
-from cluster.persistence import aof_reader, intset, rdb_values
+from cluster.persistence import aof_reader, rdb_values
 from cluster.persistence.aof_manifest import ManifestError, parse_manifest
 from cluster.persistence.collection_types import encode_value
 from cluster.persistence.dump_payload import restore
@@ -24,7 +24,7 @@ from cluster.persistence.rdb_entries import EntryParser
 from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy, Progress, RdbParser, RdbSink
 from tests.fuzz.target import MANY, Target, halves
-from tests.persistence.compact_samples import stored, stream, stream_node, ziplist, zipmap
+from tests.persistence.compact_samples import intset_of, stored, stream, stream_node, ziplist, zipmap
 
 # Snapshots ------------------------------------------------------------------------------------------------------------
 
@@ -163,8 +163,8 @@ def _blobs() -> list[tuple[int, bytes]]:
     return [
         (RdbType.HASH_ZIPMAP, zipmap([(b"a", _TEXT), (b"b", b"c")], 2)),
         (RdbType.LIST_ZIPLIST, ziplist([_TEXT, 5, -70_000, b"x" * 70])),
-        (RdbType.SET_INTSET, intset.encode([-70_000, 1, 2])),
-        (RdbType.SET_INTSET, intset.encode([1, 2, 3])),
+        (RdbType.SET_INTSET, intset_of([-70_000, 1, 2])),
+        (RdbType.SET_INTSET, intset_of([1, 2, 3])),
         (RdbType.ZSET_ZIPLIST, ziplist(scores)),
         (RdbType.HASH_ZIPLIST, ziplist(pairs)),
         (RdbType.LIST_QUICKLIST, ziplist([_TEXT, 5])),

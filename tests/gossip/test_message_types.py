@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from cluster.gossip.messages import BODY_CLASSES, MESSAGE_NAMES, MessageType
+from cluster.gossip.messages import MESSAGE_NAMES, MessageType
+from tests.gossip.test_wire import BODY_CLASSES
 from tests.support.engines import EngineHarness
 
 

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 
 from cluster.errors import BusError
 from cluster.gossip.messages import (
-    BODY_CLASSES,
     EMPTY,
     Body,
+    Empty,
     Fail,
     Gossip,
     GossipEntry,
@@ -29,6 +29,20 @@ from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.pong_table import PongTimes
 from cluster.gossip.wire import HEADER_BYTES, MAX_PACKET_BYTES, Discarded, FrameDecoder, decode, encode
 from cluster.slots.ranges import slots_to_bitmap
+
+BODY_CLASSES: dict[MessageType, type[Body]] = {
+    MessageType.PING: Gossip,
+    MessageType.PONG: Gossip,
+    MessageType.MEET: Gossip,
+    MessageType.FAIL: Fail,
+    MessageType.PUBLISH: Publish,
+    MessageType.FAILOVER_AUTH_REQUEST: Empty,
+    MessageType.FAILOVER_AUTH_ACK: Empty,
+    MessageType.UPDATE: Update,
+    MessageType.MFSTART: Empty,
+    MessageType.MODULE: Module,
+    MessageType.PUBLISHSHARD: Publish,
+}
 
 ME = "0123456789abcdef0123456789abcdef01234567"
 MASTER = "fedcba9876543210fedcba9876543210fedcba98"

@@ -19,7 +19,7 @@ from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.stream_ids import make_id
 from cluster.keyspace.streams import StreamValue
 from cluster.native.listpack_entries import encode_listpack
-from cluster.persistence import intset, rdb_layouts
+from cluster.persistence import rdb_layouts
 from cluster.persistence.crc64 import crc64
 from cluster.persistence.dump_payload import dump, restore
 from cluster.persistence.rdb_format import RdbType
@@ -28,7 +28,7 @@ from cluster.persistence.saver import SnapshotScheduler
 from cluster.persistence.snapshot import KeyspaceSink, SnapshotOptions, load_file, save_file
 from cluster.persistence.stream_layout import stream_layout
 from cluster.settings import Settings
-from tests.persistence.compact_samples import stored, stream, stream_node, ziplist, zipmap
+from tests.persistence.compact_samples import intset_of, stored, stream, stream_node, ziplist, zipmap
 from tests.persistence.rdb_samples import every_kind_loadable, parse, shown
 from tests.support.servers import RealRedis
 from tests.support.streams import entries_of, group_of, pair, stream_of
@@ -368,7 +368,7 @@ BODIES = {
     "zset ziplist": bytes((RdbType.ZSET_ZIPLIST,)) + stored(ziplist([b"a", 1, b"b", b"2.5"])),
     "quicklist": bytes((RdbType.LIST_QUICKLIST, 2)) + stored(ziplist([b"a", 300])) + stored(ziplist([b"z"])),
     "zipmap": bytes((RdbType.HASH_ZIPMAP,)) + stored(zipmap([(b"a", b"1"), (b"b", b"v" * 254)], 2)),
-    "intset": bytes((RdbType.SET_INTSET,)) + stored(intset.encode([-40000, 1, 5, 1 << 20])),
+    "intset": bytes((RdbType.SET_INTSET,)) + stored(intset_of([-40000, 1, 5, 1 << 20])),
     "hash listpack": bytes((RdbType.HASH_LISTPACK,)) + stored(encode_listpack([b"a", b"1", b"b", b"v" * 130])),
     "quicklist 2": bytes((RdbType.LIST_QUICKLIST_2, 2, 2)) + stored(encode_listpack([b"a", b"-5"])) + b"\x01\x02zz",
     "stream 1": bytes((RdbType.STREAM_LISTPACKS,)) + stream([NODE], 2, 6, 0),

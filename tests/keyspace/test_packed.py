@@ -22,13 +22,13 @@ from cluster.keyspace.strings import is_string
 from cluster.native.listpack_entries import encode_listpack
 from cluster.native.rdb_strings import encode_length, encode_string
 from cluster.native.table import PackedValue
-from cluster.persistence import intset
 from cluster.persistence.dump_payload import dump
 from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser
 from cluster.persistence.snapshot import KeyspaceSink
 from cluster.settings import Settings
 from tests.persistence import compact_samples
+from tests.persistence.compact_samples import intset_of
 from tests.persistence.kernel import compiled_kernel, with_kernel
 from tests.persistence.rdb_samples import rdb
 from tests.support.sessions import ServerHarness
@@ -144,7 +144,7 @@ def bodies(draw: st.DrawFn) -> tuple[int, bytes]:
                 (RdbType.LIST_QUICKLIST_2, b"\x01\x02" + one(encode_listpack(several))),
                 (RdbType.LIST_QUICKLIST_2, b"\x02\x02" + one(encode_listpack(several)) + b"\x01" + one(b"plain")),
                 (RdbType.SET, count(distinct) + strings(distinct)),
-                (RdbType.SET_INTSET, one(intset.encode(numbers))),
+                (RdbType.SET_INTSET, one(intset_of(numbers))),
                 (RdbType.SET_LISTPACK, one(encode_listpack(distinct))),
                 (RdbType.HASH, count(distinct) + strings(pairs)),
                 (RdbType.HASH_ZIPLIST, one(compact_samples.ziplist(pairs))),
@@ -189,7 +189,7 @@ def loaded(code: int, body: bytes, settings: Settings) -> Any:
     compress_up_to=0,
 )
 @example(
-    sample=(RdbType.SET_INTSET, compact_samples.stored(intset.encode([0]))),
+    sample=(RdbType.SET_INTSET, compact_samples.stored(intset_of([0]))),
     settings=Settings(set_max_intset_entries=0),
     compress_up_to=0,
 )

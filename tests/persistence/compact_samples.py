@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import struct
+from array import array
 from collections.abc import Sequence
 
 from cluster.native.listpack_entries import encode_listpack
 from cluster.native.rdb_strings import encode_length, encode_string
+from cluster.persistence.intset import encode_array
+from cluster.persistence.zipmap import portions
 
 
 def ziplist(entries: Sequence[bytes | int]) -> bytes:
@@ -38,6 +41,17 @@ def _ziplist_string(text: bytes) -> bytes:
     if len(text) < 16384:
         return bytes((0x40 | len(text) >> 8, len(text) & 0xFF)) + text
     return b"\x80" + struct.pack(">I", len(text)) + text
+
+
+def intset_of(members: Sequence[int]) -> bytes:
+    """Return the narrowest intset with these members, which are in ascending order."""
+    greatest = max(~members[0], members[-1])
+    return encode_array(array("h" if greatest < 1 << 15 else "i" if greatest < 1 << 31 else "q", members))
+
+
+def zipmap_entries(data: bytes) -> list[bytes]:
+    """Return the fields and values of a zipmap, alternating."""
+    return [entry for portion in portions(data) for entry in portion]
 
 
 def zipmap(pairs: Sequence[tuple[bytes, bytes]], unused: int = 0) -> bytes:

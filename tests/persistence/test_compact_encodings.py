@@ -10,8 +10,9 @@ from hypothesis import strategies as st
 
 from cluster.errors import RdbError
 from cluster.native.listpack_entries import encode_listpack
-from cluster.persistence import intset, listpack, ziplist, zipmap
+from cluster.persistence import intset, listpack, ziplist
 from tests.persistence import compact_samples
+from tests.persistence.compact_samples import intset_of, zipmap_entries
 from tests.persistence.kernel import given
 from tests.persistence.rdb_samples import integer_texts, mutations, odd_integer_texts
 
@@ -138,7 +139,7 @@ def test_damaged_ziplists(damaged: str) -> None:
 @given(st.sets(st.one_of(int64s, edge_numbers), min_size=1, max_size=50))
 def test_intset_round_trip(members: set[int]) -> None:
     ordered = sorted(members)
-    assert list(intset.decode(intset.encode(ordered))) == ordered
+    assert list(intset.decode(intset_of(ordered))) == ordered
 
 
 @pytest.mark.parametrize(
@@ -151,7 +152,7 @@ def test_intset_round_trip(members: set[int]) -> None:
     ],
 )
 def test_intset_bytes(members: list[int], encoded: str) -> None:
-    assert intset.encode(members).hex() == encoded
+    assert intset_of(members).hex() == encoded
 
 
 @pytest.mark.parametrize(
@@ -177,13 +178,13 @@ def test_damaged_intsets(damaged: str) -> None:
 
 @given(st.lists(st.tuples(st.binary(max_size=300), st.binary(max_size=300)), min_size=1, max_size=8), st.integers(0, 4))
 def test_zipmap_decode(pairs: list[tuple[bytes, bytes]], unused: int) -> None:
-    assert zipmap.decode(compact_samples.zipmap(pairs, unused)) == [item for pair in pairs for item in pair]
+    assert zipmap_entries(compact_samples.zipmap(pairs, unused)) == [item for pair in pairs for item in pair]
 
 
 @pytest.mark.parametrize("damaged", ["", "00", "00ff", "0101610000", "020161000162ff", "0105610001ff", "01fe61ff"])
 def test_damaged_zipmaps(damaged: str) -> None:
     with pytest.raises(RdbError):
-        zipmap.decode(bytes.fromhex(damaged))
+        zipmap_entries(bytes.fromhex(damaged))
 
 
 # All ----------------------------------------------------------------------------------------------------------
@@ -191,8 +192,8 @@ def test_damaged_zipmaps(damaged: str) -> None:
 SAMPLES = {
     "listpack": (listpack.decode, encode_listpack([b"a", b"1", b"-5000", b"x" * 100, b"2147483648", b"y" * 5000])),
     "ziplist": (ziplist.decode, compact_samples.ziplist([b"a", 1, 13, -5000, b"x" * 300, 1 << 40, b"y" * 17000])),
-    "intset": (intset.decode, intset.encode(range(-5, 300, 7))),
-    "zipmap": (zipmap.decode, compact_samples.zipmap([(b"a", b"b"), (b"c" * 260, b"d" * 254)], 2)),
+    "intset": (intset.decode, intset_of(range(-5, 300, 7))),
+    "zipmap": (zipmap_entries, compact_samples.zipmap([(b"a", b"b"), (b"c" * 260, b"d" * 254)], 2)),
 }
 
 

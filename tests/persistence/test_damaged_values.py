@@ -16,13 +16,13 @@ from cluster.keyspace.stream_ids import make_id
 from cluster.keyspace.streams import StreamValue
 from cluster.native.listpack_entries import encode_listpack
 from cluster.native.rdb_strings import encode_length
-from cluster.persistence import damaged_values, intset, stream_layout
+from cluster.persistence import damaged_values, stream_layout
 from cluster.persistence.dump_payload import dump, restore
 from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser
 from cluster.persistence.snapshot import KeyspaceSink
 from cluster.settings import Settings
-from tests.persistence.compact_samples import stored, stream, stream_node, ziplist
+from tests.persistence.compact_samples import intset_of, stored, stream, stream_node, ziplist
 from tests.persistence.rdb_samples import mutations, parse_error, rdb
 from tests.support.examples import examples
 
@@ -216,7 +216,7 @@ def test_one_line_tells_of_many_keys() -> None:
 
 
 def test_a_sorted_intset_is_left_alone() -> None:
-    keyspace, warnings = load(entry(RdbType.SET_INTSET, stored(intset.encode([1, 2]))))
+    keyspace, warnings = load(entry(RdbType.SET_INTSET, stored(intset_of([1, 2]))))
     assert (plain(value(keyspace)), warnings) == ([b"1", b"2"], [])
 
 

@@ -26,14 +26,14 @@ from cluster.keyspace.keyspace import Keyspace
 from cluster.native import lzf
 from cluster.native.listpack_entries import encode_listpack
 from cluster.native.rdb_strings import encode_length, encode_string
-from cluster.persistence import damaged_values, intset, listpack, ziplist, zipmap
+from cluster.persistence import damaged_values, intset, listpack, ziplist
 from cluster.persistence.dump_payload import restore
 from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy, Progress, RdbParser
 from cluster.persistence.snapshot import KeyspaceSink
 from cluster.settings import Settings
 from tests.persistence import compact_samples
-from tests.persistence.compact_samples import stored, stream, stream_node
+from tests.persistence.compact_samples import intset_of, stored, stream, stream_node, zipmap_entries
 from tests.persistence.kernel import given
 from tests.persistence.rdb_samples import mutations, rdb
 from tests.support.costs import counted_calls
@@ -61,7 +61,7 @@ BODIES = {
     RdbType.LIST_QUICKLIST: b"\x02" + stored(compact_samples.ziplist([TEXT, 5])) * 2,
     RdbType.LIST_QUICKLIST_2: b"\x02\x02" + stored(encode_listpack([TEXT, b"5"])) + b"\x01" + stored(TEXT),
     RdbType.SET: b"\x02" + stored(b"a") + stored(TEXT),
-    RdbType.SET_INTSET: stored(intset.encode(range(-70_000, 70_000, 999))),
+    RdbType.SET_INTSET: stored(intset_of(range(-70_000, 70_000, 999))),
     RdbType.SET_LISTPACK: stored(encode_listpack([TEXT, b"5"])),
     RdbType.HASH: b"\x01" + stored(b"a") + stored(TEXT),
     RdbType.HASH_ZIPMAP: stored(compact_samples.zipmap([(b"a", TEXT), (b"b", b"c")], 2)),
@@ -149,7 +149,7 @@ def test_lzf_unpacks_to_no_more_than_its_bytes_can_say(data: bytes, length: int)
     attempt(lambda: lzf.decompress(data, length), min(length, lzf.MAX_EXPANSION * len(data)))
 
 
-@pytest.mark.parametrize("decode", [listpack.decode, ziplist.decode, intset.decode, zipmap.decode])
+@pytest.mark.parametrize("decode", [listpack.decode, ziplist.decode, intset.decode, zipmap_entries])
 @settings(max_examples=examples(50))
 @hypothesis.given(head=st.binary(max_size=12), filler=st.binary(min_size=1, max_size=3), size=st.integers(0, 30_000))
 def test_long_nonsense_for_the_compact_layouts(
@@ -165,7 +165,7 @@ LETTERS = [bytes((97 + number % 26, 97 + number // 26 % 26)) for number in range
 WORDS = [bytes((97 + number // 676 % 26, 97 + number // 26 % 26, 97 + number % 26)) for number in range(17_576)]
 COUPLES = [text for word in WORDS for text in (word, b"1")]
 BIG = {
-    "intset": (RdbType.SET_INTSET, stored(intset.encode(range(-10_000, 10_000)))),
+    "intset": (RdbType.SET_INTSET, stored(intset_of(range(-10_000, 10_000)))),
     "list": (RdbType.LIST, encode_length(20_000) + b"".join(NUMBERS)),
     "list ziplist": (RdbType.LIST_ZIPLIST, stored(compact_samples.ziplist([int(text) for text in SMALL]))),
     **{
@@ -238,7 +238,7 @@ SMALL_COLLECTIONS = {
     "zset": (RdbType.ZSET_LISTPACK, lambda n: _packed(WORDS[n], b"1", LETTERS[n], b"2")),
     "set of three": (RdbType.SET, lambda n: b"\x03" + b"".join(map(stored, LETTERS[n : n + 3]))),
     "set": (RdbType.SET, lambda n: b"\x14" + b"".join(map(stored, WORDS[n : n + 20]))),
-    "intset": (RdbType.SET_INTSET, lambda n: stored(intset.encode([1, n + 2]))),
+    "intset": (RdbType.SET_INTSET, lambda n: stored(intset_of([1, n + 2]))),
     "strings of twelve": (RdbType.STRING, lambda n: stored(b"%012d" % n)),
 }
 

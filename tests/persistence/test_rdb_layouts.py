@@ -20,6 +20,7 @@ from cluster.persistence.rdb_layouts import Layout, hash_layout
 from cluster.persistence.rdb_values import read_decoded
 from cluster.persistence.rdb_writer import NO_LIMIT, string_pieces
 from cluster.persistence.stream_layout import node_listpack, stream_layout
+from tests.persistence.compact_samples import intset_of
 from tests.persistence.kernel import given
 from tests.persistence.rdb_samples import integer_texts, shown
 from tests.support.costs import counted_calls
@@ -77,7 +78,7 @@ def test_sets(members: list[bytes], limit: int) -> None:
 @given(st.sets(int64s, min_size=1, max_size=40), limits)
 def test_intsets(members: set[int], limit: int) -> None:
     expected = [b"%d" % member for member in sorted(members)]
-    held = intset.decode(intset.encode(sorted(members)))
+    held = intset.decode(intset_of(sorted(members)))
     assert read(rdb_layouts.intset_array_layout(held, limit)) == (RdbType.SET_INTSET, expected)
 
 

@@ -17,12 +17,11 @@ from cluster.keyspace.stream_ids import MAX_ID
 from cluster.keyspace.streams import StreamValue
 from cluster.native.listpack_entries import encode_listpack
 from cluster.native.rdb_strings import encode_length, encode_string
-from cluster.persistence import intset
 from cluster.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.persistence.rdb_format import RdbType
 from cluster.persistence.rdb_reader import LoadPolicy
 from cluster.persistence.rdb_values import EmptyValue, ValueKind, read_decoded
-from tests.persistence.compact_samples import stored, stream, stream_node, ziplist, zipmap
+from tests.persistence.compact_samples import intset_of, stored, stream, stream_node, ziplist, zipmap
 from tests.persistence.rdb_samples import every_kind_loadable, mutations, parse, parse_error, rdb, shown
 from tests.persistence.test_expiring_hash_layout import SOUND as EXPIRING_HASHES
 from tests.persistence.test_hash_templates import LAYOUTS as HASHES_WITH_TEMPLATES
@@ -144,7 +143,7 @@ SAMPLES: list[tuple[RdbType, bytes, ValueKind, Any]] = [
         [b"a", b"1", b"big"],
     ),
     (RdbType.SET, b"\x02" + strings(b"a", b"7"), ValueKind.SET, [b"a", b"7"]),
-    (RdbType.SET_INTSET, stored(intset.encode([-3, 40000])), ValueKind.SET, [b"-3", b"40000"]),
+    (RdbType.SET_INTSET, stored(intset_of([-3, 40000])), ValueKind.SET, [b"-3", b"40000"]),
     (RdbType.SET_LISTPACK, stored(encode_listpack([b"a", b"7"])), ValueKind.SET, [b"a", b"7"]),
     (RdbType.HASH, b"\x02" + strings(b"f", b"1", b"g", b"f"), ValueKind.HASH, {b"f": b"1", b"g": b"f"}),
     (RdbType.HASH_ZIPMAP, stored(zipmap([(b"f", b"1")], 3)), ValueKind.HASH, {b"f": b"1"}),

@@ -29,7 +29,7 @@ def test_within_the_backlog_a_replica_of_the_same_history_continues(offset: int,
     decision = decide_psync(*given_master(), replid, offset, True, "10.0.0.9:7001")
     assert isinstance(decision, PartialResync)
     assert decision.reply == b"+CONTINUE %b\r\n" % ID1.encode()
-    assert (decision.offset, decision.backlog_bytes) == (offset, length)
+    assert decision.offset == offset
     assert decision.log[0].text == (
         "Partial resynchronization request from 10.0.0.9:7001 accepted. "
         f"Sending {length} bytes of backlog starting from offset {offset}."

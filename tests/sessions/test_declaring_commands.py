@@ -11,7 +11,7 @@ from cluster.keyspace.hashes import HashValue
 from cluster.resp.encode import array, integer
 from cluster.sessions import registry
 from cluster.sessions.key_positions import keys_of
-from cluster.sessions.metadata import Metadata, counted_keys, key_range
+from cluster.sessions.metadata import Metadata, key_range
 from cluster.sessions.registry import Flag, command, load_command_table, read_records
 from cluster.sessions.session import Session
 from tests.support.servers import REPOSITORY
@@ -39,7 +39,10 @@ def _declared(monkeypatch: pytest.MonkeyPatch) -> None:
         assert isinstance(fields, HashValue)
         return array([integer(-2 if fields.get(field) is None else -1) for field in argv[4:]])
 
-    @command("mdelete", metadata=Metadata(-3, "write", "keyspace", keys=[counted_keys("RW", "delete")]))
+    counted = key_range("RW", "delete")
+    counted["find_keys"] = {"type": "keynum", "spec": {"keynumidx": 0, "firstkey": 1, "keystep": 1}}
+
+    @command("mdelete", metadata=Metadata(-3, "write", "keyspace", keys=[counted]))
     def mdelete(client: Session, argv: list[bytes]) -> bytes:
         return integer(sum(client.db.delete(key) for key in argv[2:]))
 

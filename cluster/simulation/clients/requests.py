@@ -38,8 +38,6 @@ class Clients:
         """The number of errors, by their first words."""
         self.split_slots: set[int] = set()
         """The slots that have moved key by key. A failure can keep some of their keys, and lose others."""
-        self.compared = 0
-        """The number of reads whose keys were compared with their log."""
         self._reads = 0
 
     @functools.cached_property
@@ -101,10 +99,8 @@ class Clients:
             if not (results := self._results(server, replies[-1])):
                 return
             numbers = numbers_in(results[0])
-            if compares and slot not in self.split_slots:
-                self.compared += 1
-                if problem := misfit(numbers, results[1:], self._kinds):
-                    self._world.checker.fail(f"{server} has keys in slot {slot} that do not fit its log: {problem}")
+            if compares and slot not in self.split_slots and (problem := misfit(numbers, results[1:], self._kinds)):
+                self._world.checker.fail(f"{server} has keys in slot {slot} that do not fit its log: {problem}")
             on_reply(numbers)
 
         requests: list[list[Word]] = [["GET", log_key(slot)]]
