@@ -8,7 +8,6 @@
 #include <math.h>
 
 #define ITEMS_PER_COMMAND 64 /* as in aof_base_writer.py */
-#define HEADER_MAX_BYTES (1 + INT64_TEXT_MAX_BYTES + 2)
 #define LEAST_WITH_EXPONENT 1e17 /* A smaller integer is printed without exponent by %.17g. */
 
 /* Commands that add the words of one collection to a key. */
@@ -22,62 +21,21 @@ typedef struct {
     size_t limit;       /* Output of this size is too large. */
 } Commands;
 
-static size_t put_integer(uint8_t *to, int64_t number)
-{
-    uint8_t digits[INT64_TEXT_MAX_BYTES];
-    uint64_t rest = number < 0 ? 0 - (uint64_t)number : (uint64_t)number;
-    size_t count = 0, size = 0;
-    do
-        digits[count++] = (uint8_t)('0' + rest % 10);
-    while (rest /= 10);
-    if (number < 0)
-        to[size++] = '-';
-    while (count)
-        to[size++] = digits[--count];
-    return size;
-}
-
-/* Write a header such as "$5\r\n", and reserve `following` bytes behind it. */
-static int append_header(Output *out, char kind, size_t number, size_t following)
-{
-    if (!reserve(out, HEADER_MAX_BYTES + following))
-        return 0;
-    uint8_t *to = out->bytes + out->size;
-    size_t size = 1 + put_integer(to + 1, (int64_t)number);
-    to[0] = (uint8_t)kind;
-    to[size] = '\r';
-    to[size + 1] = '\n';
-    out->size += size + 2;
-    return 1;
-}
-
-static int append_word(Output *out, const void *text, size_t size)
-{
-    if (!append_header(out, '$', size, size + 2))
-        return 0;
-    uint8_t *to = out->bytes + out->size;
-    memcpy(to, text, size);
-    to[size] = '\r';
-    to[size + 1] = '\n';
-    out->size += size + 2;
-    return 1;
-}
-
 static int append_object(Output *out, PyObject *text)
 {
-    return append_word(out, PyBytes_AS_STRING(text), (size_t)PyBytes_GET_SIZE(text));
+    return append_bulk(out, PyBytes_AS_STRING(text), (size_t)PyBytes_GET_SIZE(text));
 }
 
 static int append_integer(Output *out, int64_t number)
 {
     uint8_t text[INT64_TEXT_MAX_BYTES];
-    return append_word(out, text, put_integer(text, number));
+    return append_bulk(out, text, put_signed(text, number));
 }
 
 /* Begin a command of `words` words with its name and the key. */
 static int begin_command(Output *out, const char *name, PyObject *key, size_t words)
 {
-    return append_header(out, '*', words, 0) && append_word(out, name, strlen(name)) && append_object(out, key);
+    return append_header(out, '*', words, 0) && append_bulk(out, name, strlen(name)) && append_object(out, key);
 }
 
 /* Add a word of a collection. Like the next functions, return 0 without an exception if the collection has to be left to
@@ -94,7 +52,7 @@ static int add(Commands *commands, const void *text, size_t size)
     }
     commands->room--;
     commands->words--;
-    return append_word(out, text, size);
+    return append_bulk(out, text, size);
 }
 
 static int add_text(Commands *commands, PyObject *text)
@@ -105,7 +63,7 @@ static int add_text(Commands *commands, PyObject *text)
 static int add_integer(Commands *commands, int64_t number)
 {
     uint8_t text[INT64_TEXT_MAX_BYTES];
-    return add(commands, text, put_integer(text, number));
+    return add(commands, text, put_signed(text, number));
 }
 
 /* Add a score as %.17g prints it. */
@@ -159,20 +117,8 @@ static int add_strings(Commands *commands, Input *in, uint64_t count)
  * understands, such as 0x10, is left to Python. */
 static int add_score_entry(Commands *commands, const Entry *entry)
 {
-    char text[40];
-    double score = (double)entry->number;
-    if (entry->text) {
-        if (entry->length >= sizeof text)
-            return 0;
-        memcpy(text, entry->text, entry->length);
-        text[entry->length] = 0;
-        score = PyOS_string_to_double(text, NULL, NULL);
-        if (PyErr_Occurred()) {
-            PyErr_Clear();
-            return 0;
-        }
-    }
-    return add_score(commands, score);
+    double score;
+    return read_usual_score(entry, &score) && add_score(commands, score);
 }
 
 /* Add the entries of a listpack. Those of a sorted set are members, each followed by its score. */

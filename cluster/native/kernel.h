@@ -86,4 +86,7 @@ unsigned slot_of(const char *key, size_t size);
 extern PyObject *shared_numbers[SHARED_NUMBERS];
 PyObject *new_text(const char *text, Py_ssize_t length);
 
+/* rdb_reading.c: return the text of an integer. Small integers share their texts. */
+PyObject *integer_text(int64_t number);
+
 #endif

@@ -233,22 +233,22 @@ failed:
     return NULL;
 }
 
-/* Return 1 if the entry is the score of a sorted set's member, written as usual. */
-static int is_score(const Entry *entry)
+int read_usual_score(const Entry *entry, double *score)
 {
     char text[40], *behind;
+    *score = entry->text ? 0 : (double)entry->number;
     if (!entry->text)
         return 1;
     if (!entry->length || entry->length >= sizeof text)
         return 0;
     memcpy(text, entry->text, entry->length);
     text[entry->length] = 0;
-    double score = PyOS_string_to_double(text, &behind, NULL);
+    *score = PyOS_string_to_double(text, &behind, NULL);
     if (PyErr_Occurred()) {
         PyErr_Clear();
         return 0;
     }
-    return behind == text + entry->length && !isnan(score);
+    return behind == text + entry->length && !isnan(*score);
 }
 
 int measure_listpack(const uint8_t *data, size_t size, int content, size_t *count, size_t *longest)
@@ -256,6 +256,7 @@ int measure_listpack(const uint8_t *data, size_t size, int content, size_t *coun
     size_t position = LISTPACK_HEADER_BYTES, entries = 0;
     uint8_t header[LISTPACK_HEADER_BYTES];
     Names names;
+    double score;
     if (content != ELEMENTS)
         clear_names(&names);
     if (size <= LISTPACK_HEADER_BYTES || data[size - 1] != LISTPACK_END)
@@ -271,7 +272,7 @@ int measure_listpack(const uint8_t *data, size_t size, int content, size_t *coun
         *longest = length > *longest ? length : *longest;
         if (content == ELEMENTS)
             continue;
-        if (entries % 2 ? content == SCORES && !is_score(&entry)
+        if (entries % 2 ? content == SCORES && !read_usual_score(&entry, &score)
                         : !add_name(&names, &entry))
             return 0;
     }

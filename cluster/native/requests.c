@@ -333,19 +333,8 @@ PyObject *format_double(PyObject *module, PyObject *number)
     if (value == -1 && PyErr_Occurred())
         return NULL;
     /* %.17g prints an integer of up to 17 digits as it is. */
-    if (value > -1e17 && value < 1e17 && value == (double)(long long)value && (value != 0 || !signbit(value))) {
-        uint64_t magnitude = (uint64_t)(value < 0 ? -value : value);
-        size_t digits = digits_of(magnitude);
-        PyObject *text = PyBytes_FromStringAndSize(NULL, (value < 0) + digits);
-        if (text == NULL)
-            return NULL;
-        char *start = PyBytes_AS_STRING(text), *digit = start + (value < 0) + digits;
-        *start = '-';
-        do
-            *--digit = '0' + magnitude % 10;
-        while ((magnitude /= 10) != 0);
-        return text;
-    }
+    if (value > -1e17 && value < 1e17 && value == (double)(long long)value && (value != 0 || !signbit(value)))
+        return integer_text((int64_t)value);
     return double_text(value);
 }
 

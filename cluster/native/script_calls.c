@@ -49,15 +49,7 @@ static PyObject *text_of_number(double value, int has_short_doubles)
         PyMem_Free(digits);
         return made;
     }
-    long long number = value;
-    char text[24], *at = text + sizeof text;
-    unsigned long long rest = number < 0 ? 0 - (unsigned long long)number : (unsigned long long)number;
-    do
-        *--at = '0' + rest % 10;
-    while ((rest /= 10) != 0);
-    if (number < 0)
-        *--at = '-';
-    return PyBytes_FromStringAndSize(at, text + sizeof text - at);
+    return integer_text((int64_t)value);
 }
 
 /* Return a new reference to a string as bytes. Scripts repeat the names of commands and keys: each is created once, and

@@ -63,9 +63,6 @@ static inline int next_entry(const uint8_t *data, size_t last, size_t *position,
     return *position <= last && at[entry->size] == entry->size;
 }
 
-/* reading.c: return the text of an integer. Small integers share their texts. */
-PyObject *integer_text(int64_t number);
-
 /* A part of a file that is read from `at` on. */
 typedef struct {
     const uint8_t *at, *end;
@@ -199,6 +196,24 @@ static inline size_t put_signed(uint8_t *to, int64_t number)
     return number < 0 ? 1 + put_digits(to + 1, 0 - (uint64_t)number) : put_digits(to, (uint64_t)number);
 }
 
+/* Append a header such as "$5\r\n", and reserve `following` bytes behind it. */
+static inline int append_header(Output *out, char kind, size_t number, size_t following)
+{
+    if (!reserve(out, 1 + INT64_TEXT_MAX_BYTES + 2 + following))
+        return 0;
+    uint8_t *to = out->bytes + out->size;
+    size_t size = 1 + put_digits(to + 1, number);
+    to[0] = (uint8_t)kind;
+    memcpy(to + size, "\r\n", 2);
+    out->size += size + 2;
+    return 1;
+}
+
+static inline int append_bulk(Output *out, const void *text, size_t size)
+{
+    return append_header(out, '$', size, size + 2) && append_bytes(out, text, size) && append_bytes(out, "\r\n", 2);
+}
+
 /* Give an integer entry its text, which `digits` then holds. */
 static inline void spell(Entry *entry, uint8_t digits[INT64_TEXT_MAX_BYTES])
 {
@@ -245,6 +260,9 @@ int append_entry(Output *out, const uint8_t *text, size_t size);
 /* Append a score as Redis writes it: as an integer if it is one, otherwise with 17 digits. -0 is no integer. */
 int append_score(Output *out, double score);
 int append_integer_entry(Output *out, int64_t number);
+
+/* listpack.c: read the score of a sorted set's member. Return 0 unless it is written as usual. */
+int read_usual_score(const Entry *entry, double *score);
 
 /* listpack.c: write the header and the end mark around `count` entries. */
 int close_listpack(Output *out, size_t count);

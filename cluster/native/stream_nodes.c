@@ -248,30 +248,11 @@ static PyObject *pairs_at(Node *node, PyObject *position)
     return pairs;
 }
 
-/* Write a header such as "$5\r\n". There must be room. */
-static void put_header(Output *out, char kind, uint64_t number)
+static int add_bulk(void *out, const Entry *entry)
 {
-    out->bytes[out->size++] = (uint8_t)kind;
-    out->size += put_digits(out->bytes + out->size, number);
-    out->bytes[out->size++] = '\r';
-    out->bytes[out->size++] = '\n';
-}
-
-#define HEADER_MAX (DIGITS_MAX + 3)
-
-static int add_bulk(void *to, const Entry *entry)
-{
-    Output *out = to;
     uint8_t digits[DIGITS_MAX];
-    const uint8_t *text = entry->text ? entry->text : digits;
-    size_t length = entry->text ? entry->length : put_signed(digits, entry->number);
-    if (!reserve(out, HEADER_MAX + length + 2))
-        return 0;
-    put_header(out, '$', length);
-    memcpy(out->bytes + out->size, text, length);
-    memcpy(out->bytes + out->size + length, "\r\n", 2);
-    out->size += length + 2;
-    return 1;
+    return entry->text ? append_bulk(out, entry->text, entry->length)
+                       : append_bulk(out, digits, put_signed(digits, entry->number));
 }
 
 /* Encode entries for a client: for each an array of its id, and an array of its fields and values. */
@@ -290,15 +271,10 @@ static PyObject *encode(Node *node, PyObject *positions)
         uint8_t id[2 * DIGITS_MAX + 1];
         PyObject *reply = NULL;
         out.size = 0;
-        if (row_at(node, PyList_GET_ITEM(positions, index), &row) && reserve(&out, 3 * HEADER_MAX + sizeof id)) {
-            Entry text = {.text = id, .length = put_id(id, row.id)};
-            put_header(&out, '*', 2);
-            if (add_bulk(&out, &text) && reserve(&out, HEADER_MAX)) {
-                put_header(&out, '*', 2 * (uint64_t)row.field_count);
-                if (take_pairs(node, &row, add_bulk, &out))
-                    reply = PyBytes_FromStringAndSize((char *)out.bytes, (Py_ssize_t)out.size);
-            }
-        }
+        if (row_at(node, PyList_GET_ITEM(positions, index), &row) && append_header(&out, '*', 2, 0) &&
+            append_bulk(&out, id, put_id(id, row.id)) && append_header(&out, '*', 2 * (size_t)row.field_count, 0) &&
+            take_pairs(node, &row, add_bulk, &out))
+            reply = PyBytes_FromStringAndSize((char *)out.bytes, (Py_ssize_t)out.size);
         if (reply)
             PyList_SET_ITEM(replies, index, reply);
         else
