@@ -10,16 +10,14 @@ Spec        hyperloglog.c. The estimator is Otmar Ertl's (arXiv:1702.01284).
 
 from __future__ import annotations
 
-import binascii
 import math
 import re
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.native.registers import ALPHABET, COUNT_RANKS, FIND_RUN, MERGE_REGISTERS, REGISTER_OF, long_zeros_length
+from cluster.native import registers as loops
+from cluster.native.registers import HEADER_BYTES, PACK_REGISTERS, REGISTER_COUNT, long_zeros_length
 
-REGISTER_COUNT: Final = 1 << 14
-HEADER_BYTES: Final = 16
 DENSE_BYTES: Final = HEADER_BYTES + REGISTER_COUNT * 6 // 8
 DENSE: Final = 0
 SPARSE: Final = 1
@@ -34,10 +32,10 @@ _ALPHA: Final = 0.721347520444481703680  # 0.5 / ln 2
 _STALE: Final = 0x80
 _NO_CARDINALITY: Final = 1 << 63
 """The result of C for an estimate that no integer can hold. Only forged registers lead to it."""
-_register_of: Final = REGISTER_OF  # Compiled code reads a constant faster than an imported name.
-_find_run: Final = FIND_RUN
-_merge_registers: Final = MERGE_REGISTERS
-_count_ranks: Final = COUNT_RANKS
+_register_of: Final = loops.REGISTER_OF  # Compiled code reads a constant faster than an imported name.
+_find_run: Final = loops.FIND_RUN
+_merge_registers: Final = loops.MERGE_REGISTERS
+_count_ranks: Final = loops.COUNT_RANKS
 
 
 class CorruptedError(Exception):
@@ -157,7 +155,7 @@ def _promote_and_set(content: bytearray, index: int, rank: int) -> bool:
 def make_dense(content: bytearray) -> None:
     """Convert a sparse string to the dense encoding. Raises CorruptedError."""
     if content[4] == SPARSE:
-        content[HEADER_BYTES:] = _packed(registers(content))
+        content[HEADER_BYTES:] = PACK_REGISTERS(registers(content))
         content[4] = DENSE
 
 
@@ -167,13 +165,6 @@ def mark_stale(content: bytearray) -> None:
 
 
 # Registers as bytes ---------------------------------------------------------------------------------------------------
-
-_NUMBERS_TO_DIGITS: Final = bytes.maketrans(bytes(range(64)), ALPHABET)
-
-
-def _packed(unpacked: bytes) -> bytes:
-    """Pack registers into six bits each. Base64 starts with the highest bits, so the bytes are reversed."""
-    return binascii.a2b_base64(unpacked.translate(_NUMBERS_TO_DIGITS)[::-1])[::-1]
 
 
 def registers(content: bytes | bytearray, floor: bytes = NO_REGISTERS) -> bytes:
@@ -205,7 +196,7 @@ def describe_runs(content: bytes | bytearray) -> bytes:
 
 
 def store(content: bytearray, values: bytes, most_sparse_bytes: int) -> None:
-    """Raise the registers to ``values`` (a byte each), in ascending order as Redis does. Raises CorruptedError."""
+    """Raise the registers to ``values``, of which none is lower, in Redis's ascending order. Raises CorruptedError."""
     if content[4] == SPARSE:
         if content[HEADER_BYTES:] == b"\x7f\xff":
             runs = _encode_runs(values, most_sparse_bytes)
@@ -218,7 +209,7 @@ def store(content: bytearray, values: bytes, most_sparse_bytes: int) -> None:
             if values[index] > current[index]:
                 raise_register(content, index, values[index], most_sparse_bytes)
     if content[4] == DENSE:
-        content[HEADER_BYTES:] = _packed(registers(content, values))
+        content[HEADER_BYTES:] = PACK_REGISTERS(values)
     mark_stale(content)
 
 

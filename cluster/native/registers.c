@@ -62,11 +62,14 @@ PyObject *merge_registers(PyObject *module, PyObject *const *args, Py_ssize_t na
     uint8_t ranks[REGISTERS] = {0};
     int is_dense = size == HEADER_BYTES + REGISTERS * 6 / 8 && content[4] == 0;
     long index = 0;
-    for (const uint8_t *at = (const uint8_t *)content + HEADER_BYTES; is_dense && index < REGISTERS; at += 3, index += 4) {
-        uint32_t four = at[0] | at[1] << 8 | at[2] << 16;
-#pragma GCC unroll 4
-        for (int place = 0; place < 4; place++)
-            ranks[index + place] = four >> 6 * place & 63;
+    for (const uint8_t *at = (const uint8_t *)content + HEADER_BYTES; is_dense && index < REGISTERS; at += 6, index += 8) {
+        uint64_t eight = (at[0] | at[1] << 8 | at[2] << 16 | (uint32_t)at[3] << 24) | (uint64_t)(at[4] | at[5] << 8) << 32;
+        eight = (eight & 0xFFFFFF) | eight >> 24 << 32; /* Each step moves the upper halves of the groups away. */
+        eight = (eight & 0x00000FFF00000FFF) | (eight << 4 & 0x0FFF00000FFF0000);
+        eight = (eight & 0x003F003F003F003F) | (eight << 2 & 0x3F003F003F003F00);
+#pragma GCC unroll 8
+        for (int place = 0; place < 8; place++)
+            ranks[index + place] = eight >> 8 * place;
     }
     for (size_t next = HEADER_BYTES; !is_dense && next < size && index <= REGISTERS;) {
         uint8_t code = content[next];
@@ -76,9 +79,24 @@ PyObject *merge_registers(PyObject *module, PyObject *const *args, Py_ssize_t na
         index = end;
     }
     const uint8_t *floor = (const uint8_t *)PyBytes_AS_STRING(args[0]);
+#pragma GCC ivdep /* The arrays do not overlap, so the compiler may compare many registers at once. */
     for (int place = 0; place < REGISTERS; place++)
         ranks[place] = Py_MAX(ranks[place], floor[place]);
     return index == REGISTERS ? PyBytes_FromStringAndSize((char *)ranks, REGISTERS) : Py_NewRef(Py_None);
+}
+
+PyObject *pack_registers(PyObject *module, PyObject *registers)
+{
+    if (!ARE_REGISTERS(registers))
+        return PyErr_Format(PyExc_TypeError, "pack_registers() takes registers");
+    uint8_t packed[REGISTERS * 6 / 8];
+    const uint8_t *at = (const uint8_t *)PyBytes_AS_STRING(registers);
+    for (size_t place = 0; place < sizeof packed; place += 3, at += 4) {
+        packed[place] = at[0] | at[1] << 6;
+        packed[place + 1] = at[1] >> 2 | at[2] << 4;
+        packed[place + 2] = at[2] >> 4 | at[3] << 2;
+    }
+    return PyBytes_FromStringAndSize((char *)packed, sizeof packed);
 }
 
 PyObject *count_ranks(PyObject *module, PyObject *registers)

@@ -16,8 +16,9 @@ from cluster.native.choice import chosen
 
 REGISTER_COUNT: Final = 1 << 14
 HEADER_BYTES: Final = 16
-ALPHABET: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
-_DIGITS_TO_NUMBERS: Final = bytes.maketrans(ALPHABET, bytes(range(64)))
+_ALPHABET: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
+_DIGITS_TO_NUMBERS: Final = bytes.maketrans(_ALPHABET, bytes(range(64)))
+_NUMBERS_TO_DIGITS: Final = bytes.maketrans(bytes(range(64)), _ALPHABET)
 _EVERY_0X80: Final = int.from_bytes(b"\x80" * REGISTER_COUNT, "little")
 _MASK64: Final = 2**64 - 1
 _MULTIPLIER: Final = 0xC6A4A7935BD1E995
@@ -130,6 +131,11 @@ def long_zeros_length(content: bytes | bytearray, place: int) -> int:
     return ((content[place] & 63) << 8 | low) + 1
 
 
+def pack_registers(unpacked: bytes) -> bytes:
+    """Pack registers into six bits each. Base64 starts with the highest bits, so the bytes are reversed."""
+    return binascii.a2b_base64(unpacked.translate(_NUMBERS_TO_DIGITS)[::-1])[::-1]
+
+
 def count_ranks(values: bytes) -> list[int]:
     """Return how many registers (a byte each) have each of the 64 ranks."""
     counts: list[int] = []
@@ -141,5 +147,6 @@ def count_ranks(values: bytes) -> list[int]:
 REGISTER_OF: Final[Callable[[bytes], int]] = chosen("register_of", register_of)
 FIND_RUN: Final[Callable[[bytearray, int], tuple[int, int, int, int] | None]] = chosen("find_run", find_run)
 MERGE_REGISTERS: Final[Callable[[bytes, bytes | bytearray], bytes | None]] = chosen("merge_registers", merge_registers)
+PACK_REGISTERS: Final = chosen("pack_registers", pack_registers)
 COUNT_RANKS: Final[Callable[[bytes], list[int]]] = chosen("count_ranks", count_ranks)
 """The functions of this build."""

@@ -105,3 +105,5 @@ def test_dense_registers(compiled: ModuleType) -> None:
         merged = compiled.merge_registers(floor, content)
         assert merged == registers.merge_registers(floor, content)
         assert compiled.count_ranks(merged) == registers.count_ranks(merged)
+        assert compiled.pack_registers(merged) == registers.pack_registers(merged)
+        assert registers.merge_registers(floor, content[:16] + compiled.pack_registers(merged)) == merged
