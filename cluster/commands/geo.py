@@ -12,8 +12,8 @@ from cluster.errors import CommandError
 from cluster.keyspace import geohash
 from cluster.keyspace.access.sorted_sets import SortedSet
 from cluster.keyspace.geohash import LATITUDE_MAX, LONGITUDE_MAX, Shape
-from cluster.keyspace.partial_sort import first_of
 from cluster.keyspace.strings import INT64_MIN
+from cluster.native.partial_sort import FIRST_OF, sorted_positions
 from cluster.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, integer
 from cluster.sessions.arguments import parse_double, parse_int32, parse_integer
 from cluster.sessions.registry import command
@@ -290,7 +290,8 @@ class Search:
         if descending is None or len(found) < 2:
             return found[: self.count] if self.count else found
         distances = [-point.distance_m if descending else point.distance_m for point in found]
-        return [found[position] for position in first_of(distances, self.count or len(found))]
+        order = FIRST_OF(distances, self.count) if 0 < self.count < len(found) else sorted_positions(distances)
+        return [found[position] for position in order]
 
 
 def _points(source: SortedSet, shape: Shape, limit: int) -> list[Point]:

@@ -22,10 +22,10 @@ from cluster.errors import CommandError
 from cluster.keyspace.database import Database
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.hashes import HashValue
-from cluster.keyspace.partial_sort import first_of
 from cluster.keyspace.sets import SetValue
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.strings import is_string, parse_int64, to_bytes
+from cluster.native.partial_sort import FIRST_OF
 from cluster.persistence.rdb_values import list_of
 from cluster.resp.encode import array, bulk, bulk_array, integer
 from cluster.sessions.arguments import parse_integer
@@ -203,7 +203,7 @@ def _sorted(client: Session, elements: list[bytes], options: _Options) -> list[b
         order = sorted(range(len(keys)), key=keys.__getitem__, reverse=descending)
     else:
         ranks = {each: rank for rank, each in enumerate(sorted(set(keys), reverse=descending))}
-        order = first_of([float(ranks[each]) for each in keys], stop, all_is_partial=True)
+        order = FIRST_OF([float(ranks[each]) for each in keys], stop)
     return [elements[position] for position in order[start:stop]]
 
 

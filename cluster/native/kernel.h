@@ -19,6 +19,8 @@ extern FastFunction add_decimals, find_run, merge_registers;
 extern Function parse_int64, simple_double, register_of, count_ranks, pack_registers;
 /* bit_loops.c */
 extern FastFunction count_bits, count_fillers, combine_bits;
+/* partial_sort.c */
+extern FastFunction first_of;
 /* sockets.c */
 extern FastFunction receive, send_reply, ready_sockets;
 /* script_calls.c */

@@ -41,6 +41,7 @@ static PyMethodDef functions[] = {
     SEVERAL(count_bits),
     SEVERAL(count_fillers),
     SEVERAL(combine_bits),
+    SEVERAL(first_of),
     SEVERAL(receive),
     SEVERAL(send_reply),
     SEVERAL(ready_sockets),

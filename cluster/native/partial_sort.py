@@ -1,4 +1,4 @@
-"""Partial sorting with Redis's order of equal elements.
+"""Partial sorting with Redis's order of equal elements. The compiled build has it in partial_sort.c.
 
 Role        Redis sorts only the part of a result that it returns, with the quicksort of Bentley and McIlroy. This sort
             is not stable: its choice of pivots decides which of several equal elements come first. If there are equal
@@ -8,30 +8,31 @@ Source      pqsort.c.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
+
+from cluster.native.choice import chosen
 
 _INSERTION_BELOW: Final = 7
 _NINTHER_ABOVE: Final = 40
 
 
-class _Pair:
-    """A key and its position. Compiled code would copy a tuple for each exchange."""
-
-    def __init__(self, key: float, position: int) -> None:
-        self.key = key
-        self.position = position
+class _Pair(NamedTuple):
+    key: float
+    position: int
 
 
 _Pairs = list[_Pair]
 
 
-def first_of(keys: list[float], wanted: int, *, all_is_partial: bool = False) -> list[int]:
-    """Return the positions of the ``wanted`` smallest keys in ascending order. ``wanted`` is at least 1.
+def sorted_positions(keys: list[float]) -> list[int]:
+    """Return the positions of all keys in ascending order. Equal keys keep their order."""
+    return sorted(range(len(keys)), key=keys.__getitem__)
 
-    If all keys are wanted, equal ones keep their order. With ``all_is_partial`` they are sorted as in a partial sort.
-    """
-    order = sorted(range(len(keys)), key=keys.__getitem__)[: wanted + 1]
-    if (wanted >= len(keys) and not all_is_partial) or len({keys[position] for position in order}) == len(order):
+
+def first_of(keys: list[float], wanted: int) -> list[int]:
+    """Return the positions of the ``wanted`` smallest keys in ascending order. ``wanted`` is at least 1."""
+    order = sorted_positions(keys)[: wanted + 1]
+    if len({keys[position] for position in order}) == len(order):
         return order[:wanted]
     pairs = [_Pair(key, position) for position, key in enumerate(keys)]
     _sort(pairs, wanted)
@@ -46,14 +47,10 @@ def _sort(pairs: _Pairs, wanted: int) -> None:
         if start >= wanted:
             continue
         if stop - start < _INSERTION_BELOW:
-            pairs[start:stop] = sorted(pairs[start:stop], key=_key)
+            pairs[start:stop] = sorted(pairs[start:stop], key=lambda pair: pair.key)
             continue
         less, greater = _partition(pairs, start, stop)
         parts += ((start, start + less), (stop - greater, stop))
-
-
-def _key(pair: _Pair) -> float:
-    return pair.key
 
 
 def _partition(pairs: _Pairs, start: int, stop: int) -> tuple[int, int]:
@@ -115,3 +112,7 @@ def _median(pairs: _Pairs, a: int, b: int, c: int) -> int:
     if key_a < key_b:
         return b if key_b < key_c else (c if key_a < key_c else a)
     return b if key_b > key_c else (a if key_a < key_c else c)
+
+
+FIRST_OF: Final = chosen("first_of", first_of)
+"""The function of this build."""

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import math
 import random
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.keyspace.partial_sort import first_of
+from cluster.native.partial_sort import first_of
+from tests.support import c_modules
 from tests.support.servers import RealRedis
 
 
@@ -22,6 +24,16 @@ def test_the_first_few_are_the_least_in_order(keys: list[float], wanted: int) ->
 @given(keys=st.lists(st.floats(allow_nan=False), unique=True, min_size=1, max_size=100), wanted=st.integers(1, 100))
 def test_different_keys_have_one_order(keys: list[float], wanted: int) -> None:
     assert first_of(keys, wanted) == sorted(range(len(keys)), key=keys.__getitem__)[:wanted]
+
+
+@pytest.mark.parametrize("count", [0, 1, 6, 7, 8, 40, 41, 500])
+def test_the_kernel_sorts_as_the_reference(count: int) -> None:
+    rng, compiled = random.Random(count), c_modules.compiled_kernel()
+    for kinds in (1, 2, 5, 30, 10_000):
+        keys = [float(rng.randrange(kinds)) for _ in range(count)]
+        for wanted in (1, 3, count // 2 + 1, count + 1):
+            assert compiled.first_of(keys, wanted) == first_of(keys, wanted)
+        assert sorted(compiled.first_of([key or math.nan for key in keys], count)) == list(range(count))
 
 
 @pytest.mark.real_redis
