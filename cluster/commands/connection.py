@@ -304,12 +304,16 @@ def client_reply(client: Session, argv: list[bytes]) -> bytes | None:
     return OK if mode == ReplyMode.ON else None
 
 
-@command("client|no-evict")
-def client_no_evict(client: Session, argv: list[bytes]) -> bytes:
-    mode = argv[2].lower()
+def _is_on(word: bytes) -> bool:
+    mode = word.lower()
     if mode not in (b"on", b"off"):
         raise CommandError(errors.SYNTAX)
-    client.no_evict = mode == b"on"
+    return mode == b"on"
+
+
+@command("client|no-evict")
+def client_no_evict(client: Session, argv: list[bytes]) -> bytes:
+    client.no_evict = _is_on(argv[2])
     client.server.reactor.request_flush()  # This also makes the server check maxmemory-clients again.
     return OK
 
@@ -317,10 +321,7 @@ def client_no_evict(client: Session, argv: list[bytes]) -> bytes:
 @command("client|no-touch")
 def client_no_touch(client: Session, argv: list[bytes]) -> bytes:
     """Choose whether this client's commands count as uses of their keys (Redis 7.2); TOUCH always counts."""
-    mode = argv[2].lower()
-    if mode not in (b"on", b"off"):
-        raise CommandError(errors.SYNTAX)
-    client.no_touch = mode == b"on"
+    client.no_touch = _is_on(argv[2])
     return OK
 
 
@@ -334,12 +335,9 @@ def client_capa(client: Session, argv: list[bytes]) -> bytes:
 
 @command("client|import-source")
 def client_import_source(client: Session, argv: list[bytes]) -> bytes:
-    mode = argv[2].lower()
-    if mode != b"off" and not client.server.settings.import_mode:
+    if argv[2].lower() != b"off" and not client.server.settings.import_mode:
         raise CommandError(b"ERR Server is not in import mode")
-    if mode not in (b"on", b"off"):
-        raise CommandError(errors.SYNTAX)
-    client.is_import_source = mode == b"on"
+    client.is_import_source = _is_on(argv[2])
     return OK
 
 
@@ -360,12 +358,10 @@ _DURABLE = Metadata(
 @command("client|durable", metadata=_DURABLE)
 def client_durable(client: Session, argv: list[bytes]) -> bytes:
     """Choose whether this client's replies wait for a majority of the shard, with ``durable-writes on-request``."""
-    mode = argv[2].lower()
-    if mode not in (b"on", b"off"):
-        raise CommandError(errors.SYNTAX)
-    if mode == b"on":
+    is_on = _is_on(argv[2])
+    if is_on:
         client.server.shard.check_promise()
-    client.set_durable(mode == b"on")
+    client.set_durable(is_on)
     return OK
 
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 import importlib
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from cluster.dialects.table import DIALECTS, VALKEY_9_1
 from cluster.sessions import records as recorded
@@ -142,31 +142,17 @@ _BIT_LENGTHS: Final = bytes(number.bit_length() for number in range(2048))
 """Bit lengths of durations in units of 64 ns. The latency histogram needs no precision below a microsecond."""
 
 
-class Declaration:
+class Declaration(NamedTuple):
     """The arguments of :func:`command` for one handler."""
 
-    __slots__ = ("arguments", "channels", "docs", "find_keys", "find_routing_keys", "flags", "handler", "metadata")
-
-    def __init__(
-        self,
-        handler: Handler | None = None,
-        flags: tuple[int, ...] = (),
-        *,
-        channels: ChannelArguments | None = None,
-        find_keys: KeyFinder | None = None,
-        find_routing_keys: RoutingKeyFinder | None = None,
-        arguments: tuple[dict[str, Any], ...] = (),
-        metadata: Metadata | None = None,
-        docs: dict[str, Any] | None = None,
-    ) -> None:
-        self.handler = handler
-        self.flags = flags
-        self.channels = channels
-        self.find_keys = find_keys
-        self.find_routing_keys = find_routing_keys
-        self.arguments = arguments
-        self.metadata = metadata
-        self.docs = docs if metadata is None else metadata.docs
+    handler: Handler | None = None
+    flags: tuple[int, ...] = ()
+    channels: ChannelArguments | None = None
+    find_keys: KeyFinder | None = None
+    find_routing_keys: RoutingKeyFinder | None = None
+    arguments: tuple[dict[str, Any], ...] = ()
+    metadata: Metadata | None = None
+    docs: dict[str, Any] | None = None
 
 
 _UNDECLARED: Final = Declaration()
@@ -353,7 +339,7 @@ def command(
             find_routing_keys=find_routing_keys,
             arguments=arguments,
             metadata=metadata,
-            docs=docs,
+            docs=docs if metadata is None else metadata.docs,
         )
         return handler
 
