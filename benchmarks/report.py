@@ -151,7 +151,8 @@ def results() -> str:
     """Return the text of RESULTS.md, from the saved sections. It leaves out what was never measured."""
     parts, names = [HEAD], []
     for heading, rows in SHOWN.items():
-        parts.append(f"\n## {heading}\n\n{COLUMNS}")
+        if any(is_saved(name, row_name) for _, name, row_name in rows):
+            parts.append(f"\n## {heading}\n\n{COLUMNS}")
         for text, name, row_name in rows:
             if is_saved(name, row_name):
                 section, row = saved_row(name, row_name)
