@@ -37,7 +37,7 @@ static Pair *pivot_of(Pair *start, Py_ssize_t count)
 }
 
 /* Move the pairs before `wanted` to their final places. Only the smaller part recurses, so the stack stays small.
- * NaN equals every key, as in Redis. */
+ * NaN equals every key, so the scans cannot cross. */
 static void sort(Pair *start, Pair *stop, const Pair *wanted)
 {
     while (start < wanted && stop - start >= INSERTION_BELOW) {

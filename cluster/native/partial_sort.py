@@ -64,13 +64,13 @@ def _partition(pairs: _Pairs, start: int, stop: int) -> tuple[int, int]:
     equal_end = low = start + 1
     equal_begin = high = stop - 1
     while True:
-        while low <= high and pairs[low].key <= pivot:
-            if pairs[low].key == pivot:
+        while low <= high and not pairs[low].key > pivot:  # NaN equals every key, as in the C.
+            if not pairs[low].key < pivot:
                 pairs[equal_end], pairs[low] = pairs[low], pairs[equal_end]
                 equal_end += 1
             low += 1
-        while low <= high and pairs[high].key >= pivot:
-            if pairs[high].key == pivot:
+        while low <= high and not pairs[high].key < pivot:
+            if not pairs[high].key > pivot:
                 pairs[equal_begin], pairs[high] = pairs[high], pairs[equal_begin]
                 equal_begin -= 1
             high -= 1

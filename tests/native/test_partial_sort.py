@@ -36,6 +36,13 @@ def test_the_kernel_sorts_as_the_reference(count: int) -> None:
         assert sorted(compiled.first_of([key or math.nan for key in keys], count)) == list(range(count))
 
 
+def test_nan_repeats_no_position() -> None:
+    rng = random.Random(0)
+    for _ in range(300):
+        keys = rng.choices([1.0, 2.0, 3.0, math.nan], k=rng.randrange(7, 20))
+        assert sorted(first_of(keys, len(keys))) == list(range(len(keys)))
+
+
 @pytest.mark.real_redis
 def test_equal_ones_are_where_redis_has_them() -> None:
     """GEOSEARCH sorts the found members by distance. Here, many members have few places, and are found by name."""
