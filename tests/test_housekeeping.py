@@ -167,9 +167,9 @@ def test_a_peer_that_raises_does_not_stop_the_tick(monkeypatch: pytest.MonkeyPat
     bench, reports = EngineHarness(), Reports()
     bench.engine._ctx.report_exception = reports
     peers = [bench.peer(letter) for letter in "abcd"]
-    gossip = bench.engine._gossip
-    monkeypatch.setattr(gossip, "_ping_or_suspect", _failing_for(peers[0], gossip._ping_or_suspect))
-    monkeypatch.setattr(gossip, "_ping_random_node", lambda: None)
+    beats = bench.engine._gossip._heartbeats
+    monkeypatch.setattr(beats, "_ping_or_suspect", _failing_for(peers[0], beats._ping_or_suspect))
+    monkeypatch.setattr(beats, "_ping_random_node", lambda: None)
     effects = bench.ticks(TIMEOUT_MS // 2 + 100)
     assert receivers(effects, MessageType.PING) == set(peers[1:])
     assert reports.exceptions
