@@ -9,7 +9,7 @@ from benchmarks.figures import is_saved, ratio, saved_row
 
 BARS: Final = (
     ("failover after a crash", "outage", "SIGKILL"),
-    ("restore of a million keys", "backup-speed", "restore, 1,000,000 keys"),
+    ("restore, beside redis-cli's import", "backup-speed", "restore, 100,000 keys"),
     ("BGSAVE", "persistence", "BGSAVE"),
     ("memory of a key", "key-memory", "string of 64 bytes"),
     ("failover after silence", "outage", "SIGSTOP"),

@@ -101,9 +101,7 @@ SHOWN: Final = {
         ("`backup` of 100,000 keys; the tool needs {peak MB} MB", "backup-speed", "backup, 100,000 keys"),
         ("`backup` of ten times the keys; {peak MB} MB", "backup-speed", "backup, 1,000,000 keys"),
         ("`restore` of 100,000 keys, beside redis-cli's import; {peak MB} MB", "backup-speed", "restore, 100,000 keys"),
-        ("`restore` of ten times the keys; {peak MB} MB", "backup-speed", "restore, 1,000,000 keys"),
         ("`import` of 100,000 keys; {peak MB} MB", "backup-speed", "import, 100,000 keys"),
-        ("`import` of ten times the keys; {peak MB} MB", "backup-speed", "import, 1,000,000 keys"),
         ("`restore` of a million keys, beside their load; {peak MB} MB", "restore-speed", "restore, 1,000,000 keys"),
         ("`import` of a million keys, beside their load; {peak MB} MB", "restore-speed", "import, 1,000,000 keys"),
     ),
@@ -119,6 +117,7 @@ HEAD: Final = """\
 
 This page compares Hashslot's speed and memory with those of the real servers. Each ratio is Hashslot's figure divided
 by the real server's, from one run. For a rate (/s) more is better, and for all other figures less is better.
+Where a row names another comparison, such as Valkey, the column "redis-server" has that figure.
 
 ![Hashslot's time and memory as multiples of the real server's; the tables below have the figures](results.svg)
 """
@@ -132,6 +131,7 @@ and writes this page. Each figure is the median of its repetitions. Clients and 
 
 Means are geometric. In the everyday cases and those for each command, all servers get the same requests, and only
 the server's processor time counts. Each such case is compared with the best of Redis 7.0, Redis 8.8 and Valkey 9.1.
+The case of a command is a single short sample, so its ratio varies much from run to run.
 After SIGSTOP the master's kernel still answers, so `cluster-node-timeout`, 15 s by default, must pass first.
 
 An unplugged machine is a network namespace whose packets the bridge drops. All servers have their default timeouts,
