@@ -293,31 +293,34 @@ class _Import:
         self._console.warn(f"*** Importing {total} keys from DB {database}")
         done = 0
         with self._console.progress("Importing", total) as bar:
-            # Only names are read ahead. A value could be older than the one that the present batch writes.
-            batches = ReadAhead(self._batches(database))
-            for keys in batches:
+            batches = ReadAhead(self._read(database, keys, set()) for keys in self._batches(database))
+            for reads in batches:
                 if stop.is_requested:
                     raise Refused("[ERR] Interrupted. Repeat the command to import the other keys.")
-                self._move(database, keys, batches.fetch)
-                done += len(keys)
+                self._move(database, reads, batches.fetch)
+                done += len(reads)
                 bar.show(min(done, total))
 
     def _batches(self, database: int) -> Iterator[list[bytes]]:
         """Yield the keys of all masters, in batches whose values are small enough for this program's memory."""
+        # SCAN can repeat a key. Two batches in a row share none, because the second is read while the first is written.
+        # The second's older value could replace a newer value that the first has sent again and deleted at the source.
+        previous: set[bytes] = set()
         for address in self._source.masters:
-            for keys in scan(self._source, address, database):
+            for found in scan(self._source, address, database):
+                keys = [key for key in dict.fromkeys(found) if key not in previous]
                 replies = self._source.run(database, [(key, (b"MEMORY", b"USAGE", key)) for key in keys])
-                sizes = {
-                    key: size if type(size) is int else _GUESSED_BYTES for key, size in zip(keys, replies, strict=True)
-                }
-                yield from bounded(list(sizes), sizes.values())
+                for batch in bounded(keys, [size if type(size) is int else _GUESSED_BYTES for size in replies]):
+                    previous = set(batch)
+                    yield batch
 
-    def _move(self, database: int, keys: list[bytes], meanwhile: Work) -> None:
+    def _move(self, database: int, reads: list[_Read], meanwhile: Work) -> None:
         """Import some keys. Raises Refused if the target has one of them with another value."""
         written: set[bytes] = set()  # The target's copies of these keys come from this run.
         conflicts: list[Entry] = []
+        keys: list[bytes] = []  # These must be sent again.
         for _ in range(_TRIES):
-            reads = self._read(database, keys, written)
+            reads = self._held(self._read(database, keys, written) if keys else reads)
             conflicts += self._write([read.entry for read in reads], written, meanwhile)
             reads = [read for read in reads if read.entry.key in written]
             if self._loader.router.settle():
@@ -341,7 +344,7 @@ class _Import:
             )
 
     def _read(self, database: int, keys: Sequence[bytes], written: set[bytes]) -> list[_Read]:
-        """Read the keys that still exist, and that the target can hold."""
+        """Read the keys that still exist. This sends nothing to the target, so it can run during a write."""
         names = (b"DUMP", self._time_command)
         replies = self._ask(database, [(key, (name, key)) for key in keys for name in names])
         origin_ms = 0 if self._has_exact_times else unix_ms()
@@ -353,16 +356,22 @@ class _Import:
                     self._warn_deleted(Entry(target_database, key, b"", 0, None, 0))
                 continue
             entry = entry_of(target_database, key, payload, None if time < 0 else origin_ms + time)
+            reads.append(_Read(entry, b"" if self._options.copy else hashlib.sha1(payload).hexdigest().encode(), time))
+        return reads
+
+    def _held(self, reads: list[_Read]) -> list[_Read]:
+        """Return the keys that the target can hold, and name the others."""
+        held = []
+        for read in reads:
+            entry = read.entry
             try:
                 self._loader.check(entry)
-                if self._evicts:
-                    entry = entry._replace(size=max(entry.size, self._memory_of(entry)))
+                size = self._memory_of(entry) if self._evicts else 0
             except CannotHold as kind:
                 self._leave_out(entry, f"The target cannot hold {kind}.")
             else:
-                digest = b"" if self._options.copy else hashlib.sha1(payload).hexdigest().encode()
-                reads.append(_Read(entry, digest, time))
-        return reads
+                held.append(read._replace(entry=entry._replace(size=size)) if size > entry.size else read)
+        return held
 
     def _write(self, entries: list[Entry], written: set[bytes], meanwhile: Work) -> list[Entry]:
         """Write keys, and add them to ``written``. Return those for which the target has another value."""

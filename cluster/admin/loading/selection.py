@@ -67,8 +67,9 @@ def parse_slots(text: str) -> frozenset[int]:
 def scan(router: KeyRouter, address: Address, database: int, *options: bytes) -> Iterator[list[bytes]]:
     """Yield the keys of one database of a node, in portions."""
     cursor = b"0"
+    count = BATCH_KEYS - 24  # SCAN can return a few keys more, which would need a batch of their own.
     while True:
-        match call(router.link(address, database), "SCAN", cursor, "COUNT", BATCH_KEYS, *options):
+        match call(router.link(address, database), "SCAN", cursor, "COUNT", count, *options):
             case [bytes(cursor), list(keys)]:
                 yield keys
             case _:

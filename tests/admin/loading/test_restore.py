@@ -315,6 +315,31 @@ def test_a_write_at_the_source_before_the_deletion_arrives(servers: Servers, wri
     assert source.call("DBSIZE") == 0
 
 
+def test_a_key_that_scan_repeats_keeps_its_last_value(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
+    source, target, _ = servers
+    monkeypatch.setattr(importing, "scan", lambda *_: iter([[b"a", b"a"], [b"a", b"b"]]))
+    source.call("MSET", "a", "first", "b", "other")
+    write = Before(b"EVAL", b"a", lambda: source.call("SET", "a", "later"))
+    output = tool("import", target.address, "--from", source.address, "--replace", before=write)
+    assert (strings(source), strings(target)) == ({}, {"a": "later", "b": "other"})
+    assert "Imported 2 keys" in output
+
+
+def test_a_key_that_is_read_ahead_arrives_with_its_last_value(
+    servers: Servers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source, target, _ = servers
+    monkeypatch.setattr(importing, "scan", lambda *_: iter([[b"a"], [b"b"]]))
+    run(source, [("MSET", "a", 1, "b", "first"), ("CONFIG", "RESETSTAT")])
+
+    def change() -> None:
+        assert b"cmdstat_dump:calls=2," in source.call("INFO", "commandstats")
+        source.call("SET", "b", "later")
+
+    tool("import", target.address, "--from", source.address, before=Before(b"EVAL", b"a", change))
+    assert (strings(source), strings(target)) == ({}, {"a": "1", "b": "later"})
+
+
 def test_import_from_a_server_that_tells_only_the_time_left(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
     source, target, _ = servers
     monkeypatch.setattr(importing, "release", lambda _info: (6, 2))
