@@ -47,6 +47,8 @@ from cluster.slots.ranges import is_node_id
 
 LATE_TICK_MS_MIN: Final = 300
 """Ticks are 100 ms apart. If one comes so long after the last, this process was blocked."""
+NEWS_SAVE_MS: Final = 1000
+"""In a large cluster, news of other shards waits for this time after the last save, because a save writes all nodes."""
 EPOCH_LIMIT: Final = 1 << 63
 
 _NOT_SAVED: Final = ~(SAVE_UPDATE | SAVE_FSYNC)
@@ -61,6 +63,7 @@ class GossipEngine:
         self.ctx = ctx
         self._heartbeats = Heartbeats(ctx)
         self._unix_offset_ms = ctx.state.unix_offset_ms
+        self._saved_ms = 0
         self.announced_ip = ""
         ctx.handlers.update(
             {
@@ -126,10 +129,13 @@ class GossipEngine:
         ctx, state = self.ctx, self.ctx.state
         if header.current_epoch > state.current_epoch:
             state.current_epoch = header.current_epoch
-            ctx.todo(SAVE_FSYNC)  # Redis saves it with the next change. Here no epoch is sent before it is on disk.
+            state.has_unsaved_epoch = True  # Redis can send an epoch before it is on disk.
+            slot_config.save_news_of(ctx, sender, SAVE_FSYNC)
         if header.config_epoch > sender.config_epoch:
             sender.config_epoch = header.config_epoch
-            if sender.is_master or header.master_id is None:
+            if sender.is_master:
+                slot_config.save_news_of(ctx, sender, SAVE_FSYNC)
+            elif header.master_id is None:
                 ctx.todo(SAVE_FSYNC)  # A replica names the epoch of its master, which nodes.conf has already.
         sender.members = header.members
         sender.health = header.state
@@ -159,7 +165,10 @@ class GossipEngine:
                 )
                 ctx.todo(SAVE)
             membership.process_gossip(ctx, None, message.body)
-        outgoing.send_ping(ctx, link, MessageType.PONG, about=membership.reached_elsewhere(ctx, message.body))
+        about = membership.reached_elsewhere(ctx, message.body)
+        if sender is not None and outgoing.knows_few_nodes(ctx.state, header, message.body):
+            about += [node for node in ctx.state.nodes.values() if node.is_settled]
+        outgoing.send_ping(ctx, link, MessageType.PONG, about=about)
         self._on_gossip(link, sender, message)
         if sender is not None and sender.link is None and sender.connecting_ms and sender.ip:
             links.open_link(ctx, sender)  # It has returned, and the next attempt can be a second away.
@@ -322,8 +331,10 @@ class GossipEngine:
         """Do the periodic work; called every 100 ms."""
         ctx, state = self.ctx, self.ctx.state
         self.refresh_myself()
-        if state.has_unsaved_news:
+        if state.has_unsaved_news and not outgoing.has_pong_table(state):
             ctx.todo(SAVE)
+        elif state.has_unsaved_news and ctx.age_ms(self._saved_ms) >= NEWS_SAVE_MS:
+            ctx.todo(SAVE_FSYNC)
         health.keep_alive(ctx)
         late_ms = ctx.now_ms - state.health_clock.last_tick_ms
         state.health_clock.last_tick_ms = ctx.now_ms
@@ -348,7 +359,7 @@ class GossipEngine:
         if (
             state.health is ClusterHealth.FAIL
             or state.todo
-            or state.has_unsaved_news
+            or (state.has_unsaved_news and not outgoing.has_pong_table(state))
             or state.manual.end_ms
             or state.rules.needs_quick_links
             or state.probed
@@ -388,8 +399,10 @@ class GossipEngine:
         # Other work that the hooks added waits for the next call. Saves do not, because the hooks' messages leave now.
         state.todo &= _NOT_SAVED
         effects: list[Effect] = [*ctx.take_local()]
+        if state.has_unsaved_epoch and (ctx.bus_effects or Todo.SAVE_CONFIG in todo):
+            todo |= SAVE_FSYNC
         if Todo.SAVE_CONFIG in todo:
-            state.has_unsaved_news = False
+            state.has_unsaved_news, state.has_unsaved_epoch, self._saved_ms = False, False, ctx.now_ms
             effects.append(SaveConfig(fsync=Todo.FSYNC_CONFIG in todo))
         effects.extend(ctx.take_bus())
         return effects

@@ -170,6 +170,12 @@ def _shares_pong_table(state: ClusterState, peer: Node) -> bool:
     return has_pong_table(state) and peer.members == state.pongs.members.digest
 
 
+def knows_few_nodes(state: ClusterState, header: Header, gossip: Gossip) -> bool:
+    """Return whether a PING is from a newcomer to a large cluster. The PONG then names all nodes at once."""
+    is_short = gossip.pong_times is None and len(gossip.entries) <= GOSSIP_ENTRIES_MIN
+    return is_short and has_pong_table(state) and header.members not in (0, state.pongs.members.digest)
+
+
 def send_ping(
     ctx: Context, link: Link, kind: MessageType, *, about: Sequence[Node] = (), slots: bytes | None = None
 ) -> None:

@@ -19,12 +19,20 @@ from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.messages import Header
 from cluster.gossip.nodes import Condition, Extensions, Node
-from cluster.gossip.outgoing import broadcast_pong, send_update
+from cluster.gossip.outgoing import broadcast_pong, has_pong_table, send_update
 from cluster.gossip.state import Backup, Todo
-from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_slots, lowest_slot
+from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_ranges, bits_to_slots, lowest_slot
 
 _IS_DURABLE: Final = int(Condition.IS_DURABLE)
 """A bare number, because an operation of Condition calls Python code."""
+
+
+def save_news_of(ctx: Context, node: Node, todo: Todo) -> None:
+    """Save a change of ``node`` at once. In a large cluster, leave that of another shard to a tick."""
+    if has_pong_table(ctx.state) and node.shard_id != ctx.state.myself.shard_id:
+        ctx.state.has_unsaved_news = True
+    else:
+        ctx.todo(todo)
 
 
 def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots: bytes) -> None:
@@ -63,7 +71,7 @@ def _assign_at_once(ctx: Context, claimant: Node, config_epoch: int, slots: int)
     state = ctx.state
     former = state.owners[lowest_slot(slots)]
     if former is None and not state.importing and not state.migrating:
-        if not any(node.slot_count and node.slot_bits & slots for node in state.nodes.values()):
+        if not any(any(state.owners[first : last + 1]) for first, last in bits_to_ranges(slots)):
             ctx.assign_slots(slots, claimant)  # A node joins a cluster.
             return True
     if former is None or former.config_epoch >= config_epoch or slots & ~former.slot_bits:
@@ -336,18 +344,20 @@ def learn_role(ctx: Context, node: Node, header: Header) -> None:
         return
     master = state.find(header.master_id)
     if not node.is_replica:
+        if node.slot_count:
+            ctx.todo(SAVE_UPDATE)
         if node.slot_count and master is not None and master not in {node, state.myself}:
             _hand_over_slots(ctx, node, master, header)
         if node.is_master:
             release_slots(ctx, node)
         state.turn_into_replica(node)
-        ctx.todo(SAVE_UPDATE)
+        save_news_of(ctx, node, SAVE_UPDATE)
     if master is None or master is node:
         return
     is_new = node.master is not master
     if is_new:
         state.set_replica_of(node, master)
-        ctx.todo(SAVE_UPDATE)
+        save_news_of(ctx, node, SAVE_UPDATE)
     # At the change, this node may have been in a durable shard. Replicas that follow each other in a circle stay so.
     is_due = (is_new or master.is_master) and state.rules.follows_gossip
     if is_due and node is state.myself.master and master is not state.myself:

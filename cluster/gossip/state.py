@@ -172,8 +172,9 @@ class ClusterState:
     routing_version: int = 0
     todo: Todo = NOTHING_TO_DO
     has_unsaved_news: bool = False
-    """True after a change that the next tick saves. It need not be saved sooner, because peers would report it
-    again."""
+    """True after a change that a tick saves. It need not be saved sooner, because peers would report it again."""
+    has_unsaved_epoch: bool = False
+    """True after a peer has raised ``current_epoch``. It is synced before the next message leaves."""
     election: ElectionState = attrs.field(factory=ElectionState)
     manual: ManualFailoverState = attrs.field(factory=ManualFailoverState)
     promotions: tuple[Promotion, ...] = ()
@@ -396,10 +397,10 @@ class ClusterState:
         bits &= ~(0 if node is None else node.slot_bits)
         if not bits:
             return
-        for owner in self.nodes.values():
-            if owner.slot_count and owner.slot_bits & bits:
-                self._set_slots(owner, owner.slot_bits & ~bits)
-        for first, last in bits_to_ranges(bits):
+        ranges = bits_to_ranges(bits)
+        for owner in filter(None, set().union(*(self.owners[first : last + 1] for first, last in ranges))):
+            self._set_slots(owner, owner.slot_bits & ~bits)
+        for first, last in ranges:
             self.owners[first : last + 1] = [node] * (last - first + 1)
         if node is not None:
             if not node.slot_count and self._masters_have_replicas():

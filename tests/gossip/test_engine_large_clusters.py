@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from cluster.gossip.effects import OpenLink, Send
+from cluster.gossip.effects import OpenLink, SaveConfig, Send
+from cluster.gossip.engine import NEWS_SAVE_MS
 from cluster.gossip.membership import start_handshake
 from cluster.gossip.messages import Gossip, MessageType
 from cluster.gossip.nodes import Node, NodeFlags
 from cluster.gossip.outgoing import PONG_TABLE_NODES_MIN, REPORT_TARGETS, broadcast_pong
 from cluster.gossip.pong_table import PongTimes
+from cluster.slots.ranges import slots_to_bitmap
 from tests.support.engines import TIMEOUT_MS, EngineHarness, of_kind, receivers, sent
 
 NODES = 60
@@ -26,9 +28,9 @@ def digest_of(bench: EngineHarness) -> int:
     return bench.state.pongs.members.digest
 
 
-def gossip_to(bench: EngineHarness, peer: Node, members: int) -> Gossip:
+def gossip_to(bench: EngineHarness, peer: Node, members: int, body: Gossip | None = None) -> Gossip:
     """Return the body of the PONG to a peer that announces this digest."""
-    (pong,) = sent(bench.hear(peer, MessageType.PING, members=members), MessageType.PONG)
+    (pong,) = sent(bench.hear(peer, MessageType.PING, body, members=members), MessageType.PONG)
     assert isinstance(pong.body, Gossip)
     return pong.body
 
@@ -47,7 +49,7 @@ def test_a_node_of_redis_or_with_other_members_gets_the_entries_of_redis() -> No
     bench, peers = given_crowd()
 
     for members in (0, digest_of(bench) ^ 1):
-        body = gossip_to(bench, peers[0], members)
+        body = gossip_to(bench, peers[0], members, Gossip(tuple(map(bench.entry, peers[1:7]))))
         assert len(body.entries) == NODES // 10
         assert body.pong_times is None
 
@@ -195,3 +197,54 @@ def test_one_pong_serves_all_nodes_but_those_of_redis() -> None:
     assert (alone.links, shared.links) == ((of_redis.link,), tuple(peer.link for peer in peers))
     assert isinstance(alone.message.body, Gossip)
     assert len(alone.message.body.entries) == NODES // 10
+
+
+def test_a_newcomer_gets_all_nodes_with_one_pong() -> None:
+    bench, peers = given_crowd()
+    bench.ticks(100, answering=peers)
+
+    named = [entry.node_id for entry in gossip_to(bench, peers[0], digest_of(bench) ^ 1).entries]
+
+    assert sorted(named) == sorted(peer.node_id for peer in peers)
+    assert len(gossip_to(bench, peers[0], 0).entries) == NODES // 10
+
+
+def claim(bench: EngineHarness, node: Node, slots: range) -> list[SaveConfig]:
+    """Let a node claim slots under a new epoch. Return the saves."""
+    epoch = bench.state.current_epoch + 1
+    news = {"current_epoch": epoch, "config_epoch": epoch, "slots": slots_to_bitmap(slots), "master_id": None}
+    return of_kind(bench.hear(node, MessageType.PONG, **news), SaveConfig)
+
+
+def test_moves_between_other_shards_share_one_save_before_the_next_message() -> None:
+    bench, peers = given_crowd()
+
+    assert not any(claim(bench, peers[0], range(1, end)) for end in range(3, 20))
+
+    assert peers[0].slot_count == 18
+    effects = bench.hear(peers[30], MessageType.PING)
+    assert [type(effect) for effect in effects if isinstance(effect, SaveConfig | Send)] == [SaveConfig, Send]
+    assert of_kind(effects, SaveConfig) == [SaveConfig(fsync=True)]
+    assert not of_kind(bench.hear(peers[30], MessageType.PING), SaveConfig)
+
+
+def test_new_replicas_of_other_shards_are_saved_once_a_second() -> None:
+    bench, peers = given_crowd()
+    newcomers = [bench.peer(chr(0x200 + index)) for index in range(20)]
+    effects = []
+
+    for newcomer, master in zip(newcomers, peers, strict=False):
+        effects += bench.hear(newcomer, MessageType.PONG, master_id=master.node_id)
+        effects += bench.ticks(NEWS_SAVE_MS // 10, answering=peers + newcomers)
+    effects += bench.ticks(NEWS_SAVE_MS, answering=peers + newcomers)
+
+    assert of_kind(effects, SaveConfig) == [SaveConfig(fsync=True)] * 3
+    assert not bench.state.has_unsaved_news
+
+
+def test_a_failover_and_news_of_the_own_shard_are_saved_at_once() -> None:
+    bench, peers = given_crowd()
+    heir, newcomer = bench.peer("h", of=peers[0]), bench.peer("n")
+
+    assert claim(bench, heir, range(1, 2)) == [SaveConfig(fsync=True)]
+    assert of_kind(bench.hear(newcomer, MessageType.PONG, master_id=bench.myself.node_id), SaveConfig)

@@ -56,8 +56,9 @@ MUTATIONS = [
     Mutation(
         "epoch-not-synced",
         "cluster/gossip/engine.py",
-        "            ctx.todo(SAVE_FSYNC)  # Redis saves it with the next change.",
-        "            pass  #",
+        "            state.has_unsaved_epoch = True  # Redis can send an epoch before it is on disk.\n"
+        "            slot_config.save_news_of(ctx, sender, SAVE_FSYNC)\n",
+        "",
         "a greater epoch of another node is passed on before it is on disk",
         "half-the-masters",
     ),
