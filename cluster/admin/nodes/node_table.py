@@ -15,6 +15,7 @@ from typing import TypeAlias
 import attrs
 
 from cluster.slots.hashing import SLOT_COUNT
+from cluster.slots.ranges import compress
 
 _FIXED_COLUMNS = 8
 ALL_SLOTS = frozenset(range(SLOT_COUNT))
@@ -130,13 +131,7 @@ def _slot(text: str) -> int:
 
 def slot_ranges(slots: Iterable[int]) -> list[tuple[int, int]]:
     """Return the slots as ascending, inclusive ranges, each as long as possible."""
-    ranges: list[tuple[int, int]] = []
-    for slot in sorted(slots):
-        if ranges and ranges[-1][1] == slot - 1:
-            ranges[-1] = (ranges[-1][0], slot)
-        else:
-            ranges.append((slot, slot))
-    return ranges
+    return [(first, last) for first, last in compress(slots)]
 
 
 def slots_text(slots: Iterable[int]) -> str:

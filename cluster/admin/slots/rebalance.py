@@ -212,6 +212,7 @@ def carry_out(context: Context, view: ClusterView, plan: Plan, options: MoveOpti
                     console.part("#" * count)
             if not bar.replaces_lines:
                 console.line()
+        transfers.settle()
 
 
 def _move_whole(transfers: Transfers, route: Route, bar: ProgressBar, stop: StopAtNextStep) -> bool:

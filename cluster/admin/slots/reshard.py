@@ -295,6 +295,7 @@ def carry_out(transfers: Transfers, plan: ReshardPlan, routes: Sequence[Route]) 
         for route in routes:
             if not work.move_whole(route):
                 work.move_key_by_key(route)
+        transfers.settle()
         bar.show(len(plan.moves))
     if bar.replaces_lines:
         seconds = (context.now_ms() - started_ms) / 1000

@@ -25,7 +25,7 @@ from cluster.admin.slots.move_checks import require_readable
 from cluster.admin.slots.move_jobs import Job, progress_text, read_jobs
 from cluster.admin.slots.slot_costs import keys_by_slot
 from cluster.admin.slots.slot_move import MoveOptions
-from cluster.admin.slots.whole_move import Obstacle, Shard, WholeMove, stray_keys
+from cluster.admin.slots.whole_move import Obstacle, Shard, WholeMove, stray_keys, wait_for_agreement
 
 _CANCELLING = "Cancelling the move, unless its slots are changing hands"
 
@@ -51,6 +51,8 @@ class Transfers:
     _named: set[str] = attrs.field(factory=set)
     """The nodes of which the user has been warned."""
     _warnings: set[str] = attrs.field(factory=set)
+    _moved: list[WholeMove] = attrs.field(factory=list)
+    """The finished moves of which some nodes may not have heard."""
 
     def route(self, source_id: str, target_id: str, slots: Sequence[int]) -> Route:
         """Choose the way for some slots, and change nothing. Raises Refused if the slots cannot move."""
@@ -66,9 +68,8 @@ class Transfers:
         elif _has_stray_keys(route):
             self._give_way(route, stray_keys(target))
         for node in (*route.source.members, *route.target.members) if route.is_whole else ():
-            if node.is_replica and node.node_id not in self._named and read_jobs(node.link) is None:
-                self._named.add(node.node_id)
-                self.context.console.complain(f"*** {node.address} has no whole moves. It cannot finish one as master.")
+            if node.is_replica and read_jobs(node.link) is None:
+                self._warn(f"*** {node.address} has no whole moves. It cannot finish one as master.")
         require_readable(source, target, set(slots), is_whole=route.is_whole)
         if target.node_id not in self._named and not rules_of(source).can_lose_data and rules_of(target).can_lose_data:
             self._named.add(target.node_id)
@@ -108,7 +109,10 @@ class Transfers:
         return shard
 
     def begin(self, route: Route) -> None:
-        """Find the present masters for a whole move."""
+        """Wait until both shards know of the earlier moves. Find the present masters for a whole move."""
+        if any(move.source is route.target for move in self._moved):
+            self.settle()  # Its next epoch must not cover the slots that it has given away.
+        wait_for_agreement(self.context, [*route.source.members, *route.target.members], self._moved)
         if route.is_whole:
             self._move(route).find_masters()
 
@@ -140,7 +144,13 @@ class Transfers:
 
         self.context.console.flush()
         with stop.announcing(_CANCELLING):
-            self._move(route).carry_out(stop, show)
+            (move := self._move(route)).carry_out(stop, show)
+        self._moved.append(move)
+
+    def settle(self) -> None:
+        """Wait until all nodes name the new owners. After each move, that would cost a request to every node."""
+        wait_for_agreement(self.context, self.view.nodes, self._moved)
+        self._moved.clear()
 
     def finish(self, jobs: Iterable[Job]) -> None:
         """Follow open jobs to their ends."""
@@ -152,6 +162,7 @@ class Transfers:
             route = Route(self._shard(job.source_id), self._shard(job.target_id), sorted(job.slots))
             with console.progress("Moving slots", len(route.slots)) as bar, StopAtNextStep(console) as stop:
                 self._carry_out(route, bar, 0, stop)
+                self.settle()
 
     def _compare_functions(self, source: ClusterNode, target: ClusterNode) -> dict[bytes, bytes]:
         """Warn of the libraries that differ, and return those that the target lacks."""

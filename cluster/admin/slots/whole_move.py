@@ -8,7 +8,7 @@ Valkey      A failover of either side ends Valkey's job. The tool then starts an
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Set
+from collections.abc import Callable, Iterable, Sequence
 
 import attrs
 
@@ -81,7 +81,7 @@ class WholeMove:
     view: ClusterView
     source: Shard
     target: Shard
-    slots: Set[int]
+    slots: set[int]
     _name: str = ""
     _starts: int = 0
     _is_waiting: bool = False
@@ -98,7 +98,7 @@ class WholeMove:
         self.context.wait_until(are_found, PATIENCE_MS, _POLL_MS)
 
     def carry_out(self, stop: StopAtNextStep, on_progress: Callable[[Job], None]) -> None:
-        """Start the job unless it is open, and wait until all nodes name the new owner. Ctrl-C cancels the job."""
+        """Start the job unless it is open, and wait for its end. Ctrl-C cancels the job."""
         context = self.context
         began_ms = well_ms = context.now_ms()
         search_ms = began_ms + _SEARCH_EVERY_MS
@@ -123,7 +123,6 @@ class WholeMove:
                 if context.now_ms() - well_ms > PATIENCE_MS:
                     raise OutOfSight(f"[ERR] Gave up after {PATIENCE_MS // 1000} seconds. {error}") from None
             context.sleep_s(min(_FIRST_POLL_MS + (context.now_ms() - began_ms) * _POLL_SHARE, _POLL_MS) / 1000)
-        self._wait_for_agreement()
         for node in self.view.nodes:
             node.slots -= self.slots
         self.target.master.slots |= self.slots
@@ -261,20 +260,23 @@ class WholeMove:
         node.slots = found.slots
         return True
 
-    def _wait_for_agreement(self) -> None:
-        waiting = list(self.view.nodes)
 
-        def all_agree() -> bool:
-            waiting[:] = [node for node in waiting if self._names_old_owner(node)]
-            return not waiting
+def wait_for_agreement(context: Context, nodes: Iterable[ClusterNode], moves: Sequence[WholeMove]) -> None:
+    """Wait until the nodes name the new owners after these moves."""
+    waiting = list(nodes) if moves else []
+    targets = {member.node_id for move in moves for member in move.target.members}
 
-        if not self.context.wait_until(all_agree, _AGREEMENT_MS, _POLL_MS // 5):
-            names = ", ".join(str(node.address) for node in waiting)
-            self.context.console.complain(f"*** The slots have moved, but {names} did not hear of it in time.")
-
-    def _names_old_owner(self, node: ClusterNode) -> bool:
+    def names_old_owner(node: ClusterNode) -> bool:
         try:
-            rows = read_nodes(node.link, only={member.node_id for member in self.target.members})
+            slots = {row.node_id: row.slots for row in read_nodes(node.link, only=targets)}
         except NodeError:
             return False  # Gossip tells it when it is back.
-        return not self.slots <= {slot for row in rows if self.target.has(row.node_id) for slot in row.slots}
+        return any(move.slots.difference(*(slots.get(it.node_id, ()) for it in move.target.members)) for move in moves)
+
+    def all_agree() -> bool:
+        waiting[:] = filter(names_old_owner, waiting)
+        return not waiting
+
+    if not context.wait_until(all_agree, _AGREEMENT_MS, _POLL_MS // 5):
+        names = ", ".join(str(node.address) for node in waiting)
+        context.console.complain(f"*** The slots have moved, but {names} did not hear of it in time.")

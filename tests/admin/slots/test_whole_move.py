@@ -295,6 +295,21 @@ def test_rebalance_waits_for_an_open_job_before_it_plans() -> None:
     assert f"from {B} to {A}\n{'#' * 1000}\n" in scene.person.seen
 
 
+def test_only_the_two_shards_are_awaited_before_a_move_and_all_nodes_at_the_end() -> None:
+    scene = Scene.make(5)
+    later_source, target = scene.nodes[0], scene.nodes[2]
+    owners: list[str] = []
+    scene.during_job(later_source, lambda: owners.append(later_source.owners[5461]))
+
+    assert scene.reshard(slot_count=4, sources=f"{B},{A}", target=C)
+
+    trace = scene.cluster.trace
+    first, second = (index for index, (_, words) in enumerate(trace) if words[1:2] == [b"MIGRATESLOTS"])
+    assert B2 not in {address for address, _ in trace[first:second]}
+    assert owners == [target.node_id]
+    assert {node.owners[0] for node in scene.nodes} == {target.node_id}
+
+
 def test_del_node_can_move_the_slots_first() -> None:
     scene = Scene.make()
 
