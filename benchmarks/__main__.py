@@ -101,7 +101,7 @@ def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
     return {
         "commands": lambda progress: commands.measure(few, scale, progress),
         "everyday": lambda progress: everyday.measure(few, scale, progress),
-        "every-command": lambda progress: everyday.measure_commands(scale, progress),
+        "every-command": lambda progress: everyday.measure_commands(few, scale, progress),
         "monitoring": lambda progress: monitoring.measure(3, scale, progress),
         "cluster-mode": lambda progress: throughput.measure(few, scale, progress),
         "publishing": lambda progress: publishing.measure(few, scale, progress),

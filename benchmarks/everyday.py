@@ -65,15 +65,15 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
     )
 
 
-def measure_commands(scale: float, progress: Progress) -> Section:
-    """Run the case of each command once, in pipelines."""
+def measure_commands(repetitions: int, scale: float, progress: Progress) -> Section:
+    """Run the case of each command `repetitions` times, in pipelines."""
     pipeline = PIPELINES[-1]
-    rows = _rows(COMMAND_CASES, range(100), [pipeline], 1, SAMPLE_SECONDS * scale / 2, progress)[pipeline]
+    rows = _rows(COMMAND_CASES, range(100), [pipeline], repetitions, SAMPLE_SECONDS * scale / 2, progress)[pipeline]
     return Section(
         command=f"{CONNECTIONS} connections, the cases of `command_cases.py`, beside the best of three servers",
         unit="µs",
         rows=[*_summary(rows, pipeline, {}), *rows.values()],
-        remark=METHOD.format(repetitions=1),
+        remark=METHOD.format(repetitions=repetitions),
     )
 
 
@@ -152,6 +152,7 @@ def _costs_us(
 def _prepared(server: Server, case: Case, data: Sequence[Batch]) -> Iterator[list[RawConnection]]:
     """Replace the keys of the server by `data`, and open the connections of a case."""
     server.call("FLUSHALL")
+    server.call("SLOWLOG", "RESET")  # Otherwise `SLOWLOG GET` would return other entries on each server.
     server.call("CONFIG", "SET", "notify-keyspace-events", "")
     with contextlib.ExitStack() as stack:
         connections = [stack.enter_context(server.raw()) for _ in range(CONNECTIONS)]

@@ -131,7 +131,7 @@ and writes this page. Each figure is the median of its repetitions. Clients and 
 
 Means are geometric. In the everyday cases and those for each command, all servers get the same requests, and only
 the server's processor time counts. Each such case is compared with the best of Redis 7.0, Redis 8.8 and Valkey 9.1.
-The case of a command is a single short sample, so its ratio varies much from run to run.
+The samples of a command are short, so its ratio varies from run to run.
 After SIGSTOP the master's kernel still answers, so `cluster-node-timeout`, 15 s by default, must pass first.
 
 An unplugged machine is a network namespace whose packets the bridge drops. All servers have their default timeouts,
