@@ -61,7 +61,8 @@ collect_ignore = ["clients"]  # make test-clients installs the libraries that th
 for _package in (cluster, hashslot):
     for _module in pkgutil.walk_packages(_package.__path__, f"{_package.__name__}."):
         if not _module.name.endswith(".__main__"):
-            importlib.import_module(_module.name)
+            with contextlib.suppress(ImportError):  # .ci/test-platforms lacks the libraries of JSON and search.
+                importlib.import_module(_module.name)
 
 
 @pytest.fixture(scope="module", params=["Python", "C"])
