@@ -13,14 +13,13 @@ from collections.abc import Callable, Iterable, Sequence, Set
 import attrs
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import raise_error
 from cluster.admin.console import ProgressBar
-from cluster.admin.errors import UnexpectedReply
 from cluster.admin.nodes import durable_shards, failing_replicas
 from cluster.admin.nodes.databases import selected, used_databases
 from cluster.admin.nodes.node_table import ALL_SLOTS
 from cluster.admin.nodes.view import ClusterNode, ClusterView, describe_node, nodes_agree, read_myself, read_nodes
 from cluster.admin.slots.open_moves import read_open_moves, slots_in
+from cluster.admin.slots.slot_costs import count_in_database
 from cluster.slots.hashing import SLOT_COUNT
 
 _COUNTS_PER_BATCH = 1024
@@ -161,14 +160,9 @@ def count_keys(
         with selected(node, index):
             for start in range(0, len(slots), _COUNTS_PER_BATCH):
                 batch = slots[start : start + _COUNTS_PER_BATCH]
-                for slot in batch:
-                    node.link.send("CLUSTER", "COUNTKEYSINSLOT", slot)
-                for slot in batch:
-                    reply = raise_error(node.link, node.link.receive())
-                    if not isinstance(reply, int):
-                        raise UnexpectedReply(node.address, "CLUSTER COUNTKEYSINSLOT")
-                    if reply:
-                        counts.setdefault(slot, {})[index] = reply
+                for slot, count in count_in_database(node, batch).items():
+                    if count:
+                        counts.setdefault(slot, {})[index] = count
                 on_progress(start + len(batch))
     return counts
 

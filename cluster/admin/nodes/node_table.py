@@ -15,7 +15,7 @@ from typing import TypeAlias
 import attrs
 
 from cluster.slots.hashing import SLOT_COUNT
-from cluster.slots.ranges import compress
+from cluster.slots.ranges import compress, parse_slot
 
 _FIXED_COLUMNS = 8
 ALL_SLOTS = frozenset(range(SLOT_COUNT))
@@ -115,18 +115,11 @@ def _parse_slots(words: list[str]) -> tuple[tuple[tuple[int, int], ...], dict[in
             for arrow, moving in (("->-", migrating), ("-<-", importing)):
                 slot_text, found, node_id = inside.partition(arrow)
                 if found:
-                    moving[_slot(slot_text)] = node_id
+                    moving[parse_slot(slot_text)] = node_id
         else:
             first, _, last = word.partition("-")
-            owned.append((_slot(first), _slot(last or first)))
+            owned.append((parse_slot(first), parse_slot(last or first)))
     return tuple(owned), migrating, importing
-
-
-def _slot(text: str) -> int:
-    slot = int(text)
-    if not 0 <= slot < SLOT_COUNT:
-        raise ValueError(f"not a slot: {text!r}")
-    return slot
 
 
 def slot_ranges(slots: Iterable[int]) -> list[tuple[int, int]]:

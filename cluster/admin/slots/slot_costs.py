@@ -25,12 +25,13 @@ def keys_by_slot(node: ClusterNode, slots: Iterable[int]) -> dict[int, int]:
     counts = dict.fromkeys(slots, 0)
     for index in used_databases(node):
         with selected(node, index):
-            for slot, count in _count(node, list(counts)).items():
+            for slot, count in count_in_database(node, list(counts)).items():
                 counts[slot] += count
     return counts
 
 
-def _count(node: ClusterNode, slots: Sequence[int]) -> dict[int, int]:
+def count_in_database(node: ClusterNode, slots: Sequence[int]) -> dict[int, int]:
+    """Return the number of keys in each slot of the selected database."""
     replies = call_each(node.link, [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots])
     if not all(isinstance(raise_error(node.link, reply), int) for reply in replies):
         raise UnexpectedReply(node.address, "CLUSTER COUNTKEYSINSLOT")
@@ -57,7 +58,7 @@ def _sample_memory(node: ClusterNode, slots: Sequence[int]) -> dict[int, int]:
     costs = dict.fromkeys(slots, 0)
     for index in used_databases(node):
         with selected(node, index):
-            counts = {slot: count for slot, count in _count(node, slots).items() if count}
+            counts = {slot: count for slot, count in count_in_database(node, slots).items() if count}
             replies = call_each(node.link, [("CLUSTER", "GETKEYSINSLOT", slot, SAMPLED_KEYS) for slot in counts])
             samples = [raise_error(node.link, reply) for reply in replies]
             sizes = iter(call_each(node.link, [("MEMORY", "USAGE", key) for keys in samples for key in keys]))
