@@ -157,6 +157,8 @@ class GossipEngine:
         assert isinstance(message.body, Gossip)
         is_meet = header.type is MessageType.MEET
         self._learn_my_address(link, is_meet=is_meet)
+        if sender is None:  # Later messages on this link must not look overtaken (_take_config).
+            link.config_epoch = max(link.config_epoch, header.config_epoch)
         if sender is None and is_meet:
             ip = membership.sender_address(link, header)
             if ip:

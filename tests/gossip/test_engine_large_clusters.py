@@ -248,3 +248,18 @@ def test_a_failover_and_news_of_the_own_shard_are_saved_at_once() -> None:
 
     assert claim(bench, heir, range(1, 2)) == [SaveConfig(fsync=True)]
     assert of_kind(bench.hear(newcomer, MessageType.PONG, master_id=bench.myself.node_id), SaveConfig)
+
+
+def test_a_node_whose_first_ping_came_before_its_introduction_is_seen_to_become_a_replica() -> None:
+    bench, peers = given_crowd()
+    stranger = Node("f" * 40, NodeFlags.MASTER, config_epoch=90)
+    link = bench.engine.link_accepted("10.0.0.8", "10.0.0.9", bench.now_ms)
+    bench.do(bench.engine.on_message(link, bench.message(stranger, MessageType.PING), bench.now_ms))
+    known = bench.peer("f", epoch=90)
+    assert known.node_id == stranger.node_id
+    bench.answer(known)
+
+    news = bench.message(known, MessageType.PONG, master_id=peers[0].node_id, config_epoch=peers[0].config_epoch)
+    bench.do(bench.engine.on_message(link, news, bench.now_ms))
+
+    assert known.master is peers[0]
