@@ -23,11 +23,14 @@ mutations chaos: MINUTES = 10
 
 # The compiled build; see setup.py. Tests and benchmarks find it through HASHSLOT_PACKAGE.
 COMPILED := build/compiled
+# The same without the compiler's optimisation, for `make test-all` only.
+TEST_BUILD := build/test-build
+SOURCES := setup.py pyproject.toml $(shell find cluster -name '*.py' -o -name '*.[ch]')
 install-wheel = $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --target $(1) \
 	--no-index --find-links dist hashslot && touch $(1)/.done
 
 .DEFAULT_GOAL := help
-.PHONY: help docs reference setup simulate mutations chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all release release-tests release-computing fuzz-wheel quick test-compiled test-python-build test-plain test-upgrade test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
+.PHONY: help docs reference setup simulate mutations chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all test-build release release-tests release-computing fuzz-wheel quick test-compiled test-python-build test-plain test-upgrade test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -70,11 +73,15 @@ plain-port-stop:  ## stop them, keeping their data
 test: $(VENV)/.testing  ## the tests of all parts, in five minutes; needs no root and no Redis
 	$(PYTEST) $(PYTEST_ARGS)
 
-test-all: $(VENV)/.development redis $(COMPILED)/.done  ## the rest, after `make test`: real servers, chaos, compiled nodes, more random examples
-	HASHSLOT_PACKAGE=$(COMPILED) $(PYTEST) --tier test-all $(PYTEST_ARGS)
+test-all: $(VENV)/.development redis $(TEST_BUILD)/.done  ## the rest, after `make test`: real servers, chaos, compiled nodes, more random examples
+	HASHSLOT_PACKAGE=$(TEST_BUILD) $(PYTEST) --tier test-all $(PYTEST_ARGS)
 
+test-build: $(TEST_BUILD)/.done
+
+# Only the last step runs tests with the wheel that is published. fuzz-wheel has installed it.
 release: $(VENV)/.development redis  ## what a release needs beyond .ci/run; a skipped test is an error
-	CI=true $(MAKE) --keep-going --jobs=2 release-tests release-computing
+	CI=true $(MAKE) --keep-going --jobs=2 release-tests release-computing; status=$$?; \
+	CI=true $(MAKE) test-compiled COMPILED=build/wheel && exit $$status
 
 release-tests:
 	MAKEFLAGS= $(MAKE) --keep-going $(RELEASE_TESTS)
@@ -92,7 +99,7 @@ fuzz-wheel: wheels
 quick: $(VENV)/.testing  ## the tests of `make test` that start no server
 	$(PYTEST) --quick $(addprefix --ignore=tests/,interop chaos hashslot laptop tools) $(PYTEST_ARGS)
 
-test-compiled: $(VENV)/.development redis $(COMPILED)/.done  ## tests/interop and tests/chaos, with nodes of the compiled build
+test-compiled: $(VENV)/.development redis $(COMPILED)/.done  ## tests/interop and tests/chaos, with nodes of the optimised compiled build
 	HASHSLOT_PACKAGE=$(COMPILED) $(PYTEST) tests/interop tests/chaos $(PYTEST_ARGS)
 
 test-python-build: $(VENV)/.development redis  ## the tests of `make test-all` that start servers, with nodes of the Python build
@@ -215,7 +222,12 @@ $(VENV)/.development: pyproject.toml | $(BIN)/python
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check -e '.[dev]'
 	@touch $@ $(VENV)/.runtime $(VENV)/.testing $(VENV)/.docs
 
-$(COMPILED)/.done: setup.py pyproject.toml $(shell find cluster -name '*.py' -o -name '*.[ch]') | $(BIN)/python
+$(COMPILED)/.done: $(SOURCES) | $(BIN)/python
 	@rm -rf $(COMPILED)
 	@.ci/make-wheels $(BIN)/python
 	@$(call install-wheel,$(COMPILED))
+
+$(TEST_BUILD)/.done: $(SOURCES) | $(BIN)/python
+	@rm -rf $(TEST_BUILD)
+	@.ci/make-test-build $(BIN)/python $(TEST_BUILD)
+	@touch $@

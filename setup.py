@@ -118,6 +118,8 @@ EDITABLE = {"editable_wheel", "develop", "get_requires_for_build_editable"}
 tells what for."""
 CHOICE = os.environ.get("HASHSLOT_COMPILE")
 MUST_COMPILE = CHOICE not in (None, "", "0")
+TEST_FLAGS = ["-O0"] if os.environ.get("HASHSLOT_OPTIMIZE") == "0" else []
+"""The compiler's last flags for mypyc's C in .ci/make-test-build. The kernel is optimised there too."""
 
 
 def reason_for_python_build() -> str | None:
@@ -186,7 +188,7 @@ def compiled_modules() -> list[Extension]:
         install_python_build(f"mypyc refused the source: {failure}")
         return []
     for extension in extensions:  # A fused multiplication and addition would round geo results differently.
-        extension.extra_compile_args = [*extension.extra_compile_args, "-ffp-contract=off"]
+        extension.extra_compile_args = [*extension.extra_compile_args, "-ffp-contract=off", *TEST_FLAGS]
     return [*extensions, KERNEL]
 
 

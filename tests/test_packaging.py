@@ -154,6 +154,7 @@ def test_the_six_node_example_says_why_it_uses_the_python_build(environment: dic
 
 SLOW_PIP = """#!/bin/sh
 [ "$1" = -m ] || exec echo Python
+[ -z "$HASHSLOT_OPTIMIZE" ] || { echo "a wheel without optimisation" >&2; exit 1; }
 while [ "$1" != --wheel-dir ]; do shift; done
 for step in "mkdir -p build" "touch build/__native.c" "mkdir build/temp.linux" "touch build/temp.linux/__native.o"; do
     (cd "$3" && $step)
@@ -188,6 +189,7 @@ def test_the_report_of_progress_accepts_every_state_of_a_build(tmp_path: Path) -
         *(str(tmp_path / ".ci" / "make-wheels"), str(programs / "python")),
         PATH=f"{programs}:{os.environ['PATH']}",
         TICKS=str(tmp_path / "ticks"),
+        HASHSLOT_OPTIMIZE="0",  # It must not reach pip.
     )
     assert done.returncode == 0, done.stderr
     assert [line.partition(" s: ")[2] for line in done.stderr.splitlines()[1:]] == [
