@@ -19,16 +19,9 @@ from typing import Final
 
 import attrs
 
-from cluster.gossip.messages import Gossip, Message, Update
+from cluster.gossip.messages import Message
 from cluster.gossip.nodes import ClusterHealth
-from cluster.gossip.wire import (
-    EXTENSION_ALIGNMENT,
-    EXTENSION_HEADER,
-    GOSSIP_ENTRY,
-    HEADER_BYTES,
-    PONG_TIMES_HEAD,
-    UPDATE_BODY,
-)
+from cluster.gossip.wire import encode
 from cluster.simulation.large.world import LargeWorld
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -59,20 +52,6 @@ class Measurement:
         )
 
 
-def packet_bytes(message: Message) -> int:
-    """Return the size of a message on the wire, without the cost of encoding it."""
-    match message.body:
-        case Gossip(entries, pong_times=pong_times):
-            size = HEADER_BYTES + GOSSIP_ENTRY.size * len(entries)
-            if pong_times is not None:
-                times_bytes = 2 * pong_times.count
-                size += EXTENSION_HEADER.size + PONG_TIMES_HEAD.size + times_bytes + -times_bytes % EXTENSION_ALIGNMENT
-            return size
-        case Update():
-            return HEADER_BYTES + UPDATE_BODY.size
-    return HEADER_BYTES
-
-
 def start(nodes: int, seed: int, node_timeout_ms: int) -> LargeWorld:
     """Return a healthy cluster in which each master has a replica."""
     # A large cluster has tens of millions of objects that stay. The garbage collector need not look at them.
@@ -95,11 +74,10 @@ def measure(nodes: int, killed: int, seed: int, node_timeout_ms: int, quiet_ms: 
 
 def measure_quiet(world: LargeWorld, quiet_ms: int) -> tuple[int, int]:
     """Return the bytes that a node sends in a second, and the processor time in ms for a virtual second."""
-    sent = 0
+    sent: list[Message] = []
 
     def count(message: Message) -> Message:
-        nonlocal sent
-        sent += packet_bytes(message)
+        sent.append(message)
         return message
 
     uncounted, world.carry = world.carry, count
@@ -107,7 +85,7 @@ def measure_quiet(world: LargeWorld, quiet_ms: int) -> tuple[int, int]:
     world.run(quiet_ms)
     processor_ms = round((os.times().user - began_s) * 1_000_000 / quiet_ms)
     world.carry = uncounted
-    return sent * 1000 // quiet_ms // len(world.nodes), processor_ms
+    return sum(len(encode(message)) for message in sent) * 1000 // quiet_ms // len(world.nodes), processor_ms
 
 
 def measure_failover(world: LargeWorld, killed: int) -> tuple[int, int, int]:
