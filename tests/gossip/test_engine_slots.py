@@ -180,6 +180,20 @@ def test_a_node_that_follows_a_master_with_a_smaller_epoch_is_not_ignored_for_go
     assert a.master is bench.myself
 
 
+def test_a_new_replica_whose_message_looks_overtaken_is_asked_on_the_other_link() -> None:
+    """In a large cluster, the next PING on that link can be minutes away. Until then the replica gets no vote."""
+    bench = EngineHarness(slots=[1], epoch=3)
+    a = bench.peer("a", epoch=2)
+    bench.answer(a, config_epoch=9, current_epoch=9)
+    as_replica = {"master_id": bench.myself.node_id, "config_epoch": 3, "flags": NodeFlags.SLAVE}
+
+    assert receivers(bench.hear(a, MessageType.PONG, **as_replica), MessageType.PING) == {a}
+    bench.answer(a, **as_replica)
+
+    assert a.master is bench.myself
+    assert receivers(bench.hear(a, MessageType.PONG, **as_replica), MessageType.PING) == set()
+
+
 # -- what it means for me ---------------------------------------------------------------------------
 
 
