@@ -14,7 +14,7 @@ Delay       Redis waits for 500 to 999 ms, for three reasons. Here a replica wai
               its master is FAIL. A replica that then knows to have most data requests votes at once. If others have as
               much, the smallest node id decides. The others wait as in Redis.
             * If several masters fail at once, each voter has one vote in an epoch, and their replicas must not compete
-              for it. So they take turns, in the order of their masters' node ids.
+              for it. So they take turns, in the order of their masters' node ids. Repeated requests do so too.
             A replica that was not in step until its master crashed waits for the node timeout (crashes.py).
 Spec        Redis Cluster specification, "Replica election and promotion"; Redis 7.0.15, clusterHandleSlaveFailover(),
             clusterGetSlaveRank(), clusterLogCantFailover(), clusterFailoverReplaceYourMaster().
@@ -33,7 +33,7 @@ from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detector import ANSWER_MS, is_answering, is_down
 from cluster.gossip.messages import EMPTY, NO_MESSAGE_FLAGS, Message, MessageFlags, MessageType
-from cluster.gossip.nodes import Condition, Link, Node
+from cluster.gossip.nodes import Condition, Node
 from cluster.gossip.state import Backup, CantFailover, ElectionState, Todo
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bitmap_to_slots
@@ -55,7 +55,6 @@ LOG_QUIET_MS: Final = 5000
 RELOG_MS: Final = 300_000
 
 _REASONS: Final[dict[CantFailover, str]] = {
-    CantFailover.NONE: "Unknown reason code.",
     CantFailover.NO_DATA: "My copy of the master's data is not complete.",
     CantFailover.DATA_AGE: "Disconnected from master for longer than allowed. "
     "Please check the 'cluster-replica-validity-factor' configuration option.",
@@ -96,7 +95,7 @@ def advance(ctx: Context) -> None:
         _request_votes(ctx)
     elif len(election.voters) >= ctx.state.quorum:
         _win(ctx)
-    elif refusals.is_overdue(ctx) and refusals.is_outdated(ctx):
+    elif refusals.is_overdue(ctx) and refusals.is_outdated(ctx) and ctx.now_ms >= _turn_ms(ctx):
         _request_votes(ctx)
     else:
         if refusals.is_overdue(ctx):
@@ -115,6 +114,7 @@ def on_vote(ctx: Context, voter: Node | None, message: Message) -> None:
         return
     if election.is_requested and message.header.current_epoch == election.epoch:
         election.voters.add(voter)
+        election.vote_ms = ctx.now_ms
         ctx.todo(Todo.HANDLE_FAILOVER)
 
 
@@ -203,11 +203,8 @@ def my_rank(ctx: Context) -> int:
 
 def register(ctx: Context) -> None:
     """Add this module's part of gossip's steps to the context."""
-
-    def handle(_link: Link, sender: Node | None, message: Message) -> None:
-        on_vote(ctx, sender, message)
-
-    ctx.handlers[MessageType.FAILOVER_AUTH_ACK] = handle
+    ctx.handlers[MessageType.FAILOVER_AUTH_ACK] = lambda _link, sender, message: on_vote(ctx, sender, message)
+    ctx.hooks.on_header.append(lambda sender, header: refusals.note_rival(ctx, sender, header))
     ctx.hooks.on_new_master.append(lambda: abandon(ctx))
     ctx.hooks.on_config.append(lambda _sender, _header: _reconsider_delay(ctx))
 
@@ -307,13 +304,13 @@ def _delay_ms(ctx: Context) -> int:
     assert master is not None
     if election.skips_delay:
         return 0
-    delay_ms = TURN_DELAY_MS * _count_earlier_turns(ctx, master)
-    if not master.fail_since_ms:
-        delay_ms += ctx.node_timeout_ms  # The mark FAIL is from nodes.conf. If the master is up, its answer clears it.
+    # Without a time, the mark FAIL is from nodes.conf. If the master is up, its answer clears it.
+    delay_ms = 0 if master.fail_since_ms else ctx.node_timeout_ms
     if is_answering(ctx, master) and master.data_received_ms <= master.fail_since_ms:
         delay_ms += ANSWER_MS  # If this process was stopped, the FAIL message is old. Ask the master.
     if master.crashed_ms and ctx.state.in_step_ms != master.crashed_ms:
         delay_ms += max(master.crashed_ms + ctx.node_timeout_ms - election.scheduled_ms, 0)
+    delay_ms = _turn_ms(ctx, election.scheduled_ms + delay_ms) - election.scheduled_ms
     if not _is_first_replica(ctx, master):
         delay_ms += FIXED_DELAY_MS + election.random_delay_ms + election.rank * RANK_DELAY_MS
     # A master does not notice that it was blocked for less than STALL_MS_MIN, so it must not be replaced sooner.
@@ -343,14 +340,21 @@ def _is_first_replica(ctx: Context, master: Node) -> bool:
     )
 
 
-def _count_earlier_turns(ctx: Context, master: Node) -> int:
-    """Return how many masters with smaller node ids failed together with ``master`` and can be replaced."""
-    others = [node for node in ctx.state.nodes.values() if node.node_id < master.node_id and node.slot_count]
-    return sum(
-        _failed_together(ctx, master, node)
-        and any(not replica.is_suspected and not replica.is_nofailover for replica in node.replicas)
-        for node in others
+def _turn_ms(ctx: Context, earliest_ms: int = 0) -> int:
+    """Return the time of this shard's turn: after the masters with smaller ids that failed with it and can be replaced.
+
+    The turns count from the latest request of another shard, so that slow elections do not overlap more and more.
+    """
+    election, master = ctx.state.election, ctx.state.myself.master
+    assert master is not None
+    follows_rival = election.rival_ms >= election.scheduled_ms and election.rival_id < master.node_id
+    first_id = election.rival_id if follows_rival else ""
+    turns = sum(
+        any(not replica.is_suspected and not replica.is_nofailover for replica in node.replicas)
+        for node in ctx.state.nodes.values()
+        if first_id <= node.node_id < master.node_id and node.slot_count and _failed_together(ctx, master, node)
     )
+    return max(earliest_ms, election.rival_ms) + TURN_DELAY_MS * turns
 
 
 def _failed_together(ctx: Context, master: Node, other: Node) -> bool:

@@ -7,7 +7,7 @@ Redis       A candidate of Redis repeats no request early. So it gets the UPDATE
             A voter of Redis sends an UPDATE only to a node that names other slots than the voter knows. So a candidate
             that waits for votes sends a ping that leaves out one slot. No node takes over the claims of a replica.
 Invariants  Each repeated request waits twice as long for its votes. So candidates on a slow network do not go on
-            outdating each other's requests.
+            outdating each other's requests. The doubling begins anew when a rival wins, because that is progress.
 """
 
 from __future__ import annotations
@@ -47,18 +47,30 @@ def note_request(ctx: Context, request: Header) -> None:
     election.has_asked_for_update = False
 
 
+def note_rival(ctx: Context, sender: Node, header: Header) -> None:
+    """Note that a node has won the epoch of this replica's request, or that another shard requests votes."""
+    state, election, master = ctx.state, ctx.state.election, sender.master
+    if header.config_epoch == election.epoch:
+        election.repeats = 0
+    if header.type is MessageType.FAILOVER_AUTH_REQUEST and header.current_epoch == state.current_epoch:
+        if master is not None and master is not state.myself.master:  # The voters of a sibling would refuse again.
+            election.rival_epoch, election.rival_ms, election.rival_id = state.current_epoch, ctx.now_ms, master.node_id
+
+
 def is_overdue(ctx: Context) -> bool:
-    """Return whether the votes on this replica's request should have arrived."""
+    """Return whether the votes on this replica's request should have arrived. Each vote restarts the wait."""
     election = ctx.state.election
-    return ctx.age_ms(election.start_ms) >= (PATIENCE_MS << election.repeats) + election.random_delay_ms
+    waited_ms = ctx.age_ms(max(election.start_ms, election.vote_ms))
+    return waited_ms >= (PATIENCE_MS << election.repeats) + election.random_delay_ms
 
 
 def is_outdated(ctx: Context) -> bool:
-    """Return whether this replica knows of newer epochs or other slots than its request for votes named."""
+    """Return whether this replica knows of newer epochs or other slots than its request named, or of a rival."""
     state, election, master = ctx.state, ctx.state.election, ctx.state.myself.master
     assert master is not None
     return (
         state.current_epoch > election.epoch
+        or election.rival_epoch == election.epoch  # If the votes are split, no node raises the epoch.
         or election.claims != (master.config_epoch, bytes(master.slots))
         or any(node.config_epoch >= election.epoch for node in state.nodes.values())
     )

@@ -16,7 +16,7 @@ from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.failure_detector import is_down
 from cluster.gossip.messages import EMPTY, Header, Message, MessageFlags, MessageType
-from cluster.gossip.nodes import Link, Node
+from cluster.gossip.nodes import Node
 from cluster.gossip.slot_config import newer_owner
 
 VOTE_INTERVAL_FACTOR: Final = 2
@@ -73,9 +73,5 @@ def _refusal(ctx: Context, candidate: Node, header: Header) -> str | None:
 
 def register(ctx: Context) -> None:
     """Add this module's part of gossip's steps to the context."""
-
-    def handle(_link: Link, sender: Node | None, message: Message) -> None:
-        on_vote_request(ctx, sender, message)
-
-    ctx.handlers[MessageType.FAILOVER_AUTH_REQUEST] = handle
+    ctx.handlers[MessageType.FAILOVER_AUTH_REQUEST] = lambda _link, node, message: on_vote_request(ctx, node, message)
     ctx.hooks.on_config.append(lambda sender, header: refusals.inform_replica(ctx, sender, header))

@@ -30,7 +30,7 @@ from typing import Final
 from cluster.gossip import risks
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
-from cluster.gossip.failure_detector import mark_failing_if_quorum
+from cluster.gossip.failure_detector import mark_failing_if_quorum, suspect
 from cluster.gossip.nodes import Condition, Node, NodeFlags
 from cluster.gossip.state import Todo
 
@@ -69,11 +69,9 @@ def report_if_in_step(ctx: Context, node: Node) -> None:
 def suspect_early(ctx: Context, node: Node, reason: str) -> None:
     """Mark ``node`` as PFAIL before the node timeout."""
     ctx.log(LogLevel.DEBUG, f"*** NODE {node.node_id} possibly failing: {reason}")
-    node.flags |= NodeFlags.PFAIL
+    suspect(ctx, node)
     node.was_suspected_early = True
     ctx.state.pfail_nodes += 1
-    ctx.state.watch(node)
-    ctx.todo(SAVE_UPDATE)
     mark_failing_if_quorum(ctx, node)
 
 

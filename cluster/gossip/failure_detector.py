@@ -14,9 +14,10 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.gossip.effects import LogLevel
-from cluster.gossip.engine_context import SAVE_UPDATE, Context
+from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, Context
 from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
 from cluster.gossip.outgoing import broadcast_fail
+from cluster.gossip.slot_config import save_news_of
 from cluster.gossip.state import Todo
 
 REPORT_VALIDITY_FACTOR: Final = 2
@@ -80,7 +81,8 @@ def set_fail(ctx: Context, node: Node) -> None:
     node.flags = (node.flags & ~NodeFlags.PFAIL) | NodeFlags.FAIL
     node.fail_since_ms = ctx.now_ms
     ctx.state.watch(node)
-    ctx.todo(SAVE_UPDATE | Todo.HANDLE_FAILOVER if ctx.state.myself.master is node else SAVE_UPDATE)
+    ctx.todo(Todo.UPDATE_STATE | Todo.HANDLE_FAILOVER if ctx.state.myself.master is node else Todo.UPDATE_STATE)
+    save_news_of(ctx, node, SAVE)
 
 
 def suspect(ctx: Context, node: Node) -> None:
@@ -89,7 +91,8 @@ def suspect(ctx: Context, node: Node) -> None:
         node.flags |= NodeFlags.PFAIL
         node.was_suspected_early = False
         ctx.state.watch(node)
-        ctx.todo(SAVE_UPDATE)
+        ctx.todo(Todo.UPDATE_STATE)
+        save_news_of(ctx, node, SAVE)
 
 
 def forgive(ctx: Context, node: Node) -> None:

@@ -30,7 +30,7 @@ from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detector import forgive_own_lateness, is_down
 from cluster.gossip.links import close_link
 from cluster.gossip.nodes import ClusterHealth, Node
-from cluster.gossip.outgoing import broadcast_pong
+from cluster.gossip.outgoing import broadcast_pong, has_pong_table, pong_replicas_of_my_shard
 from cluster.gossip.state import FOREVER_MS, Backup, Todo
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -67,6 +67,7 @@ def update_health(ctx: Context) -> None:
     if not in_majority and (voters or not clock.is_newborn):
         clock.among_minority_ms = ctx.now_ms
     has_right_data = not state.lacks_data and not state.is_held and state.backup is not Backup.SURE
+    clock.may_be_suspected |= not in_majority or not has_right_data or clock.evidence_since_ms != 0
     health = ClusterHealth.OK if in_majority and has_right_data and _is_covered(ctx) else ClusterHealth.FAIL
     if health is state.health:
         return
@@ -191,9 +192,14 @@ def note_rival_claim(ctx: Context) -> None:
 def _set_health(ctx: Context, health: ClusterHealth) -> None:
     ctx.log(LogLevel.WARNING, f"Cluster state changed: {health.name.lower()}")
     ctx.state.set_health(health)
-    ctx.state.health_clock.has_been_ok |= health is ClusterHealth.OK
-    if health is ClusterHealth.OK and ctx.state.myself.is_master:
-        broadcast_pong(ctx)  # A master that serves is not replaced and counts as reachable, even if marked as FAIL.
+    if health is ClusterHealth.OK:
+        clock = ctx.state.health_clock
+        # A master that serves is not replaced and counts as reachable, even if marked as FAIL. So it tells all nodes.
+        # After the failover of another shard, all masters would do that at once, which a large cluster avoids.
+        is_for_all = clock.may_be_suspected or not has_pong_table(ctx.state)
+        clock.has_been_ok, clock.may_be_suspected = True, False
+        if ctx.state.myself.is_master:
+            (broadcast_pong if is_for_all else pong_replicas_of_my_shard)(ctx)
 
 
 def _voters(ctx: Context) -> list[Node]:

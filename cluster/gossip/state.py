@@ -78,6 +78,8 @@ class ElectionState:
     is_requested: bool = False
     """True after votes for ``epoch`` were requested. Only then do votes count."""
     voters: set[Node] = attrs.field(factory=set)
+    vote_ms: int = 0
+    """The time of the latest vote."""
     rank: int = 0
     epoch: int = 0
     claims: tuple[int, bytes] = (0, b"")
@@ -85,6 +87,10 @@ class ElectionState:
     repeats: int = 0
     """The number of requests that replaced an outdated one."""
     has_asked_for_update: bool = False
+    rival_epoch: int = 0
+    rival_ms: int = 0
+    rival_id: str = ""
+    """The epoch, the time and the master of the latest request for votes from another shard."""
     cant_failover: CantFailover = CantFailover.NONE
     cant_failover_logged_ms: int = 0
 
@@ -116,6 +122,8 @@ class HealthClock:
     first_evaluated_ms: int = 0
     is_newborn: bool = False
     """True if the first evaluation knew no owner of any slot. Then this node has no slots that it could have lost."""
+    may_be_suspected: bool = True
+    """False if at most the slots of other masters were missing since this node last began to serve."""
     has_been_ok: bool = False
     """True if the state has been ``ok`` in this process."""
     among_minority_ms: int = 0

@@ -426,6 +426,39 @@ def test_replicas_of_masters_that_failed_together_take_turns() -> None:
     assert bench.state.election.epoch == 6
 
 
+@pytest.mark.parametrize(("requester", "turns"), [("0", 2), ("1", 1), ("z", 2)])
+def test_the_turns_count_from_the_latest_request_of_another_shard(requester: str, turns: int) -> None:
+    """A slow election delays the following ones. A shard that has let its turn pass delays none."""
+    bench, heirs = Replica(), {}
+    for slot, (name, heir) in enumerate(["0h", "1i", "zj"]):
+        other = bench.peer(name, slots=[slot], epoch=0)
+        other.flags |= NodeFlags.FAIL
+        other.fail_since_ms = bench.now_ms
+        heirs[name] = bench.peer(heir, of=other)
+    bench.master_fails()
+    bench.wait(400)
+
+    bench.hear(heirs[requester], MessageType.FAILOVER_AUTH_REQUEST, EMPTY, current_epoch=9)
+    heard_ms = bench.now_ms
+    bench.wait(100)
+
+    assert bench.state.election.start_ms == heard_ms + 500 * turns
+
+
+def test_a_replica_with_less_data_stays_behind_its_sibling_after_a_late_turn() -> None:
+    """Otherwise both would request votes at the moment when the other shard has won."""
+    bench = Replica()
+    bench.peer("s", of=bench.master).repl_offset = 200
+    heir = bench.peer("h", of=bench.b)
+    bench.master_fails()
+    bench.wait(1000)
+
+    bench.hear(heir, MessageType.FAILOVER_AUTH_REQUEST, EMPTY, current_epoch=9)
+
+    assert sent(bench.wait(1400), MessageType.FAILOVER_AUTH_REQUEST) == []
+    assert sent(bench.wait(700), MessageType.FAILOVER_AUTH_REQUEST)
+
+
 def test_a_master_that_is_crashing_has_its_turn_too() -> None:
     """Its FAIL can come some milliseconds later. Both replicas would request votes in the same epoch then."""
     bench = Replica()

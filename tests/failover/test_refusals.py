@@ -9,7 +9,7 @@ import pytest
 
 from cluster.failover.refusals import PATIENCE_MS
 from cluster.gossip.effects import Effect
-from cluster.gossip.messages import Message, MessageType, Update
+from cluster.gossip.messages import EMPTY, Message, MessageType, Update
 from cluster.gossip.nodes import NodeFlags
 from cluster.slots.ranges import slots_to_bitmap
 from tests.failover.test_election import Replica
@@ -112,3 +112,54 @@ def test_a_candidate_without_news_asks_each_silent_voter_once_for_an_update() ->
     claims = [ping.header.slots for ping in pings if ping.header.slots != bench.master.slots]
     assert claims == [slots_to_bitmap(third(0)[1:])]
     assert bench.state.current_epoch == epoch
+
+
+@pytest.mark.parametrize("is_sibling", [False, True])
+def test_votes_that_a_candidate_of_another_shard_has_split_are_requested_again(is_sibling: bool) -> None:
+    """No node wins, so none raises the epoch. The voters of a sibling would refuse the repeated request."""
+    bench = given_candidate()
+    rival = bench.peer("r", of=bench.master if is_sibling else bench.c)
+    epoch = bench.state.election.epoch
+    bench.hear(rival, MessageType.FAILOVER_AUTH_REQUEST, EMPTY, current_epoch=epoch)
+    bench.vote(bench.b)
+
+    bench.wait(10 * PATIENCE_MS)
+
+    assert bench.state.election.epoch == (epoch if is_sibling else epoch + 1)
+
+
+def test_the_wait_does_not_grow_while_rivals_win() -> None:
+    bench = given_candidate()
+    for _ in range(6):
+        epoch = bench.state.election.epoch
+        bench.hear(bench.b, MessageType.PING, config_epoch=epoch)
+
+        bench.wait(2 * PATIENCE_MS)
+
+        assert bench.state.election.epoch == epoch + 1
+
+
+def test_a_request_is_not_repeated_while_votes_arrive() -> None:
+    bench = given_candidate()
+    epoch = bench.state.election.epoch
+    NEWS["current epoch"](bench)
+    bench.wait(bench.state.election.random_delay_ms + PATIENCE_MS - 200)
+
+    bench.vote(bench.b, current_epoch=epoch)
+    bench.wait(400)
+
+    assert bench.state.election.epoch == epoch
+
+
+def test_a_repeated_request_waits_for_the_election_of_an_earlier_shard() -> None:
+    bench = given_candidate()
+    earlier = bench.peer("0", slots=third(1)[:1], epoch=3)
+    heir = bench.peer("h", of=earlier)
+    earlier.flags |= NodeFlags.FAIL
+    earlier.fail_since_ms = bench.now_ms
+    bench.wait(2 * PATIENCE_MS)
+
+    bench.hear(heir, MessageType.FAILOVER_AUTH_REQUEST, EMPTY, current_epoch=9)
+
+    assert messages_within(bench, 400, MessageType.FAILOVER_AUTH_REQUEST) == []
+    assert messages_within(bench, 100, MessageType.FAILOVER_AUTH_REQUEST)

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import gc
+from collections import Counter
 
 import pytest
 
+from cluster.gossip import health
 from cluster.gossip.messages import Gossip, Message, MessageType
 from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.outgoing import PONG_TABLE_NODES_MIN, REPORT_TARGETS
@@ -94,6 +96,39 @@ def test_the_loss_of_a_third_of_the_masters_causes_few_messages_with_gossip() ->
 
     assert agree_ms < 1500
     assert with_entries < (NODES // 2 - lost) * 3 * REPORT_TARGETS, "A master reports all crashes in two rounds"
+
+
+def given_announcers(world: LargeWorld) -> Counter[str]:
+    """Return the number of PONGs that each node sends to all nodes from now on. They have no table of times."""
+    senders: Counter[str] = Counter()
+
+    def count(message: Message) -> Message:
+        if isinstance(message.body, Gossip) and message.body.pong_times is None:
+            senders[message.header.sender] += 1
+        return message
+
+    world.carry = count
+    return senders
+
+
+def test_after_a_failover_only_the_successor_tells_all_nodes() -> None:
+    world = given_cluster()
+    announcers = given_announcers(world)
+
+    scale.measure_failover(world, 1)
+
+    assert set(announcers) == {world.nodes[NODES // 2].state.myself.node_id}
+
+
+def test_a_master_that_may_be_suspected_tells_all_nodes_that_it_serves_again() -> None:
+    world = given_cluster()
+    master, announcers = world.nodes[0], given_announcers(world)
+
+    health.wait_for_majority(master.engine.context)
+    master.finish(())
+    world.run_until(lambda: master.state.health is ClusterHealth.OK, TIMEOUT_MS)
+
+    assert announcers == {master.state.myself.node_id: NODES - 1}
 
 
 def test_the_measurement_prints_a_row_for_each_number_of_masters_that_can_be_replaced(

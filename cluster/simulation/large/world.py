@@ -98,6 +98,7 @@ class LargeWorld:
         nodes[own_index].flags |= NodeFlags.MYSELF
         state = ClusterState(nodes[own_index], dict(zip(ids, nodes, strict=True)), current_epoch=masters)
         state.health, state.health_clock.has_been_ok = ClusterHealth.OK, True
+        state.health_clock.may_be_suspected = False
         for index, (master, replica) in enumerate(zip(nodes[:masters], nodes[masters:], strict=True)):
             state.set_replica_of(replica, master)
             state.assign_free_range(index * SLOT_COUNT // masters, (index + 1) * SLOT_COUNT // masters - 1, master)
