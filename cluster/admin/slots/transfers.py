@@ -109,12 +109,12 @@ class Transfers:
         return shard
 
     def begin(self, route: Route) -> None:
-        """Wait until both shards know of the earlier moves. Find the present masters for a whole move."""
+        """Find the present masters for a whole move. Wait until both shards know of the earlier moves."""
+        if route.is_whole:
+            self._move(route).find_masters()  # It also replaces broken connections, which the wait would skip.
         if any(move.source is route.target for move in self._moved):
             self.settle()  # Its next epoch must not cover the slots that it has given away.
         wait_for_agreement(self.context, [*route.source.members, *route.target.members], self._moved)
-        if route.is_whole:
-            self._move(route).find_masters()
 
     def _move(self, route: Route) -> WholeMove:
         return WholeMove(self.context, self.view, route.source, route.target, set(route.slots))

@@ -91,11 +91,8 @@ class WholeMove:
 
     def find_masters(self) -> None:
         """Wait until both shards have a master. They may have failed over since the plan was made."""
-
-        def are_found() -> bool:
-            return self._find_master(self.target) and self._find_master(self.source)
-
-        self.context.wait_until(are_found, PATIENCE_MS, _POLL_MS)
+        shards = self.target, self.source
+        self.context.wait_until(lambda: all(map(self._find_master, shards)), PATIENCE_MS, _POLL_MS)
 
     def carry_out(self, stop: StopAtNextStep, on_progress: Callable[[Job], None]) -> None:
         """Start the job unless it is open, and wait for its end. Ctrl-C cancels the job."""

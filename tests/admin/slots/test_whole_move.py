@@ -18,7 +18,7 @@ from cluster.admin.slots.rebalance import RebalanceOptions, rebalance
 from cluster.admin.slots.reshard import ReshardRequest, reshard
 from cluster.admin.slots.slot_move import MoveOptions
 from cluster.slots.hashing import key_slot
-from tests.admin.cluster_model import ModelCluster, ModelNode
+from tests.admin.cluster_model import ModelCluster, ModelLink, ModelNode
 from tests.admin.people import Person, person_at
 
 A, B, C, A2, B2 = (f"10.0.0.{last}:7000" for last in range(1, 6))
@@ -308,6 +308,29 @@ def test_only_the_two_shards_are_awaited_before_a_move_and_all_nodes_at_the_end(
     assert B2 not in {address for address, _ in trace[first:second]}
     assert owners == [target.node_id]
     assert {node.owners[0] for node in scene.nodes} == {target.node_id}
+
+
+def test_a_master_whose_connection_broke_is_awaited_on_a_new_one() -> None:
+    scene = Scene.make()
+    later_source, first_source, target = scene.nodes
+    view = load_view(scene.person.context, target.address)
+    known = view.by_id(later_source.node_id)
+    assert known is not None
+    assert isinstance(known.link, ModelLink)
+    broken = attrs.evolve(known.link, node=attrs.evolve(later_source, is_down=True))
+    owners: list[str] = []
+
+    def before(asked: ModelNode, command: Sequence[bytes]) -> None:
+        if asked is first_source and command[1:2] == [b"MIGRATESLOTS"]:
+            known.link = broken
+        elif command[1:2] == [b"MIGRATESLOTS"]:
+            owners.append(later_source.owners[5461])
+
+    scene.cluster.before = before
+    request = ReshardRequest(slot_count=4, sources=f"{B},{A}", target=C, accept=True)
+
+    assert reshard(scene.person.context, view, request, MoveOptions())
+    assert owners == [target.node_id]
 
 
 def test_del_node_can_move_the_slots_first() -> None:
