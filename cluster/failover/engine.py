@@ -237,9 +237,11 @@ class ClusterEngine:
         return self._ctx.take_local()
 
     def note_exit(self, files: Iterable[Files], now_ms: int) -> None:
-        """Record the data files at the end of a shutdown. Call ``before_sleep`` after this, to save the record."""
+        """Record the data files at the end of a shutdown. The next ``before_sleep`` saves the record and all news."""
         self._ctx.now_ms = now_ms
         self._restore.note_stop(files, was_master=self.planned_stop.was_master)
+        if self.state.has_unsaved_news:
+            self._ctx.todo(SAVE_FSYNC)
 
     def verify_config_with_data(self, now_ms: int) -> list[LocalEffect]:
         """Compare the slot table with the loaded keys (verifyClusterConfigWithData), before clients are served.

@@ -5,8 +5,8 @@ Order       Every input of the engine returns its *local* effects. The adapter p
 
                 local effects …, at most one SaveConfig, bus effects …
 
-            The bus effects must not start before the SaveConfig is on disk. So no vote, new epoch or changed slot
-            table leaves the node before it is saved.
+            The bus effects must not start before the SaveConfig is on disk. So no vote, new epoch or changed claim
+            of this node leaves it before it is saved.
 Source      Redis 7.0.15: the calls that cluster.c makes into other files, and clusterBeforeSleep().
 """
 

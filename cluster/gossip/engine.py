@@ -135,8 +135,8 @@ class GossipEngine:
             sender.config_epoch = header.config_epoch
             if sender.is_master:
                 slot_config.save_news_of(ctx, sender, SAVE_FSYNC)
-            elif header.master_id is None:
-                ctx.todo(SAVE_FSYNC)  # A replica names the epoch of its master, which nodes.conf has already.
+            elif header.master_id is None:  # A replica names the epoch of its master, which nodes.conf has already.
+                ctx.todo(SAVE_FSYNC)  # A failover.
         sender.members = header.members
         sender.health = header.state
         sender.has_no_data = MessageFlags.NO_DATA in header.mflags

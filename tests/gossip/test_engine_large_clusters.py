@@ -250,6 +250,28 @@ def test_a_failover_and_news_of_the_own_shard_are_saved_at_once() -> None:
     assert of_kind(bench.hear(newcomer, MessageType.PONG, master_id=bench.myself.node_id), SaveConfig)
 
 
+def test_the_loss_of_a_slot_is_synced_at_once_also_if_another_node_brought_the_epoch() -> None:
+    bench, peers = given_crowd()
+    bench.state.assign_slots(1 << 100, bench.myself)
+    epoch = bench.state.current_epoch + 1
+    bench.hear(peers[1], MessageType.PING, current_epoch=epoch)
+
+    effects = bench.hear(peers[0], MessageType.PONG, config_epoch=epoch, slots=slots_to_bitmap([0, 1]))
+
+    assert bench.state.owners[0] is peers[0]
+    assert of_kind(effects, SaveConfig) == [SaveConfig(fsync=True)]
+
+
+def test_news_that_waits_for_its_save_is_saved_at_the_exit() -> None:
+    bench, peers = given_crowd()
+    newcomer = bench.peer("n")
+    assert not of_kind(bench.hear(newcomer, MessageType.PONG, master_id=peers[0].node_id), SaveConfig)
+
+    for saves in ([SaveConfig(fsync=True)], []):
+        bench.engine.note_exit([], bench.now_ms)
+        assert of_kind(bench.engine.before_sleep(bench.now_ms), SaveConfig) == saves
+
+
 def test_a_node_whose_first_ping_came_before_its_introduction_is_seen_to_become_a_replica() -> None:
     bench, peers = given_crowd()
     stranger = Node("f" * 40, NodeFlags.MASTER, config_epoch=90)
