@@ -11,6 +11,8 @@ PYTEST_ARGS ?=
 PYTEST = $(BIN)/python -m pytest -n $(JOBS) --dist loadfile --no-loadscope-reorder
 RELEASE_TESTS := test-platforms test-packaging test-pythons test-sanitizer test-clients test-upgrade test-python-build
 RELEASE_COMPUTING := mutations fuzz-wheel simulate
+# A make without this one's flags. `make -n` runs each line that names $(MAKE) itself, and this make would lack the -n.
+FRESH_MAKE = env MAKEFLAGS= $(MAKE)
 # Tests start Python hundreds of times. Without cached bytecode, each start would compile all that it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -84,11 +86,11 @@ release: $(VENV)/.development redis  ## what a release needs beyond .ci/run; a s
 	CI=true $(MAKE) test-compiled COMPILED=build/wheel && exit $$status
 
 release-tests:
-	MAKEFLAGS= $(MAKE) --keep-going $(RELEASE_TESTS)
+	$(FRESH_MAKE) --keep-going $(RELEASE_TESTS)
 
 # These steps have no timeouts, so they take the processor time that the tests leave.
 release-computing:
-	MAKEFLAGS= nice -n 5 $(MAKE) --keep-going --jobs=2 --output-sync=target MINUTES=$(MINUTES) $(RELEASE_COMPUTING)
+	nice -n 5 $(FRESH_MAKE) --keep-going --jobs=2 --output-sync=target MINUTES=$(MINUTES) $(RELEASE_COMPUTING)
 
 # Only the compiled build has the parsers in C.
 fuzz-wheel: wheels
@@ -179,7 +181,8 @@ wheels: | $(BIN)/python  ## dist/: a wheel of the compiled build for each CPytho
 	@.ci/make-wheels
 
 bench: $(VENV)/.development redis  ## measure against redis-server and write benchmarks/RESULTS.md and the figures of the README
-	@if command -v cc >/dev/null; then $(MAKE) --no-print-directory compiled && HASHSLOT_PACKAGE=$(COMPILED) $(BIN)/python -m benchmarks; \
+	@if command -v cc >/dev/null; then $(MAKE) --no-print-directory compiled; fi
+	@if command -v cc >/dev/null; then HASHSLOT_PACKAGE=$(COMPILED) $(BIN)/python -m benchmarks; \
 	else echo "No C compiler here: measuring the Python build."; $(BIN)/python -m benchmarks; fi
 
 .PHONY: picture
