@@ -188,29 +188,21 @@ class Connection:
     def _read_reply(self, timeout_s: float) -> Reply:
         deadline_ms = monotonic_ms() + int(timeout_s * 1000)
         try:
-            reply = self._reader.gets()
-            while reply is INCOMPLETE:
-                sock = self._open_socket()
-                sock.settimeout(max(deadline_ms - monotonic_ms(), 1) / 1000)
-                received = sock.recv(65536)
-                if not received:
-                    raise self._lost("Server closed the connection")
-                self._reader.feed(received)
-                reply = self._reader.gets()
-        except TimeoutError:
-            raise self._lost(f"no answer within {timeout_s:g} seconds") from None
-        except OSError as error:
-            raise self._lost(_reason(error)) from None
+            while (reply := self._reader.gets()) is INCOMPLETE:
+                self._reader.feed(self._receive(65536, deadline_ms, timeout_s))
         except InvalidReply as error:
             raise self._lost(str(error)) from None
         return reply
 
     def receive_bytes(self, timeout_s: float) -> bytes:
         """Return the next bytes as they are, for an answer that is no ordinary reply."""
+        return self._receive(1 << 18, monotonic_ms() + int(timeout_s * 1000), timeout_s)
+
+    def _receive(self, size: int, deadline_ms: int, timeout_s: float) -> bytes:
         try:
             sock = self._open_socket()
-            sock.settimeout(timeout_s)
-            received = sock.recv(1 << 18)
+            sock.settimeout(max(deadline_ms - monotonic_ms(), 1) / 1000)
+            received = sock.recv(size)
         except TimeoutError:
             raise self._lost(f"no answer within {timeout_s:g} seconds") from None
         except OSError as error:
