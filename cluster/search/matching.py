@@ -57,6 +57,7 @@ class Clause:
 
     expands = False
     """Whether ``size`` may have to search the terms of a field."""
+    _parts: Sequence[Clause] = ()
 
     def __init__(self, search: Search) -> None:
         self.search = search
@@ -83,7 +84,8 @@ class Clause:
 
     def lists(self, document: Document) -> list[list[int]]:
         """Return the positions of each part that has words in a matching document."""
-        return []
+        self.search.spend(len(self._parts))
+        return [positions for part in self._parts if (positions := part.positions(document))]
 
 
 Plan = Callable[[Search], Clause]
@@ -403,10 +405,6 @@ class Union(Clause):
     def positions(self, document: Document) -> list[int]:
         return sorted(set(chain.from_iterable(self.lists(document))))
 
-    def lists(self, document: Document) -> list[list[int]]:
-        self.search.spend(len(self._parts))
-        return [positions for part in self._parts if (positions := part.positions(document))]
-
 
 class Intersection(Clause):
     """The documents that match all parts. ``slop`` limits the other words between those of the parts."""
@@ -441,10 +439,6 @@ class Intersection(Clause):
         if self._is_ordered or self._slop < math.inf:
             return [document for document in documents if self._is_close(self.lists(document))]
         return documents
-
-    def lists(self, document: Document) -> list[list[int]]:
-        self.search.spend(len(self._parts))
-        return [positions for part in self._parts if (positions := part.positions(document))]
 
     def _is_close(self, lists: list[list[int]]) -> bool:
         if len(lists) < 2:
