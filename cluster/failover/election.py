@@ -19,7 +19,7 @@ Delay       Redis waits for 500 to 999 ms, for three reasons. Here a replica wai
 Spec        Redis Cluster specification, "Replica election and promotion"; Redis 7.0.15, clusterHandleSlaveFailover(),
             clusterGetSlaveRank(), clusterLogCantFailover(), clusterFailoverReplaceYourMaster().
 Units       All delays in milliseconds. DELAY = 0 for the first replica of a shard, 500 + random 0…499 + rank * 1000 for
-            the others; + 500 for each failed master whose turn is before.
+            the others; + 500 for each failed master whose turn is before. It counts from the latest rival request.
 """
 
 from __future__ import annotations
@@ -71,12 +71,12 @@ def advance(ctx: Context) -> None:
     # After a stall, votes can be read before a tick ends the manual failover. The master accepts writes again by then.
     is_manual = ctx.now_ms <= ctx.state.manual.end_ms and ctx.state.manual.can_start
     problem = _problem_with_data(ctx, is_manual)
-    if not _has_reason(ctx, master, is_manual):
+    if master is None or not _has_reason(ctx, master, is_manual):
         election.cant_failover = CantFailover.NONE
         if election.start_ms:
             abandon(ctx)  # The next failure needs an election of its own, and at once.
         return
-    if problem and not (ctx.state.manual.accepts_loss if is_manual else _is_all_data_lost(ctx)):
+    if problem and not (ctx.state.manual.accepts_loss if is_manual else _is_all_data_lost(ctx, master)):
         _log_cant_failover(ctx, problem)
         return
 
@@ -95,7 +95,7 @@ def advance(ctx: Context) -> None:
         _request_votes(ctx)
     elif len(election.voters) >= ctx.state.quorum:
         _win(ctx)
-    elif refusals.is_overdue(ctx) and refusals.is_outdated(ctx) and ctx.now_ms >= _turn_ms(ctx):
+    elif refusals.is_overdue(ctx) and refusals.is_outdated(ctx) and ctx.now_ms >= _turn_ms(ctx, master):
         _request_votes(ctx)
     else:
         if refusals.is_overdue(ctx):
@@ -172,9 +172,7 @@ def drop_foreign_keys(ctx: Context) -> None:
 
 def has_data_of_shard(ctx: Context) -> bool:
     """Return whether this replica has the complete data set of its master's shard."""
-    if ctx.state.backup is Backup.SURE:
-        return True
-    return not ctx.has_foreign_data() and ctx.facts.has_complete_data(ctx.now_ms)
+    return ctx.state.backup is Backup.SURE or (not ctx.has_foreign_data() and ctx.facts.has_complete_data(ctx.now_ms))
 
 
 def warn_of_loss(ctx: Context) -> None:
@@ -191,10 +189,8 @@ def warn_of_loss(ctx: Context) -> None:
 def my_rank(ctx: Context) -> int:
     """Return the number of electable replicas of the same master that have processed more of its stream."""
     myself = ctx.state.myself
-    if myself.master is None:
-        return 0
     my_offset = ctx.facts.replication_offset()
-    siblings = _siblings(ctx, myself.master)
+    siblings = [] if myself.master is None else _siblings(ctx, myself.master)
     rank = sum(node.repl_offset > my_offset for node in siblings)
     if ctx.settings.dialect.ranks_replicas_by_id:
         rank += sum(node.repl_offset == my_offset and node.node_id < myself.node_id for node in siblings)
@@ -209,12 +205,12 @@ def register(ctx: Context) -> None:
     ctx.hooks.on_config.append(lambda _sender, _header: _reconsider_delay(ctx))
 
 
-def _has_reason(ctx: Context, master: Node | None, is_manual: bool) -> bool:
+def _has_reason(ctx: Context, master: Node, is_manual: bool) -> bool:
     """Return whether this replica should replace its master: the master is down, or an operator orders it.
 
     A master without slots is replaced only during a move. A durable shard has elections of its own.
     """
-    if ctx.state.myself.is_master or master is None or not ctx.state.needs_master:
+    if ctx.state.myself.is_master or not ctx.state.needs_master:
         return False
     if not (ctx.state.rules.is_elected_by_masters and master.rules.is_elected_by_masters):
         return False
@@ -232,14 +228,13 @@ def _vote_timeout_ms(ctx: Context) -> int:
     return max(VOTE_TIMEOUT_FACTOR * ctx.node_timeout_ms, VOTE_TIMEOUT_MS_MIN)
 
 
-def _is_all_data_lost(ctx: Context) -> bool:
+def _is_all_data_lost(ctx: Context, master: Node) -> bool:
     """Return whether an empty replica should become master, because no server of the shard has data any more.
 
     That is only so in a cache, which saves nothing. Otherwise the master can return with its data. It has the time
     after which an election is tried again.
     """
-    state, master = ctx.state, ctx.state.myself.master
-    assert master is not None
+    state = ctx.state
     if ctx.settings.appendonly or ctx.settings.save or not ctx.facts.is_database_empty():
         return False
     since_ms = max(master.fail_since_ms, state.health_clock.first_evaluated_ms)
@@ -261,7 +256,7 @@ def _schedule(ctx: Context) -> None:
     """Set the time of the next election, and send this node's offset to the other replicas for their ranks."""
     election = ctx.state.election
     election.is_requested = False
-    election.scheduled_ms = ctx.now_ms
+    election.scheduled_ms = election.progress_ms = ctx.now_ms
     election.skips_delay = False
     if ctx.state.manual.end_ms:
         election.rank = 0
@@ -286,8 +281,7 @@ def _update_start(ctx: Context) -> None:
     if rank > election.rank:
         delay_ms = (rank - election.rank) * RANK_DELAY_MS
         election.rank = rank
-        text = f"Replica rank updated to #{rank}, added {delay_ms} milliseconds of delay."
-        ctx.log(LogLevel.WARNING, text)
+        ctx.log(LogLevel.WARNING, f"Replica rank updated to #{rank}, added {delay_ms} milliseconds of delay.")
     election.start_ms = election.scheduled_ms + _delay_ms(ctx)
 
 
@@ -310,7 +304,7 @@ def _delay_ms(ctx: Context) -> int:
         delay_ms += ANSWER_MS  # If this process was stopped, the FAIL message is old. Ask the master.
     if master.crashed_ms and ctx.state.in_step_ms != master.crashed_ms:
         delay_ms += max(master.crashed_ms + ctx.node_timeout_ms - election.scheduled_ms, 0)
-    delay_ms = _turn_ms(ctx, election.scheduled_ms + delay_ms) - election.scheduled_ms
+    delay_ms = _turn_ms(ctx, master, election.scheduled_ms + delay_ms) - election.scheduled_ms
     if not _is_first_replica(ctx, master):
         delay_ms += FIXED_DELAY_MS + election.random_delay_ms + election.rank * RANK_DELAY_MS
     # A master does not notice that it was blocked for less than STALL_MS_MIN, so it must not be replaced sooner.
@@ -340,13 +334,12 @@ def _is_first_replica(ctx: Context, master: Node) -> bool:
     )
 
 
-def _turn_ms(ctx: Context, earliest_ms: int = 0) -> int:
+def _turn_ms(ctx: Context, master: Node, earliest_ms: int = 0) -> int:
     """Return the time of this shard's turn: after the masters with smaller ids that failed with it and can be replaced.
 
     The turns count from the latest request of another shard, so that slow elections do not overlap more and more.
     """
-    election, master = ctx.state.election, ctx.state.myself.master
-    assert master is not None
+    election = ctx.state.election
     follows_rival = election.rival_ms >= election.scheduled_ms and election.rival_id < master.node_id
     first_id = election.rival_id if follows_rival else ""
     turns = sum(

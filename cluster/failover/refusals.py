@@ -8,6 +8,7 @@ Redis       A candidate of Redis repeats no request early. So it gets the UPDATE
             that waits for votes sends a ping that leaves out one slot. No node takes over the claims of a replica.
 Invariants  Each repeated request waits twice as long for its votes. So candidates on a slow network do not go on
             outdating each other's requests. The doubling begins anew when a rival wins, because that is progress.
+            Rivals that do not win postpone this replica's turn for two node timeouts at most.
 """
 
 from __future__ import annotations
@@ -48,13 +49,17 @@ def note_request(ctx: Context, request: Header) -> None:
 
 
 def note_rival(ctx: Context, sender: Node, header: Header) -> None:
-    """Note that a node has won the epoch of this replica's request, or that another shard requests votes."""
+    """Note that another node has won an election, or that another shard requests votes."""
     state, election, master = ctx.state, ctx.state.election, sender.master
     if header.config_epoch == election.epoch:
         election.repeats = 0
-    if header.type is MessageType.FAILOVER_AUTH_REQUEST and header.current_epoch == state.current_epoch:
-        if master is not None and master is not state.myself.master:  # The voters of a sibling would refuse again.
-            election.rival_epoch, election.rival_ms, election.rival_id = state.current_epoch, ctx.now_ms, master.node_id
+    if master is not None and header.master_id is None:  # A promotion. Its epoch need not be the latest.
+        election.progress_ms = ctx.now_ms
+    is_request = header.type is MessageType.FAILOVER_AUTH_REQUEST and header.current_epoch == state.current_epoch
+    if is_request and master is not None and master is not state.myself.master:  # A sibling's voters refuse again.
+        election.rival_epoch = state.current_epoch
+        if ctx.age_ms(election.progress_ms) <= 2 * ctx.node_timeout_ms:
+            election.rival_ms, election.rival_id = ctx.now_ms, master.node_id
 
 
 def is_overdue(ctx: Context) -> bool:

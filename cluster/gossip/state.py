@@ -91,6 +91,8 @@ class ElectionState:
     rival_ms: int = 0
     rival_id: str = ""
     """The epoch, the time and the master of the latest request for votes from another shard."""
+    progress_ms: int = 0
+    """The time of the scheduling, or of the latest promotion of another replica."""
     cant_failover: CantFailover = CantFailover.NONE
     cant_failover_logged_ms: int = 0
 

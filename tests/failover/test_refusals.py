@@ -14,7 +14,7 @@ from cluster.gossip.nodes import NodeFlags
 from cluster.slots.ranges import slots_to_bitmap
 from tests.failover.test_election import Replica
 from tests.failover.test_voting import Voter
-from tests.support.engines import receivers, sent, third
+from tests.support.engines import TIMEOUT_MS, receivers, sent, third
 
 LONG_TIMEOUT_MS = 15_000
 
@@ -163,3 +163,22 @@ def test_a_repeated_request_waits_for_the_election_of_an_earlier_shard() -> None
 
     assert messages_within(bench, 400, MessageType.FAILOVER_AUTH_REQUEST) == []
     assert messages_within(bench, 100, MessageType.FAILOVER_AUTH_REQUEST)
+
+
+@pytest.mark.parametrize("do_rivals_win", [False, True])
+def test_only_rivals_that_win_postpone_a_request_for_long(do_rivals_win: bool) -> None:
+    """Candidates that get no majority request votes for ever. Together they can leave no pause for this replica."""
+    bench = Replica()
+    bench.peer("s", of=bench.master).repl_offset = 200  # Because of it, this replica waits for 1.5 seconds or more.
+    rival = bench.peer("r", of=bench.c)
+    bench.master_fails()
+    requests = []
+
+    for epoch in range(10, 14 + 2 * TIMEOUT_MS // 1000):
+        bench.hear(rival, MessageType.FAILOVER_AUTH_REQUEST, EMPTY, current_epoch=epoch)
+        if do_rivals_win:
+            winner = bench.peer(str(epoch - 10), of=bench.b)
+            bench.hear(winner, MessageType.PONG, master_id=None, flags=NodeFlags.MASTER, slots=[], config_epoch=epoch)
+        requests += messages_within(bench, 1000, MessageType.FAILOVER_AUTH_REQUEST)
+
+    assert bool(requests) is not do_rivals_win

@@ -15,8 +15,8 @@ MUTATIONS = [
     Mutation(
         "foreign-data-elected",
         "cluster/failover/election.py",
-        "    return not ctx.has_foreign_data() and ctx.facts.has_complete_data(ctx.now_ms)",
-        "    return ctx.facts.has_complete_data(ctx.now_ms)",
+        "(not ctx.has_foreign_data() and ctx.facts.has_complete_data(ctx.now_ms))",
+        "ctx.facts.has_complete_data(ctx.now_ms)",
         "a replica that has changed its master is elected with the data of its former shard",
         "moved-replica",
     ),
