@@ -85,6 +85,7 @@ def measure(sizes: Sequence[int], progress: Progress) -> Section:
         rows=rows,
         remark=(
             "Half of the nodes are masters. Each server has its own tool, and `valkey-cli` moves slots atomically. "
+            "Hashslot's nodes are forked from one process, and share its memory. "
             f"`cluster-node-timeout` is {NODE_TIMEOUT_MS // 1000} s, and {FAILOVER_TIMEOUT_MS // 1000} s while masters "
             "are killed. Ten lost masters leave a majority only in the largest cluster. "
             f"The clusters of up to {SMALL} nodes run side by side, but only one tool works at a time."
