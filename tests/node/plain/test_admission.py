@@ -180,9 +180,14 @@ def test_connections_leave_local_ports_to_replication(replica: Replica) -> None:
 @pytest.mark.linux
 def test_a_connection_to_the_master_takes_the_port_of_a_closed_one(replica: Replica) -> None:
     ports, used = LinkPorts(), set()
-    with socket.create_server(("127.0.0.1", 0)) as listener:
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.socket() as holder:
+        # Other tests' connections can share a port that connect() has chosen, and so keep it from being bound.
+        holder.bind(("", 0))
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        ports.give_back(holder)
         master = Mock(ip="127.0.0.1", port=listener.getsockname()[1])
         for _ in range(3):
+            replica.now_ms += REST_MS
             opening = Opening(replica.server, master, ports, Mock())
             opening.begin("192.0.2.7:5000", "192.0.2.1:6379")
             accepted, address = listener.accept()
@@ -190,5 +195,4 @@ def test_a_connection_to_the_master_takes_the_port_of_a_closed_one(replica: Repl
                 used.add(address)
                 opening.cancel()
                 assert accepted.recv(1) == b""
-            replica.now_ms += REST_MS
-    assert len(used) < 3  # Another test's connection can share a port, and so keep it from being bound.
+        assert used == {("127.0.0.1", holder.getsockname()[1])}
