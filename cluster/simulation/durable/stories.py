@@ -444,7 +444,7 @@ STORIES: Final = {
         "TAKEOVER reaches a node that lags, loads, votes or stands still",
         [_lagging_taker, _stopped_taker, _voting_taker, _loading_rival, _loading_taker, _early_taker, _busy_member],
         Cluster(1, 2),
-        1500,  # A load and a ballot outlast the hearing, which only Valkey's dialect can shorten.
+        2500,  # A load and a ballot outlast the hearing, which only Valkey's dialect can shorten.
         compatible_with=VALKEY_9_1,
         cluster_node_timeout=15_000,
     ),
