@@ -56,12 +56,14 @@ os.environ["REDISCLI_HISTFILE"] = os.devnull  # On a terminal, redis-cli would w
 pytest_plugins = ["tests.support.tiers", "tests.support.order"]
 collect_ignore = ["clients"]  # make test-clients installs the libraries that these tests need, and runs them.
 
+# Only .ci/test-platforms lacks the libraries of JSON and search. Elsewhere, a failed import ends the run.
+_TOLERATED = (ImportError,) if os.environ.get("HASHSLOT_OTHER_PLATFORM") else ()
 # Hypothesis uses constants of the imported modules as values. Import all modules now, so that the examples do not
 # depend on the tests that ran before.
 for _package in (cluster, hashslot):
     for _module in pkgutil.walk_packages(_package.__path__, f"{_package.__name__}."):
         if not _module.name.endswith(".__main__"):
-            with contextlib.suppress(ImportError):  # .ci/test-platforms lacks the libraries of JSON and search.
+            with contextlib.suppress(*_TOLERATED):
                 importlib.import_module(_module.name)
 
 
