@@ -115,6 +115,8 @@ class Transfers:
         if any(move.source is route.target for move in self._moved):
             self.settle()  # Its next epoch must not cover the slots that it has given away.
         wait_for_agreement(self.context, [*route.source.members, *route.target.members], self._moved)
+        if route.is_whole:
+            self._move(route).find_masters()  # A master may have failed during the wait.
 
     def _move(self, route: Route) -> WholeMove:
         return WholeMove(self.context, self.view, route.source, route.target, set(route.slots))

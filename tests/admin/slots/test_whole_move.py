@@ -14,6 +14,7 @@ from cluster.admin.connection import ErrorReply, Reply
 from cluster.admin.errors import Aborted, AdminError, Refused
 from cluster.admin.membership.removal import delete_node
 from cluster.admin.nodes.view import load_view
+from cluster.admin.slots import transfers
 from cluster.admin.slots.rebalance import RebalanceOptions, rebalance
 from cluster.admin.slots.reshard import ReshardRequest, reshard
 from cluster.admin.slots.slot_move import MoveOptions
@@ -331,6 +332,25 @@ def test_a_master_whose_connection_broke_is_awaited_on_a_new_one() -> None:
 
     assert reshard(scene.person.context, view, request, MoveOptions())
     assert owners == [target.node_id]
+
+
+def test_the_next_source_may_fail_over_during_the_wait_between_two_moves(monkeypatch: pytest.MonkeyPatch) -> None:
+    scene = Scene.make(5)
+    source, _, target, replica, _ = scene.nodes
+    wait_for_agreement = transfers.wait_for_agreement
+
+    def fail_over_and_wait(context: Any, nodes: Any, moves: Any) -> None:
+        if moves and not source.is_down:
+            source.is_down = True
+            replica.data |= source.data
+            replica.execute([b"CLUSTER", b"FAILOVER", b"TAKEOVER"])
+        wait_for_agreement(context, nodes, moves)
+
+    monkeypatch.setattr(transfers, "wait_for_agreement", fail_over_and_wait)
+
+    assert scene.reshard(slot_count=4, sources=f"{B},{A}", target=C)
+    assert source.is_down
+    assert target.owners[0] == target.node_id
 
 
 def test_del_node_can_move_the_slots_first() -> None:
