@@ -79,7 +79,8 @@ def group_writes(content: LostWritesFile, names: Sequence[list[bytes]], *, has_s
             possible_names = its_names or [word for word in command[1:] if (database, word) in states]
             unit.keys.update(touched_keys(database, command, possible_names))
             unit.commands.append(command)
-            if not its_names or _reads_by_pattern(command):
+            reads_by_pattern = command[0].upper() == b"SORT" and any(b"*" in word for word in command[2:])
+            if not its_names or reads_by_pattern:
                 unit.doubt = "the master cannot name all keys that a command touches"
         if not is_transaction and unit.commands:
             if unit.keys:
@@ -91,10 +92,6 @@ def group_writes(content: LostWritesFile, names: Sequence[list[bytes]], *, has_s
     for group in groups:
         group.doubt = group.doubt or _doubt_about_keys(group.keys, states, replaced, has_slots)
     return groups + keyless
-
-
-def _reads_by_pattern(command: Command) -> bool:
-    return command[0].upper() == b"SORT" and any(b"*" in word for word in command[2:])
 
 
 def _join(unit: Group, by_key: dict[Key, Group]) -> None:

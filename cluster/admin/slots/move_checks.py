@@ -73,15 +73,11 @@ def _require_added_types(
     for kind in _added_types():
         is_readable = kind.is_portable or is_hashslot(taker) or not is_hashslot(giver)
         if has_type(source.link, giver, kind) and not (is_readable and has_type(target.link, taker, kind)):
-            if (key := _key_of(source, slots, kind)) is not None:
+            if (key := _find(source, slots, kind.name.decode(), lambda _node, keys: keys[0])) is not None:
                 raise Refused(
                     f"{_refusal(source, giver, target, taker)}: {printable_name(key)} is {kind.noun}.",
                     hint="Nothing was changed. Delete such keys first.",
                 )
-
-
-def _key_of(node: ClusterNode, slots: Set[int], kind: AddedType) -> bytes | None:
-    return _find(node, slots, kind.name.decode(), lambda _node, keys: keys[0])
 
 
 def _refusal(source: ClusterNode, giver: Mapping[str, str], target: ClusterNode, taker: Mapping[str, str]) -> str:
