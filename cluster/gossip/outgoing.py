@@ -166,7 +166,8 @@ def has_pong_table(state: ClusterState) -> bool:
     return len(state.nodes) >= PONG_TABLE_NODES_MIN
 
 
-def _shares_pong_table(state: ClusterState, peer: Node) -> bool:
+def shares_pong_table(state: ClusterState, peer: Node) -> bool:
+    """Return whether this node and ``peer`` exchange their tables of PONG times."""
     return has_pong_table(state) and peer.members == state.pongs.members.digest
 
 
@@ -189,7 +190,7 @@ def send_ping(
     if kind is MessageType.PING and not link.inbound and peer is not None:
         peer.ping_sent_ms = ctx.now_ms
         state.watch(peer)
-    if peer is not None and _shares_pong_table(state, peer):
+    if peer is not None and shares_pong_table(state, peer):
         entries, pong_times = _suspected(ctx), state.pongs.as_sent(state.to_unix_ms(ctx.now_ms))
     else:
         entries, pong_times = _gossip_entries(ctx), None
@@ -232,7 +233,7 @@ def broadcast_pong(ctx: Context) -> None:
     for node in ctx.state.nodes.values():
         if node.link is None or _is_left_out(node):
             continue
-        if _shares_pong_table(ctx.state, node):
+        if shares_pong_table(ctx.state, node):
             groups.setdefault(node.reads, []).append(node)
         else:
             send_ping(ctx, node.link, MessageType.PONG)

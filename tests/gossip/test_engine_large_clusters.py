@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cluster.gossip.effects import OpenLink, SaveConfig, Send
 from cluster.gossip.engine import NEWS_SAVE_MS
 from cluster.gossip.membership import start_handshake
@@ -94,6 +96,36 @@ def test_nodes_that_have_answered_others_get_no_ping() -> None:
     assert set(unheard) <= pinged
     assert len(pinged & set(heard)) <= 1, "the ping of this round"
     assert bench.state.last_pong_ms(heard[0]) == bench.now_ms - 100
+
+
+def pinged_by_ticks(bench: EngineHarness, ticks: int) -> list[set[Node]]:
+    """Let all PONGs grow old. Return the receivers of the pings of each of the next ticks."""
+    bench.now_ms += bench.settings.cluster_node_timeout // 2
+    bench.engine.keep_alive(bench.now_ms)
+    return [receivers(bench.tick(), MessageType.PING) for _ in range(ticks)]
+
+
+@pytest.mark.parametrize(("timeout_ms", "ticks"), [(LONG_TIMEOUT_MS, 30), (2000, 10)])
+def test_pings_to_all_nodes_are_spread_over_three_seconds_or_half_a_node_timeout(timeout_ms: int, ticks: int) -> None:
+    bench, peers = given_crowd(cluster_node_timeout=timeout_ms)
+    for peer in peers:
+        peer.members = digest_of(bench)
+
+    pinged = pinged_by_ticks(bench, ticks)
+
+    assert max(map(len, pinged)) <= NODES // ticks + 2, "the share, rounded up, and the ping of a round"
+    assert set().union(*pinged) == set(peers)
+
+
+def test_pings_to_nodes_without_the_table_are_not_spread() -> None:
+    bench, peers = given_crowd(cluster_node_timeout=LONG_TIMEOUT_MS)
+    for peer in peers[30:]:
+        peer.members = digest_of(bench)
+
+    (pinged,) = pinged_by_ticks(bench, 1)
+
+    assert set(peers[:30]) <= pinged
+    assert not set(peers) <= pinged
 
 
 def test_a_node_that_is_reported_as_failing_must_answer_itself() -> None:
