@@ -11,6 +11,7 @@ clusters    So its cost does not grow with the number of nodes. The random ping 
             for itself, some would wait for several seconds, and then all nodes would ping them at once.
             Under load the tables come late. If all nodes then pinged each other at once, that work would keep the
             tables late. So a tick sends only a share of the pings that are due, and each node chooses them at random.
+            Pings between masters never wait, because a master that is cut off would stop serving later.
 Source      Redis 7.0.15, clusterCron().
 """
 
@@ -150,7 +151,8 @@ class Heartbeats:
         if ctx.settings.cluster_link_sendbuf_limit or state.manual.end_ms:
             return list(state.nodes.values())
         silent = list(self._silent_nodes(ctx.now_ms - self._ping_age_ms))
-        may_wait = [node for node in silent if outgoing.shares_pong_table(state, node) and node.is_settled]
+        others = [node for node in silent if not (node.slot_count and state.myself.slot_count)]
+        may_wait = [node for node in others if outgoing.shares_pong_table(state, node) and node.is_settled]
         share = 1 + len(state.nodes) * TICK_MS // min(ctx.node_timeout_ms // 2 + 1, PING_SPREAD_MS)
         put_off = set(ctx.rng.sample(may_wait, max(len(may_wait) - share, 0)))
         return [node for node in dict.fromkeys([*state.watched, *silent]) if node not in put_off]
@@ -259,8 +261,7 @@ class Heartbeats:
         ctx, state = self.ctx, self.ctx.state
         if int.__and__(node.flags, _NOT_JUDGED):
             return False
-        timeout_ms = ctx.node_timeout_ms
-        link = node.link
+        timeout_ms, link = ctx.node_timeout_ms, node.link
         silent_ms = ctx.age_ms(node.ping_sent_ms)
         if not node.is_suspected:  # Only a PONG clears that. After a power failure, a peer may use just the other link.
             silent_ms = min(silent_ms, ctx.age_ms(node.data_received_ms))

@@ -246,9 +246,8 @@ def pong_replicas_of_my_shard(ctx: Context) -> None:
     """Send a PONG with this node's replication offset to the other replicas of its shard."""
     myself = ctx.state.myself
     for node in ctx.state.nodes.values():
-        if node.link is None or _is_left_out(node) or not node.is_replica or node.master is None:
-            continue
-        if node.master is myself or node.master is myself.master:
+        is_of_my_shard = node.master is not None and (node.master is myself or node.master is myself.master)
+        if is_of_my_shard and node.is_replica and node.link is not None and not _is_left_out(node):
             send_ping(ctx, node.link, MessageType.PONG)
 
 
