@@ -14,7 +14,7 @@ from cluster.admin.address import BUS_PORT_OFFSET, resolve_ip
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import REPLY_TIMEOUT_S, Argument, raise_error
 from cluster.admin.errors import Refused, UsageError
-from cluster.admin.nodes.node_table import NodeRow, Ownership, ownership
+from cluster.admin.nodes.node_table import ownership
 from cluster.admin.nodes.tokens import require_one_token
 from cluster.admin.nodes.view import ClusterNode, read_nodes
 
@@ -24,6 +24,7 @@ _POLL_MS = 100
 _WARN_AFTER_MS = 20_000
 _WARN_AFTER_MS_PER_NODE = 150
 _GIVE_UP_FACTOR = 3
+_MEET_AGAIN_S = 10  # A busy node can let a handshake time out, and no node repeats it.
 
 
 def meet_command(node: ClusterNode) -> tuple[Argument, ...]:
@@ -53,18 +54,20 @@ def wait_for_join(context: Context, nodes: Sequence[ClusterNode], must_agree: bo
     give_up_after_ms = warn_after_ms * _GIVE_UP_FACTOR
     has_warned = is_shut_out = False
     seconds = 0
+    strangers: list[ClusterNode] = []
     ids = {node.node_id for node in nodes}
 
     with console.progress("Joining", len(nodes)) as bar:
 
         def has_joined() -> bool:
-            nonlocal is_shut_out
+            nonlocal is_shut_out, strangers
             tables = [read_nodes(node.link, REPLY_TIMEOUT_S) for node in nodes]  # Many joining nodes are busy.
-            owners: set[Ownership] = {ownership(rows) for rows in tables}
-            knowing = sum(ids <= _known_ids(rows) for rows in tables)
-            bar.show(knowing)
-            is_shut_out = any(len(_known_ids(rows)) == 1 or any(row.is_in_handshake for row in rows) for rows in tables)
-            return knowing == len(nodes) and (len(owners) == 1 or not must_agree)
+            known = [{row.node_id for row in rows if not row.is_in_handshake} for rows in tables]
+            met = {node.node_id for node, its in zip(nodes, known, strict=True) if nodes[0].node_id in its} & known[0]
+            strangers = [node for node in nodes if node.node_id not in met]
+            bar.show(knowing := sum(ids <= its for its in known))
+            is_shut_out = any(len(rows) == 1 or any(row.is_in_handshake for row in rows) for rows in tables)
+            return knowing == len(nodes) and (len(set(map(ownership, tables))) == 1 or not must_agree)
 
         def on_wait(waited_ms: int) -> None:
             nonlocal seconds, has_warned
@@ -74,6 +77,8 @@ def wait_for_join(context: Context, nodes: Sequence[ClusterNode], must_agree: bo
                     console.part(".")
                 if is_shut_out:
                     require_one_token(context, nodes)
+                if strangers and seconds % _MEET_AGAIN_S == 0:
+                    introduce(nodes[0], strangers)
             if waited_ms > warn_after_ms and not has_warned:
                 has_warned = True
                 _warn_of_missing_links(context, nodes)
@@ -86,11 +91,6 @@ def wait_for_join(context: Context, nodes: Sequence[ClusterNode], must_agree: bo
             hint="Check that every node reaches the others' bus ports (client port + 10000 unless configured).\n"
             "A node that binds one of its machine's addresses may need the same address as bind-source-addr.",
         )
-
-
-def _known_ids(rows: Sequence[NodeRow]) -> set[str]:
-    """Return the ids in a node's table, except of nodes in handshake, whose ids are random placeholders."""
-    return {row.node_id for row in rows if not row.is_in_handshake}
 
 
 def _warn_of_missing_links(context: Context, nodes: Sequence[ClusterNode]) -> None:

@@ -191,6 +191,25 @@ def test_nodes_that_never_join_are_given_up_with_the_ports_to_look_at() -> None:
     assert person.clock.now < 120_000
 
 
+@pytest.mark.parametrize("is_one_sided", [False, True])
+def test_a_node_whose_handshake_has_timed_out_meets_the_first_again(is_one_sided: bool) -> None:
+    cluster, addresses = given_nodes(3)
+    first, _, last = cluster.nodes
+    senders: list[ModelNode] = []
+
+    def lose_first_handshake(node: ModelNode, command: Sequence[bytes]) -> None:
+        if command[1:2] == [b"MEET"]:
+            senders.append(node)
+            cluster.is_bus_filtered = node is last and senders.count(last) == 1
+            if cluster.is_bus_filtered and is_one_sided:
+                last.known.update(first.known)
+
+    cluster.before = lose_first_handshake
+
+    assert create(person_at(cluster), addresses, replicas=0, accept=True)
+    assert senders == [*cluster.nodes[1:], last]
+
+
 def test_a_node_that_refuses_its_slots_stops_the_creation() -> None:
     cluster, addresses = given_nodes(6)
     cluster.nodes[1].owners[7000] = cluster.nodes[1].node_id  # Left over from an earlier attempt.
