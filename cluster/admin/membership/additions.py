@@ -50,7 +50,7 @@ def meet(context: Context, contact: Address, newcomers: Sequence[Address]) -> bo
     console.info(">>> Sending CLUSTER MEET messages to join the cluster")
     introduce(view.contact, nodes)
     # Clusters with overlapping slots resolve that by config epoch. The command does not wait for it.
-    wait_for_join(context, [*view.nodes, *nodes], must_agree=False)
+    wait_for_join(context, [*view.nodes, *nodes], nodes, must_agree=False)
     known = sum(not row.is_in_handshake for row in read_nodes(view.contact.link))
     console.ok(f"[OK] {contact} now knows {known} nodes, itself included.")
     return True
@@ -136,7 +136,7 @@ def add_node(context: Context, newcomer: Address, contact: Address, as_replica: 
     _bring_users(context, view, node, master)
     console.info(f">>> Send CLUSTER MEET to node {newcomer} to make it join the cluster.")
     call(node.link, *meet_command(view.contact))
-    wait_for_join(context, [*view.nodes, node])
+    wait_for_join(context, [*view.nodes, node], [node])
     if master is not None:
         configure_replica(context, node, master)
     # A node that has just joined refuses commands for a moment. Without this wait, a rebalance directly after fails.

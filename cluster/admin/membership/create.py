@@ -210,7 +210,7 @@ def carry_out(context: Context, plan: CreationPlan, nodes: Sequence[ClusterNode]
 
     console.info(">>> Sending CLUSTER MEET messages to join the cluster")
     introduce(nodes[0], nodes[1:])
-    wait_for_join(context, nodes)
+    wait_for_join(context, nodes, nodes[1:])
 
     for choice in plan.replicas:
         call(node_of[choice.replica.node_id].link, "CLUSTER", "REPLICATE", choice.master.node_id)

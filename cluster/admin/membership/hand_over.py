@@ -219,7 +219,7 @@ class HandOver:
             console.info(">>> Sending CLUSTER MEET messages to join the cluster")
             known = next(node for node in self.nodes if node not in self.newcomers)
             introduce(known, self.newcomers)
-            wait_for_join(self.context, self.nodes)
+            wait_for_join(self.context, self.nodes, self.newcomers)
             self.newcomers.clear()
         with StopAtNextStep(console, "shard") as stop:
             shards = plan_shards(_members([read_myself(node.link) for node in self.nodes]), self.replacements)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import pytest
 
 from cluster.admin.address import Address
@@ -36,6 +38,24 @@ def test_meet_makes_everybody_known_to_everybody() -> None:
         "Waiting for the cluster to join\n\n"
         f"[OK] {A} now knows 4 nodes, itself included.\n"
     )
+
+
+def test_a_member_that_is_removed_during_the_wait_is_not_met_again() -> None:
+    cluster = three_masters()
+    removed, newcomer = cluster.nodes[2:]
+    senders: list[ModelNode] = []
+
+    def remove_after_meet(node: ModelNode, command: Sequence[bytes]) -> None:
+        if command[1:2] == [b"MEET"]:
+            senders.append(node)
+        elif senders:
+            cluster.nodes[0].known.pop(removed.node_id, None)
+
+    cluster.before = remove_after_meet
+
+    with pytest.raises(Refused, match="did not join"):
+        meet(person_at(cluster).context, A, [NEW])
+    assert senders == [newcomer]
 
 
 def test_replicate_follows_the_master_named() -> None:
