@@ -9,9 +9,6 @@ clusters    So its cost does not grow with the number of nodes. The random ping 
             ping the one that is the same number of places behind them in the order of ids. So every node answers once a
             round, and by pong_table.py the others know that a few rounds later. With targets that each node chooses
             for itself, some would wait for several seconds, and then all nodes would ping them at once.
-            Under load the tables come late. If all nodes then pinged each other at once, that work would keep the
-            tables late. So a tick sends only a share of the pings that are due, and each node chooses them at random.
-            Pings between masters never wait, because a master that is cut off would stop serving later.
 Source      Redis 7.0.15, clusterCron().
 """
 
@@ -39,8 +36,6 @@ TICKS_PER_TIMEOUT: Final = 4
 EARLY_PING_SHARE: Final = 16
 """Pings go out by this part of a node timeout before they are due. With many nodes, one is due all the time. So a tick
 sends all pings of the next moment, and the next tick can come later."""
-PING_SPREAD_MS: Final = 3000
-"""In a large cluster, pings to all nodes are spread over this time, or over half a node timeout if that is less."""
 RETRY_SHARE: Final = 4
 RETRY_MS_MAX: Final = 1000
 """After a failed attempt to connect, the next one waits for a quarter of the time since the node fell silent, and for
@@ -150,12 +145,9 @@ class Heartbeats:
         ctx, state = self.ctx, self.ctx.state
         if ctx.settings.cluster_link_sendbuf_limit or state.manual.end_ms:
             return list(state.nodes.values())
-        silent = list(self._silent_nodes(ctx.now_ms - self._ping_age_ms))
-        others = [node for node in silent if not (node.slot_count and state.myself.slot_count)]
-        may_wait = [node for node in others if outgoing.shares_pong_table(state, node) and node.is_settled]
-        share = 1 + len(state.nodes) * TICK_MS // min(ctx.node_timeout_ms // 2 + 1, PING_SPREAD_MS)
-        put_off = set(ctx.rng.sample(may_wait, max(len(may_wait) - share, 0)))
-        return [node for node in dict.fromkeys([*state.watched, *silent]) if node not in put_off]
+        nodes = state.watched.copy()
+        nodes.update(dict.fromkeys(self._silent_nodes(ctx.now_ms - self._ping_age_ms)))
+        return list(nodes)
 
     @property
     def _ping_age_ms(self) -> int:
@@ -261,7 +253,8 @@ class Heartbeats:
         ctx, state = self.ctx, self.ctx.state
         if int.__and__(node.flags, _NOT_JUDGED):
             return False
-        timeout_ms, link = ctx.node_timeout_ms, node.link
+        timeout_ms = ctx.node_timeout_ms
+        link = node.link
         silent_ms = ctx.age_ms(node.ping_sent_ms)
         if not node.is_suspected:  # Only a PONG clears that. After a power failure, a peer may use just the other link.
             silent_ms = min(silent_ms, ctx.age_ms(node.data_received_ms))

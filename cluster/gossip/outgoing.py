@@ -166,8 +166,7 @@ def has_pong_table(state: ClusterState) -> bool:
     return len(state.nodes) >= PONG_TABLE_NODES_MIN
 
 
-def shares_pong_table(state: ClusterState, peer: Node) -> bool:
-    """Return whether this node and ``peer`` exchange their tables of PONG times."""
+def _shares_pong_table(state: ClusterState, peer: Node) -> bool:
     return has_pong_table(state) and peer.members == state.pongs.members.digest
 
 
@@ -190,7 +189,7 @@ def send_ping(
     if kind is MessageType.PING and not link.inbound and peer is not None:
         peer.ping_sent_ms = ctx.now_ms
         state.watch(peer)
-    if peer is not None and shares_pong_table(state, peer):
+    if peer is not None and _shares_pong_table(state, peer):
         entries, pong_times = _suspected(ctx), state.pongs.as_sent(state.to_unix_ms(ctx.now_ms))
     else:
         entries, pong_times = _gossip_entries(ctx), None
@@ -233,7 +232,7 @@ def broadcast_pong(ctx: Context) -> None:
     for node in ctx.state.nodes.values():
         if node.link is None or _is_left_out(node):
             continue
-        if shares_pong_table(ctx.state, node):
+        if _shares_pong_table(ctx.state, node):
             groups.setdefault(node.reads, []).append(node)
         else:
             send_ping(ctx, node.link, MessageType.PONG)
@@ -246,8 +245,9 @@ def pong_replicas_of_my_shard(ctx: Context) -> None:
     """Send a PONG with this node's replication offset to the other replicas of its shard."""
     myself = ctx.state.myself
     for node in ctx.state.nodes.values():
-        is_of_my_shard = node.master is not None and (node.master is myself or node.master is myself.master)
-        if is_of_my_shard and node.is_replica and node.link is not None and not _is_left_out(node):
+        if node.link is None or _is_left_out(node) or not node.is_replica or node.master is None:
+            continue
+        if node.master is myself or node.master is myself.master:
             send_ping(ctx, node.link, MessageType.PONG)
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from cluster.gossip.effects import OpenLink, SaveConfig, Send
 from cluster.gossip.engine import NEWS_SAVE_MS
 from cluster.gossip.membership import start_handshake
@@ -98,51 +96,14 @@ def test_nodes_that_have_answered_others_get_no_ping() -> None:
     assert bench.state.last_pong_ms(heard[0]) == bench.now_ms - 100
 
 
-def give_table(bench: EngineHarness, peers: list[Node]) -> None:
+def test_a_master_pings_all_silent_masters_at_once_so_that_it_notices_a_partition_in_time() -> None:
+    bench, peers = given_crowd(cluster_node_timeout=LONG_TIMEOUT_MS)
     for peer in peers:
         peer.members = digest_of(bench)
-
-
-def given_slotless_crowd(timeout_ms: int) -> tuple[EngineHarness, list[Node]]:
-    """Return a master without slots among masters with slots."""
-    bench, peers = given_crowd(cluster_node_timeout=timeout_ms)
-    bench.do(bench.engine.operations.delete_slots([(0, 0)], bench.now_ms))
-    return bench, peers
-
-
-def pinged_by_ticks(bench: EngineHarness, ticks: int) -> list[set[Node]]:
-    """Let all PONGs grow old. Return the receivers of the pings of each of the next ticks."""
-    bench.now_ms += bench.settings.cluster_node_timeout // 2
+    bench.now_ms += LONG_TIMEOUT_MS // 2
     bench.engine.keep_alive(bench.now_ms)
-    return [receivers(bench.tick(), MessageType.PING) for _ in range(ticks)]
 
-
-@pytest.mark.parametrize(("timeout_ms", "ticks"), [(LONG_TIMEOUT_MS, 30), (2000, 10)])
-def test_pings_to_all_nodes_are_spread_over_three_seconds_or_half_a_node_timeout(timeout_ms: int, ticks: int) -> None:
-    bench, peers = given_slotless_crowd(timeout_ms)
-    give_table(bench, peers)
-
-    pinged = pinged_by_ticks(bench, ticks)
-
-    assert max(map(len, pinged)) <= NODES // ticks + 2, "the share, rounded up, and the ping of a round"
-    assert set().union(*pinged) == set(peers)
-
-
-def test_pings_to_nodes_without_the_table_are_not_spread() -> None:
-    bench, peers = given_slotless_crowd(LONG_TIMEOUT_MS)
-    give_table(bench, peers[30:])
-
-    (pinged,) = pinged_by_ticks(bench, 1)
-
-    assert set(peers[:30]) <= pinged
-    assert not set(peers) <= pinged
-
-
-def test_pings_between_masters_are_not_spread_so_that_a_master_notices_a_partition_in_time() -> None:
-    bench, peers = given_crowd(cluster_node_timeout=LONG_TIMEOUT_MS)
-    give_table(bench, peers)
-
-    assert pinged_by_ticks(bench, 1) == [set(peers)]
+    assert receivers(bench.tick(), MessageType.PING) == set(peers)
 
 
 def test_a_node_that_is_reported_as_failing_must_answer_itself() -> None:
