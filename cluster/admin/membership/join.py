@@ -49,13 +49,18 @@ def introduce(first: ClusterNode, others: Sequence[ClusterNode]) -> None:
 def wait_for_join(
     context: Context, nodes: Sequence[ClusterNode], new: Sequence[ClusterNode], must_agree: bool = True
 ) -> None:
-    """Wait until all ``nodes`` know each other, and with ``must_agree`` name the same owners of slots."""
+    """Wait until all ``nodes`` know each other, and with ``must_agree`` name the same owners of slots.
+
+    The nodes in ``new`` meet ``nodes[0]`` again until both know each other. The other nodes never do, because they
+    can be of another cluster, or forgotten by now.
+    """
     console = context.console
     console.line("Waiting for the cluster to join")
     warn_after_ms = _WARN_AFTER_MS + _WARN_AFTER_MS_PER_NODE * len(nodes)
     give_up_after_ms = warn_after_ms * _GIVE_UP_FACTOR
     has_warned = is_shut_out = False
-    seconds, met = 0, set[str]()
+    seconds = 0
+    met: set[str] = set()
     ids = {node.node_id for node in nodes}
 
     with console.progress("Joining", len(nodes)) as bar:
@@ -63,9 +68,11 @@ def wait_for_join(
         def has_joined() -> bool:
             nonlocal is_shut_out, met
             tables = [read_nodes(node.link, REPLY_TIMEOUT_S) for node in nodes]  # Many joining nodes are busy.
+            # A node in handshake has a random placeholder as its id.
             known = [{row.node_id for row in rows if not row.is_in_handshake} for rows in tables]
             met = {node.node_id for node, its in zip(nodes, known, strict=True) if nodes[0].node_id in its} & known[0]
-            bar.show(knowing := sum(ids <= its for its in known))
+            knowing = sum(ids <= its for its in known)
+            bar.show(knowing)
             is_shut_out = any(len(rows) == 1 or any(row.is_in_handshake for row in rows) for rows in tables)
             return knowing == len(nodes) and (len(set(map(ownership, tables))) == 1 or not must_agree)
 
@@ -78,7 +85,7 @@ def wait_for_join(
                 if is_shut_out:
                     require_one_token(context, nodes)
                 if seconds % _MEET_AGAIN_S == 0 and (strangers := [node for node in new if node.node_id not in met]):
-                    introduce(nodes[0], strangers)  # The other nodes can be of another cluster, or forgotten by now.
+                    introduce(nodes[0], strangers)
             if waited_ms > warn_after_ms and not has_warned:
                 has_warned = True
                 _warn_of_missing_links(context, nodes)
