@@ -51,8 +51,8 @@ def wait_for_join(
 ) -> None:
     """Wait until all ``nodes`` know each other, and with ``must_agree`` name the same owners of slots.
 
-    The nodes in ``new`` meet ``nodes[0]`` again until both know each other. The other nodes never do, because they
-    can be of another cluster, or forgotten by now.
+    The nodes in ``new`` meet ``nodes[0]`` again until both know each other, unless they know a node of another cluster.
+    The other nodes never do, because they can be of another cluster, or forgotten by now.
     """
     console = context.console
     console.line("Waiting for the cluster to join")
@@ -71,6 +71,7 @@ def wait_for_join(
             # A node in handshake has a random placeholder as its id.
             known = [{row.node_id for row in rows if not row.is_in_handshake} for rows in tables]
             met = {node.node_id for node, its in zip(nodes, known, strict=True) if nodes[0].node_id in its} & known[0]
+            met |= {node.node_id for node, its in zip(nodes, known, strict=True) if its - ids - known[0]}
             knowing = sum(ids <= its for its in known)
             bar.show(knowing)
             is_shut_out = any(len(rows) == 1 or any(row.is_in_handshake for row in rows) for rows in tables)
@@ -101,7 +102,6 @@ def wait_for_join(
 
 
 def _warn_of_missing_links(context: Context, nodes: Sequence[ClusterNode]) -> None:
-    console = context.console
     missing: dict[tuple[str, int, int], list[ClusterNode]] = {}
     for node in nodes:
         for row in read_nodes(node.link, REPLY_TIMEOUT_S):
@@ -109,7 +109,7 @@ def _warn_of_missing_links(context: Context, nodes: Sequence[ClusterNode]) -> No
                 missing.setdefault((row.host, row.port, row.bus_port), []).append(node)
     if not missing:
         return
-    console.line()
+    context.console.line()
     lines = [f"Warning: {len(missing)} node(s) may be unreachable"]
     for (host, port, bus_port), seen_from in missing.items():
         if bus_port:
@@ -121,4 +121,4 @@ def _warn_of_missing_links(context: Context, nodes: Sequence[ClusterNode]) -> No
             "Cluster bus ports must be reachable by every node.\n"
             "Remember that cluster bus ports are different from standard instance ports."
         )
-    console.error("\n".join(lines))
+    context.console.error("\n".join(lines))

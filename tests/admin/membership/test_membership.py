@@ -58,6 +58,22 @@ def test_a_member_that_is_removed_during_the_wait_is_not_met_again() -> None:
     assert senders == [newcomer]
 
 
+def test_a_newcomer_that_joins_another_cluster_during_the_wait_does_not_merge_the_two() -> None:
+    cluster = three_masters()
+    newcomer, stranger = cluster.nodes[3], cluster.add("10.0.1.1", 7000)
+
+    def lose_first_handshake(_node: ModelNode, command: Sequence[bytes]) -> None:
+        if command[1:2] == [b"MEET"]:
+            cluster.is_bus_filtered = stranger.node_id not in newcomer.known
+            newcomer.known[stranger.node_id], stranger.known[newcomer.node_id] = stranger, newcomer
+
+    cluster.before = lose_first_handshake
+
+    with pytest.raises(Refused, match="did not join"):
+        add_node(person_at(cluster).context, NEW, A, as_replica=False, master_name=None)
+    assert stranger.known.keys() == {stranger.node_id, newcomer.node_id}
+
+
 def test_replicate_follows_the_master_named() -> None:
     cluster = three_masters()
     meet(person_at(cluster).context, A, [NEW])
