@@ -39,13 +39,13 @@ help:  ## this list
 
 six-node: | $(BIN)/python  ## start a cluster of six nodes on this machine and show what to try next
 	@if .ci/can-compile $(BIN)/python; then \
-		if $(FRESH_MAKE) $(MAKEOVERRIDES) --no-print-directory $(if $(filter-out 0,$(HASHSLOT_COMPILE)),,--question) compiled; then \
+		if $(FRESH_MAKE) VENV=$(VENV) COMPILED=$(COMPILED) --no-print-directory $(if $(filter-out 0,$(HASHSLOT_COMPILE)),,--question) compiled; then \
 			export PYTHONPATH="$(CURDIR)/$(COMPILED)"; \
 		else \
 			echo "Using the Python build. For the faster compiled build: make compiled six-node-stop six-node" >&2; \
 		fi; \
 	fi; \
-	$(FRESH_MAKE) $(MAKEOVERRIDES) --silent --no-print-directory $(VENV)/.runtime && \
+	$(FRESH_MAKE) VENV=$(VENV) COMPILED=$(COMPILED) --silent --no-print-directory $(VENV)/.runtime && \
 	$(BIN)/python examples/six-node/six_node.py start
 
 six-node-status: $(VENV)/.runtime  ## who is master and who is replica in the example
