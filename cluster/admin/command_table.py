@@ -177,6 +177,7 @@ def _doctor_options(parser: argparse.ArgumentParser) -> None:
 
 def _backup_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--keep", type=int, metavar="N", help="save into a new folder in DIR, and keep the last N")
+    parser.add_argument("--allow-shrink", action="store_true", help="let --keep delete backups with far more keys")
     parser.add_argument("--pause", type=int, metavar="MS", help="longest pause of writes (default 80)")
     parser.add_argument("--no-users", action="store_true", help="save no users")
     json_option(parser)

@@ -264,8 +264,12 @@ def run_backup(context: Context, arguments: argparse.Namespace) -> bool:
         raise UsageError("[ERR] The pause must be between 10 and 60000 milliseconds.")
     if arguments.keep is not None and arguments.keep < 1:
         raise UsageError("[ERR] --keep must be at least 1.")
+    if arguments.allow_shrink and arguments.keep is None:
+        raise UsageError("[ERR] --allow-shrink needs --keep.")
     contact, path = _address(arguments.words[0]), arguments.words[1]
-    return back_up(context, contact, path, arguments.pause, not arguments.no_users, arguments.keep)
+    return back_up(
+        context, contact, path, arguments.pause, not arguments.no_users, arguments.keep, arguments.allow_shrink
+    )
 
 
 def run_history(context: Context, arguments: argparse.Namespace) -> bool:

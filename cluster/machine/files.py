@@ -60,9 +60,9 @@ class Files:
         """Write a file's data to the disk, as ``fdatasync`` does."""
         system.sync_data(descriptor)
 
-    def lock(self, descriptor: int) -> None:
-        """Lock a file against other processes. Raises BlockingIOError if one has it."""
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    def lock(self, descriptor: int, *, is_shared: bool = False) -> None:
+        """Lock a file against other processes. Raises BlockingIOError if one has it, unless both locks are shared."""
+        fcntl.flock(descriptor, (fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
 
     def fchmod(self, descriptor: int, mode: int) -> None:
         os.fchmod(descriptor, mode)

@@ -1,7 +1,7 @@
 """``backup``: one moment of a cluster or of a single server, as RDB files with functions, users and a manifest.
 
 Reading order: ``backup_moment`` (the pause), ``backup_sources`` (one master), ``backup_plan`` (the slots of each file),
-``backup_folder`` and ``backup_manifest`` (the result), ``series`` (``--keep``).
+``backup_folder`` and ``backup_manifest`` (the result), ``series`` and ``rotation`` (``--keep``).
 """
 
 from __future__ import annotations
@@ -51,6 +51,7 @@ def back_up(
     pause_ms: int | None = None,
     with_users: bool = True,
     keep: int | None = None,
+    allows_shrinking: bool = False,
 ) -> bool:
     """Save the cluster or the single server at ``contact`` into a new folder. With ``keep``, ``path`` is its parent."""
     console = context.console
@@ -59,16 +60,21 @@ def back_up(
         return True
     console.is_quiet = not (console.is_terminal or console.is_verbose)  # cron mails all output.
     with Series(path) as series:
-        moment, manifest = _save(context, contact, series.unfinished, pause_ms, with_users)
+        moment, manifest = _save(context, contact, series.unfinished, pause_ms, with_users, allows_shrinking)
         path = series.finish(is_complete=not console.has_left_out)
         _report(context, contact, path, moment, manifest)
         if not console.has_left_out:
-            series.prune(console, keep, {row.node_id for plan, _ in moment.shards for row in plan.state.rows}, contact)
+            series.prune(console, keep, manifest)
     return True
 
 
 def _save(
-    context: Context, contact: Address, path: str, pause_ms: int | None, with_users: bool
+    context: Context,
+    contact: Address,
+    path: str,
+    pause_ms: int | None,
+    with_users: bool,
+    allows_shrinking: bool = False,
 ) -> tuple[Moment, Manifest]:
     console = context.console
     with interrupted_by_signals(), NewFolder(path) as folder:
@@ -84,7 +90,8 @@ def _save(
         users = folder.write(USERS_NAME, lines) if lines else None
         files = _transfer(context, moment, folder)
         shards = tuple(_describe(plan, file) for (plan, _), file in zip(moment.shards, files, strict=True))
-        manifest = Manifest(FORMAT_VERSION, moment.unix_ms, shards, functions, users)
+        node_ids = tuple(sorted({row.node_id for plan, _ in moment.shards for row in plan.state.rows}))
+        manifest = Manifest(FORMAT_VERSION, moment.unix_ms, shards, functions, users, node_ids, allows_shrinking)
         folder.write(MANIFEST_NAME, [manifest_text(manifest).encode()])
         folder.publish()
     if users is not None:

@@ -12,7 +12,7 @@ import hashlib
 import json
 import os
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any, BinaryIO, Final
 
 import attrs
 
@@ -67,6 +67,8 @@ class Manifest:
     shards: tuple[ShardFile, ...]
     functions: File | None = None  # The reply to FUNCTION DUMP. None: there are no functions.
     users: File | None = None  # The lines of ACL LIST. None: they could not be read.
+    node_ids: tuple[str, ...] = ()  # Of all nodes. Empty for a single server, and in backups of 0.2.
+    allows_shrinking: bool = False  # The operator has accepted that older backups have far more keys.
 
     @property
     def files(self) -> list[File]:
@@ -101,18 +103,24 @@ def verify(folder: str | os.PathLike[str], manifest: Manifest) -> None:
     """Compare size and checksum of all files with the manifest. Raises Refused for the first difference."""
     for expected in manifest.files:
         path = os.path.join(folder, expected.name)
-        digest = hashlib.sha256()
         try:
-            size = MACHINE.files.stat(path).st_size
-            if size != expected.size:
-                raise Refused(f"[ERR] {path} has {size} bytes, but the manifest says {expected.size}.")
             with MACHINE.files.open_file(path, "rb") as file:
-                while chunk := file.read(_READ_BYTES):
-                    digest.update(chunk)
+                verify_content(path, file, expected)
         except OSError as error:
             raise Refused(f"[ERR] Cannot read {path}: {error.strerror}") from None
-        if digest.hexdigest() != expected.sha256:
-            raise Refused(f"[ERR] {path} is damaged: its checksum is not that of the manifest.")
+
+
+def verify_content(path: str, file: BinaryIO, expected: File) -> None:
+    """Compare an open file with its description. Raises Refused and OSError."""
+    size = file.seek(0, os.SEEK_END)
+    if size != expected.size:
+        raise Refused(f"[ERR] {path} has {size} bytes, but the manifest says {expected.size}.")
+    file.seek(0)
+    digest = hashlib.sha256()
+    while chunk := file.read(_READ_BYTES):
+        digest.update(chunk)
+    if digest.hexdigest() != expected.sha256:
+        raise Refused(f"[ERR] {path} is damaged: its checksum is not that of the manifest.")
 
 
 def _manifest(value: object) -> Manifest:
@@ -125,7 +133,9 @@ def _manifest(value: object) -> Manifest:
     if [first for first, _ in ranges] + [SLOT_COUNT] != [0] + [last + 1 for _, last in ranges]:
         raise ValueError("its shards do not have every slot exactly once")
     functions, users = (None if fields[name] is None else _file(fields[name]) for name in ("functions", "users"))
-    return Manifest(version, _count(fields["created_unix_ms"]), shards, functions, users)
+    node_ids = tuple(_typed(node_id, str) for node_id in _typed(fields.get("node_ids", []), list))
+    allows_shrinking = _typed(fields.get("allows_shrinking", False), bool)
+    return Manifest(version, _count(fields["created_unix_ms"]), shards, functions, users, node_ids, allows_shrinking)
 
 
 def _shard(value: object) -> ShardFile:

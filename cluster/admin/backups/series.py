@@ -3,6 +3,7 @@
 Invariants  One run at a time uses the folder. A backup gets its final name only after its files were read back.
             Only such a backup lets older ones be deleted. A folder is deleted only if it has a name that this module
             gives, and holds nothing but the files of a backup of this cluster, or the remains of a killed run.
+            rotation.py chooses the backups. None is deleted while a restore reads one of them.
 """
 
 from __future__ import annotations
@@ -12,11 +13,11 @@ import os
 import re
 import stat
 import time
-from collections.abc import Iterator, Set
+from collections.abc import Iterator
 from typing import Final, Self
 
-from cluster.admin.address import Address
 from cluster.admin.backups.manifest import FUNCTIONS_NAME, MANIFEST_NAME, USERS_NAME, Manifest, read_manifest, verify
+from cluster.admin.backups.rotation import Backup, Verdict, judge
 from cluster.admin.console import Console
 from cluster.admin.errors import Refused
 from cluster.clock import unix_ms
@@ -85,40 +86,74 @@ class Series:
             sync_folder(self._path)
         return self._at(self._name)
 
-    def prune(self, console: Console, keep: int, node_ids: Set[str], contact: Address) -> None:
-        """Delete this cluster's backups that are older than the last ``keep`` whole ones. The new one is among these.
-
-        A backup is this cluster's if one of its masters is still a node. A single server has only its address.
-        """
+    def prune(self, console: Console, keep: int, manifest: Manifest) -> None:
+        """Delete the backups that the last ``keep`` ones displace. ``manifest`` is that of the new backup."""
         with self._naming_failures():
-            names = [name for name in self._folders(_NAME) if name != self._name]
-        kept, deleted, foreign = [self._name], [], []
-        for name in sorted(names, reverse=True):
-            manifest = self._manifest_of(name)
-            if manifest is None or not any(
-                shard.node_id in node_ids if shard.node_id else not node_ids and shard.address == str(contact)
-                for shard in manifest.shards
-            ):
+            names = sorted((name for name in self._folders(_NAME) if name != self._name), reverse=True)
+        older, foreign = self._read_backups(console, names)
+        verdicts = list(judge(Backup(self._name, manifest), older, keep))
+        in_use = next((backup.name for backup in older if self._is_in_use(backup)), None)
+        if in_use is not None:
+            console.warn(f"*** WARNING: A restore reads {self._at(in_use)}, so this run deletes no backup.")
+        kept, deleted = [self._name], []
+        for backup, verdict in verdicts:
+            name, path = backup.name, self._at(backup.name)
+            if verdict is Verdict.FOREIGN:
                 foreign.append(name)
-                console.line(f"{self._at(name)} stays: it is no backup of this cluster, or has other files too")
+                console.line(f"{path} stays: it is no backup of this cluster")
+            elif verdict is Verdict.DISPLACED and in_use is None:
+                deleted += [name] * self._delete_old(console, name)
+            elif backup.counts:
+                kept.append(name)
+            elif not self._has_all_bytes(name, backup.manifest):
+                console.warn(f"*** WARNING: {path} is damaged, and does not count.")
+        self._explain(console, manifest, verdicts)
+        console.result({"kept": kept, "deleted": deleted, "foreign": sorted(foreign, reverse=True)})
+
+    def _read_backups(self, console: Console, names: list[str]) -> tuple[list[Backup], list[str]]:
+        """Return the backups that may be judged, and the names of the folders that are no plain backups."""
+        backups, others = [], []
+        for name in names:
+            manifest = self._manifest_of(name)
+            if manifest is None:
+                others.append(name)
+                console.line(f"{self._at(name)} stays: it is no backup, or has other files too")
             elif manifest.created_unix_ms > unix_ms():  # If it counted, it would displace the recent backups.
                 console.warn(
                     f"*** WARNING: {self._at(name)} is newer than this machine's clock. It stays, and does not count."
                 )
-            elif len(kept) < keep:
-                if not self._has_all_bytes(name, manifest):
-                    console.warn(f"*** WARNING: {self._at(name)} is damaged, and does not count.")
-                elif not name.endswith(_INCOMPLETE):
-                    kept.append(name)
             else:
-                try:
-                    self._delete(name)
-                except OSError as error:
-                    console.left_out("file", self._at(name), f"this old backup was not deleted: {error.strerror}")
-                else:
-                    deleted.append(name)
-                    console.line(f"Deleted {self._at(name)}")
-        console.result({"kept": kept, "deleted": deleted, "foreign": foreign})
+                counts = not name.endswith(_INCOMPLETE) and self._has_all_bytes(name, manifest)
+                backups.append(Backup(name, manifest, counts))
+        return backups, others
+
+    def _explain(self, console: Console, new: Manifest, verdicts: list[tuple[Backup, Verdict]]) -> None:
+        """Tell the operator of a new backup that does not continue the series."""
+        if verdicts and all(verdict is Verdict.FOREIGN for _, verdict in verdicts):
+            console.warn(
+                f"*** WARNING: The earlier backups in {self._path} are of other nodes. They stay until you delete them."
+            )
+        fuller = [backup for backup, verdict in verdicts if verdict is Verdict.FULLER]
+        for backup in fuller:
+            counts = f"{_key_counts(backup.manifest)} keys, and the new one only {_key_counts(new)}"
+            console.left_out("file", self._at(backup.name), f"this old backup was not deleted: it has {counts}")
+        if fuller:
+            console.complain(
+                "The new backup is saved. If the data has shrunk on purpose, run once with --allow-shrink."
+            )
+
+    def _delete_old(self, console: Console, name: str) -> bool:
+        try:
+            self._delete(name)
+        except OSError as error:
+            console.left_out("file", self._at(name), f"this old backup was not deleted: {error.strerror}")
+            return False
+        console.line(f"Deleted {self._at(name)}")
+        return True
+
+    def _is_in_use(self, backup: Backup) -> bool:
+        """Return whether a restore has locked one of the RDB files."""
+        return any(_is_locked(self._at(backup.name, shard.file.name)) for shard in backup.manifest.shards)
 
     def _at(self, *names: str) -> str:
         return os.path.join(self._path, *names)
@@ -162,6 +197,28 @@ class Series:
             yield
         except OSError as error:
             raise Refused(f"[ERR] Cannot keep backups in {self._path}: {error.strerror}") from None
+
+
+def _is_locked(path: str) -> bool:
+    files = MACHINE.files
+    for access in (os.O_RDONLY, os.O_RDWR):  # NFS gives this lock only to a writer.
+        try:
+            descriptor = files.open(path, access | os.O_NONBLOCK)
+            try:
+                files.lock(descriptor)
+            finally:
+                files.close(descriptor)
+        except BlockingIOError:
+            return True
+        except OSError:
+            continue
+        break
+    return False
+
+
+def _key_counts(manifest: Manifest) -> str:
+    """Return the numbers of keys in the shards, as a sum."""
+    return " + ".join(str(sum(shard.keys.values())) for shard in sorted(manifest.shards, key=lambda one: one.slots))
 
 
 def _name_at(unix_s: int) -> str:

@@ -4,6 +4,7 @@ Invariants  All checks (restore_plan.py) come before the first write.
             Without ``replace``, no value is lost. A whole restore then needs a target whose keys are all in the files,
             with the same values and expiry times. An interrupted restore leaves only such keys, so it can be repeated.
             With ``replace``, the target's keys in the selection become those of the files. Other keys stay.
+            No key is deleted unless the files are still as they were checked.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from cluster.admin.errors import Aborted, AdminError, Refused, ReplyError
 from cluster.admin.loading.key_loader import KeyLoader, Presence
 from cluster.admin.loading.libraries import compare_libraries, load_libraries
 from cluster.admin.loading.replicas import open_target
-from cluster.admin.loading.restore_files import Files, find_files
+from cluster.admin.loading.restore_files import Files, Unreadable, find_files
 from cluster.admin.loading.restore_plan import UNCHANGED, Plan, RestoreOptions, batches, check_files, check_target
 from cluster.admin.loading.restore_room import free_bytes, is_cache
 from cluster.admin.loading.restore_users import create_users, names_of
@@ -53,6 +54,8 @@ def restore(context: Context, contact: Address | None, paths: Sequence[str], opt
         asks = plan.doomed.total() and not options.accept and console.is_terminal and console.answers.isatty()
         if asks and not console.confirm(f"Delete {plan.doomed.total()} keys of {contact}, and restore the backup?"):
             raise Aborted(f"*** {UNCHANGED}")
+        if plan.doomed.total():
+            _secure(console, files)
         try:
             written = _load(console, files, plan, loader, options)
         except AdminError as error:
@@ -60,6 +63,16 @@ def restore(context: Context, contact: Address | None, paths: Sequence[str], opt
             raise
         console.result({"restored_keys": written})
         return _conclude(console, f"Restored {written} keys to {contact}.")
+
+
+def _secure(console: Console, files: Files) -> None:
+    """Copy the files before keys are deleted, because no other copy of the data may exist afterwards."""
+    try:
+        cause = files.make_private()
+    except Unreadable as error:
+        raise Refused(str(error), UNCHANGED) from None
+    if cause:
+        console.warn(f"*** WARNING: The tool has no copy of the files ({cause}). Do not overwrite them until it ends.")
 
 
 def _conclude(console: Console, text: str) -> bool:

@@ -2,6 +2,7 @@
 
 Invariants  :meth:`Files.entries` yields each key once. If several files have a key, the copy with the highest rank
             counts, and among equal ranks that of the last file. The names of such keys are kept on disk.
+            Each pass reads the files that were checked, whatever happens to their names (held_files.py).
 """
 
 from __future__ import annotations
@@ -16,9 +17,9 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.admin.backups.manifest import MANIFEST_NAME, File, Manifest, ShardFile, read_manifest
-from cluster.admin.backups.manifest import verify as verify_files
+from cluster.admin.backups.manifest import MANIFEST_NAME, File, Manifest, ShardFile, read_manifest, verify_content
 from cluster.admin.errors import Refused, UsageError
+from cluster.admin.loading.held_files import HeldFiles
 from cluster.admin.nodes.indexes import Indexes, by_name
 from cluster.errors import RdbError
 from cluster.machine import MACHINE
@@ -79,18 +80,33 @@ class Files:
     """The unreadable files that are left out, with the reasons."""
     skipped_slots: set[int] = attrs.field(factory=set)
     skips_bare_file: bool = False  # Nothing tells the slots of such a file.
+    held: HeldFiles = attrs.field(factory=HeldFiles)
     _verified: set[str] = attrs.field(factory=set)
     _shared_slots: set[int] = attrs.field(factory=set)
     _winners: sqlite3.Connection | None = None
 
     @property
     def total_bytes(self) -> int:
-        return sum(MACHINE.files.stat(file.path).st_size for file in self.files if MACHINE.files.exists(file.path))
+        return sum(self.held.hold(file.path).size for file in self.files)
+
+    def open(self) -> None:
+        """Open all files. This comes before any reading. Raises Unreadable."""
+        for path, _, _ in self._parts():
+            with _reading(path):
+                self.held.hold(path)
+
+    def make_private(self) -> str:
+        """Copy the RDB files, or return the cause against that. Raises Unreadable if one has changed."""
+        cause = self.held.make_private([file.path for file in self.files])
+        for file in self.files:
+            with _reading(file.path):
+                self.held.rewound(file.path).read(1)
+        return cause
 
     def origin(self) -> tuple[int, list[str]]:
         """Return the Unix time in ms of the oldest file, and the addresses of the masters if manifests tell them."""
         times = [
-            file.source[0].created_unix_ms if file.source else int(MACHINE.files.stat(file.path).st_mtime * 1000)
+            file.source[0].created_unix_ms if file.source else self.held.hold(file.path).changed_ns // 1_000_000
             for file in self.files
         ]
         addresses = [file.source[1].address for file in self.files if file.source]
@@ -131,7 +147,8 @@ class Files:
             if manifest is None or part is None or path in self._verified:
                 continue
             try:
-                verify_files(os.path.dirname(path), attrs.evolve(manifest, shards=(), functions=None, users=part))
+                with _reading(path):
+                    verify_content(path, self.held.rewound(path), part)
             except Refused as error:
                 raise Unreadable(path, str(error)) from None
             self._verified.add(path)
@@ -143,6 +160,7 @@ class Files:
         return bool(self._shared_slots)
 
     def close(self) -> None:
+        self.held.close()
         if self._winners is not None:
             self._winners.close()
 
@@ -158,8 +176,8 @@ class Files:
         if strays:
             self.warnings.append(f"Keys in slots that {_NODES_NAME} gives to another node are loaded too: {strays}.")
         if self.manifest is not None and (path := self._path_of(self.manifest.functions)):
-            with _reading(path), MACHINE.files.open_file(path, "rb") as stream:
-                payload = stream.read()
+            with _reading(path):
+                payload = self.held.rewound(path).read()
                 verify(payload)
                 self.libraries |= {library_name(source): source for source in restore_libraries(payload)}
         counts = Counter(slot for file in self.files for slot in file.slots)
@@ -205,7 +223,8 @@ class Files:
         """Yield the keys that are not ignored, with the index of their file."""
         done = 0
         for index, file in enumerate(self.files):
-            with _reading(file.path), MACHINE.files.open_file(file.path, "rb") as stream:
+            with _reading(file.path):
+                stream = self.held.rewound(file.path)
                 size = stream.seek(0, os.SEEK_END)
                 if not size:
                     raise Unreadable(file.path, f"[ERR] {file.path} is empty.")
@@ -234,8 +253,8 @@ class Files:
         """Return the lines of the backup's ACL file."""
         if self.manifest is None or (path := self._path_of(self.manifest.users)) is None:
             return []
-        with _reading(path), MACHINE.files.open_file(path, "rb") as stream:
-            return stream.read().splitlines()
+        with _reading(path):
+            return self.held.rewound(path).read().splitlines()
 
 
 def library_name(source: bytes) -> bytes:

@@ -124,6 +124,7 @@ def check_files(console: Console, files: Files, loader: KeyLoader | None, option
 
 
 def _survey(console: Console, files: Files, loader: KeyLoader | None, options: RestoreOptions) -> Plan:
+    files.open()
     with console.progress("Checking (KB)", files.total_bytes // _KB) as bar:
         files.verify(lambda done: bar.show(done // _KB, "checksums"))
         plan = _count(files, files.survey(lambda done: bar.show(done // _KB, "keys")), loader, options)

@@ -160,7 +160,7 @@ class SimulatedFiles(Files):
     def sync_data(self, descriptor: int) -> None:
         self.fsync(descriptor)
 
-    def lock(self, descriptor: int) -> None:
+    def lock(self, descriptor: int, *, is_shared: bool = False) -> None:
         self.file(descriptor)  # A machine runs one node at a time.
 
     def fchmod(self, descriptor: int, mode: int) -> None:

@@ -13,6 +13,7 @@ from cluster.admin.backups.folder import NewFolder
 from cluster.admin.backups.series import Series
 from tests.support import disk_faults
 from tests.support.clusters import ClusterFixture
+from tests.support.loading import Before, tool
 from tests.support.servers import OurNode, Server
 from tools.redis_cluster_cli import main
 
@@ -92,12 +93,42 @@ def test_backups_of_a_clock_that_was_ahead_displace_no_others(run: Run, tmp_path
 def test_a_single_server_keeps_its_own_backups(run: Run, tmp_path: Path) -> None:
     run(1)
     with OurNode() as single:
-        assert [run(1, address=single.address) for _ in range(2)] == [(0, "")] * 2
+        warning = (
+            f"*** WARNING: The earlier backups in {tmp_path} are of other nodes. They stay until you delete them.\n"
+        )
+        assert [run(1, address=single.address) for _ in range(2)] == [(0, warning), (0, "")]
 
     assert sorted('"node_id": ""' in (path / "manifest.json").read_text() for path in folders(tmp_path)) == [
         False,
         True,
     ]
+
+
+def test_no_backup_is_deleted_while_a_restore_reads_one(run: Run, node: Server, tmp_path: Path) -> None:
+    def cron() -> None:
+        assert run(1) == (0, f"*** WARNING: A restore reads {used}, so this run deletes no backup.\n")
+
+    run(1)
+    (used,) = folders(tmp_path)
+    for path in used.iterdir():
+        path.chmod(0o400)
+    tool("restore", node.address, used, "--replace", before=Before("FLUSHALL", "SYNC", cron))
+    assert len(folders(tmp_path)) == 2
+    assert run(1) == (0, "") and len(folders(tmp_path)) == 1
+
+
+def test_an_emptied_cluster_keeps_its_backups_until_the_operator_accepts_that(
+    run: Run, node: Server, tmp_path: Path
+) -> None:
+    node.call("SET", "a", 1)
+    run(2), run(2)
+    good = folders(tmp_path)
+    node.call("FLUSHALL")
+    for _ in range(3):
+        status, output = run(2)
+        assert status == 1 and f"{good[0]}: this old backup was not deleted: it has 1 keys" in output
+    assert folders(tmp_path)[:-2] == good
+    assert run(2, "--allow-shrink") == (0, "") and len(folders(tmp_path)) == 2
 
 
 def test_a_run_that_fails_deletes_nothing(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

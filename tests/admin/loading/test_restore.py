@@ -85,6 +85,40 @@ def test_an_interrupted_restore_can_be_repeated(servers: Servers, file: Path) ->
     assert target.call("PEXPIRETIME", "c") == FAR_MS
 
 
+def replace_by_rename(path: Path) -> None:
+    path.with_suffix(".new").write_bytes(b"other")
+    path.with_suffix(".new").rename(path)
+
+
+def overwrite(path: Path) -> None:
+    path.write_bytes(b"other")
+
+
+@pytest.mark.parametrize(
+    ("harm", "count"), [(Path.unlink, 1), (replace_by_rename, 1), (Path.unlink, 2), (overwrite, 2)]
+)
+def test_a_restore_outlives_its_files(servers: Servers, file: Path, harm: Any, count: int) -> None:
+    servers.target.call("SET", "a", "bad")
+    before = Before("FLUSHALL", "SYNC", lambda: harm(file), count)  # The first FLUSHALL is a trial of the checks.
+    tool("restore", servers.target.address, file, "--replace", before=before)
+    assert servers.target.call("DEBUG", "DIGEST") == servers.source.call("DEBUG", "DIGEST")
+
+
+def test_no_key_is_deleted_for_a_file_that_was_overwritten_after_its_check(servers: Servers, file: Path) -> None:
+    target = servers.target
+    target.call("SET", "a", "bad")
+    with pytest.raises(Refused, match="has changed since"):
+        tool("restore", target.address, file, "--replace", before=Before("MULTI", "MULTI", lambda: overwrite(file)))
+    assert strings(target) == {"a": "bad"}
+
+
+def test_a_restore_needs_no_room_for_copies(servers: Servers, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TMPDIR", str(file.with_name("absent")))
+    servers.target.call("SET", "a", "bad")
+    output = tool("restore", servers.target.address, file, "--replace", before=Before("FLUSHALL", "SYNC", file.unlink))
+    assert "has no copy of the files" in output and strings(servers.target)["a"] == "1"
+
+
 def test_an_interrupted_restore_removes_its_bar(servers: Servers, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ended: list[str] = []
     monkeypatch.setattr(ProgressBar, "__exit__", lambda bar, *_: ended.append(bar.label))
